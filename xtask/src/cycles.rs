@@ -20,7 +20,7 @@ pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a st
         let tokens = TokenStream::from_str(code).map_err(|error| anyhow!("{package}: {path}: {error}"))?;
         let module = path.split(['/', '.']).next().unwrap_or_default();
         let is_top_level = [format!("{module}.rs"), format!("{module}/mod.rs")].iter().any(|own| own == path);
-        collect(tokens, if is_top_level { &["crate", "super"] } else { &["crate"] }, imports.entry(module.to_owned()).or_default());
+        collect_imports(tokens, if is_top_level { &["crate", "super"] } else { &["crate"] }, imports.entry(module.to_owned()).or_default());
     }
     let modules: BTreeSet<String> = imports.keys().cloned().collect();
     for (module, used) in &mut imports {
@@ -28,13 +28,13 @@ pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a st
         *used = if module == ROOT { modules.clone() } else { used.iter().map(owner).collect() };
         used.remove(module);
     }
-    let circular: Vec<&str> = modules.iter().filter(|module| reaches_itself(&imports, module)).map(String::as_str).collect();
-    let violation = format!("{package}: these modules import each other in a circle: {}", circular.join(", "));
-    Ok((!circular.is_empty()).then_some(violation).into_iter().collect())
+    let cyclic: Vec<&str> = modules.iter().filter(|module| is_in_cycle(&imports, module)).map(String::as_str).collect();
+    let violation = format!("{package}: these modules import each other in a circle: {}", cyclic.join(", "));
+    Ok((!cyclic.is_empty()).then_some(violation).into_iter().collect())
 }
 
 /// Adds to `names` the segment that follows the root in each path that starts with one of `roots`, such as `a` in `crate::a::B`.
-fn collect(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<String>) {
+fn collect_imports(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<String>) {
     let tokens: Vec<TokenTree> = stream.into_iter().collect();
     for window in tokens.windows(4) {
         let [TokenTree::Ident(root), TokenTree::Punct(_), TokenTree::Punct(_), next] = window else { continue };
@@ -50,12 +50,12 @@ fn collect(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<String>) {
     }
     for token in tokens {
         if let TokenTree::Group(group) = token {
-            collect(group.stream(), roots, names);
+            collect_imports(group.stream(), roots, names);
         }
     }
 }
 
-fn reaches_itself(imports: &BTreeMap<String, BTreeSet<String>>, module: &String) -> bool {
+fn is_in_cycle(imports: &BTreeMap<String, BTreeSet<String>>, module: &String) -> bool {
     let (mut seen, mut pending) = (BTreeSet::new(), vec![module]);
     while let Some(next) = pending.pop() {
         pending.extend(imports.get(next).into_iter().flatten().filter(|used| seen.insert(*used)));
@@ -69,13 +69,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn circles_are_named() {
-        let circle = |last: &str| {
+    fn cycles_are_reported() {
+        let cycle = |last: &str| {
             let sources = [("lib.rs", ""), ("a.rs", "use crate::{b::{X, Y}, c};"), ("b/x.rs", "fn f() { crate::c::g() }"), ("c.rs", last)];
             check("p", sources).unwrap().concat().replace("p: these modules import each other in a circle: ", "")
         };
-        assert_eq!(circle("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }"), "");
-        assert_eq!(circle("use super::b::X;"), "b, c");
-        assert_eq!(circle("use crate::Reexported;"), "a, b, c, lib");
+        assert_eq!(cycle("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }"), "");
+        assert_eq!(cycle("use super::b::X;"), "b, c");
+        assert_eq!(cycle("use crate::Reexported;"), "a, b, c, lib");
     }
 }

@@ -37,7 +37,7 @@ impl Policy {
             licences: licensees(&strings(licenses, "allow"))?,
             exceptions: per_crate(licenses, "exceptions", "allow")
                 .into_iter()
-                .map(|(name, one)| Ok((name, licensees(&one)?)))
+                .map(|(name, allowed)| Ok((name, licensees(&allowed)?)))
                 .collect::<Result<_>>()?,
             clarified: entries(licenses, "clarify")
                 .filter_map(|entry| Some((crate_name(entry)?, entry.get("expression")?.as_str()?.to_owned())))
@@ -153,7 +153,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
 
     use super::*;
-    use crate::layers::OWNED;
+    use crate::layers::LIBRARY_OWNERS;
     use crate::metadata::{DepKind, tests::graph};
 
     const POLICY: &str = r#"
@@ -183,7 +183,7 @@ mod tests {
         check(&Policy::parse(POLICY).unwrap(), &graph)
     }
 
-    fn change_one(change: impl FnOnce(&mut Package)) -> Vec<String> {
+    fn check_with_changed_package(change: impl FnOnce(&mut Package)) -> Vec<String> {
         check_with(|graph| change(graph.packages.get_mut("one").unwrap()))
     }
 
@@ -191,14 +191,14 @@ mod tests {
     fn allowed_licences_pass() {
         assert_eq!(check_with(|_| {}), Vec::<String>::new());
         for licence in ["MIT OR GPL-3.0", "MIT/Apache-2.0", "(MIT OR Apache-2.0) AND ISC"] {
-            assert_eq!(change_one(|package| package.license = Some(licence.to_owned())), Vec::<String>::new(), "{licence}");
+            assert_eq!(check_with_changed_package(|package| package.license = Some(licence.to_owned())), Vec::<String>::new(), "{licence}");
         }
-        let exception = change_one(|package| {
+        let exception = check_with_changed_package(|package| {
             package.name = "tables".to_owned();
             package.license = Some("MIT AND Unicode-3.0".to_owned());
         });
         assert_eq!(exception, Vec::<String>::new());
-        let clarified = change_one(|package| {
+        let clarified = check_with_changed_package(|package| {
             package.name = "silent".to_owned();
             package.license = None;
         });
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn disallowed_licences_are_reported() {
         for licence in [Some("GPL-3.0"), Some("MIT AND GPL-3.0"), Some("Unicode-3.0"), Some("nonsense here"), None] {
-            let found = change_one(|package| package.license = licence.map(str::to_owned));
+            let found = check_with_changed_package(|package| package.license = licence.map(str::to_owned));
             assert!(matches!(found.as_slice(), [one] if one.starts_with("one 1.0.0: ")), "{licence:?}: {found:?}");
         }
     }
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn disallowed_sources_are_reported() {
         for source in [Some("git+https://example.org/one#abc"), Some("registry+https://example.org/index"), None] {
-            let found = change_one(|package| package.source = source.map(str::to_owned));
+            let found = check_with_changed_package(|package| package.source = source.map(str::to_owned));
             assert!(matches!(found.as_slice(), [one] if one.starts_with("one 1.0.0: comes from ")), "{source:?}: {found:?}");
         }
     }
@@ -253,12 +253,12 @@ mod tests {
     #[test]
     fn deny_toml_and_layers_agree_on_library_owners() {
         let policy = Policy::parse(include_str!("../../deny.toml")).unwrap();
-        for (library, owner) in OWNED {
+        for (library, owner) in LIBRARY_OWNERS {
             let wrappers = policy.wrappers.get(*library).unwrap_or_else(|| panic!("deny.toml does not restrict {library}"));
             let ours: Vec<&String> = wrappers.iter().filter(|name| name.starts_with("floe-")).collect();
             assert_eq!(ours, [&format!("floe-{owner}")], "{library}");
         }
-        let known: BTreeSet<&str> = OWNED.iter().map(|(library, _)| *library).collect();
+        let known: BTreeSet<&str> = LIBRARY_OWNERS.iter().map(|(library, _)| *library).collect();
         assert!(
             policy.wrappers.keys().all(|library| known.contains(library.as_str())),
             "deny.toml restricts a crate that layers.rs does not"

@@ -7,10 +7,10 @@ use anyhow::{Context, Result};
 use crate::schema::Types;
 
 /// Root types and files of the replicated schema: Raft log entries and state rows.
-const REPLICATED: &[&str] = &["state::Entry", "state::State", "consensus/src/server_id.rs"];
+const REPLICATED_ROOTS: &[&str] = &["state::Entry", "state::State", "consensus/src/server_id.rs"];
 /// Root types and files of the local schema, which only one machine reads: client state, shim records, images, log cursors and identity
 /// files.
-const LOCAL: &[&str] = &[
+const LOCAL_ROOTS: &[&str] = &[
     "client::Change",
     "storage/src/volumes/manifest.rs",
     "store/src/local/mod.rs",
@@ -58,14 +58,14 @@ fn with_recorded_names(member: &str) -> String {
 
 /// The schema, cluster version and test names in the current source.
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct SourceSchema {
     /// Fields and variants, each prefixed with `raft` or `local`.
     members: BTreeSet<String>,
     cluster_version: u32,
     tests: BTreeSet<String>,
 }
 
-impl Current {
+impl SourceSchema {
     /// Extracts the schema, version and test names from `sources`, which maps the path of every Rust file, relative to `crates/`, to its
     /// text.
     pub(crate) fn read(sources: &BTreeMap<String, String>) -> Result<Self> {
@@ -73,8 +73,8 @@ impl Current {
         for (path, text) in sources.iter().filter(|(path, _)| path.contains("/src/")) {
             types.add(path, text)?;
         }
-        let replicated = types.reachable(REPLICATED, &["model"])?;
-        let local = types.reachable(LOCAL, &["model", "network", "runtime", "storage"])?;
+        let replicated = types.reachable(REPLICATED_ROOTS, &["model"])?;
+        let local = types.reachable(LOCAL_ROOTS, &["model", "network", "runtime", "storage"])?;
         let constant = |name: &str| {
             let value = sources.values().find_map(|text| text.split_once(&format!("pub const {name} = "))?.1.split(';').next());
             value.with_context(|| format!("find the constant {name}"))
@@ -91,7 +91,7 @@ impl Current {
 
 /// Compares the current schema with the recorded one. `records` maps each version to the text of its `VERSION.schema`. The first record is
 /// a full schema, and the later ones are diffs.
-pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<String> {
+pub(crate) fn check(current: &SourceSchema, records: &BTreeMap<u32, String>) -> Vec<String> {
     let mut violations = Vec::new();
     let mut recorded = BTreeSet::new();
     for (nth, (version, text)) in records.iter().enumerate() {
@@ -146,11 +146,12 @@ mod tests {
     use super::*;
 
     const OLD: &str = "raft model::Job id: Id";
-    const SKIPPED: &str = "raft model::Job new: bool #[serde(skip_serializing_if=\"not\")]";
-    const ALWAYS: &str = "raft model::Job new: bool";
+    const SKIPPED_IF_EMPTY: &str = "raft model::Job new: bool #[serde(skip_serializing_if=\"not\")]";
+    const ALWAYS_WRITTEN: &str = "raft model::Job new: bool";
 
     fn violations(members: &[&str], cluster_version: u32, changes: &str) -> String {
-        let current = Current { members: members.iter().map(|&m| m.to_owned()).collect(), cluster_version, tests: ["gate".into()].into() };
+        let current =
+            SourceSchema { members: members.iter().map(|&m| m.to_owned()).collect(), cluster_version, tests: ["gate".into()].into() };
         check(&current, &[(12, format!("+ {OLD}")), (13, changes.to_owned())].into()).join("\n")
     }
 
@@ -158,17 +159,17 @@ mod tests {
     fn a_change_needs_a_record_a_version_and_a_test() {
         assert_eq!(violations(&[OLD], 12, ""), "");
         assert!(violations(&[], 13, "").ends_with(&format!("- {OLD}")));
-        assert!(violations(&[OLD, SKIPPED], 13, "").ends_with(&format!("+ {SKIPPED}")));
-        assert!(violations(&[OLD, SKIPPED], 13, &format!("test gate\n\n+ {SKIPPED}")).contains("name the test"));
-        assert!(violations(&[OLD, SKIPPED], 13, &format!("test other\n+ {SKIPPED}")).contains("no such test"));
-        assert!(violations(&[OLD, SKIPPED], 12, &format!("test gate\n+ {SKIPPED}")).contains("raise CLUSTER_VERSION"));
-        assert_eq!(violations(&[OLD, SKIPPED], 13, &format!("test gate\n+ {SKIPPED}")), "");
+        assert!(violations(&[OLD, SKIPPED_IF_EMPTY], 13, "").ends_with(&format!("+ {SKIPPED_IF_EMPTY}")));
+        assert!(violations(&[OLD, SKIPPED_IF_EMPTY], 13, &format!("test gate\n\n+ {SKIPPED_IF_EMPTY}")).contains("name the test"));
+        assert!(violations(&[OLD, SKIPPED_IF_EMPTY], 13, &format!("test other\n+ {SKIPPED_IF_EMPTY}")).contains("no such test"));
+        assert!(violations(&[OLD, SKIPPED_IF_EMPTY], 12, &format!("test gate\n+ {SKIPPED_IF_EMPTY}")).contains("raise CLUSTER_VERSION"));
+        assert_eq!(violations(&[OLD, SKIPPED_IF_EMPTY], 13, &format!("test gate\n+ {SKIPPED_IF_EMPTY}")), "");
     }
 
     #[test]
-    fn a_field_that_is_always_written_needs_a_new_digest_form() {
-        assert!(violations(&[OLD, ALWAYS], 13, &format!("test gate\n+ {ALWAYS}")).contains("raise DIGEST_VERSION"));
-        assert_eq!(violations(&[OLD, ALWAYS, "FORM 6"], 13, &format!("test gate\n+ {ALWAYS}\n+ FORM 6")), "");
+    fn always_written_field_needs_new_digest_version() {
+        assert!(violations(&[OLD, ALWAYS_WRITTEN], 13, &format!("test gate\n+ {ALWAYS_WRITTEN}")).contains("raise DIGEST_VERSION"));
+        assert_eq!(violations(&[OLD, ALWAYS_WRITTEN, "FORM 6"], 13, &format!("test gate\n+ {ALWAYS_WRITTEN}\n+ FORM 6")), "");
     }
 
     #[test]

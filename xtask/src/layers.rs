@@ -15,9 +15,9 @@ pub(crate) enum Kind {
     /// API requests, responses and the API client.
     Contract,
     /// Does I/O: uses a disk, the network, the kernel, or other processes.
-    Edge,
+    Io,
     /// The binary: it may use every crate.
-    Front,
+    Binary,
     /// Contains only tests. No other crate may use it.
     Test,
 }
@@ -47,17 +47,17 @@ const LAYERS: &[Layer] = &[
     Layer { name: "tasks", kind: Kind::Pure, may_use: &["model"] },
     Layer { name: "history", kind: Kind::Pure, may_use: &[] },
     Layer { name: "api", kind: Kind::Contract, may_use: &["model"] },
-    Layer { name: "store", kind: Kind::Edge, may_use: &["model", "state"] },
-    Layer { name: "consensus", kind: Kind::Edge, may_use: &["model", "state", "store"] },
+    Layer { name: "store", kind: Kind::Io, may_use: &["model", "state"] },
+    Layer { name: "consensus", kind: Kind::Io, may_use: &["model", "state", "store"] },
     Layer { name: "sim", kind: Kind::Test, may_use: &["model", "state", "store", "consensus", "history", "api", "server"] },
-    Layer { name: "pki", kind: Kind::Edge, may_use: &["model"] },
-    Layer { name: "https", kind: Kind::Edge, may_use: &[] },
-    Layer { name: "keyring", kind: Kind::Edge, may_use: &["model", "https"] },
-    Layer { name: "rpc", kind: Kind::Edge, may_use: &["pki"] },
-    Layer { name: "s3", kind: Kind::Edge, may_use: &["https"] },
+    Layer { name: "pki", kind: Kind::Io, may_use: &["model"] },
+    Layer { name: "https", kind: Kind::Io, may_use: &[] },
+    Layer { name: "keyring", kind: Kind::Io, may_use: &["model", "https"] },
+    Layer { name: "rpc", kind: Kind::Io, may_use: &["pki"] },
+    Layer { name: "s3", kind: Kind::Io, may_use: &["https"] },
     Layer {
         name: "server",
-        kind: Kind::Edge,
+        kind: Kind::Io,
         may_use: &[
             "model",
             "state",
@@ -75,22 +75,22 @@ const LAYERS: &[Layer] = &[
             "https",
         ],
     },
-    Layer { name: "forward", kind: Kind::Edge, may_use: &["model", "https"] },
-    Layer { name: "images", kind: Kind::Edge, may_use: &["https"] },
-    Layer { name: "artifacts", kind: Kind::Edge, may_use: &["model", "https", "images", "s3"] },
-    Layer { name: "runtime", kind: Kind::Edge, may_use: &["model"] },
-    Layer { name: "network", kind: Kind::Edge, may_use: &["model"] },
-    Layer { name: "node", kind: Kind::Edge, may_use: &["model", "api", "rpc"] },
-    Layer { name: "inputs", kind: Kind::Edge, may_use: &["model", "api", "https", "node", "template"] },
+    Layer { name: "forward", kind: Kind::Io, may_use: &["model", "https"] },
+    Layer { name: "images", kind: Kind::Io, may_use: &["https"] },
+    Layer { name: "artifacts", kind: Kind::Io, may_use: &["model", "https", "images", "s3"] },
+    Layer { name: "runtime", kind: Kind::Io, may_use: &["model"] },
+    Layer { name: "network", kind: Kind::Io, may_use: &["model"] },
+    Layer { name: "node", kind: Kind::Io, may_use: &["model", "api", "rpc"] },
+    Layer { name: "inputs", kind: Kind::Io, may_use: &["model", "api", "https", "node", "template"] },
     Layer {
         name: "services",
-        kind: Kind::Edge,
+        kind: Kind::Io,
         may_use: &["model", "api", "catalog", "https", "inputs", "network", "node", "pki", "rpc", "runtime"],
     },
-    Layer { name: "storage", kind: Kind::Edge, may_use: &["model", "api", "images", "node", "runtime", "tasks"] },
+    Layer { name: "storage", kind: Kind::Io, may_use: &["model", "api", "images", "node", "runtime", "tasks"] },
     Layer {
         name: "client",
-        kind: Kind::Edge,
+        kind: Kind::Io,
         may_use: &[
             "model",
             "api",
@@ -114,7 +114,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "agent",
-        kind: Kind::Edge,
+        kind: Kind::Io,
         may_use: &[
             "api",
             "client",
@@ -135,7 +135,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "cli",
-        kind: Kind::Front,
+        kind: Kind::Binary,
         may_use: &[
             "agent",
             "admission",
@@ -168,7 +168,7 @@ const LAYERS: &[Layer] = &[
 ];
 
 /// Libraries that only one crate may use directly, with that owner. deny.toml enforces the same for the whole graph.
-pub(crate) const OWNED: &[(&str, &str)] = &[
+pub(crate) const LIBRARY_OWNERS: &[(&str, &str)] = &[
     ("redb", "store"),
     ("openraft", "consensus"),
     ("rcgen", "pki"),
@@ -199,7 +199,7 @@ pub(crate) const OWNED: &[(&str, &str)] = &[
 ];
 
 /// Libraries that a pure crate may not depend on directly: they do I/O, read a clock, or generate random numbers.
-const IMPURE: &[&str] = &[
+const IMPURE_DIRECT: &[&str] = &[
     "libc",
     "nix",
     "rustix",
@@ -248,16 +248,16 @@ pub(crate) fn check(graph: &Graph) -> Vec<String> {
 fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Option<String> {
     let (from, to) = (&package.name, &dependency.name);
     let scope = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
-    if let Some(short) = to.strip_prefix("floe-") {
+    if let Some(short_name) = to.strip_prefix("floe-") {
         // Tests may additionally use any pure crate. A pure crate's tests stay pure, so they run in milliseconds and in the simulation.
-        let allowed = short == "errors" || layer.may_use.contains(&short);
+        let allowed = short_name == "errors" || layer.may_use.contains(&short_name);
         let pure_test = dependency.kind == DepKind::Dev && kind_of(to) == Some(Kind::Pure);
-        return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {scope}use {short}", layer.name));
+        return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {scope}use {short_name}", layer.name));
     }
-    if let Some((_, owner)) = OWNED.iter().find(|(library, owner)| library == to && *owner != layer.name) {
+    if let Some((_, owner)) = LIBRARY_OWNERS.iter().find(|(library, owner)| library == to && *owner != layer.name) {
         return Some(format!("{from} -> {to}: only {owner} may use it; ask for what you need there"));
     }
-    let impure = layer.kind == Kind::Pure && (IMPURE.contains(&to.as_str()) || IMPURE_TRANSITIVE.contains(&to.as_str()));
+    let impure = layer.kind == Kind::Pure && (IMPURE_DIRECT.contains(&to.as_str()) || IMPURE_TRANSITIVE.contains(&to.as_str()));
     impure.then(|| format!("{from} -> {to}: {} is pure and may not {scope}use it", layer.name))
 }
 
@@ -280,8 +280,8 @@ fn check_transitive(graph: &Graph, package: &Package) -> Vec<String> {
 }
 
 fn find_layer(package: &str) -> Option<&'static Layer> {
-    let short = if package == BINARY.0 { BINARY.1 } else { package.strip_prefix("floe-")? };
-    LAYERS.iter().find(|layer| layer.name == short)
+    let short_name = if package == BINARY.0 { BINARY.1 } else { package.strip_prefix("floe-")? };
+    LAYERS.iter().find(|layer| layer.name == short_name)
 }
 
 #[cfg(test)]
@@ -318,9 +318,9 @@ mod tests {
                 assert!(reached.iter().all(|name| kind_of(&format!("floe-{name}")) == Some(Kind::Pure)), "{} is not pure", layer.name);
             }
         }
-        assert!(!reachable("server").contains("runtime"), "the servers' side must not know how containers run");
-        for edge in ["runtime", "network"] {
-            assert!(!reachable(edge).contains("server"), "{edge} must not know the server");
+        assert!(!reachable("server").contains("runtime"), "the server must not depend on the container runtime");
+        for io_crate in ["runtime", "network"] {
+            assert!(!reachable(io_crate).contains("server"), "{io_crate} must not depend on the server");
         }
         assert!(!reachable("scheduler").contains("store"));
     }

@@ -114,7 +114,7 @@ fn check_formats(root: &Path) -> Result<Vec<String>> {
             records.insert(version, std::fs::read_to_string(entry.path())?);
         }
     }
-    Ok(formats::check(&formats::Current::read(&sources)?, &records))
+    Ok(formats::check(&formats::SourceSchema::read(&sources)?, &records))
 }
 
 /// Retries failed tests serially, and reports those that pass as flaky.

@@ -65,14 +65,14 @@ impl Graph {
 
     /// Reads the JSON of `cargo metadata`.
     pub(crate) fn parse(value: &Value) -> Result<Self> {
-        let members: Vec<&str> = list(value, "workspace_members").iter().filter_map(Value::as_str).collect();
+        let members: Vec<&str> = array_field(value, "workspace_members").iter().filter_map(Value::as_str).collect();
         let mut packages = BTreeMap::new();
-        for package in list(value, "packages") {
-            let id = text(package, "id").context("cargo metadata: a package has no id")?;
+        for package in array_field(value, "packages") {
+            let id = string_field(package, "id").context("cargo metadata: a package has no id")?;
             packages.insert(id.clone(), parse_package(package, members.contains(&id.as_str()))?);
         }
-        for node in value.get("resolve").map(|resolve| list(resolve, "nodes")).unwrap_or_default() {
-            let id = text(node, "id").context("cargo metadata: a node has no id")?;
+        for node in value.get("resolve").map(|resolve| array_field(resolve, "nodes")).unwrap_or_default() {
+            let id = string_field(node, "id").context("cargo metadata: a node has no id")?;
             if let Some(package) = packages.get_mut(&id) {
                 package.resolved = parse_resolved(node);
             }
@@ -140,17 +140,17 @@ fn parse_tree_line(line: &str) -> Option<(String, String)> {
 }
 
 fn parse_package(package: &Value, is_member: bool) -> Result<Package> {
-    let manifest = PathBuf::from(text(package, "manifest_path").context("cargo metadata: a package has no manifest_path")?);
+    let manifest = PathBuf::from(string_field(package, "manifest_path").context("cargo metadata: a package has no manifest_path")?);
     Ok(Package {
-        name: text(package, "name").context("cargo metadata: a package has no name")?,
-        version: text(package, "version").unwrap_or_default(),
-        license: text(package, "license"),
-        source: text(package, "source"),
+        name: string_field(package, "name").context("cargo metadata: a package has no name")?,
+        version: string_field(package, "version").unwrap_or_default(),
+        license: string_field(package, "license"),
+        source: string_field(package, "source"),
         directory: manifest.parent().unwrap_or(&manifest).to_path_buf(),
         is_member,
-        declared: list(package, "dependencies")
+        declared: array_field(package, "dependencies")
             .iter()
-            .filter_map(|dependency| Some(Dependency { name: text(dependency, "name")?, kind: kind(dependency) }))
+            .filter_map(|dependency| Some(Dependency { name: string_field(dependency, "name")?, kind: parse_kind(dependency) }))
             .collect(),
         resolved: Vec::new(),
     })
@@ -158,15 +158,15 @@ fn parse_package(package: &Value, is_member: bool) -> Result<Package> {
 
 fn parse_resolved(node: &Value) -> Vec<(String, DepKind)> {
     let mut resolved = Vec::new();
-    for dependency in list(node, "deps") {
-        if let Some(id) = text(dependency, "pkg") {
-            resolved.extend(list(dependency, "dep_kinds").iter().map(|entry| (id.clone(), kind(entry))));
+    for dependency in array_field(node, "deps") {
+        if let Some(id) = string_field(dependency, "pkg") {
+            resolved.extend(array_field(dependency, "dep_kinds").iter().map(|entry| (id.clone(), parse_kind(entry))));
         }
     }
     resolved
 }
 
-fn kind(dependency: &Value) -> DepKind {
+fn parse_kind(dependency: &Value) -> DepKind {
     match dependency.get("kind").and_then(Value::as_str) {
         Some("dev") => DepKind::Dev,
         Some("build") => DepKind::Build,
@@ -174,11 +174,11 @@ fn kind(dependency: &Value) -> DepKind {
     }
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+fn array_field<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-fn text(value: &Value, key: &str) -> Option<String> {
+fn string_field(value: &Value, key: &str) -> Option<String> {
     value.get(key).and_then(Value::as_str).map(str::to_owned)
 }
 

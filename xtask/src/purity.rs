@@ -68,7 +68,7 @@ pub(crate) fn check(package: &Package, sources: &[(PathBuf, String)]) -> Vec<Str
             continue;
         }
         for path_use in &scan.paths {
-            let Some((rule, reason)) = forbidden(&path_use.path) else { continue };
+            let Some((rule, reason)) = forbidding_rule(&path_use.path) else { continue };
             if let Some(at) = exception(package, file, &path_use.path) {
                 used.insert(at);
                 continue;
@@ -81,7 +81,7 @@ pub(crate) fn check(package: &Package, sources: &[(PathBuf, String)]) -> Vec<Str
     violations
 }
 
-fn forbidden(path: &[String]) -> Option<(&'static str, &'static str)> {
+fn forbidding_rule(path: &[String]) -> Option<(&'static str, &'static str)> {
     if ALLOWED_TYPES.iter().any(|data| starts_with(path, data)) {
         return None;
     }
@@ -142,7 +142,7 @@ fn test_files(scans: &[(&Path, Scan)]) -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
-    fn check_one(name: &str, files: &[(&str, &str)]) -> Vec<String> {
+    fn check_package(name: &str, files: &[(&str, &str)]) -> Vec<String> {
         let package = Package { name: name.to_owned(), ..Package::default() };
         let sources: Vec<_> = files.iter().map(|(file, text)| (PathBuf::from(file), (*text).to_owned())).collect();
         check(&package, &sources)
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn violations_are_reported_with_file_and_line() {
-        let found = check_one(
+        let found = check_package(
             "floe-state",
             &[("src/lib.rs", "//! A.\nuse std::collections::BTreeMap;\nuse std::{fs, time::{Duration, Instant}};\n")],
         );
@@ -176,7 +176,7 @@ mod tests {
             "use std::net::{IpAddr, TcpStream};",
             "use ::std::process::Command;",
         ] {
-            assert_eq!(check_one("floe-state", &[("src/lib.rs", text)]).len(), 1, "{text}");
+            assert_eq!(check_package("floe-state", &[("src/lib.rs", text)]).len(), 1, "{text}");
         }
     }
 
@@ -189,13 +189,13 @@ mod tests {
             "mod process; use crate::process::Process; fn f() { process::run(); }",
             "use jiff::Timestamp; fn f(now: Timestamp) {}",
         ] {
-            assert_eq!(check_one("floe-state", &[("src/lib.rs", text)]), Vec::<String>::new(), "{text}");
+            assert_eq!(check_package("floe-state", &[("src/lib.rs", text)]), Vec::<String>::new(), "{text}");
         }
     }
 
     #[test]
     fn only_test_files_are_exempt() {
-        let found = check_one(
+        let found = check_package(
             "floe-state",
             &[
                 ("src/lib.rs", "#[cfg(test)] mod tests; mod plan;"),
@@ -213,9 +213,9 @@ mod tests {
     #[test]
     fn exception_applies_to_one_file_and_must_be_used() {
         let text = "use std::thread;";
-        assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", text)]), Vec::<String>::new());
-        assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", text), ("src/lib.rs", text)]).len(), 1);
-        assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", "")]).len(), 1, "an unused exception");
-        assert_eq!(check_one("floe-state", &[("src/evaluation.rs", text)]).len(), 1);
+        assert_eq!(check_package("floe-nixlang", &[("src/evaluation.rs", text)]), Vec::<String>::new());
+        assert_eq!(check_package("floe-nixlang", &[("src/evaluation.rs", text), ("src/lib.rs", text)]).len(), 1);
+        assert_eq!(check_package("floe-nixlang", &[("src/evaluation.rs", "")]).len(), 1, "an unused exception");
+        assert_eq!(check_package("floe-state", &[("src/evaluation.rs", text)]).len(), 1);
     }
 }

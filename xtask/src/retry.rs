@@ -60,7 +60,7 @@ pub(crate) fn plan(log: &str) -> Result<Vec<Retry>, String> {
 /// retried.
 fn retryable_target(target: &str) -> Option<String> {
     match target.split_whitespace().collect::<Vec<_>>()[..] {
-        ["-p", package, "--test", name] if matches!(kind_of(package), Some(Kind::Edge | Kind::Front)) => Some(name.to_owned()),
+        ["-p", package, "--test", name] if matches!(kind_of(package), Some(Kind::Io | Kind::Binary)) => Some(name.to_owned()),
         _ => None,
     }
 }
@@ -91,7 +91,7 @@ error: test failed, to rerun pass `-p floe-server --test recover`
 test two ... ok
 ";
 
-    fn failing(package: &str, kind: &str, count: usize) -> String {
+    fn failure_log(package: &str, kind: &str, count: usize) -> String {
         let tests: String = (0..count).map(|n| format!("test t{n} ... FAILED\n")).collect();
         format!("     Running x (y)\n{tests}error: test failed, to rerun pass `-p {package} {kind}`\n")
     }
@@ -104,7 +104,7 @@ test two ... ok
 
     #[test]
     fn tests_of_several_targets_are_kept_apart() {
-        let log = failing("floe", "--test e2e", 2) + &failing("floe-runtime", "--test lifecycle", 1);
+        let log = failure_log("floe", "--test e2e", 2) + &failure_log("floe-runtime", "--test lifecycle", 1);
         let counts: Vec<usize> = plan(&log).unwrap_or_default().iter().map(|retry| retry.tests.len()).collect();
         assert_eq!(counts, [2, 1]);
     }
@@ -114,27 +114,27 @@ test two ... ok
         for (package, kind) in
             [("floe-scheduler", "--test properties"), ("floe-consensus", "--lib"), ("floe", "--bin floe"), ("xtask", "--test x")]
         {
-            assert!(plan(&failing(package, kind, 1)).is_err(), "{package} {kind}");
+            assert!(plan(&failure_log(package, kind, 1)).is_err(), "{package} {kind}");
         }
-        let mixed = failing("floe", "--test e2e", 1) + &failing("floe-model", "--lib", 1);
+        let mixed = failure_log("floe", "--test e2e", 1) + &failure_log("floe-model", "--lib", 1);
         assert!(plan(&mixed).is_err());
     }
 
     #[test]
     fn durability_tests_are_not_retried() {
-        assert!(plan(&failing("floe-store", "--test it", 1)).is_err());
-        assert!(plan(&failing("floe-consensus", "--test consensus", 1)).is_err());
+        assert!(plan(&failure_log("floe-store", "--test it", 1)).is_err());
+        assert!(plan(&failure_log("floe-consensus", "--test consensus", 1)).is_err());
         for (module, is_retried) in [("durability", false), ("histories", false), ("logs", true)] {
-            let log = failing("floe", "--test e2e", 1).replace("t0", &format!("{module}::t0"));
+            let log = failure_log("floe", "--test e2e", 1).replace("t0", &format!("{module}::t0"));
             assert_eq!(plan(&log).is_ok(), is_retried, "{module}");
         }
     }
 
     #[test]
     fn many_failures_are_not_retried() {
-        assert!(plan(&failing("floe", "--test e2e", MAX_FLAKY)).is_ok());
-        assert!(plan(&failing("floe", "--test e2e", MAX_FLAKY + 1)).is_err());
-        let spread = failing("floe", "--test e2e", MAX_FLAKY) + &failing("floe-network", "--test machine", 1);
+        assert!(plan(&failure_log("floe", "--test e2e", MAX_FLAKY)).is_ok());
+        assert!(plan(&failure_log("floe", "--test e2e", MAX_FLAKY + 1)).is_err());
+        let spread = failure_log("floe", "--test e2e", MAX_FLAKY) + &failure_log("floe-network", "--test machine", 1);
         assert!(plan(&spread).is_err());
     }
 
@@ -143,8 +143,8 @@ test two ... ok
         assert!(plan("error: could not compile `floe-store` (lib)\n").is_err());
         assert!(plan("     Running x (y)\ntest a ... ok\nerror: test failed, to rerun pass `-p floe --test e2e`\n").is_err());
         // A failure from an earlier target does not count for this one.
-        let died = "     Running x (y)\ntest a ... FAILED\n     Running z (y)\nerror: test failed, to rerun pass `-p floe --test e2e`\n";
-        assert!(plan(died).is_err());
+        let crashed = "     Running x (y)\ntest a ... FAILED\n     Running z (y)\nerror: test failed, to rerun pass `-p floe --test e2e`\n";
+        assert!(plan(crashed).is_err());
     }
 
     #[test]

@@ -17,7 +17,7 @@ struct Definition {
     name: String,
     is_serialized: bool,
     members: Vec<String>,
-    mentions: BTreeSet<String>,
+    referenced_names: BTreeSet<String>,
 }
 
 impl Definition {
@@ -40,18 +40,18 @@ impl Types {
 
     fn walk(&mut self, file: &str, source: &str, stream: TokenStream, in_macro: bool) {
         let tokens: Vec<TokenTree> = stream.into_iter().collect();
-        for item in tokens.split_inclusive(|token| is_punct(token, ';') || braces(token).is_some()) {
+        for item in tokens.split_inclusive(|token| is_punct(token, ';') || braced_tokens(token).is_some()) {
             let keyword = item.iter().position(|token| ["struct", "enum", "type"].iter().any(|word| is_ident(token, word)));
             if let Some((head, [keyword, TokenTree::Ident(name), body @ ..])) = keyword.map(|at| item.split_at(at)) {
                 let is_serialized = in_macro
                     || is_ident(keyword, "type")
                     || identifiers(head).contains("Serialize")
                     || source.contains(&format!("Serialize for {name} "));
-                let mut members = body.last().and_then(braces).map_or_else(|| vec![render(body)], split_members);
+                let mut members = body.last().and_then(braced_tokens).map_or_else(|| vec![render(body)], split_members);
                 members.push(render(head));
                 members.retain(|member| !member.is_empty());
-                let mentions = if is_ident(keyword, "enum") { payload_identifiers(body) } else { identifiers(body) };
-                self.0.push(Definition { file: file.to_owned(), name: name.to_string(), is_serialized, members, mentions });
+                let referenced_names = if is_ident(keyword, "enum") { payload_identifiers(body) } else { identifiers(body) };
+                self.0.push(Definition { file: file.to_owned(), name: name.to_string(), is_serialized, members, referenced_names });
             } else if let [.., bang, TokenTree::Group(arguments)] = item
                 && is_punct(bang, '!')
             {
@@ -73,7 +73,7 @@ impl Types {
         while let Some(next) = pending.pop() {
             if seen.insert((&next.file, &next.name)) {
                 lines.extend(next.members.iter().map(|member| format!("{}::{} {member}", next.krate(), next.name)));
-                pending.extend(next.mentions.iter().flat_map(|name| self.resolve(next, name, crates)));
+                pending.extend(next.referenced_names.iter().flat_map(|name| self.resolve(next, name, crates)));
             }
         }
         Ok(lines)
@@ -95,7 +95,7 @@ fn is_ident(token: &TokenTree, expected: &str) -> bool {
     matches!(token, TokenTree::Ident(ident) if ident == expected)
 }
 
-fn braces(token: &TokenTree) -> Option<Vec<TokenTree>> {
+fn braced_tokens(token: &TokenTree) -> Option<Vec<TokenTree>> {
     matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace).then(|| group_tokens(token))
 }
 
@@ -122,7 +122,7 @@ fn split_members(body: Vec<TokenTree>) -> Vec<String> {
         depth += i32::from(is_punct(token, '<')) - i32::from(is_punct(token, '>'));
         depth == 0 && is_punct(token, ',')
     });
-    let lines = |member: &[TokenTree]| match member.split_last().and_then(|(last, head)| Some((braces(last)?, render(head)))) {
+    let lines = |member: &[TokenTree]| match member.split_last().and_then(|(last, head)| Some((braced_tokens(last)?, render(head)))) {
         Some((fields, variant)) => split_members(fields).iter().map(|field| format!("{variant} {{ {field} }}")).collect(),
         None => vec![render(member)],
     };

@@ -25,17 +25,17 @@ pub(crate) fn keep_limits(job: &mut Job, stored: Option<&Job>, cluster_version: 
     } else {
         return None;
     };
-    make_limits(job);
+    defaults_to_limits(job);
     Some(format!("group {name:?} keeps its disk limit of {size_mb} MiB until {until}; set ephemeral_disk.size to choose a limit"))
 }
 
-fn make_limits(job: &mut Job) {
+fn defaults_to_limits(job: &mut Job) {
     job.task_groups.iter_mut().flat_map(|group| &mut group.ephemeral_disk).for_each(|disk| disk.size_is_default = false);
 }
 
 fn differs_only_in_limits(job: &Job, stored: &Job) -> bool {
     let mut job = job.clone();
-    make_limits(&mut job);
+    defaults_to_limits(&mut job);
     for (group, old) in job.task_groups.iter_mut().zip(&stored.task_groups).filter(|(group, _)| group.is_scaled()) {
         group.count = old.count;
     }

@@ -14,7 +14,7 @@ pub(crate) fn external(job: &Job) -> impl Iterator<Item = &Dependency> {
 pub(crate) fn check(job: &Job, state: &State) -> Result<Vec<String>, String> {
     let mut warnings = BTreeSet::new();
     for dependency in external(job) {
-        match state.dependency_target(job, dependency).filter(|target| !target.stop).map(|target| dependency.problem(target)) {
+        match state.dependency_target(job, dependency).filter(|target| !target.stop).map(|target| dependency.unsatisfiable_reason(target)) {
             None => _ = warnings.insert(format!("depends_on {dependency}: the job is not registered, or is stopped; waiting for it")),
             Some(Some(problem)) => return Err(format!("depends_on {dependency}: {problem}")),
             Some(None) => {}

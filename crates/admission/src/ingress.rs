@@ -4,7 +4,7 @@ use floe_model::{
     Job, NodeStatus,
     service::{
         ingress::INGRESS_PORT,
-        routes::{INGRESS_ROUTES, SERVES_ROUTES, apply_canary_default, services},
+        routes::{INGRESS_ROUTES_SINCE, SERVES_ROUTES, apply_canary_default, services},
     },
 };
 use floe_state::State;
@@ -12,15 +12,15 @@ use floe_state::State;
 /// Applies the default that keeps public traffic away from canaries. The job must be canonical. Returns warnings.
 ///
 /// An older server would drop an `ingress` block, so until all servers are upgraded, the block is rejected and the default is not applied.
-pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
+pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
-    if (1..INGRESS_ROUTES).contains(&state.cluster_version()) {
-        let Some(service) = services(job).find(|service| service.needs_routes()) else { return Ok(Vec::new()) };
-        let needs = format!("needs cluster version {INGRESS_ROUTES}; upgrade all servers first");
+    if (1..INGRESS_ROUTES_SINCE).contains(&state.cluster_version()) {
+        let Some(service) = services(job).find(|service| service.uses_ingress_routes()) else { return Ok(Vec::new()) };
+        let needs = format!("needs cluster version {INGRESS_ROUTES_SINCE}; upgrade all servers first");
         return Err(format!("service {:?}: an ingress block or a wildcard host name {needs}", service.name));
     }
     let mut ingress_nodes = state.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(INGRESS_PORT));
-    let outdated = services(job).find(|service| service.needs_routes()).and_then(|service| {
+    let outdated = services(job).find(|service| service.uses_ingress_routes()).and_then(|service| {
         let node = ingress_nodes.find(|node| !node.attributes.contains_key(SERVES_ROUTES))?;
         Some(format!("ingress node {:?} runs an older version, and may not serve service {:?}; upgrade it", node.name, service.name))
     });
@@ -43,28 +43,28 @@ mod tests {
     }
 
     /// Returns whether the service has an `ingress` block after admission, and the number of warnings.
-    fn decided(mut job: Job, stored: Option<&Job>, version: u32) -> Result<(bool, usize), String> {
+    fn admit_at_version(mut job: Job, stored: Option<&Job>, version: u32) -> Result<(bool, usize), String> {
         let mut state = State::default();
         state.apply(1, &Entry { stamp: Stamp::default(), command: Command::SetClusterVersion { version } });
-        let warnings = decide(&mut job, stored, &state)?;
+        let warnings = apply_and_check(&mut job, stored, &state)?;
         Ok((services(&job).all(|service| service.ingress.is_some()), warnings.len()))
     }
 
     #[test]
     fn ingress_blocks_and_wildcards_wait_for_all_servers() {
         for service in [json!({ "Hostnames": ["a.test"], "Ingress": {} }), json!({ "Hostnames": ["*.a.test"] })] {
-            assert!(decided(job(0, &service), None, 13).unwrap_err().contains("upgrade all servers"));
-            assert!(decided(job(0, &service), None, 14).is_ok());
+            assert!(admit_at_version(job(0, &service), None, 13).unwrap_err().contains("upgrade all servers"));
+            assert!(admit_at_version(job(0, &service), None, 14).is_ok());
         }
     }
 
     #[test]
     fn only_new_canaries_are_kept_from_public_traffic() {
         let [plain, canaries] = [0, 1].map(|count| job(count, &json!({ "Hostnames": ["a.test"] })));
-        assert_eq!(decided(canaries.clone(), None, 13), Ok((false, 0)));
-        assert_eq!(decided(canaries.clone(), None, 14), Ok((true, 0)));
-        assert_eq!(decided(canaries.clone(), Some(&plain), 14), Ok((true, 0)));
-        assert_eq!(decided(canaries.clone(), Some(&canaries), 14), Ok((false, 1)));
-        assert_eq!(decided(plain, None, 14), Ok((false, 0)));
+        assert_eq!(admit_at_version(canaries.clone(), None, 13), Ok((false, 0)));
+        assert_eq!(admit_at_version(canaries.clone(), None, 14), Ok((true, 0)));
+        assert_eq!(admit_at_version(canaries.clone(), Some(&plain), 14), Ok((true, 0)));
+        assert_eq!(admit_at_version(canaries.clone(), Some(&canaries), 14), Ok((false, 1)));
+        assert_eq!(admit_at_version(plain, None, 14), Ok((false, 0)));
     }
 }

@@ -16,7 +16,7 @@ const MAX_NAMED_NODES: usize = 3;
 ///
 /// While older servers remain, a job must mean the same on all of them, and an older leader would misplace groups with named host networks
 /// or individually bridged tasks. Until all are upgraded, the default is not applied and those features are rejected.
-pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
+pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
     if cluster_version == 0 || cluster_version >= HOST_NETWORKS_SINCE {
         return Ok(container_network::apply_default(job, stored));
@@ -78,7 +78,7 @@ fn exposed_ports(job: &Job, state: &State) -> Option<String> {
     Some(format!(
         "the job's ports would answer on the public address {address} of node {:?}{others}: on that node, {}",
         node.name,
-        host_network::how_to_keep_private(node)
+        host_network::private_ports_advice(node)
     ))
 }
 
@@ -110,17 +110,17 @@ mod tests {
     use serde_json::{Value, json};
 
     /// Returns whether admission changed the job, and the number of warnings.
-    fn decided(group: &Value, version: u32) -> Result<(bool, usize), String> {
+    fn admit_at_version(group: &Value, version: u32) -> Result<(bool, usize), String> {
         let before: Job = floe_model::wire::from_value(json!({"TaskGroups": [group]})).unwrap().value;
         let mut job = before.clone();
-        decide(&mut job, None, version).map(|warnings| (job != before, warnings.len()))
+        apply_and_check(&mut job, None, version).map(|warnings| (job != before, warnings.len()))
     }
 
     #[test]
     fn new_network_behaviour_waits_for_all_servers() {
         let plain = json!({"Tasks": [{"Driver": "docker"}]});
         let versions = [12, 13, State::default().cluster_version()];
-        assert_eq!(versions.map(|version| decided(&plain, version).unwrap()), [(false, 1), (true, 0), (true, 0)]);
+        assert_eq!(versions.map(|version| admit_at_version(&plain, version).unwrap()), [(false, 1), (true, 0), (true, 0)]);
         for group in [
             json!({"Tasks": [{"Driver": "docker", "Config": {"network_mode": "bridge"}}, {"Driver": "exec"}]}),
             json!({"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "public"}]}]}),
@@ -132,8 +132,8 @@ mod tests {
             json!({"Services": [{"OnUpdate": "ignore", "Checks": [{"Type": "tcp"}]}]}),
             json!({"Tasks": [{"Driver": "oci", "Config": {"tty": true}}]}),
         ] {
-            assert!(decided(&group, 12).unwrap_err().contains("upgrade all servers"));
-            assert_eq!(decided(&group, 13), Ok((false, 0)));
+            assert!(admit_at_version(&group, 12).unwrap_err().contains("upgrade all servers"));
+            assert_eq!(admit_at_version(&group, 13), Ok((false, 0)));
         }
     }
 }

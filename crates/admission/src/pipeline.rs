@@ -25,11 +25,11 @@ enum Stage {
 const SUBMIT: &[Operation] = &[Register, Plan];
 
 const PIPELINE: &[(&[Operation], Stage)] = &[
-    (&[Register, Revert, Dispatch, Scale], Stage::Cluster(check_open)),
+    (&[Register, Revert, Dispatch, Scale], Stage::Cluster(check_registration_allowed)),
     // Defaults that depend on the cluster or the stored job. They must see which fields the submitter left unset.
     (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
     (SUBMIT, Stage::Both(keep_service_names)),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(network::decide(job, cluster.stored(job), cluster.state.cluster_version())?))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(network::apply_and_check(job, cluster.stored(job), cluster.state.cluster_version())?))),
     (&[Validate], Stage::Job(|job, _| Ok(container_network::apply_default(job, None)))),
     (SUBMIT, Stage::Both(add_vault_identities)),
     (SUBMIT, Stage::Both(restore_default_disks)),
@@ -37,7 +37,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
     (SUBMIT, Stage::Both(keep_disk_limits)),
     (SUBMIT, Stage::Both(check_signing)),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::decide(job, cluster.stored(job), cluster.state)?))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
     // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
@@ -78,7 +78,7 @@ pub fn needs_current_state(job: &Job) -> bool {
         || dependencies::external(job).next().is_some()
 }
 
-fn check_open(cluster: &Cluster<'_>) -> Outcome {
+fn check_registration_allowed(cluster: &Cluster<'_>) -> Outcome {
     if cluster.state.scheduler_config().reject_job_registration && !cluster.is_management { Err(Rejection::Closed) } else { Ok(Vec::new()) }
 }
 

@@ -61,7 +61,7 @@ impl<'a> Cluster<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// The job is invalid on any cluster. Holds every problem found.
-    #[error("{} problem{} in the job:\n{}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
+    #[error("{} problem{} in the job:\n{}", .0.len(), if .0.len() == 1 { "" } else { "s" }, bullet_list(.0))]
     Invalid(Vec<String>),
     /// This cluster cannot accept the job.
     #[error("{0}")]
@@ -77,7 +77,7 @@ impl From<String> for Rejection {
     }
 }
 
-fn list(lines: &[String]) -> String {
+fn bullet_list(lines: &[String]) -> String {
     lines.iter().map(|l| format!("  * {l}")).collect::<Vec<_>>().join("\n")
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn canonicalize_and_check(job: &mut Job, unknown: &[String]) -> Resul
 fn scaling_schedule_problems(job: &Job) -> impl Iterator<Item = String> {
     job.task_groups.iter().filter_map(|group| {
         let policy = floe_model::scaling::Policy::parse(&group.scaling.as_ref()?.policy).ok()??;
-        let reason = floe_control::autoscaler::schedule::problem(&policy)?;
+        let reason = floe_control::autoscaler::schedule::validation_error(&policy)?;
         Some(format!("group {:?} -> scaling: policy -> {reason}", group.name))
     })
 }
@@ -41,28 +41,28 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                 let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
                 match floe_template::check(&template.embedded_tmpl, &delimiters) {
                     Ok(reads) => stores.extend(reads),
-                    Err(error) => problems.push(problem(&group.name, &task.name, &template.dest_path, &error)),
+                    Err(error) => problems.push(format_template_error(&group.name, &task.name, &template.dest_path, &error)),
                 }
             }
-            stores.into_iter().for_each(|store| constrain(task, &store_attribute(store.block())));
+            stores.into_iter().for_each(|store| require_attribute(task, &store_attribute(store.block())));
             // Exclude older clients, which would run the Wasm component as a command.
             if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
-                constrain(task, "driver.wasm.serve");
+                require_attribute(task, "driver.wasm.serve");
             }
             // Exclude older clients, which would start the task without its credentials.
             if task.needs_credentials() {
-                constrain(task, floe_model::identity::NODE_ATTRIBUTE);
+                require_attribute(task, floe_model::identity::NODE_ATTRIBUTE);
             }
         }
     }
     problems
 }
 
-fn problem(group: &str, task: &str, template: &str, error: &TemplateError) -> String {
+fn format_template_error(group: &str, task: &str, template: &str, error: &TemplateError) -> String {
     format!("group {group:?} -> task {task:?} -> template {template:?}: {error}")
 }
 
-fn constrain(task: &mut Task, attribute: &str) {
+fn require_attribute(task: &mut Task, attribute: &str) {
     let l_target = format!("${{attr.{attribute}}}");
     let constraint = Constraint { l_target, r_target: "true".to_owned(), operand: "=".to_owned() };
     // A job that was read from the API and resubmitted already has the constraint.

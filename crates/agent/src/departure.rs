@@ -143,7 +143,7 @@ impl ShutdownDrain {
                 meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
                 ..NodeDrainRequest::default()
             };
-            self.with_retries(|| self.put(&request)).await?;
+            self.with_retries(|| self.put_drain(&request)).await?;
         }
         self.wait(spec, report).await
     }
@@ -198,7 +198,7 @@ impl ShutdownDrain {
         let Some(marker) = self.read_marker()? else { return Ok(()) };
         let node = self.api.node(self.node.as_str()).await?;
         if is_own_drain(&marker, node.last_drain.as_ref()) {
-            self.put(&NodeDrainRequest { mark_eligible: marker.was_eligible, ..NodeDrainRequest::default() }).await?;
+            self.put_drain(&NodeDrainRequest { mark_eligible: marker.was_eligible, ..NodeDrainRequest::default() }).await?;
             tracing::info!("this node is eligible again after its machine restarted");
         }
         match fs::remove_file(&self.marker_path) {
@@ -209,7 +209,7 @@ impl ShutdownDrain {
         }
     }
 
-    async fn put(&self, request: &NodeDrainRequest) -> anyhow::Result<()> {
+    async fn put_drain(&self, request: &NodeDrainRequest) -> anyhow::Result<()> {
         let _: NodeUpdateResponse = self.api.put(&format!("/v1/node/{}/drain", self.node), &[], request).await?.value;
         Ok(())
     }
@@ -266,11 +266,13 @@ impl Remaining {
     /// Counts the migrating and stuck allocations. `evals` returns the evaluations of an allocation's job.
     fn count<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
         let remaining: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
-        let is_marked =
-            |job: &Allocation| remaining.iter().any(|a| a.job_key() == job.job_key() && a.desired_transition.migrate == Some(true));
-        let has = |alloc: &Allocation, status: EvalStatus| evals(alloc).iter().any(|eval| eval.status == status);
-        let is_blocked =
-            |a: &&&Allocation| !a.is_server_terminal() && is_marked(a) && has(a, EvalStatus::Blocked) && !has(a, EvalStatus::Pending);
+        let job_is_migrating = |candidate: &Allocation| {
+            remaining.iter().any(|a| a.job_key() == candidate.job_key() && a.desired_transition.migrate == Some(true))
+        };
+        let has_eval = |alloc: &Allocation, status: EvalStatus| evals(alloc).iter().any(|eval| eval.status == status);
+        let is_blocked = |a: &&&Allocation| {
+            !a.is_server_terminal() && job_is_migrating(a) && has_eval(a, EvalStatus::Blocked) && !has_eval(a, EvalStatus::Pending)
+        };
         let stuck = remaining.iter().filter(is_blocked).count();
         // System allocations stop last, so they stay as long as any other allocation does.
         let system = remaining.iter().filter(|a| stuck > 0 && !a.is_server_terminal() && is_system(a)).count();

@@ -72,7 +72,7 @@ fn report_failure(error: &anyhow::Error) {
 
 fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     if let Some(directory) = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from).filter(|directory| directory.is_dir()) {
-        credentials::require(&directory)?;
+        credentials::check_no_placeholders(&directory)?;
     }
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
@@ -123,7 +123,7 @@ async fn start(
                 lifecycle.supervisor.stopping();
                 return Ok(None);
             }
-            request = lifecycle.while_waiting(async || requests.next().await) => reload::while_waiting(args, lifecycle, request),
+            request = lifecycle.while_waiting(async || requests.next().await) => reload::handle_while_joining(args, lifecycle, request),
         }
     }
 }

@@ -66,8 +66,8 @@ impl Supervisor {
     /// counts as ready.
     pub(crate) fn ready(&self, status: &str) {
         let Some(inner) = &self.0 else { return };
-        let first = if inner.is_ready.swap(true, Ordering::Relaxed) { "" } else { "READY=1\n" };
-        inner.notify(&format!("{first}STATUS={}", one_line(status)));
+        let ready_line = if inner.is_ready.swap(true, Ordering::Relaxed) { "" } else { "READY=1\n" };
+        inner.notify(&format!("{ready_line}STATUS={}", one_line(status)));
     }
 
     /// Reports the error with which the process is about to exit.
@@ -206,9 +206,9 @@ mod tests {
         let (_dir, socket, path) = listen();
         let systemd = supervisor(&[("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "20000".into()), ("WATCHDOG_PID", "7".into())]);
         let keepalive = tokio::spawn(systemd.keep_alive());
-        let three = tokio::task::spawn_blocking(move || [receive(&socket), receive(&socket), receive(&socket)]).await.unwrap();
+        let messages = tokio::task::spawn_blocking(move || [receive(&socket), receive(&socket), receive(&socket)]).await.unwrap();
         keepalive.abort();
-        assert_eq!(three, ["WATCHDOG=1"; 3]);
+        assert_eq!(messages, ["WATCHDOG=1"; 3]);
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub fn summary(reloaded: &AgentReloaded) -> String {
 
 /// Handles a reload while the agent is waiting to join. Nothing is running yet, so the agent restarts, unless the new configuration is
 /// invalid.
-pub(super) fn while_waiting(args: &AgentArgs, lifecycle: &Lifecycle, request: Option<ReloadRequest>) {
+pub(super) fn handle_while_joining(args: &AgentArgs, lifecycle: &Lifecycle, request: Option<ReloadRequest>) {
     let result = AgentConfig::load(args).map(|_| AgentReloaded::default()).map_err(|error| format!("{error:#}"));
     match &result {
         Ok(_) => {

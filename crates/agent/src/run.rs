@@ -291,7 +291,7 @@ impl Agent {
             servers.configure(config.file.client.servers.clone());
         }
         if let Some(client) = &self.client {
-            client.reload(description(config));
+            client.reload(reloadable_config(config));
         }
         self.drain_spec.send_replace(config.drain_on_shutdown());
         let (mut public_config, updated) =
@@ -497,7 +497,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
 }
 
 /// The node settings that can change while the client runs.
-fn description(config: &AgentConfig) -> ReloadableConfig {
+fn reloadable_config(config: &AgentConfig) -> ReloadableConfig {
     let client = &config.file.client;
     ReloadableConfig {
         node_class: client.node_class.clone(),
@@ -509,14 +509,14 @@ fn description(config: &AgentConfig) -> ReloadableConfig {
 
 fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
     let config = shared.config;
-    let ReloadableConfig { node_class, meta, host_volumes, log_forwarders } = description(config);
+    let ReloadableConfig { node_class, meta, host_volumes, log_forwarders } = reloadable_config(config);
     let client = &config.file.client;
-    let text = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
+    let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
     ClientConfig {
         name: config.name.clone(),
         region: config.region.clone(),
         datacenter: config.datacenter.clone(),
-        node_pool: text(&client.node_pool, floe_model::ids::DEFAULT_NODE_POOL),
+        node_pool: or_default(&client.node_pool, floe_model::ids::DEFAULT_NODE_POOL),
         node_class,
         meta,
         version: VERSION,
@@ -552,7 +552,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         gc_disk_percent: client.gc_disk_usage_threshold.unwrap_or(DEFAULT_GC_DISK_PERCENT),
         max_kill_timeout: client.max_kill_timeout.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT),
         host_view: client.chroot_env.iter().map(|(source, target)| (source.into(), target.into())).collect(),
-        cgroup_parent: text(&client.cgroup_parent, floe_runtime::DEFAULT_CGROUP_PARENT),
+        cgroup_parent: or_default(&client.cgroup_parent, floe_runtime::DEFAULT_CGROUP_PARENT),
         reserve: Reserve {
             cpu_mhz: client.reserved.cpu,
             // Validated when the configuration was loaded.

@@ -15,7 +15,7 @@ use std::{
 
 /// Hetzner's limit on the size of user data.
 const MAX_USER_DATA_BYTES: usize = 32 << 10;
-const DEADLINE: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const FIELDS: [&str; 4] = ["name", "node_pool", "join_token", "servers"];
 
 /// The arguments of `floe config user-data`.
@@ -79,8 +79,8 @@ async fn read(source: &str) -> anyhow::Result<Vec<u8>> {
         token_header: "authorization",
         token_file: None,
         headers: Vec::new(),
-        connect_timeout: DEADLINE,
-        timeout: DEADLINE,
+        connect_timeout: FETCH_TIMEOUT,
+        timeout: FETCH_TIMEOUT,
         max_response_bytes: MAX_USER_DATA_BYTES,
         keep_alive: false,
     };
@@ -109,10 +109,12 @@ fn parse(bytes: &[u8]) -> anyhow::Result<UserData> {
     if let Some(unknown) = fields.keys().find(|key| !FIELDS.contains(&key.as_str())) {
         bail!("unknown field {:?}; {expected}", unknown.chars().take(24).collect::<String>());
     }
-    let word =
+    let as_printable =
         |value: &Value| value.as_str().filter(|text| !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic())).map(str::to_owned);
-    let text = |name: &str| fields.get(name).and_then(word).with_context(|| format!("{name} is missing, or is not text without spaces"));
-    let servers: Option<Vec<String>> = fields.get("servers").and_then(Value::as_array).and_then(|list| list.iter().map(word).collect());
+    let text =
+        |name: &str| fields.get(name).and_then(as_printable).with_context(|| format!("{name} is missing, or is not text without spaces"));
+    let servers: Option<Vec<String>> =
+        fields.get("servers").and_then(Value::as_array).and_then(|list| list.iter().map(as_printable).collect());
     let data = UserData {
         name: text("name")?,
         node_pool: text("node_pool")?,

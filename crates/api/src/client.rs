@@ -87,9 +87,9 @@ impl<'a> Rows<'a> {
     }
     /// Returns the selection as query parameters, followed by `extra`.
     fn query<'q>(&self, extra: &[(&'q str, &str)]) -> Vec<(&'q str, String)> {
-        let own = [("prefix", (!self.prefix.is_empty()).then_some(self.prefix)), ("filter", self.filter)];
-        let own = own.into_iter().filter_map(|(k, v)| Some((k, v?.to_owned())));
-        own.chain(extra.iter().map(|(k, v)| (*k, (*v).to_owned()))).collect()
+        let params = [("prefix", (!self.prefix.is_empty()).then_some(self.prefix)), ("filter", self.filter)];
+        let params = params.into_iter().filter_map(|(k, v)| Some((k, v?.to_owned())));
+        params.chain(extra.iter().map(|(k, v)| (*k, (*v).to_owned()))).collect()
     }
 }
 

@@ -435,26 +435,26 @@ mod tests {
         #[test]
         fn frames_survive_any_chunking(messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..10), chunk_size in 1usize..20) {
             let stream: Vec<u8> = messages.iter().flat_map(|m| frame(m).unwrap()).collect();
-            let mut d = Deframer::default();
-            let mut got = Vec::new();
+            let mut deframer = Deframer::default();
+            let mut received = Vec::new();
             for chunk in stream.chunks(chunk_size) {
-                d.push(chunk);
-                while let Some(m) = d.next_frame().unwrap() {
-                    got.push(m.to_vec());
+                deframer.push(chunk);
+                while let Some(m) = deframer.next_frame().unwrap() {
+                    received.push(m.to_vec());
                 }
             }
-            prop_assert_eq!(got, messages);
+            prop_assert_eq!(received, messages);
         }
     }
 
     #[test]
     fn length_is_checked_before_buffering() {
-        let mut d = Deframer::default();
-        d.push(&u32::try_from(crate::MAX_RPC_FRAME_BYTES).unwrap().to_be_bytes());
-        assert!(d.next_frame().unwrap().is_none());
-        let mut d = Deframer::default();
-        d.push(&(u32::try_from(crate::MAX_RPC_FRAME_BYTES).unwrap() + 1).to_be_bytes());
-        assert!(d.next_frame().is_err());
+        let mut deframer = Deframer::default();
+        deframer.push(&u32::try_from(crate::MAX_RPC_FRAME_BYTES).unwrap().to_be_bytes());
+        assert!(deframer.next_frame().unwrap().is_none());
+        let mut deframer = Deframer::default();
+        deframer.push(&(u32::try_from(crate::MAX_RPC_FRAME_BYTES).unwrap() + 1).to_be_bytes());
+        assert!(deframer.next_frame().is_err());
         assert!(frame(&vec![0; crate::MAX_RPC_FRAME_BYTES + 1]).is_err());
     }
 }

@@ -602,12 +602,12 @@ mod duration_text {
     use floe_model::Nanos;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
-    pub(super) fn serialize<S: Serializer>(duration: &Nanos, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(duration)
+    pub(super) fn serialize<S: Serializer>(duration: &Nanos, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(duration)
     }
 
     /// Deserializes through `Value`, so that the generated OpenAPI document does not declare the field as an integer.
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Nanos, D::Error> {
-        Nanos::deserialize(serde_json::Value::deserialize(from)?).map_err(Error::custom)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Nanos, D::Error> {
+        Nanos::deserialize(serde_json::Value::deserialize(deserializer)?).map_err(Error::custom)
     }
 }

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_algorithms() {
+    fn verifies_all_algorithms() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "abc").unwrap();
         for (algorithm, prefix) in [

@@ -84,22 +84,22 @@ impl Fetcher<'_> {
             git::clone(&self.source, &unpack_path).await?;
             return self.install_dir(&unpack_path);
         }
-        self.fetch(&download_path).await?;
-        let packing = self.source.archive_format()?;
-        if packing == ArchiveFormat::File {
+        self.download_and_verify(&download_path).await?;
+        let archive_format = self.source.archive_format()?;
+        if archive_format == ArchiveFormat::File {
             return self.install_file(&download_path, &self.source.file_name());
         }
         let (limits, to) = (self.request.limits.clone(), unpack_path.clone());
         // Unpack on a blocking thread so that the timeout can still fire.
-        let task = tokio::task::spawn_blocking(move || unpack(&download_path, packing, &to, &limits));
+        let task = tokio::task::spawn_blocking(move || unpack(&download_path, archive_format, &to, &limits));
         task.await.map_err(|e| FetchError::Archive(e.to_string()))??;
-        match packing {
-            ArchiveFormat::Single(_) => self.install_file(&unpack_path, packing.unpacked_name(&self.source.file_name())),
+        match archive_format {
+            ArchiveFormat::Single(_) => self.install_file(&unpack_path, archive_format.unpacked_name(&self.source.file_name())),
             _ => self.install_dir(&unpack_path),
         }
     }
 
-    async fn fetch(&self, to: &Path) -> Result<(), FetchError> {
+    async fn download_and_verify(&self, to: &Path) -> Result<(), FetchError> {
         let max_bytes = self.request.limits.http_max_size;
         let mut file = File::create_new(to).map_err(FetchError::io("make a file for the download"))?;
         if self.source.getter == Getter::File {
@@ -109,7 +109,7 @@ impl Fetcher<'_> {
             http::download(&client, &self.source.address, &self.headers()?, &mut file, max_bytes).await?;
         }
         let checksum = match self.source.checksum()? {
-            Some(Checksum::Listed(list)) => Some(self.lookup_checksum(&list).await?),
+            Some(Checksum::FileUrl(list)) => Some(self.lookup_checksum(&list).await?),
             other => other,
         };
         match checksum {
@@ -120,23 +120,23 @@ impl Fetcher<'_> {
 
     /// Looks up the file's digest in the checksum file at `address`.
     async fn lookup_checksum(&self, address: &str) -> Result<Checksum, FetchError> {
-        let mut list = Vec::new();
-        http::download(&http::client()?, address, &StringMap::new(), &mut list, MAX_CHECKSUM_FILE_BYTES).await?;
+        let mut checksums = Vec::new();
+        http::download(&http::client()?, address, &StringMap::new(), &mut checksums, MAX_CHECKSUM_FILE_BYTES).await?;
         let name = self.source.file_name();
         let missing = || FetchError::Invalid(format!("the checksum list has no entry for {name:?}"));
-        Checksum::find(&String::from_utf8_lossy(&list), &name).ok_or_else(missing)
+        Checksum::find(&String::from_utf8_lossy(&checksums), &name).ok_or_else(missing)
     }
 
     fn headers(&self) -> Result<StringMap, FetchError> {
         let option = |name: &str| self.source.options.get(name).map_or("", String::as_str);
-        let keys = (option("aws_access_key_id"), option("aws_access_key_secret"), option("aws_access_token"));
-        if self.source.getter != Getter::S3 || keys.0.is_empty() {
+        let credentials = (option("aws_access_key_id"), option("aws_access_key_secret"), option("aws_access_token"));
+        if self.source.getter != Getter::S3 || credentials.0.is_empty() {
             return Ok(self.artifact.headers.clone());
         }
         let region = Some(option("region")).filter(|r| !r.is_empty()).unwrap_or_else(|| region(&self.source.address));
         // Sign the normalized URL, exactly as it will be requested.
         let address = http::parse_url(&self.source.address)?;
-        let signed = floe_s3::signed_get(address.as_str(), region, keys);
+        let signed = floe_s3::signed_get(address.as_str(), region, credentials);
         let signed = signed.map_err(|e| FetchError::Request { address: "sign the request".to_owned(), reason: e.to_string() })?;
         Ok(signed.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
@@ -180,8 +180,8 @@ impl Fetcher<'_> {
 fn region(address: &str) -> &str {
     let host = address.split("://").nth(1).and_then(|rest| rest.split('/').next()).unwrap_or_default();
     let Some(prefix) = host.strip_suffix(".amazonaws.com") else { return DEFAULT_REGION };
-    let after = prefix.rsplit_once("s3-").or_else(|| prefix.rsplit_once("s3.")).map_or("", |(_, region)| region);
-    if after.is_empty() { DEFAULT_REGION } else { after }
+    let name = prefix.rsplit_once("s3-").or_else(|| prefix.rsplit_once("s3.")).map_or("", |(_, region)| region);
+    if name.is_empty() { DEFAULT_REGION } else { name }
 }
 
 /// Maps a host path to its mount in the helper's container, refusing paths outside the allowed directories.

@@ -35,11 +35,11 @@ pub(crate) async fn download(
     max_bytes: u64,
 ) -> Result<(), FetchError> {
     let failed = |address: &Url, reason: String| FetchError::Request { address: redact(address), reason };
-    let first = self::parse_url(address)?;
-    let mut url = first.clone();
+    let original = self::parse_url(address)?;
+    let mut url = original.clone();
     for _ in 0..=MAX_REDIRECTS {
         // Headers may hold credentials, so they only go to the original origin.
-        let headers = if url.origin() == first.origin() { Some(headers) } else { None };
+        let headers = if url.origin() == original.origin() { Some(headers) } else { None };
         let request = request(&url, headers).map_err(|reason| failed(&url, reason))?;
         let response = client.request(request).await.map_err(|e| failed(&url, error_chain(&e)))?;
         let status = response.status();
@@ -65,7 +65,7 @@ pub(crate) async fn download(
         }
         return Ok(());
     }
-    Err(failed(&first, format!("it redirects more than {MAX_REDIRECTS} times")))
+    Err(failed(&original, format!("it redirects more than {MAX_REDIRECTS} times")))
 }
 
 fn request(url: &Url, headers: Option<&StringMap>) -> Result<Request<Full<Bytes>>, String> {

@@ -38,14 +38,14 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        let (long, large) = (Duration::from_secs(30 * 60), 100_000_000_000);
+        let (timeout, max_bytes) = (Duration::from_secs(30 * 60), 100_000_000_000);
         Self {
-            http_read_timeout: long,
-            s3_timeout: long,
-            git_timeout: long,
-            http_max_size: large,
+            http_read_timeout: timeout,
+            s3_timeout: timeout,
+            git_timeout: timeout,
+            http_max_size: max_bytes,
             decompression_file_count_limit: 4096,
-            decompression_size_limit: large,
+            decompression_size_limit: max_bytes,
         }
     }
 }

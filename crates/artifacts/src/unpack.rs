@@ -32,10 +32,10 @@ struct Extractor<'a> {
 }
 
 /// Extracts an archive into the new directory `to`, or decompresses a single file to the path `to`.
-pub(crate) fn unpack(archive: &Path, packing: ArchiveFormat, to: &Path, limits: &Limits) -> Result<(), FetchError> {
+pub(crate) fn unpack(archive: &Path, archive_format: ArchiveFormat, to: &Path, limits: &Limits) -> Result<(), FetchError> {
     let file = File::open(archive).map_err(FetchError::io("read the download"))?;
     let mut extractor = Extractor { root: to, limits, files: 0, bytes: 0, links: Vec::new() };
-    let result = match packing {
+    let result = match archive_format {
         ArchiveFormat::Single(compression) => extractor.write(to, 0o644, &mut *decoder(file, compression)).map(drop),
         ArchiveFormat::Tar(compression) => extractor.tar(decoder(file, compression)),
         ArchiveFormat::Zip => extractor.zip(file),

@@ -35,10 +35,10 @@ fn entry(name: &str, kind: u8, link: &str, content: &[u8]) -> Vec<u8> {
     all
 }
 
-fn extract(archive: &[u8], packing: ArchiveFormat) -> (tempfile::TempDir, Result<(), String>) {
+fn extract(archive: &[u8], archive_format: ArchiveFormat) -> (tempfile::TempDir, Result<(), String>) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("packed"), archive).unwrap();
-    let result = unpack(&dir.path().join("packed"), packing, &dir.path().join("tree"), &LIMITS).map_err(|e| e.to_string());
+    let result = unpack(&dir.path().join("packed"), archive_format, &dir.path().join("tree"), &LIMITS).map_err(|e| e.to_string());
     (dir, result)
 }
 
@@ -47,7 +47,7 @@ fn tar(entries: &[Vec<u8>]) -> (tempfile::TempDir, Result<(), String>) {
 }
 
 #[test]
-fn hostile_archives_write_nothing_outside() {
+fn malicious_archives_cannot_escape_the_destination() {
     let outside = tempfile::tempdir().unwrap();
     let target = outside.path().to_str().unwrap();
     let refused = |entries: &[Vec<u8>]| {
@@ -91,7 +91,7 @@ fn all_formats_are_unpacked() {
     let mut bzip2 = Vec::new();
     BzEncoder::new(File::open(dir.path().join("a.tar")).unwrap(), bzip2::Compression::fast()).read_to_end(&mut bzip2).unwrap();
     fs::write(dir.path().join("a.tar.bz2"), bzip2).unwrap();
-    for (name, packing) in [
+    for (name, archive_format) in [
         ("a.tar", ArchiveFormat::Tar(Compression::None)),
         ("a.tar.bz2", ArchiveFormat::Tar(Compression::Bzip2)),
         ("a.tar.gz", ArchiveFormat::Tar(Compression::Gzip)),
@@ -100,12 +100,12 @@ fn all_formats_are_unpacked() {
         ("a.zip", ArchiveFormat::Zip),
     ] {
         let archive = fs::read(dir.path().join(name)).unwrap();
-        let (output, result) = extract(&archive, packing);
+        let (output, result) = extract(&archive, archive_format);
         result.unwrap();
         assert_eq!(fs::read_to_string(output.path().join("tree/d/link")).unwrap(), "content", "{name}");
         // Cut the plain tar inside the file's data, because its second half is only zero padding.
         let half = if name == "a.tar" { 1027 } else { archive.len() / 2 };
-        let (_output, result) = extract(&archive[..half], packing);
+        let (_output, result) = extract(&archive[..half], archive_format);
         assert!(result.is_err(), "half of {name}");
     }
     let (output, result) = extract(&fs::read(dir.path().join("file.gz")).unwrap(), ArchiveFormat::Single(Compression::Gzip));

@@ -88,7 +88,7 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     routes.sort_by_key(|((host, path), _)| (is_wildcard(host), Reverse(path.len())));
     let proxied = routes.into_iter().map(|(key, route)| route::build(key, route, inputs));
     let names: BTreeSet<&str> = inputs.routes.keys().map(|(host, _)| host.as_str()).collect();
-    let plain =
+    let http_routes =
         inputs.issuer.map(forward_challenges).into_iter().chain((!names.is_empty()).then(|| redirect_to_https(&names, *https_port)));
     let server = |port: &u16, routes: Vec<Value>| {
         json!({
@@ -106,7 +106,7 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
         // Use strict mode. Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client controls.
         set(&mut https, "trusted_proxies_strict", json!(1));
     }
-    let http = server(http_port, plain.chain([not_found]).collect());
+    let http = server(http_port, http_routes.chain([not_found]).collect());
     json!({
         "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
         // Exclude admin API requests from the log, because the agent polls the admin socket.

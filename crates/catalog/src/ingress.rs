@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_outlives_its_instances_unless_its_service_has_withdrawn_it() {
+    fn route_outlives_instances_unless_service_removes_it() {
         let (root, api) = (instance("web", 1, "a.test", "/"), instance("api", 2, "a.test", "/api"));
         let mut table = RouteTable::default();
         for (seconds, instances, expected) in [

@@ -48,7 +48,7 @@ pub enum DialOutcome {
 
 /// Probe results since the last round.
 #[derive(Debug, Default)]
-pub struct Evidence {
+pub struct ProbeResults {
     /// The hosts that answered a ping.
     pub replies: BTreeSet<IpAddr>,
     /// The connection attempts that finished.
@@ -60,7 +60,7 @@ pub struct Evidence {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]
-    Unproven,
+    Unconfirmed,
     Responding {
         missed: u8,
     },
@@ -77,11 +77,11 @@ impl State {
             (Self::Unreachable { has_replied }, Some(dialed)) => {
                 let is_back =
                     dialed == DialOutcome::Accepted || (is_catalog_current && (has_replied || has_reply || dialed == DialOutcome::Refused));
-                if is_back { Self::Unproven } else { Self::Unreachable { has_replied: false } }
+                if is_back { Self::Unconfirmed } else { Self::Unreachable { has_replied: false } }
             }
             _ if has_reply => Self::Responding { missed: 0 },
             (Self::Suspect, Some(DialOutcome::NoResponse)) => Self::Unreachable { has_replied: false },
-            (Self::Suspect, Some(_)) => Self::Unproven,
+            (Self::Suspect, Some(_)) => Self::Unconfirmed,
             _ => self,
         }
     }
@@ -103,12 +103,12 @@ pub struct Peers {
 
 impl Peers {
     /// Applies the probe results and returns this round's probes. Peers that are not in `hosts` are dropped.
-    pub fn round(&mut self, hosts: impl IntoIterator<Item = IpAddr>, evidence: &Evidence) -> Vec<Probe> {
+    pub fn round(&mut self, hosts: impl IntoIterator<Item = IpAddr>, results: &ProbeResults) -> Vec<Probe> {
         self.round += 1;
         self.peers = hosts.into_iter().map(|host| (host, self.peers.get(&host).copied().unwrap_or_default())).collect();
         let (mut urgent, mut routine) = (Vec::new(), Vec::new());
         for (host, peer) in &mut self.peers {
-            peer.state = peer.state.next(evidence.replies.contains(host), evidence.dialed.get(host).copied(), evidence.is_catalog_current);
+            peer.state = peer.state.next(results.replies.contains(host), results.dialed.get(host).copied(), results.is_catalog_current);
             match peer.state {
                 State::Responding { missed: 1.. } | State::Suspect => urgent.push((*host, peer)),
                 _ if peer.due <= self.round => routine.push((*host, peer)),
@@ -127,7 +127,7 @@ impl Peers {
                 }
                 State::Responding { missed } => *missed += 1,
                 State::Unreachable { .. } => probes.push(Probe::Dial(host)),
-                State::Unproven | State::Suspect => {}
+                State::Unconfirmed | State::Suspect => {}
             }
         }
         probes
@@ -163,12 +163,12 @@ mod tests {
             let mut avoided = 0;
             for _ in 0..rounds {
                 let now = self.peers.round;
-                let evidence = Evidence {
+                let results = ProbeResults {
                     replies: self.has_reply.then_some(HOST).into_iter().collect(),
                     dialed: self.dials.remove(&now).map(|outcome| (HOST, outcome)).into_iter().collect(),
                     is_catalog_current: self.is_catalog_current,
                 };
-                let probes = self.peers.round([HOST], &evidence);
+                let probes = self.peers.round([HOST], &results);
                 self.has_reply = answers_pings && probes.contains(&Probe::Ping(HOST));
                 if probes.contains(&Probe::Dial(HOST)) {
                     self.dials.insert(now + DIAL_ROUNDS, dialed);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_machine_is_avoided_after_six_rounds_at_most() {
+    fn dead_host_is_avoided_within_six_rounds() {
         for (healthy_rounds, avoided) in [(9, 1), (10, 2)] {
             let mut sim = Simulation::default();
             assert_eq!((sim.run(healthy_rounds, true, Accepted), sim.dial_count), (0, 0));
@@ -190,9 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn lost_or_filtered_pings_drop_no_machine() {
+    fn lost_or_filtered_pings_do_not_mark_host_unreachable() {
         let mut sim = Simulation::default();
-        assert_eq!((sim.run(100, false, NoResponse), sim.dial_count), (0, 0), "it never answered");
+        assert_eq!((sim.run(100, false, NoResponse), sim.dial_count), (0, 0), "the host never answered a ping");
         for _ in 0..10 {
             assert_eq!(sim.run(2, true, NoResponse) + sim.run(3, false, NoResponse), 0);
         }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn without_servers_a_machine_is_used_again_only_when_its_instance_listens() {
+    fn with_stale_catalog_host_recovers_only_when_instance_listens() {
         for (is_catalog_current, answers_pings, dialed, is_back) in [
             (false, true, Refused, false),
             (false, false, Accepted, true),
@@ -225,7 +225,7 @@ mod tests {
         let (mut peers, mut pinged) = (Peers::default(), Vec::new());
         let hosts: Vec<IpAddr> = (0..).take(MAX_ROUTINE_PROBES * 4).map(|n| Ipv4Addr::from_bits(n).into()).collect();
         for _ in 0..4 {
-            let probes = peers.round(hosts.clone(), &Evidence::default());
+            let probes = peers.round(hosts.clone(), &ProbeResults::default());
             assert_eq!(probes.len(), MAX_ROUTINE_PROBES);
             pinged.extend(probes);
         }

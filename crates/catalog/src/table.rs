@@ -153,7 +153,7 @@ impl Catalog {
     }
 
     /// An endpoint to probe on one of [`Self::peers`], preferring a healthy instance.
-    pub fn port_on(&self, host: IpAddr) -> Option<SocketAddr> {
+    pub fn probe_endpoint(&self, host: IpAddr) -> Option<SocketAddr> {
         let services = self.by_peer.get(&host)?.iter().filter_map(|key| self.services.get(key));
         let instances = services.flat_map(|service| service.instances.values());
         let on_host = instances.filter_map(|instance| Some((instance.status, endpoint(instance).filter(|address| address.ip() == host)?)));
@@ -161,7 +161,7 @@ impl Catalog {
     }
 
     /// The endpoints on a host to which ingress sends requests.
-    pub fn ingress_ports_on(&self, host: IpAddr) -> BTreeSet<SocketAddr> {
+    pub fn ingress_endpoints_on(&self, host: IpAddr) -> BTreeSet<SocketAddr> {
         let instances = self.services.values().flat_map(|service| service.instances.values());
         let public = instances.filter(|instance| instance.exposure.is_some() || !instance.hostnames.is_empty());
         public.filter_map(endpoint).filter(|address| address.ip() == host).collect()
@@ -198,7 +198,7 @@ impl Catalog {
             Arc::make_mut(&mut self.for_consul).insert(instance.key.id.clone(), (**registration).clone());
         }
         let saved = instance.service_address.take().map(Ipv4Addr::from_bits);
-        self.assign(&key, saved.filter(|address| self.range.is_some_and(|range| range.contains(*address))));
+        self.assign_address(&key, saved.filter(|address| self.range.is_some_and(|range| range.contains(*address))));
         self.count(&instance, 1);
         self.service_mut(&key).instances.insert(instance.key.id.clone(), instance);
         key
@@ -238,7 +238,7 @@ impl Catalog {
     }
 
     /// Assigns the first free candidate to a service that has no address yet.
-    fn assign(&mut self, key: &ServiceKey, candidates: impl IntoIterator<Item = Ipv4Addr>) {
+    fn assign_address(&mut self, key: &ServiceKey, candidates: impl IntoIterator<Item = Ipv4Addr>) {
         if self.service_mut(key).address.is_none()
             && let Some(free) = candidates.into_iter().find(|address| !self.by_address.contains_key(address))
         {
@@ -258,7 +258,7 @@ impl Catalog {
             self.by_address.remove(&address);
             return Some(address);
         }
-        self.assign(&key, self.range?.candidates(&key));
+        self.assign_address(&key, self.range?.candidates(&key));
         self.services.get(&key)?.address
     }
 }

@@ -117,7 +117,7 @@ fn names_select_usable_instances() {
 }
 
 #[test]
-fn names_above_a_service_exist() {
+fn empty_non_terminals_exist() {
     let floe = ["default.service", "_tcp.service", "_udp.team.service", "addr", "ingress"].map(|name| format!("{name}.floe"));
     let consul =
         ["dc1", "service.dc1", "_tcp.service.dc1", "_tag.service", "dc", "dc1.dc", "ns.dc1.dc", "team.ns", "service.team.ns.dc1.dc"];
@@ -148,7 +148,7 @@ fn an_unknown_edns_version_is_refused() {
 }
 
 #[test]
-fn consuls_default_datacenter_is_the_whole_cluster_unless_it_is_a_real_one() {
+fn dc1_matches_all_datacenters_unless_it_exists() {
     let at = |datacenter: &str, name| Instance { datacenter: datacenter.to_owned(), ..instance("default", name, "10.0.0.1", Passing) };
     let mut catalog = catalog_of(vec![at("fsn1", "web")]);
     let answers = |catalog: &Catalog| ["dc1", "fsn1", "hel1"].map(|dc| resolve_in(catalog, &format!("web.service.{dc}.consul"), A));
@@ -274,12 +274,12 @@ fn service_address_resolves_both_ways_without_a_passing_instance() {
 }
 
 #[test]
-fn instances_on_unreachable_machines_are_used_only_if_there_is_no_other() {
+fn instances_on_unreachable_hosts_are_a_last_resort() {
     let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
     let shop = ["10.0.0.1", "10.0.0.2"].map(|address| Instance { hostnames: vec!["shop.test".to_owned()], ..routed("shop", address) });
     update(&mut catalog, [shop.as_slice(), &[routed("alone", "10.0.0.3")]].concat(), &[]);
     let hosts: Vec<_> = catalog.peers().collect();
-    assert_eq!(format!("{hosts:?} {:?}", catalog.port_on(hosts[1])), "[10.0.0.1, 10.0.0.2] Some(10.0.0.2:20000)");
+    assert_eq!(format!("{hosts:?} {:?}", catalog.probe_endpoint(hosts[1])), "[10.0.0.1, 10.0.0.2] Some(10.0.0.2:20000)");
     assert_eq!(format!("{:?}", catalog.set_unreachable([hosts[0]].into())), "{240.5.118.116}");
     assert_eq!(resolve_in(&catalog, "shop.service.consul", A), "10.0.0.2");
     assert_eq!(resolve_in(&catalog, "f0057674.ingress.floe", SRV), "1 3 20000 0a000002.addr.floe.");

@@ -16,7 +16,7 @@ fn is_number(text: &str) -> bool {
 }
 
 pub(crate) fn devices(devices: &[RawDevice]) -> Result<(), String> {
-    bounded("devices", devices.len())?;
+    check_list_len("devices", devices.len())?;
     if devices.is_empty() {
         return Err("has no devices".to_owned());
     }
@@ -38,14 +38,14 @@ pub(crate) fn devices(devices: &[RawDevice]) -> Result<(), String> {
 
 /// Validates a vendor, class or device name: the first character satisfies `is_valid_first`, the last is alphanumeric, and the others are
 /// alphanumeric or in `punctuation`.
-pub(crate) fn is_name(text: &str, inner: &str, edge: fn(char) -> bool) -> bool {
+pub(crate) fn is_name(text: &str, punctuation: &str, is_valid_first: fn(char) -> bool) -> bool {
     let ascii = text.is_ascii() && !text.is_empty() && text.len() <= 253;
     let end = text.chars().next_back().is_some_and(char::is_alphanumeric);
-    ascii && text.chars().next().is_some_and(edge) && end && text.chars().all(|c| c.is_alphanumeric() || inner.contains(c))
+    ascii && text.chars().next().is_some_and(is_valid_first) && end && text.chars().all(|c| c.is_alphanumeric() || punctuation.contains(c))
 }
 
 pub(crate) fn annotations(annotations: &BTreeMap<String, String>) -> Result<(), String> {
-    bounded("annotations", annotations.len())?;
+    check_list_len("annotations", annotations.len())?;
     annotations.iter().try_for_each(|(key, value)| text("annotation", key).and_then(|()| text("annotation", value)))
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn edits(edits: &RawEdits) -> Result<(), String> {
         ("hooks", hooks.len()),
         ("additionalGids", additional_gids.len()),
     ] {
-        bounded(field, len)?;
+        check_list_len(field, len)?;
     }
     env.iter().try_for_each(|e| variable(e))?;
     device_nodes.iter().try_for_each(node)?;
@@ -77,9 +77,9 @@ fn variable(variable: &str) -> Result<(), String> {
 
 fn node(node: &RawNode) -> Result<(), String> {
     let RawNode { path, host_path, kind, permissions, .. } = node;
-    absolute("path of a device node", path)?;
+    check_absolute_path("path of a device node", path)?;
     if !host_path.is_empty() {
-        absolute("hostPath of a device node", host_path)?;
+        check_absolute_path("hostPath of a device node", host_path)?;
     }
     if !["", "b", "c", "u", "p"].contains(&kind.as_str()) {
         return Err(format!("device node {}: type {} must be b, c, u or p", quoted(path), quoted(kind)));
@@ -92,11 +92,11 @@ fn node(node: &RawNode) -> Result<(), String> {
 
 fn mount(mount: &RawMount) -> Result<(), String> {
     let RawMount { host_path, container_path, options, kind } = mount;
-    bounded("options", options.len())?;
+    check_list_len("options", options.len())?;
     text("type of a mount", kind)?;
     options.iter().try_for_each(|o| text("option of a mount", o))?;
-    absolute("hostPath of a mount", host_path)?;
-    absolute("containerPath of a mount", container_path)
+    check_absolute_path("hostPath of a mount", host_path)?;
+    check_absolute_path("containerPath of a mount", container_path)
 }
 
 fn hook(hook: &RawHook) -> Result<(), String> {
@@ -105,9 +105,9 @@ fn hook(hook: &RawHook) -> Result<(), String> {
     if !NAMES.contains(&hook_name.as_str()) {
         return Err(format!("hook {} is unknown", quoted(hook_name)));
     }
-    absolute("path of a hook", path)?;
-    bounded("args", args.len())?;
-    bounded("env", env.len())?;
+    check_absolute_path("path of a hook", path)?;
+    check_list_len("args", args.len())?;
+    check_list_len("env", env.len())?;
     args.iter().try_for_each(|a| text("argument of a hook", a))?;
     env.iter().try_for_each(|e| variable(e))?;
     if timeout.is_some_and(|t| t <= 0) {
@@ -116,7 +116,7 @@ fn hook(hook: &RawHook) -> Result<(), String> {
     Ok(())
 }
 
-fn bounded(field: &str, len: usize) -> Result<(), String> {
+fn check_list_len(field: &str, len: usize) -> Result<(), String> {
     if len > MAX_LIST_LEN { Err(format!("{field} must be at most {MAX_LIST_LEN} (there are {len})")) } else { Ok(()) }
 }
 
@@ -127,7 +127,7 @@ fn text(field: &str, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn absolute(field: &str, path: &str) -> Result<(), String> {
+fn check_absolute_path(field: &str, path: &str) -> Result<(), String> {
     text(field, path)?;
     if !path.starts_with('/') || path.split('/').any(|part| part == "..") {
         return Err(format!("{field} {} must be absolute, without '..'", quoted(path)));

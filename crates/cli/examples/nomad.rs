@@ -29,15 +29,16 @@ use nix::{
     mount::{MsFlags, mount},
     sys::resource::{Resource, getrlimit, setrlimit},
 };
-use rows::{ROWS, measure};
+use rows::{SCENARIOS, measure};
 use std::{fs, path::Path};
-use subject::Subject;
+use subject::AgentUnderTest;
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let usage = format!("usage: ./dev bench nomad PATH-TO-NOMAD [--small] [{}]...", ROWS.join("|"));
+    let usage = format!("usage: ./dev bench nomad PATH-TO-NOMAD [--small] [{}]...", SCENARIOS.join("|"));
     let (small, positional): (Vec<_>, Vec<_>) = args.iter().map(String::as_str).partition(|arg| *arg == "--small");
-    let (nomad, rows) = positional.split_first().filter(|(_, rows)| rows.iter().all(|row| ROWS.contains(row))).context(usage)?;
+    let (nomad, scenarios) =
+        positional.split_first().filter(|(_, scenarios)| scenarios.iter().all(|scenario| SCENARIOS.contains(scenario))).context(usage)?;
     let nomad = fs::canonicalize(nomad).with_context(|| format!("find {nomad}"))?;
     namespace::enter(&args);
     ensure!(fs::read_to_string("/proc/net/route")?.lines().count() <= 1, "the network namespace has a route");
@@ -46,16 +47,17 @@ fn main() -> anyhow::Result<()> {
     mount(Some("tmpfs"), "/run/floe", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
-    let bench = compare(&nomad, if rows.is_empty() { &ROWS } else { rows }, if small.is_empty() { 1 } else { 20 });
+    let bench = compare(&nomad, if scenarios.is_empty() { &SCENARIOS } else { scenarios }, if small.is_empty() { 1 } else { 20 });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(bench);
     Ok(())
 }
 
-async fn compare(nomad: &Path, rows: &[&str], divisor: u16) {
+async fn compare(nomad: &Path, scenarios: &[&str], divisor: u16) {
     println!("{:<56} {:>10} {:>10} {:>12}", "", "floe", "Nomad", "Nomad / floe");
-    for row in rows {
-        let ours = measure(row, Subject::start(&namespace::floe(), false).await, divisor).await;
-        let theirs = if *row == "nodes" { Vec::new() } else { measure(row, Subject::start(nomad, true).await, divisor).await };
+    for scenario in scenarios {
+        let ours = measure(scenario, AgentUnderTest::start(&namespace::floe(), false).await, divisor).await;
+        let theirs =
+            if *scenario == "nodes" { Vec::new() } else { measure(scenario, AgentUnderTest::start(nomad, true).await, divisor).await };
         for (position, (label, ours)) in ours.iter().enumerate() {
             match theirs.get(position) {
                 Some((_, theirs)) if ours.min(*theirs) > 0.0 => println!("{label:<56} {ours:>10.3} {theirs:>10.3} {:>12.1}", theirs / ours),

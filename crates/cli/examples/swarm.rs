@@ -78,7 +78,7 @@ impl Docker {
         self.call("POST", "/services/create", &json!({ "Name": name, "TaskTemplate": task }));
         let (prefix, since) = (format!("/{name}."), Instant::now());
         let container = loop {
-            assert!(since.elapsed() < START_TIMEOUT, "{name} does not run");
+            assert!(since.elapsed() < START_TIMEOUT, "{name} did not start");
             let all = self.call("GET", "/containers/json", &Value::Null);
             let is_match = |c: &&Value| c["Names"][0].as_str().is_some_and(|name| name.starts_with(&prefix));
             match all.as_array().and_then(|all| all.iter().find(is_match)) {

@@ -12,15 +12,15 @@ use std::{
 
 const REGENERATE: &str = "ACCEPT=1 cargo test -p floe --bin floe reference";
 
-fn in_repository(path: &str) -> PathBuf {
+fn repo_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
 fn assert_current(path: &str, expected: &str) {
     if std::env::var_os("ACCEPT").is_some() {
-        fs::write(in_repository(path), expected).unwrap();
+        fs::write(repo_path(path), expected).unwrap();
     }
-    assert!(fs::read_to_string(in_repository(path)).is_ok_and(|found| found == expected), "{path} is stale: run {REGENERATE}");
+    assert!(fs::read_to_string(repo_path(path)).is_ok_and(|found| found == expected), "{path} is stale: run {REGENERATE}");
 }
 
 fn assert_page_is_current(name: &str, text: &str) {

@@ -39,9 +39,9 @@ pub(crate) struct AllocTable {
     pub(crate) components: Arc<Components>,
     pub(crate) collector: Arc<Collector>,
     pub(crate) registry: Registry,
-    pub(crate) frames: mpsc::Receiver<Desired>,
-    pub(crate) stops: mpsc::Receiver<StopAll>,
-    pub(crate) known: watch::Sender<BTreeMap<AllocId, u64>>,
+    pub(crate) desired_updates: mpsc::Receiver<Desired>,
+    pub(crate) stop_requests: mpsc::Receiver<StopAll>,
+    pub(crate) known_indexes: watch::Sender<BTreeMap<AllocId, u64>>,
     /// When the node's lease expires.
     pub(crate) lease_expiry: watch::Receiver<Timestamp>,
     /// Allocations that are being stopped because of `stop_on_client_after`.
@@ -62,12 +62,12 @@ impl AllocTable {
             tokio::select! {
                 () = timer => {}
                 () = stop.cancelled() => return,
-                Some(request) = self.stops.recv() => {
+                Some(request) = self.stop_requests.recv() => {
                     self.stop_all(&request.reason).await;
                     let _ = request.done.send(());
                     return;
                 }
-                Some(desired) = self.frames.recv() => self.apply(desired).await,
+                Some(desired) = self.desired_updates.recv() => self.apply(desired).await,
                 else => return,
             }
         }
@@ -109,7 +109,7 @@ impl AllocTable {
                 AllocOp::Purge(id) => self.purge(id),
             }
         }
-        self.known.send_replace(self.registry.indexes());
+        self.known_indexes.send_replace(self.registry.indexes());
     }
 
     fn start(&self, alloc: Arc<Allocation>) {
@@ -206,7 +206,7 @@ impl AllocTable {
                 entry.runner.stop("the servers garbage-collected it".to_owned()).await;
                 let _ = entry.runner.finished.clone().wait_for(|e| *e).await;
             }
-            forwarders.finish(std::slice::from_ref(&id), FLUSH_TIMEOUT).await;
+            forwarders.wait_until_sent(std::slice::from_ref(&id), FLUSH_TIMEOUT).await;
             remove(&components, &id).await;
             registry.remove(&id);
             components.reporter.remove(&id);

@@ -13,7 +13,7 @@ use std::{
 type Key = (AllocId, String);
 
 #[derive(Debug, Default)]
-struct Member {
+struct TaskCores {
     /// The task's `cpuset_cpus` setting, which restricts where it runs but reserves no cores.
     cpuset: Vec<u16>,
     reserved: Vec<u16>,
@@ -29,7 +29,7 @@ pub(crate) struct Cores {
     all: Vec<u16>,
     /// Whether the cores outside `all` are reserved for the host.
     has_host_reserve: bool,
-    members: Mutex<BTreeMap<Key, Member>>,
+    tasks: Mutex<BTreeMap<Key, TaskCores>>,
 }
 
 /// Intersects the shared cores (empty means all cores) with `cpuset`. Falls back to all shared cores if other tasks have reserved every
@@ -43,75 +43,75 @@ impl Cores {
     /// Applies a task's `cpuset_cpus`. Returns the cores to run on, or `None` if the task does not set it.
     pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
         let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
-        let mut members = self.members();
-        let assigned = (!cpuset.is_empty()).then(|| intersect(&self.shared(&members), &cpuset))?;
-        let member = members.get_mut(&(alloc.id.clone(), task.to_owned()))?;
-        (member.cpuset, member.assigned) = (cpuset, None);
+        let mut tasks = self.tasks();
+        let assigned = (!cpuset.is_empty()).then(|| intersect(&self.shared(&tasks), &cpuset))?;
+        let entry = tasks.get_mut(&(alloc.id.clone(), task.to_owned()))?;
+        (entry.cpuset, entry.assigned) = (cpuset, None);
         Some(assigned)
     }
 
     pub(crate) fn new(all: Vec<u16>, has_host_reserve: bool) -> Self {
-        Self { all, has_host_reserve, members: Mutex::default() }
+        Self { all, has_host_reserve, tasks: Mutex::default() }
     }
 
-    fn members(&self) -> MutexGuard<'_, BTreeMap<Key, Member>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tasks(&self) -> MutexGuard<'_, BTreeMap<Key, TaskCores>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a task that is about to start, and moves other tasks off its `reserved` cores. Returns the cores to run it on. Blocks.
     pub(crate) fn add(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>) -> Vec<u16> {
-        let mut members = self.members();
+        let mut tasks = self.tasks();
         let key = (alloc.clone(), task.to_owned());
-        members.insert(key.clone(), Member { reserved: reserved.clone(), ..Member::default() });
+        tasks.insert(key.clone(), TaskCores { reserved: reserved.clone(), ..TaskCores::default() });
         if !reserved.is_empty() {
-            self.reassign(&mut members);
+            self.reassign(&mut tasks);
         }
-        let assigned = if reserved.is_empty() { self.shared(&members) } else { reserved };
-        members.entry(key).or_default().assigned = Some(assigned.clone());
+        let assigned = if reserved.is_empty() { self.shared(&tasks) } else { reserved };
+        tasks.entry(key).or_default().assigned = Some(assigned.clone());
         assigned
     }
 
     /// Records the process of a task that has started. Blocks.
     pub(crate) fn set_process(&self, alloc: &AllocId, task: &str, process: Arc<TaskProcess>) {
-        let mut members = self.members();
+        let mut tasks = self.tasks();
         // There is no entry if the task has already exited.
-        if let Some(member) = members.get_mut(&(alloc.clone(), task.to_owned())) {
-            member.process = Some(process);
+        if let Some(entry) = tasks.get_mut(&(alloc.clone(), task.to_owned())) {
+            entry.process = Some(process);
         }
-        self.reassign(&mut members);
+        self.reassign(&mut tasks);
     }
 
     /// Adds a task that a previous agent started.
     pub(crate) fn restore(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>, process: Arc<TaskProcess>) {
         let assigned = Some(reserved.clone()).filter(|reserved| !reserved.is_empty());
-        self.members().insert((alloc.clone(), task.to_owned()), Member { reserved, process: Some(process), assigned, cpuset: Vec::new() });
+        self.tasks().insert((alloc.clone(), task.to_owned()), TaskCores { reserved, process: Some(process), assigned, cpuset: Vec::new() });
     }
 
     /// Removes an exited task. Returns true if that freed reserved cores; the caller should then call [`Cores::rebalance`].
     pub(crate) fn remove(&self, alloc: &AllocId, task: &str) -> bool {
-        self.members().remove(&(alloc.clone(), task.to_owned())).is_some_and(|member| !member.reserved.is_empty())
+        self.tasks().remove(&(alloc.clone(), task.to_owned())).is_some_and(|entry| !entry.reserved.is_empty())
     }
 
     /// Gives all unreserved cores to the tasks that share cores. Blocks.
     pub(crate) fn rebalance(&self) {
-        self.reassign(&mut self.members());
+        self.reassign(&mut self.tasks());
     }
 
-    fn reassign(&self, members: &mut BTreeMap<Key, Member>) {
-        let shared = self.shared(members);
-        for ((alloc, task), member) in members.iter_mut().filter(|(_, member)| member.reserved.is_empty()) {
-            let shared = intersect(&shared, &member.cpuset);
-            let Some(process) = member.process.as_ref().filter(|_| member.assigned.as_ref() != Some(&shared)) else { continue };
+    fn reassign(&self, tasks: &mut BTreeMap<Key, TaskCores>) {
+        let shared = self.shared(tasks);
+        for ((alloc, task), entry) in tasks.iter_mut().filter(|(_, entry)| entry.reserved.is_empty()) {
+            let shared = intersect(&shared, &entry.cpuset);
+            let Some(process) = entry.process.as_ref().filter(|_| entry.assigned.as_ref() != Some(&shared)) else { continue };
             match process.set_cpus(&shared) {
-                Ok(()) => member.assigned = Some(shared.clone()),
+                Ok(()) => entry.assigned = Some(shared.clone()),
                 Err(error) => tracing::warn!(%alloc, %task, %error, "failed to move a task off reserved cores"),
             }
         }
     }
 
     /// The cores for tasks without reserved cores. An empty list means all cores of the machine.
-    fn shared(&self, members: &BTreeMap<Key, Member>) -> Vec<u16> {
-        let is_free = |core: &&u16| !members.values().any(|member| member.reserved.contains(core));
+    fn shared(&self, tasks: &BTreeMap<Key, TaskCores>) -> Vec<u16> {
+        let is_free = |core: &&u16| !tasks.values().any(|entry| entry.reserved.contains(core));
         let free: Vec<u16> = self.all.iter().filter(is_free).copied().collect();
         // Tasks need somewhere to run even when every core is reserved.
         let assigned = if free.is_empty() { self.all.clone() } else { free };

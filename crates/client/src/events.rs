@@ -67,14 +67,14 @@ pub(crate) enum Event {
     },
     Exited(String, Exit),
     /// The result of the check with this ID.
-    Checked(String, CheckResult),
+    CheckCompleted(String, CheckResult),
     /// A request for the latest check results.
     GetChecks(oneshot::Sender<floe_api::node::AllocChecks>),
     /// A request to restart or signal running tasks.
-    Act(ActRequest, oneshot::Sender<Result<(), ActError>>),
+    RestartOrSignal(ActRequest, oneshot::Sender<Result<(), ActError>>),
     /// A request for the processes of the running tasks.
     GetProcesses(oneshot::Sender<BTreeMap<String, Arc<TaskProcess>>>),
-    Cleaned,
+    CleanedUp,
 }
 
 /// An event from a task's templates or credentials.
@@ -83,7 +83,7 @@ pub(crate) enum TemplateEvent {
     /// A message for the task's events.
     Message(String),
     /// A token could not be obtained or renewed.
-    Token(String),
+    TokenError(String),
 
     /// The rendered output changed while the task is running.
     Changed {

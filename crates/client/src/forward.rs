@@ -45,7 +45,7 @@ impl Allocations for NodeAllocations {
 fn output(source: Source<'_>) -> TaskOutput {
     let Source { node, alloc, task, .. } = source;
     let labels = if task.config.contains_key("labels") { labels(task, &TaskEnv::new(source, &Paths::default())) } else { BTreeMap::new() };
-    let about = LogSource {
+    let log_source = LogSource {
         node: node.name.clone(),
         namespace: alloc.namespace.to_string(),
         job: alloc.submitted_job_id().to_string(),
@@ -55,7 +55,7 @@ fn output(source: Source<'_>) -> TaskOutput {
         labels,
     };
     let max_file_bytes = crate::task::spec::max_log_file_bytes(task);
-    TaskOutput { stem: file_name(&task.name), max_file_bytes, source: Arc::new(about) }
+    TaskOutput { stem: file_name(&task.name), max_file_bytes, source: Arc::new(log_source) }
 }
 
 /// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one) before their directories are removed.
@@ -63,7 +63,7 @@ pub(crate) async fn flush(forwarders: &Forwarders, registry: &Registry, only: Op
     let is_selected = |id: &AllocId| only.is_none_or(|only| only == id);
     let terminal: Vec<AllocId> =
         registry.read().iter().filter(|(id, entry)| is_selected(id) && entry.runner.is_finished()).map(|(id, _)| id.clone()).collect();
-    forwarders.finish(&terminal, FLUSH_TIMEOUT).await;
+    forwarders.wait_until_sent(&terminal, FLUSH_TIMEOUT).await;
 }
 
 /// A forwarder's status as metrics.

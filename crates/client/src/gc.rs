@@ -37,12 +37,12 @@ impl Collector {
     /// Removes the directories of one terminal allocation, or of all. Returns the number of allocations.
     pub(crate) async fn collect(&self, only: Option<AllocId>, reason: &str) -> Result<usize, NodeError> {
         let _guard = self.dirs_lock.lock().await;
-        self.record(only.as_ref(), reason);
+        self.record_reason(only.as_ref(), reason);
         collect(self.registry.clone(), self.host.paths.clone(), only).await
     }
 
     /// Records why the directory of `only`, or of all terminal allocations, is about to be removed.
-    fn record(&self, only: Option<&AllocId>, reason: &str) {
+    fn record_reason(&self, only: Option<&AllocId>, reason: &str) {
         let entries = self.registry.read();
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         reasons.retain(|id, _| entries.contains_key(id));
@@ -51,7 +51,7 @@ impl Collector {
     }
 
     /// Explains why a terminal allocation has no directory; `None` if it has one or is live.
-    pub(crate) fn explain(&self, entry: &Entry) -> Option<String> {
+    pub(crate) fn missing_dir_reason(&self, entry: &Entry) -> Option<String> {
         let id = &entry.alloc.id;
         if !entry.runner.is_finished() || self.host.paths.alloc(id).root.exists() {
             return None;

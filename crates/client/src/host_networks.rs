@@ -60,11 +60,12 @@ impl HostNetwork {
 }
 
 /// Each host network with its current address.
-pub(crate) type Resolved = Vec<(HostNetworkInfo, Option<String>)>;
+pub(crate) type ResolvedNetworks = Vec<(HostNetworkInfo, Option<String>)>;
 
 impl HostNetworks {
-    pub(crate) fn resolve(&self, bridge: &str) -> Resolved {
-        let addresses = if self.named.is_empty() { Vec::new() } else { [interfaces::interfaces(), interfaces::ipv6_interfaces()].concat() };
+    pub(crate) fn resolve(&self, bridge: &str) -> ResolvedNetworks {
+        let addresses =
+            if self.named.is_empty() { Vec::new() } else { [interfaces::ipv4_addresses(), interfaces::ipv6_addresses()].concat() };
         let resolve = |(name, network): (&String, &HostNetwork)| {
             let found = network.find(&addresses, bridge);
             let interface = match &network.interface {
@@ -78,7 +79,7 @@ impl HostNetworks {
         self.named.iter().map(resolve).collect()
     }
 
-    pub(crate) fn write_into(&self, resolved: &Resolved, node: &mut Node) {
+    pub(crate) fn write_into(&self, resolved: &ResolvedNetworks, node: &mut Node) {
         node.attributes.insert(BIND_WILDCARD.to_owned(), self.binds_wildcard.to_string());
         for (info, address) in resolved {
             node.host_networks.insert(info.name.clone(), info.clone());
@@ -98,7 +99,7 @@ impl HostNetworks {
             return;
         };
         if node.attributes.insert(EXPOSED_ADDRESS.to_owned(), address.clone()).is_none() {
-            tracing::warn!("the ports of allocations answer on the public address {address}: {}", host_network::how_to_keep_private(node));
+            tracing::warn!("the ports of allocations answer on the public address {address}: {}", host_network::private_ports_advice(node));
         }
     }
 
@@ -106,7 +107,7 @@ impl HostNetworks {
         if !self.is_address_explicit && host_network::has_public_default(node) {
             return host_network::address(node, "").map(str::to_owned);
         }
-        let mapped = if self.binds_wildcard && !self.is_wildcard_explicit { interfaces::interfaces() } else { Vec::new() };
+        let mapped = if self.binds_wildcard && !self.is_wildcard_explicit { interfaces::ipv4_addresses() } else { Vec::new() };
         mapped.into_iter().map(|address| address.ip).find(|ip| host_network::is_public(ip))
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct Address {
 
 /// Picks the configured address, else that of the default route's interface, else the first non-loopback address, else loopback.
 pub(crate) fn address(configured: Option<IpAddr>) -> Address {
-    let all = interfaces();
+    let all = ipv4_addresses();
     let default = default_interface();
     let found = match configured {
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),
@@ -31,7 +31,7 @@ pub(crate) fn address(configured: Option<IpAddr>) -> Address {
 }
 
 /// The IPv6 addresses that ports can be published on.
-pub(crate) fn ipv6_interfaces() -> Vec<Address> {
+pub(crate) fn ipv6_addresses() -> Vec<Address> {
     let all = getifaddrs().into_iter().flatten();
     all.filter_map(|i| {
         let ip = Some(i.address?.as_sockaddr_in6()?.ip()).filter(|ip| !ip.is_unicast_link_local())?;
@@ -42,7 +42,7 @@ pub(crate) fn ipv6_interfaces() -> Vec<Address> {
 }
 
 /// The IPv4 addresses.
-pub(crate) fn interfaces() -> Vec<Address> {
+pub(crate) fn ipv4_addresses() -> Vec<Address> {
     let Ok(all) = getifaddrs() else { return Vec::new() };
     all.filter_map(|i| {
         let ip = i.address?.as_sockaddr_in()?.ip();

@@ -29,11 +29,11 @@ pub(crate) struct Cursor {
 }
 
 /// The sorted numbers of one stream's log files.
-fn numbers(dir: &LogDir, stem: &str) -> io::Result<Vec<u64>> {
+fn file_numbers(dir: &LogDir, stem: &str) -> io::Result<Vec<u64>> {
     let number = |name: &String| name.strip_prefix(stem)?.strip_prefix('.')?.parse().ok();
-    let mut numbers: Vec<u64> = dir.names()?.iter().filter_map(number).collect();
-    numbers.sort_unstable();
-    Ok(numbers)
+    let mut file_numbers: Vec<u64> = dir.names()?.iter().filter_map(number).collect();
+    file_numbers.sort_unstable();
+    Ok(file_numbers)
 }
 
 fn open(dir: &LogDir, stem: &str, number: u64) -> io::Result<File> {
@@ -47,9 +47,9 @@ impl Cursor {
     /// Opens at `offset` bytes from the start or the end of the concatenated files. Returns `None` if there is no file yet.
     pub(crate) fn open(root: &Path, logs: &str, stem: String, offset: u64, from_end: bool) -> io::Result<Option<Cursor>> {
         let Some(dir) = LogDir::open(root, Path::new(logs))? else { return Ok(None) };
-        let numbers = numbers(&dir, &stem)?;
+        let file_numbers = file_numbers(&dir, &stem)?;
         let mut sizes = Vec::new();
-        for number in numbers {
+        for number in file_numbers {
             // Rotation may just have deleted the file.
             if let Ok(file) = open(&dir, &stem, number) {
                 sizes.push((number, file.metadata()?.len(), file));
@@ -79,7 +79,7 @@ impl Cursor {
                 let file = format!("{}.{}", self.stem, self.number);
                 return Ok(Some(LogPiece { file, offset: self.offset, data: Bytes::from(buffer) }));
             }
-            let later = numbers(&self.dir, &self.stem)?.into_iter().find(|n| *n > self.number);
+            let later = file_numbers(&self.dir, &self.stem)?.into_iter().find(|n| *n > self.number);
             let Some(next) = later else { return Ok(None) };
             // First read anything written to this file between the read above and the rotation.
             let len = self.file.metadata()?.len();
@@ -173,13 +173,13 @@ mod tests {
     #[test]
     fn symlink_swap_race_leaks_nothing() {
         let (dir, outside) = (files(&[]), files(&[(0, "secret")]));
-        let at = |name: &str| dir.path().join(name);
-        fs::create_dir(at("logs")).unwrap();
-        fs::write(at("logs/t.stdout.0"), "own").unwrap();
-        std::os::unix::fs::symlink(outside.path(), at("link")).unwrap();
-        std::os::unix::fs::symlink(outside.path().join("t.stdout.0"), at("logs/link")).unwrap();
-        for (own, link) in [("logs", "link"), ("logs/t.stdout.0", "logs/link")] {
-            while_swapped(&at(own), &at(link), || {
+        let path = |name: &str| dir.path().join(name);
+        fs::create_dir(path("logs")).unwrap();
+        fs::write(path("logs/t.stdout.0"), "own").unwrap();
+        std::os::unix::fs::symlink(outside.path(), path("link")).unwrap();
+        std::os::unix::fs::symlink(outside.path().join("t.stdout.0"), path("logs/link")).unwrap();
+        for (real, link) in [("logs", "link"), ("logs/t.stdout.0", "logs/link")] {
+            while_swapped(&path(real), &path(link), || {
                 let chunk = Cursor::open(dir.path(), "logs", "t.stdout".to_owned(), 0, false).unwrap().and_then(|mut c| c.read().unwrap());
                 chunk.is_some_and(|chunk| chunk.data == "own" || panic!("{chunk:?}"))
             });

@@ -45,7 +45,7 @@ impl Owner {
 
 /// Why an artifact could not be installed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PlaceError {
+pub(crate) enum InstallError {
     #[error(transparent)]
     Write(#[from] WriteError),
     #[error("{path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR | Errno::EEXIST) { " (something else of this name is in the way)" } else { "" })]
@@ -77,8 +77,8 @@ pub(crate) fn split_destination(relative: &str) -> Result<Vec<&OsStr>, WriteErro
 
 /// Moves `from`, a directory's contents or a single file, to `relative` beneath `base`. Existing directories are merged, and existing files
 /// are replaced.
-pub(crate) fn install(from: &Path, base: &Path, relative: &str, owner: Owner) -> Result<(), PlaceError> {
-    let syscall_error = |source| PlaceError::Syscall { path: relative.to_owned(), source };
+pub(crate) fn install(from: &Path, base: &Path, relative: &str, owner: Owner) -> Result<(), InstallError> {
+    let syscall_error = |source| InstallError::Syscall { path: relative.to_owned(), source };
     let open = |path: &Path| {
         nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(syscall_error)
     };
@@ -111,8 +111,8 @@ struct Installer {
     remaining: u64,
 }
 
-fn syscall_error(name: &OsStr) -> impl Fn(Errno) -> PlaceError + '_ {
-    move |source| PlaceError::Syscall { path: name.to_string_lossy().into_owned(), source }
+fn syscall_error(name: &OsStr) -> impl Fn(Errno) -> InstallError + '_ {
+    move |source| InstallError::Syscall { path: name.to_string_lossy().into_owned(), source }
 }
 
 impl Installer {
@@ -121,7 +121,7 @@ impl Installer {
     }
 
     /// Opens a subdirectory on the task's side, creating it if it is missing.
-    fn ensure_dir(&self, parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
+    fn ensure_dir(&self, parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, InstallError> {
         let created = match mkdirat(parent.as_fd(), name, Mode::from_bits_truncate(0o755)) {
             Ok(()) => true,
             Err(Errno::EEXIST) => false,
@@ -137,26 +137,26 @@ impl Installer {
     }
 
     /// Validates the whole tree before anything is moved.
-    fn validate(&mut self, from: &OwnedFd, depth: usize) -> Result<(), PlaceError> {
+    fn validate(&mut self, from: &OwnedFd, depth: usize) -> Result<(), InstallError> {
         if depth > MAX_DEPTH {
-            return Err(PlaceError::TooDeep);
+            return Err(InstallError::TooDeep);
         }
         for (name, kind) in entries(from)? {
-            self.remaining = self.remaining.checked_sub(1).ok_or(PlaceError::TooManyEntries)?;
+            self.remaining = self.remaining.checked_sub(1).ok_or(InstallError::TooManyEntries)?;
             if kind == SFlag::S_IFDIR {
                 self.validate(&open_subdir(from, &name)?, depth + 1)?;
             } else if kind == SFlag::S_IFLNK {
                 let target = readlinkat(from, name.as_os_str()).map_err(syscall_error(&name))?;
                 if !stays_inside(Path::new(&target), depth) {
                     let target = target.to_string_lossy().into_owned();
-                    return Err(PlaceError::SymlinkEscape { path: name.to_string_lossy().into_owned(), target });
+                    return Err(InstallError::SymlinkEscape { path: name.to_string_lossy().into_owned(), target });
                 }
             }
         }
         Ok(())
     }
 
-    fn merge(&self, from: &OwnedFd, to: &OwnedFd) -> Result<(), PlaceError> {
+    fn merge(&self, from: &OwnedFd, to: &OwnedFd) -> Result<(), InstallError> {
         for (name, kind) in entries(from)? {
             match kind {
                 SFlag::S_IFDIR => self.merge(&open_subdir(from, &name)?, &self.ensure_dir(to, &name)?)?,
@@ -168,7 +168,7 @@ impl Installer {
         Ok(())
     }
 
-    fn file(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd, new_name: &OsStr) -> Result<(), PlaceError> {
+    fn file(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd, new_name: &OsStr) -> Result<(), InstallError> {
         let failed = syscall_error(new_name);
         let file = open_beneath(from, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()).map_err(&failed)?;
         let stat = fstat(&file).map_err(&failed)?;
@@ -190,19 +190,19 @@ impl Installer {
     }
 
     /// Copies a file to another file system, namely the task's secrets directory.
-    fn copy_file(&self, file: File, mode: u32, to: &OwnedFd, name: &OsStr) -> Result<(), PlaceError> {
+    fn copy_file(&self, file: File, mode: u32, to: &OwnedFd, name: &OsStr) -> Result<(), InstallError> {
         let display_name = name.to_string_lossy();
         let mut content = Vec::new();
         let read = file.take(MAX_COPIED_BYTES + 1).read_to_end(&mut content);
         read.map_err(|source| WriteError::Io { path: display_name.clone().into_owned(), source })?;
         if content.len() as u64 > MAX_COPIED_BYTES {
-            return Err(PlaceError::TooLarge(display_name.into_owned()));
+            return Err(InstallError::TooLarge(display_name.into_owned()));
         }
         let attributes = Attributes { mode, uid: Some(self.owner.uid), gid: Some(self.owner.gid) };
         Ok(replace(to, name, &content, attributes, &display_name)?)
     }
 
-    fn copy_symlink(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd) -> Result<(), PlaceError> {
+    fn copy_symlink(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd) -> Result<(), InstallError> {
         let failed = syscall_error(name);
         let target = readlinkat(from, name).map_err(&failed)?;
         match unlinkat(to, name, UnlinkatFlags::NoRemoveDir) {
@@ -215,12 +215,12 @@ impl Installer {
     }
 }
 
-fn open_subdir(dir: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
+fn open_subdir(dir: &OwnedFd, name: &OsStr) -> Result<OwnedFd, InstallError> {
     open_beneath(dir, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(syscall_error(name))
 }
 
 /// Lists a directory's entries with their file types.
-fn entries(dir: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
+fn entries(dir: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, InstallError> {
     let here = OsStr::new(".");
     // Use a separate descriptor, because listing advances its offset.
     let mut listing = Dir::from_fd(open_subdir(dir, here)?).map_err(syscall_error(here))?;

@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(kinds(&none, vec![alloc("a", 5, lost)]), Vec::<&str>::new());
         assert_eq!(kinds(&known(false), vec![alloc("a", 6, |_| {})]), ["update"]);
         assert_eq!(kinds(&known(false), vec![alloc("a", 5, |_| {})]), Vec::<&str>::new());
-        assert_eq!(kinds(&known(false), vec![alloc("a", 4, |_| {})]), ["update"], "a restore brought it back");
+        assert_eq!(kinds(&known(false), vec![alloc("a", 4, |_| {})]), ["update"], "a snapshot restore brought back an older index");
         assert_eq!(kinds(&known(false), vec![alloc("a", 6, stopped)]), ["stop"]);
         assert_eq!(kinds(&known(false), vec![alloc("a", 6, lost)]), ["stop"]);
         assert_eq!(kinds(&known(true), vec![alloc("a", 6, stopped)]), Vec::<&str>::new());

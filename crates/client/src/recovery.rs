@@ -70,11 +70,11 @@ pub fn last_node_id(data: &Path) -> Option<NodeId> {
 ///
 /// # Errors
 /// When the agent still runs, or a task cannot be stopped.
-pub fn retire(folder: &DataDir) -> Result<usize, String> {
-    let data = folder.path();
+pub fn prepare_reset(data_dir: &DataDir) -> Result<usize, String> {
+    let data = data_dir.path();
     if data.join(STATE_FILE).exists() {
         // If the database is damaged, the manifest that the agent last wrote stays.
-        let saved = LocalState::open(folder).and_then(|state| save_manifest(&state, data));
+        let saved = LocalState::open(data_dir).and_then(|state| save_manifest(&state, data));
         // Client-only agents of older builds lock the database but not the directory.
         if let Err(error @ LocalError::InUse { .. }) = saved {
             return Err(error.to_string());
@@ -90,10 +90,10 @@ pub fn retire(folder: &DataDir) -> Result<usize, String> {
 /// If a task cannot be killed.
 pub fn kill_leftovers(data: &std::path::Path) -> Result<usize, String> {
     let paths = NodePaths::new(data);
-    let left = floe_runtime::reap_leftovers(paths.shims(), &BTreeSet::new()).map_err(|e| floe_errors::chain(&e))?;
+    let leftovers = floe_runtime::destroy_unknown_tasks(paths.shims(), &BTreeSet::new()).map_err(|e| floe_errors::chain(&e))?;
     floe_runtime::remove_private_mount(paths.allocs()).map_err(|e| floe_errors::chain(&e))?;
-    match left.failed.first() {
+    match leftovers.failed.first() {
         Some((task, error)) => Err(format!("end task {task}: {error}")),
-        None => Ok(left.destroyed.len()),
+        None => Ok(leftovers.destroyed.len()),
     }
 }

@@ -131,10 +131,10 @@ impl RunnerHandle {
     }
 
     /// Restarts or signals tasks. A restart returns when the old processes have exited.
-    pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
+    pub(crate) async fn restart_or_signal(&self, request: ActRequest) -> Result<(), ActError> {
         let terminal = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
         let (reply, response) = oneshot::channel();
-        match self.events.send(Event::Act(request, reply)).await {
+        match self.events.send(Event::RestartOrSignal(request, reply)).await {
             Ok(()) => response.await.unwrap_or(Err(terminal)),
             Err(_) => Err(terminal),
         }

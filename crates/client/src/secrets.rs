@@ -12,12 +12,12 @@ use std::{
 const DEFAULT_SECRETS_MB: u64 = 1;
 
 /// The directory for a task's tokens and leases, relative to the task's directory. It is in memory, and not visible to any task.
-pub(crate) const CREDENTIALS: &str = "private/credentials";
+pub(crate) const CREDENTIALS_DIR: &str = "private/credentials";
 const CREDENTIALS_BYTES: u64 = 32 << 20;
 
-/// Mounts [`CREDENTIALS`], unless it is mounted. Call [`mount`] first.
+/// Mounts [`CREDENTIALS_DIR`], unless it is mounted. Call [`mount`] first.
 pub(crate) fn mount_credentials(task_dir: &Path) -> Result<(), String> {
-    let dir = task_dir.join(CREDENTIALS);
+    let dir = task_dir.join(CREDENTIALS_DIR);
     fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;
     floe_runtime::mount_secrets(&dir, CREDENTIALS_BYTES).map(drop).map_err(|e| floe_errors::chain(&e))
 }
@@ -52,7 +52,7 @@ pub(crate) fn unmount(paths: &NodePaths, alloc: &AllocId) {
     let root = paths.alloc(alloc).root;
     // An allocation without directories has no secrets.
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
-        for dir in ["secrets", CREDENTIALS].map(|name| entry.path().join(name)) {
+        for dir in ["secrets", CREDENTIALS_DIR].map(|name| entry.path().join(name)) {
             // Skip the shared `alloc` directory: tasks can write to it, so a path in it may be a symlink to anywhere.
             if entry.file_name() != "alloc"
                 && let Err(error) = floe_runtime::unmount_secrets(&dir)

@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The maximum number of open connections per task. Further ones wait.
 const MAX_CONNECTIONS: usize = 32;
 /// The pause after a failed accept, such as when file descriptors run out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(500);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A connection from a task.
 pub struct TaskConnection {
@@ -71,7 +71,7 @@ async fn accept(listener: UnixListener, agent: mpsc::Sender<TaskConnection>, tas
             Ok((stream, _)) => drop(agent.send(TaskConnection { stream, task_ended: task_ended.clone(), _slot: slot }).await),
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a task API connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -83,15 +83,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_link_is_replaced_and_connections_are_bounded() {
+    async fn symlink_is_replaced_and_connections_are_limited() {
         let dir = tempfile::tempdir().unwrap();
-        let (victim, path) = (dir.path().join("victim"), dir.path().join(API_SOCKET));
-        fs::write(&victim, "").unwrap();
-        let before = fs::metadata(&victim).unwrap().permissions();
-        std::os::unix::fs::symlink(&victim, &path).unwrap();
+        let (target, path) = (dir.path().join("victim"), dir.path().join(API_SOCKET));
+        fs::write(&target, "").unwrap();
+        let before = fs::metadata(&target).unwrap().permissions();
+        std::os::unix::fs::symlink(&target, &path).unwrap();
         let (agent, mut connections) = mpsc::channel(1);
         let _listening = listen(dir.path(), agent).unwrap();
-        assert_eq!(fs::metadata(&victim).unwrap().permissions(), before);
+        assert_eq!(fs::metadata(&target).unwrap().permissions(), before);
         let mut open = Vec::new();
         for _ in 0..MAX_CONNECTIONS {
             open.push((UnixStream::connect(&path).await.unwrap(), connections.recv().await.unwrap()));

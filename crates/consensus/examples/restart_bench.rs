@@ -56,7 +56,7 @@ fn config(dir: &Path) -> Config {
 async fn bench(dir: &Path, count: u64) {
     let server = Consensus::open(config(dir)).await.unwrap();
     let start = Instant::now();
-    fill(&server, count).await;
+    populate(&server, count).await;
     println!("filled with {count} allocations in {:.1?}", start.elapsed());
     let start = Instant::now();
     server.snapshot().await.unwrap();
@@ -74,7 +74,7 @@ async fn restart(dir: &Path) {
     server.shutdown().await;
 }
 
-async fn fill(server: &Consensus, count: u64) {
+async fn populate(server: &Consensus, count: u64) {
     let task = Task { name: "server".to_owned(), driver: "exec".to_owned(), ..Task::default() };
     let group = TaskGroup { name: "web".to_owned(), count: Some(1), tasks: vec![task], ..TaskGroup::default() };
     let job = |n: u64| Job {

@@ -86,7 +86,7 @@ async fn bench_idle(server: &Consensus) {
 async fn bench(dir: &Path, proposers: usize) {
     let address = ServerAddress::new("bench".to_owned(), "127.0.0.1:4647".to_owned());
     let server = Consensus::open(Config::single("bench".to_owned().into(), DataDir::open(dir).unwrap(), address)).await.unwrap();
-    place(&server).await;
+    place_alloc(&server).await;
     let before = server.status().log.commits;
     let started = Instant::now();
     let tasks: Vec<_> = (0..proposers)
@@ -125,7 +125,7 @@ async fn bench(dir: &Path, proposers: usize) {
 }
 
 /// Registers a node and places an allocation on it, so that status updates change the state.
-async fn place(server: &Consensus) {
+async fn place_alloc(server: &Consensus) {
     let task = Task { name: "server".to_owned(), driver: "exec".to_owned(), ..Task::default() };
     let group = TaskGroup { name: "web".to_owned(), count: Some(1), tasks: vec![task], ..TaskGroup::default() };
     let job = Job { id: "web".into(), name: "web".to_owned(), namespace: "default".into(), task_groups: vec![group], ..Job::default() };

@@ -74,10 +74,10 @@ mod tests {
     use std::sync::atomic::AtomicU32;
     use tokio::time::{Instant, sleep};
 
-    const SLOW: Duration = Duration::from_millis(1);
+    const LATENCY: Duration = Duration::from_millis(1);
 
     /// Builds a request that returns its sequence number after a delay.
-    fn counted(counter: &Arc<AtomicU32>, delay: Duration) -> impl FnOnce() -> BoxFuture<'static, u32> + Send + 'static {
+    fn numbered_request(counter: &Arc<AtomicU32>, delay: Duration) -> impl FnOnce() -> BoxFuture<'static, u32> + Send + 'static {
         let counter = Arc::clone(counter);
         move || {
             let request = counter.fetch_add(1, Ordering::SeqCst);
@@ -88,36 +88,36 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_request_only_until_it_starts() {
         let (coalescer, counter) = (Coalescer::default(), Arc::default());
-        let mut first = coalescer.send(counted(&counter, SLOW));
-        let joins_first = coalescer.send(counted(&counter, SLOW));
+        let mut first = coalescer.send(numbered_request(&counter, LATENCY));
+        let joins_first = coalescer.send(numbered_request(&counter, LATENCY));
         assert!(poll!(&mut first).is_pending(), "the request has started");
-        let later: Vec<_> = (0..64).map(|_| coalescer.send(counted(&counter, SLOW))).collect();
+        let later: Vec<_> = (0..64).map(|_| coalescer.send(numbered_request(&counter, LATENCY))).collect();
         assert_eq!((first.await, joins_first.await), (0, 0));
         assert_eq!(join_all(later).await, [1; 64]);
-        assert_eq!(coalescer.send(counted(&counter, SLOW)).await, 2);
+        assert_eq!(coalescer.send(numbered_request(&counter, LATENCY)).await, 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_request_delays_the_next_only_briefly() {
         let (coalescer, counter) = (Coalescer::default(), Arc::default());
-        let mut slow = coalescer.send(counted(&counter, Duration::from_secs(10)));
+        let mut slow = coalescer.send(numbered_request(&counter, Duration::from_secs(10)));
         assert!(poll!(&mut slow).is_pending());
         let start = Instant::now();
-        assert_eq!(coalescer.send(counted(&counter, SLOW)).await, 1);
+        assert_eq!(coalescer.send(numbered_request(&counter, LATENCY)).await, 1);
         assert!(start.elapsed() < 3 * MAX_DELAY, "{:?}", start.elapsed());
     }
 
     #[tokio::test(start_paused = true)]
     async fn request_survives_its_initiator() {
         let (coalescer, counter) = (Coalescer::default(), Arc::default());
-        let mut initiator = coalescer.send(counted(&counter, SLOW));
+        let mut initiator = coalescer.send(numbered_request(&counter, LATENCY));
         assert!(poll!(&mut initiator).is_pending());
-        let mut waiting = coalescer.send(counted(&counter, SLOW));
-        let joins_waiting = coalescer.send(counted(&counter, SLOW));
+        let mut waiting = coalescer.send(numbered_request(&counter, LATENCY));
+        let joins_waiting = coalescer.send(numbered_request(&counter, LATENCY));
         assert!(poll!(&mut waiting).is_pending());
         drop((initiator, waiting));
         assert_eq!(joins_waiting.await, 1, "the second request completes after both initiators were dropped");
-        drop(coalescer.send(counted(&counter, SLOW)));
-        assert_eq!(coalescer.send(counted(&counter, SLOW)).await, 2, "a request without waiters never starts");
+        drop(coalescer.send(numbered_request(&counter, LATENCY)));
+        assert_eq!(coalescer.send(numbered_request(&counter, LATENCY)).await, 2, "a request without waiters never starts");
     }
 }

@@ -17,7 +17,7 @@ const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 /// MessagePack marker for a map with two entries.
-const MAP_OF_TWO: u8 = 0x82;
+const MSGPACK_FIXMAP_2: u8 = 0x82;
 /// Maximum size of a record excluding its command, in bytes.
 pub(crate) const RECORD_OVERHEAD: usize = 64;
 
@@ -75,7 +75,7 @@ pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, Enco
     let fail = |source| EncodeError { what: "log entry", source };
     let mut payload = Vec::with_capacity(command.len() + RECORD_OVERHEAD);
     payload.push(COMMAND);
-    payload.push(MAP_OF_TWO);
+    payload.push(MSGPACK_FIXMAP_2);
     let mut write = |key: &str, stamp: Option<Stamp>| {
         let mut serializer = rmp_serde::Serializer::new(&mut payload).with_struct_map();
         key.serialize(&mut serializer)?;

@@ -1,7 +1,8 @@
 //! Server configuration and limits.
 
 use crate::{
-    Clock, Entropy, NoTransport, OpenError, OsEntropy, ServerAddress, ServerId, SystemClock, Timings, Transport, divergence::CHECK_ENTRIES,
+    Clock, Entropy, NoTransport, OpenError, OsEntropy, ServerAddress, ServerId, SystemClock, Timings, Transport,
+    divergence::DIGEST_CHECK_INTERVAL,
 };
 use floe_state::{State, command::CLUSTER_VERSION};
 use floe_store::DataDir;
@@ -64,10 +65,10 @@ pub struct Config {
     pub log_entries_kept: u64,
     /// Snapshot bytes per RPC; [`SNAPSHOT_CHUNK_BYTES`] except in tests. At least one.
     pub snapshot_chunk_bytes: usize,
-    /// Entries between state digest comparisons; [`CHECK_ENTRIES`] except in tests. Must be the same on all servers.
-    pub check_entries: u64,
+    /// Entries between state digest comparisons; [`DIGEST_CHECK_INTERVAL`] except in tests. Must be the same on all servers.
+    pub digest_check_interval: u64,
     /// Highest cluster version that this server supports; [`CLUSTER_VERSION`] unless a test simulates an older server.
-    pub known_version: u32,
+    pub supported_version: u32,
     /// Applies an entry to the state; [`State::apply`] unless a test simulates a faulty server.
     pub apply: Apply,
     /// Transport for RPCs between servers.
@@ -90,8 +91,8 @@ impl Config {
             snapshot_entries: SNAPSHOT_ENTRIES,
             log_entries_kept: LOG_ENTRIES_KEPT,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
-            check_entries: CHECK_ENTRIES,
-            known_version: CLUSTER_VERSION,
+            digest_check_interval: DIGEST_CHECK_INTERVAL,
+            supported_version: CLUSTER_VERSION,
             apply: State::apply,
             transport: Arc::new(NoTransport),
             clock: Arc::new(SystemClock),
@@ -125,7 +126,7 @@ impl Config {
         }
     }
 
-    pub(crate) fn raft(&self) -> Result<openraft::Config, OpenError> {
+    pub(crate) fn openraft_config(&self) -> Result<openraft::Config, OpenError> {
         self.validate()?;
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let timings = &self.timings;

@@ -1,7 +1,7 @@
 //! Detects state divergence between servers. Performs no I/O.
 //!
-//! Every [`CHECK_ENTRIES`] entries, each voter reports its state digest at that entry through the log. All servers therefore see the same
-//! reports, and the leader's report has no special weight. The state held by a majority of voters is authoritative:
+//! Every [`DIGEST_CHECK_INTERVAL`] entries, each voter reports its state digest at that entry through the log. All servers therefore see
+//! the same reports, and the leader's report has no special weight. The state held by a majority of voters is authoritative:
 //!
 //! | reports for one entry | result |
 //! |---|---|
@@ -21,7 +21,7 @@ use floe_state::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Number of entries between state comparisons.
-pub const CHECK_ENTRIES: u64 = 1_000;
+pub const DIGEST_CHECK_INTERVAL: u64 = 1_000;
 /// Number of recent comparisons to retain. Reports for older ones are ignored.
 const HISTORY_LEN: usize = 8;
 
@@ -134,12 +134,12 @@ fn verify(own: &DigestReport, reports: &Reports, voters: &BTreeSet<ServerId>) ->
     for report in comparable() {
         *counts.entry(report.digest).or_default() += 1;
     }
-    let Some((leading, agreed)) = counts.iter().max_by_key(|(_, count)| **count).map(|(d, count)| (*d, *count)) else { return Ok(()) };
+    let Some((most_common, agreed)) = counts.iter().max_by_key(|(_, count)| **count).map(|(d, count)| (*d, *count)) else { return Ok(()) };
     let (index, voters, majority) = (own.index, voters.len(), voters.len() / 2 + 1);
     let others = |digest: Option<Digest>| comparable().filter(move |r| digest.is_none_or(|d| r.digest == d));
     if agreed >= majority {
-        let divergence = || Divergence::Minority { index, agreed, voters, tables: differing_tables(own, others(Some(leading))) };
-        return if leading == own.digest { Ok(()) } else { Err(divergence()) };
+        let divergence = || Divergence::Minority { index, agreed, voters, tables: differing_tables(own, others(Some(most_common))) };
+        return if most_common == own.digest { Ok(()) } else { Err(divergence()) };
     }
     let reported: usize = counts.values().sum();
     let tables = differing_tables(own, others(None));
@@ -210,13 +210,13 @@ mod tests {
 
     #[test]
     fn minority_stops_regardless_of_leader() {
-        for wrong in 0..3 {
+        for diverged in 0..3 {
             let mut servers = [("a", "x"), ("b", "x"), ("c", "x")];
-            servers[wrong].1 = "y";
+            servers[diverged].1 = "y";
             let verdicts = verdicts(&servers, &["a", "b", "c"], &[]);
             for (n, verdict) in verdicts.into_iter().enumerate() {
                 let expected = Divergence::Minority { index: 10, agreed: 2, voters: 3, tables: "refused_agents".to_owned() };
-                assert_eq!(verdict, (n == wrong).then_some(expected));
+                assert_eq!(verdict, (n == diverged).then_some(expected));
             }
         }
     }
@@ -263,11 +263,11 @@ mod tests {
         }
         let (oldest, at_limit) = (due.first().expect("due").clone(), due.get(1).expect("due").clone());
         assert_eq!(due.iter().map(|d| d.index).collect::<Vec<_>>(), (1..=HISTORY_LEN as u64 + 1).map(|n| n * 10).collect::<Vec<_>>());
-        let wrong = |of: &DigestReport| DigestReport { server: "b".to_owned(), digest: Digest::default(), ..of.clone() };
+        let conflicting = |report: &DigestReport| DigestReport { server: "b".to_owned(), digest: Digest::default(), ..report.clone() };
         let voters = set(&["a", "b"]);
         check.on_report(&oldest, &voters).expect("just outside the history");
-        check.on_report(&wrong(&oldest), &voters).expect("just outside the history");
+        check.on_report(&conflicting(&oldest), &voters).expect("just outside the history");
         check.on_report(&at_limit, &voters).expect("own report");
-        assert!(check.on_report(&wrong(&at_limit), &voters).is_err(), "oldest digest in the history");
+        assert!(check.on_report(&conflicting(&at_limit), &voters).is_err(), "oldest digest in the history");
     }
 }

@@ -26,9 +26,9 @@ pub trait Executor {
     /// Spawns a task. A task belongs to the same server as the task that spawned it.
     fn spawn(&self, task: BoxFuture<'static, ()>);
     /// Runs blocking work, immediately or when the simulation schedules it. The work is dropped if the server crashes first.
-    fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
-    /// Whether to drop the next [`blocking_expendable`] work item, to simulate a panic in its thread.
-    fn drops_work(&self) -> bool;
+    fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+    /// Whether to drop the next [`blocking_retryable`] work item, to simulate a panic in its thread.
+    fn should_drop_work(&self) -> bool;
     /// A random number.
     fn random(&self) -> u64;
 }
@@ -55,7 +55,7 @@ impl Drop for ExecutorGuard {
     }
 }
 
-fn simulated() -> Option<Rc<dyn Executor>> {
+fn simulated_executor() -> Option<Rc<dyn Executor>> {
     SIMULATED.with_borrow(Clone::clone)
 }
 
@@ -80,9 +80,9 @@ impl From<tokio::task::JoinError> for TaskError {
 }
 
 /// A handle to a running task. Dropping it detaches the task.
-pub struct Task<T>(Running<T>);
+pub struct Task<T>(TaskHandle<T>);
 
-enum Running<T> {
+enum TaskHandle<T> {
     Tokio(JoinHandle<T>),
     Simulated(oneshot::Receiver<T>),
 }
@@ -92,8 +92,8 @@ impl<T> Future for Task<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
-            Running::Tokio(handle) => Pin::new(handle).poll(cx).map_err(TaskError::from),
-            Running::Simulated(result) => Pin::new(result).poll(cx).map_err(|_| TaskError { is_panic: false }),
+            TaskHandle::Tokio(handle) => Pin::new(handle).poll(cx).map_err(TaskError::from),
+            TaskHandle::Simulated(result) => Pin::new(result).poll(cx).map_err(|_| TaskError { is_panic: false }),
         }
     }
 }
@@ -104,11 +104,11 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    let Some(executor) = simulated() else { return Task(Running::Tokio(tokio::spawn(future))) };
+    let Some(executor) = simulated_executor() else { return Task(TaskHandle::Tokio(tokio::spawn(future))) };
     let (sender, receiver) = oneshot::channel();
     // Ignore a send error: the task's handle may have been dropped.
     executor.spawn(Box::pin(async move { drop(sender.send(future.await)) }));
-    Task(Running::Simulated(receiver))
+    Task(TaskHandle::Simulated(receiver))
 }
 
 /// Runs blocking work off the async workers. The work starts immediately, even if the future is never polled. The future fails if the work
@@ -116,11 +116,11 @@ where
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
-    let started = match simulated() {
+    let started = match simulated_executor() {
         None => Either::Left(tokio::task::spawn_blocking(work)),
         Some(executor) => {
             let (sender, receiver) = oneshot::channel();
-            Either::Right((executor.block(Box::new(move || drop(sender.send(work())))), receiver))
+            Either::Right((executor.run_blocking(Box::new(move || drop(sender.send(work())))), receiver))
         }
     };
     async {
@@ -135,17 +135,17 @@ pub fn blocking<T: Send + 'static>(
 }
 
 /// Like [`blocking`], for work that can simply be retried. A simulation may drop it, as if its thread had panicked.
-pub fn blocking_expendable<T: Send + 'static>(
+pub fn blocking_retryable<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
-    let is_dropped = simulated().is_some_and(|executor| executor.drops_work());
+    let is_dropped = simulated_executor().is_some_and(|executor| executor.should_drop_work());
     let done = blocking(move || (!is_dropped).then(work));
     async { done.await?.ok_or(TaskError { is_panic: true }) }
 }
 
 /// A random number that is not part of the replicated state, for example for election timeouts.
 pub(crate) fn random() -> u64 {
-    match simulated() {
+    match simulated_executor() {
         Some(executor) => executor.random(),
         None => getrandom::u64().expect("invariant: the kernel of every system that floe runs on has random numbers"),
     }

@@ -19,10 +19,10 @@ use futures::future::join_all;
 use tokio::time::sleep;
 
 /// Time without a heartbeat after which the leader is probed, in half heartbeat intervals.
-const OVERDUE_HALF_BEATS: u32 = 3;
+const SUSPECT_AFTER_HALF_HEARTBEATS: u32 = 3;
 
 /// A leader that missed heartbeats, identified by its vote.
-struct OverdueLeader {
+struct SuspectedLeader {
     vote: Vote,
     leader: Server,
     /// Total number of voters.
@@ -57,31 +57,31 @@ async fn monitor(server: &Consensus) {
         }
         sleep(interval).await;
         let previous = absent.take();
-        let Some(overdue) = overdue_leader(server) else { continue };
-        if !is_absent(server, &overdue).await {
+        let Some(suspect) = suspected_leader(server) else { continue };
+        if !is_absent(server, &suspect).await {
             continue;
         }
-        let rounds = previous.filter(|(vote, _)| *vote == overdue.vote).map_or(0, |(_, rounds)| rounds.saturating_add(1));
+        let rounds = previous.filter(|(vote, _)| *vote == suspect.vote).map_or(0, |(_, rounds)| rounds.saturating_add(1));
         // Followers take turns, one per round. Campaign only in this server's round.
-        if rounds % (overdue.others.len() + 1) == overdue.rank {
-            campaign(server, &overdue).await;
+        if rounds % (suspect.others.len() + 1) == suspect.rank {
+            campaign(server, &suspect).await;
         }
-        absent = Some((overdue.vote, rounds));
+        absent = Some((suspect.vote, rounds));
     }
 }
 
 /// Starts an election if a majority of voters agrees.
-async fn campaign(server: &Consensus, overdue: &OverdueLeader) {
-    let request = Candidacy { absent: overdue.vote.clone(), last: server.log_end().map(log_id) };
-    let calls = overdue.others.iter().map(|other| server.peers().call(other, Rpc::Candidacy, &request, server.timings().heartbeat));
+async fn campaign(server: &Consensus, suspect: &SuspectedLeader) {
+    let request = Candidacy { absent: suspect.vote.clone(), last: server.last_log_position().map(log_id) };
+    let calls = suspect.others.iter().map(|other| server.peers().call(other, Rpc::Candidacy, &request, server.timings().heartbeat));
     let responses: Vec<Result<bool, CallError>> = join_all(calls).await;
     let agree = 1 + responses.iter().filter(|response| matches!(response, Ok(true))).count();
-    let voters = overdue.voters;
+    let voters = suspect.voters;
     if agree <= voters / 2 {
         return;
     }
-    tracing::info!(leader = %overdue.leader.id, agree, voters, "the leader's process has exited; starting an election");
-    let request = TransferRequest::new(overdue.vote.clone(), server.id().clone(), None);
+    tracing::info!(leader = %suspect.leader.id, agree, voters, "the leader's process has exited; starting an election");
+    let request = TransferRequest::new(suspect.vote.clone(), server.id().clone(), None);
     // The call fails only if the Raft core has stopped, and has no effect if this server follows another leader by now.
     let _stopped = server.raft().handle_transfer_leader(request).await;
 }
@@ -89,15 +89,15 @@ async fn campaign(server: &Consensus, overdue: &OverdueLeader) {
 /// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is at least as up to date as
 /// its own.
 pub(crate) async fn handle_candidacy(server: &Consensus, request: &Candidacy) -> bool {
-    let Some(overdue) = overdue_leader(server).filter(|f| f.vote == request.absent) else { return false };
-    request.last.as_ref().map(position) >= server.log_end() && is_absent(server, &overdue).await
+    let Some(suspect) = suspected_leader(server).filter(|current| current.vote == request.absent) else { return false };
+    request.last.as_ref().map(position) >= server.last_log_position() && is_absent(server, &suspect).await
 }
 
 /// Returns the current leader if this server is a voter that follows it and has not received its heartbeat in time.
-fn overdue_leader(server: &Consensus) -> Option<OverdueLeader> {
+fn suspected_leader(server: &Consensus) -> Option<SuspectedLeader> {
     let timings = server.timings();
     let since_contact = server.peers().since_leader_contact()?;
-    if since_contact < timings.heartbeat / 2 * OVERDUE_HALF_BEATS {
+    if since_contact < timings.heartbeat / 2 * SUSPECT_AFTER_HALF_HEARTBEATS {
         return None;
     }
     let metrics = server.raft().metrics().borrow_watched().clone();
@@ -112,14 +112,14 @@ fn overdue_leader(server: &Consensus) -> Option<OverdueLeader> {
     let rank = followers.iter().position(|id| id == server.id())?;
     let others = followers.iter().filter(|id| *id != server.id()).filter_map(|id| server_of(membership, id)).collect();
     let leader = server_of(membership, &leader)?;
-    Some(OverdueLeader { vote, leader, voters, rank, others })
+    Some(SuspectedLeader { vote, leader, voters, rank, others })
 }
 
 /// Probes the leader and returns whether it has exited or no longer leads that term. Waits at most half a heartbeat: a live leader responds
 /// sooner, and a machine on which the process has exited refuses the connection sooner.
-async fn is_absent(server: &Consensus, overdue: &OverdueLeader) -> bool {
-    let term = overdue.vote.leader_id.term;
-    match server.peers().call::<_, Option<u64>>(&overdue.leader, Rpc::Leads, &(), server.timings().heartbeat / 2).await {
+async fn is_absent(server: &Consensus, suspect: &SuspectedLeader) -> bool {
+    let term = suspect.vote.leader_id.term;
+    match server.peers().call::<_, Option<u64>>(&suspect.leader, Rpc::Leads, &(), server.timings().heartbeat / 2).await {
         Ok(leader_term) => leader_term != Some(term),
         Err(CallError::Absent(_)) => true,
         Err(CallError::Refused(_) | CallError::Unknown(_) | CallError::Removed) => false,

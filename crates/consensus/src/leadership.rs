@@ -8,7 +8,7 @@ use crate::{
     raft_types::{Instant, Raft, ReadPolicy, ServerMetrics, StoredMembership, WatchReceiver},
     stop::StopCell,
 };
-use floe_store::injected::{self, Bug};
+use floe_store::fault_injection::{self, Bug};
 use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 
@@ -93,17 +93,17 @@ impl Tracker {
         server.snapshot_receiver().expire();
         let term = current.vote.leader_id.term;
         let has_contact = if current.state.is_leader() {
-            let unheard = self.time_without_quorum(term);
-            peers.set_muted(should_mute(unheard, server.timings()));
-            unheard < server.timings().election_max
+            let without_quorum = self.time_without_quorum(term);
+            peers.set_replication_paused(should_pause_replication(without_quorum, server.timings()));
+            without_quorum < server.timings().election_max
         } else {
-            peers.set_muted(false);
+            peers.set_replication_paused(false);
             peers.since_leader_contact().is_some_and(|ago| ago <= server.timings().contact_timeout())
         };
         if !has_contact {
             self.confirmed_term = None;
         }
-        let is_confirmed = self.confirmed_term == Some(term) || injected::is_on(Bug::UnconfirmedLeaderActs);
+        let is_confirmed = self.confirmed_term == Some(term) || fault_injection::is_on(Bug::UnconfirmedLeaderActs);
         let is_leader = current.state.is_leader() && is_confirmed;
         let leader = current.current_leader.as_ref().filter(|_| has_contact).and_then(|id| server_of(&current.membership_config, id));
         Leadership { is_leader, leader, term }
@@ -124,8 +124,8 @@ impl Tracker {
 /// Whether a leader that has had no quorum for `without_quorum` should pause replication, so that the other servers can elect a new leader.
 /// A leader that can send but not receive would otherwise be followed forever. openraft pauses heartbeats in alternating periods that are
 /// long enough for an election, but keeps sending entries. This function pauses the entries on the same schedule.
-fn should_mute(unheard: Duration, timings: &Timings) -> bool {
-    let Some(excess) = unheard.checked_sub(timings.election_max) else { return false };
+fn should_pause_replication(without_quorum: Duration, timings: &Timings) -> bool {
+    let Some(excess) = without_quorum.checked_sub(timings.election_max) else { return false };
     (excess.as_nanos() / timings.contact_timeout().as_nanos().max(1)).is_multiple_of(2)
 }
 
@@ -155,15 +155,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_without_quorum_is_muted_in_alternating_periods() {
+    fn leader_without_quorum_pauses_replication_in_alternating_periods() {
         let timings = Timings::default();
         let (lease, period) = (timings.election_max, timings.contact_timeout());
-        let just_before = |span: Duration| span.saturating_sub(Duration::from_nanos(1));
-        assert!(!should_mute(Duration::ZERO, &timings));
-        assert!(!should_mute(just_before(lease), &timings));
-        assert!(should_mute(lease, &timings));
-        assert!(should_mute(just_before(lease + period), &timings));
-        assert!(!should_mute(lease + period, &timings));
-        assert!(should_mute(lease + 2 * period, &timings));
+        let just_before = |duration: Duration| duration.saturating_sub(Duration::from_nanos(1));
+        assert!(!should_pause_replication(Duration::ZERO, &timings));
+        assert!(!should_pause_replication(just_before(lease), &timings));
+        assert!(should_pause_replication(lease, &timings));
+        assert!(should_pause_replication(just_before(lease + period), &timings));
+        assert!(!should_pause_replication(lease + period, &timings));
+        assert!(should_pause_replication(lease + 2 * period, &timings));
     }
 }

@@ -96,7 +96,7 @@ pub use timings::Timings;
 pub use watchers::Subscription;
 
 #[doc(hidden)]
-pub use floe_store::injected;
+pub use floe_store::fault_injection;
 
 /// Whether this build can enable the deliberate bugs that test the simulation's checks. Must be false in every build but floe-sim's.
-pub const INJECTED_BUGS: bool = floe_store::injected::ARE_BUILT_IN;
+pub const INJECTED_BUGS: bool = floe_store::fault_injection::ENABLED;

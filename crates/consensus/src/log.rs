@@ -9,7 +9,7 @@ use crate::{
 };
 use floe_store::{
     LogRecord, LogStore,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
     log::WriteCallback,
 };
 use futures::{Stream, TryStreamExt, stream};
@@ -17,10 +17,10 @@ use std::{fmt::Debug, io, ops::Bound, ops::Range, ops::RangeBounds};
 use tokio::sync::oneshot;
 
 /// Entries per read when applying. Bounds memory use however far the state lags.
-const READ_ENTRIES: u64 = 256;
+const APPLY_READ_BATCH: u64 = 256;
 
 /// Entries per read when replicating. Small enough to fit in memory even if every entry has the maximum size.
-const SEND_ENTRIES: u64 = 32;
+const REPLICATION_READ_BATCH: u64 = 32;
 
 /// openraft's handle to the log store. Clones share the log.
 #[derive(Clone)]
@@ -101,7 +101,7 @@ impl RaftLogReader<TypeConfig> for Log {
         let chunks = stream::try_unfold(bounds(&range), move |remaining| {
             let log = log.clone();
             async move {
-                let chunk = remaining.start..remaining.end.min(remaining.start.saturating_add(READ_ENTRIES));
+                let chunk = remaining.start..remaining.end.min(remaining.start.saturating_add(APPLY_READ_BATCH));
                 if chunk.is_empty() {
                     return Ok(None);
                 }
@@ -118,7 +118,7 @@ impl RaftLogReader<TypeConfig> for Log {
         let mut bytes = 0;
         let mut next = start;
         while next < end {
-            let records = self.records(next..end.min(next.saturating_add(SEND_ENTRIES))).await?;
+            let records = self.records(next..end.min(next.saturating_add(REPLICATION_READ_BATCH))).await?;
             for record in &records {
                 bytes += record.payload.len();
                 if bytes > MAX_APPEND_BYTES && !entries.is_empty() {
@@ -167,7 +167,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         // Ignore a commit index beyond the end of the log. It is written with the same or a later batch of entries, but a truncated log may
         // end before it.
         let last = self.store.bounds().last;
-        if injected::is_on(Bug::WholeLogIsCommitted) {
+        if fault_injection::is_on(Bug::WholeLogIsCommitted) {
             return Ok(last.map(log_id));
         }
         Ok(self.store.committed().filter(|c| Some(*c) <= last).map(log_id))

@@ -23,7 +23,7 @@ use floe_state::{
 };
 use floe_store::{
     SnapshotFile, SnapshotId, SnapshotStore,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use futures::{FutureExt, Stream, StreamExt};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ use tokio::{
 };
 
 /// Maximum number of entries applied before the view is published and results are sent.
-const APPLY_ENTRIES: usize = 256;
+const MAX_APPLY_BATCH: usize = 256;
 
 /// An entry cannot be applied. The partially updated state must not be used.
 #[derive(Debug, thiserror::Error)]
@@ -81,8 +81,8 @@ type CurrentSnapshot = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 pub(crate) struct Machine {
     pub(crate) apply: Apply,
     /// The highest cluster version that this server supports.
-    pub(crate) known_version: u32,
-    check: DigestCheck,
+    pub(crate) supported_version: u32,
+    digest_check: DigestCheck,
     /// This server's digest report, kept until it appears in the log.
     pub(crate) pending_report: watch::Sender<Option<DigestReport>>,
     applied: Applied,
@@ -95,12 +95,12 @@ pub(crate) struct Machine {
 }
 
 /// The state loaded from disk at startup.
-pub(crate) struct Restored {
+pub(crate) struct LoadedSnapshot {
     applied: Applied,
     current: Option<(SnapshotMeta, SnapshotFile)>,
 }
 
-impl Restored {
+impl LoadedSnapshot {
     /// Loads the newest intact snapshot. Blocks.
     pub(crate) fn load(snapshots: &SnapshotStore) -> Result<Self, OpenError> {
         let Some(found) = snapshots.newest()? else { return Ok(Self { applied: Applied::default(), current: None }) };
@@ -125,13 +125,19 @@ impl Restored {
 }
 
 impl Machine {
-    pub(crate) fn new(restored: Restored, snapshots: SnapshotStore, publisher: Publisher, stop: StopCell, check: DigestCheck) -> Self {
+    pub(crate) fn new(
+        restored: LoadedSnapshot,
+        snapshots: SnapshotStore,
+        publisher: Publisher,
+        stop: StopCell,
+        digest_check: DigestCheck,
+    ) -> Self {
         let current = Arc::new(Mutex::new(restored.current));
         let pending_report = watch::Sender::new(None);
         Self {
             apply: State::apply,
-            known_version: CLUSTER_VERSION,
-            check,
+            supported_version: CLUSTER_VERSION,
+            digest_check,
             pending_report,
             applied: restored.applied,
             snapshots,
@@ -182,7 +188,7 @@ impl Machine {
             }
         };
         self.applied.last = Some(entry.log_id);
-        if let Some(report) = self.check.on_apply(&self.applied.state) {
+        if let Some(report) = self.digest_check.on_apply(&self.applied.state) {
             self.pending_report.send_replace(Some(report));
         }
         Ok(done)
@@ -196,7 +202,7 @@ impl Machine {
             is_own
         });
         let voters = self.applied.membership.membership().voter_ids().collect();
-        self.check.on_report(report, &voters).inspect_err(|_| self.is_broken = true)
+        self.digest_check.on_report(report, &voters).inspect_err(|_| self.is_broken = true)
     }
 
     /// Stops the server permanently.
@@ -213,18 +219,18 @@ impl Machine {
         entry: &floe_state::Entry,
         changes: &mut Vec<Change>,
     ) -> Result<(Outcome, Option<Event>), ApplyError> {
-        if injected::is_on(Bug::EntryAfterSnapshotSkipped) && self.follows_snapshot(index) {
+        if fault_injection::is_on(Bug::EntryAfterSnapshotSkipped) && self.follows_snapshot(index) {
             self.applied.state.skip(index);
             return Ok((Outcome::Done, None));
         }
         if let Command::SetClusterVersion { version } = entry.command {
-            TooOld::check(version, self.known_version).map_err(|source| {
+            TooOld::check(version, self.supported_version).map_err(|source| {
                 self.is_broken = true;
                 ApplyError::TooOld { index, source }
             })?;
         }
         let (apply, state) = (self.apply, &mut self.applied.state);
-        if injected::is_on(Bug::DoubleApply) {
+        if fault_injection::is_on(Bug::DoubleApply) {
             drop(apply(state, index, entry));
         }
         let mut run = || catch_unwind(AssertUnwindSafe(|| apply(state, index, entry)));
@@ -248,9 +254,9 @@ impl Machine {
         current.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).is_some_and(|last| position(last).index + 1 == index)
     }
 
-    fn builder(&self) -> Builder {
+    fn builder(&self) -> SnapshotWriter {
         let (snapshots, current, stop) = (self.snapshots.clone(), Arc::clone(&self.current), self.stop.clone());
-        Builder { applied: self.applied.clone(), snapshots, current, stop, is_broken: self.is_broken }
+        SnapshotWriter { applied: self.applied.clone(), snapshots, current, stop, is_broken: self.is_broken }
     }
 }
 
@@ -275,7 +281,7 @@ where
 {
     let Some(first) = entries.next().await else { return Ok(Vec::new()) };
     let mut batch = vec![first?];
-    while batch.len() < APPLY_ENTRIES {
+    while batch.len() < MAX_APPLY_BATCH {
         match entries.next().now_or_never().flatten() {
             Some(entry) => batch.push(entry?),
             None => break,
@@ -286,7 +292,7 @@ where
 
 impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotWriter;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied.last, self.applied.membership.clone()))
@@ -305,16 +311,16 @@ impl RaftStateMachine<TypeConfig> for Machine {
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
         self.builder()
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let (snapshots, meta, known) = (self.snapshots.clone(), meta.clone(), self.known_version);
+        let (snapshots, meta, supported) = (self.snapshots.clone(), meta.clone(), self.supported_version);
         let install = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
             let contents = file.read()?;
             let state = State::decode_with(&contents.body, run_parallel)?;
-            TooOld::check(state.cluster_version(), known)?;
+            TooOld::check(state.cluster_version(), supported)?;
             let stored = if snapshots.owns(&file) {
                 snapshots.adopt(&file)?
             } else {
@@ -324,9 +330,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         };
         let installed = executor::blocking(install).await.map_err(io::Error::other)?;
         let (state, meta, stored) = installed.map_err(|e| self.stop.fail(e.as_ref()))?;
-        let state = if injected::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
+        let state = if fault_injection::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
-        self.check.reset();
+        self.digest_check.reset();
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, stored));
         let (state, changes) = (self.applied.state.clone(), vec![Change::Everything]);
         let event = Event { index: state.log_index(), effects: floe_state::Effects { changes: changes.clone() }, state: state.clone() };
@@ -341,7 +347,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 }
 
 /// Writes the state captured at the builder's creation to disk.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotWriter {
     applied: Applied,
     snapshots: SnapshotStore,
     current: CurrentSnapshot,
@@ -350,7 +356,7 @@ pub(crate) struct Builder {
     is_broken: bool,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -358,7 +364,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             return Err(io::Error::other("build snapshot: an entry could not be applied, so the state must not be kept"));
         }
         let (applied, snapshots) = (self.applied.clone(), self.snapshots.clone());
-        let membership = if injected::is_on(Bug::SnapshotWithoutMembership) { StoredMembership::default() } else { applied.membership };
+        let membership =
+            if fault_injection::is_on(Bug::SnapshotWithoutMembership) { StoredMembership::default() } else { applied.membership };
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: membership };
         let encoded_meta = codec::encode_meta(&meta).map_err(|e| self.stop.fail(&e))?;
         let at = applied.last.as_ref().map(position);

@@ -61,17 +61,17 @@ pub(crate) struct Publisher {
 
 /// The receiving half, which creates subscriptions. It does not keep the event channel open.
 #[derive(Clone)]
-pub(crate) struct Published {
+pub(crate) struct Subscriber {
     views: watch::Receiver<State>,
     watchers: Weak<Watchers>,
     events: broadcast::WeakSender<Arc<Event>>,
 }
 
-pub(crate) fn channel(state: State) -> (Publisher, Published) {
+pub(crate) fn channel(state: State) -> (Publisher, Subscriber) {
     let views = watch::Sender::new(state);
     let events = broadcast::Sender::new(EVENT_BACKLOG);
     let watchers = Arc::default();
-    let published = Published { views: views.subscribe(), watchers: Arc::downgrade(&watchers), events: events.downgrade() };
+    let published = Subscriber { views: views.subscribe(), watchers: Arc::downgrade(&watchers), events: events.downgrade() };
     (Publisher { views, watchers, events }, published)
 }
 
@@ -93,7 +93,7 @@ impl Publisher {
     }
 }
 
-impl Published {
+impl Subscriber {
     pub(crate) fn view(&self) -> State {
         self.views.borrow().clone()
     }
@@ -126,15 +126,15 @@ mod tests {
     #[tokio::test]
     async fn backlog_is_delivered_in_order_and_overflow_reports_lag() {
         let (publisher, published) = channel(State::default());
-        let (mut at_limit, mut past) = (published.events(), published.events());
+        let (mut at_limit, mut past_limit) = (published.events(), published.events());
         let backlog = EVENT_BACKLOG as u64;
         publisher.publish(State::default(), Vec::new(), (0..backlog).map(event).collect());
         for index in 0..backlog {
             assert_eq!(at_limit.next().await.unwrap().index, index);
         }
         publisher.publish(State::default(), Vec::new(), vec![event(backlog)]);
-        assert_eq!(past.next().await.unwrap_err(), EventError::Lagged { missed: 1 });
-        assert_eq!(past.next().await.unwrap().index, 1, "resumes after the missed event");
+        assert_eq!(past_limit.next().await.unwrap_err(), EventError::Lagged { missed: 1 });
+        assert_eq!(past_limit.next().await.unwrap().index, 1, "resumes after the missed event");
         drop(publisher);
         assert_eq!(at_limit.next().await.unwrap().index, backlog);
         assert_eq!(at_limit.next().await.unwrap_err(), EventError::Closed);

@@ -23,7 +23,7 @@ use crate::{
 use floe_state::{Command, Stamp};
 use floe_store::{
     DataDir, LogError, LogStore, Position, SnapshotId, SnapshotStore,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
     log::ClusterSwitch,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,13 +155,13 @@ impl LogSummary {
 
     /// Builds the entries, vote and cluster ID that start the new cluster.
     fn recovery_batch(&self, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<ClusterSwitch, RecoverError> {
-        let refused: Vec<ServerId> = self.lost_members(survivors)?.into_iter().map(|m| m.id.clone()).collect();
+        let revoked: Vec<ServerId> = self.lost_members(survivors)?.into_iter().map(|m| m.id.clone()).collect();
         let address = self.members.iter().find(|m| m.id == self.id).map_or_else(ServerAddress::default, |m| m.address.clone());
         let term = self.term.max(self.last.term) + 1;
         let unwritable = |e: &dyn std::error::Error| RecoverError::Unreadable(e.to_string());
         let membership = Membership::new(vec![BTreeSet::from([self.id.clone()])], BTreeMap::from([(self.id.clone(), address)]));
         let mut payloads = vec![Payload::Membership(membership.map_err(|e| unwritable(&e))?)];
-        for id in refused {
+        for id in revoked {
             let command = PreparedCommand::new(Command::RefuseAgent { id: id.as_str().to_owned() });
             let encoded = command.and_then(|command| EncodedCommand::new(stamp, &command));
             payloads.push(Payload::Normal(encoded.map_err(|e| unwritable(&e))?));
@@ -175,7 +175,7 @@ impl LogSummary {
         let old = self.cluster.clone().map(|c| ServerId::from(c.as_str().to_owned()));
         let nonce = ServerId::from(format!("{:016x}{:016x}", stamp.seed.0, stamp.seed.1));
         let cluster = ClusterId::from_servers(old.iter().chain([&self.id, &nonce]));
-        let cluster = if injected::is_on(Bug::RecoveryKeepsCluster) { self.cluster.clone().unwrap_or(cluster) } else { cluster };
+        let cluster = if fault_injection::is_on(Bug::RecoveryKeepsCluster) { self.cluster.clone().unwrap_or(cluster) } else { cluster };
         Ok(ClusterSwitch { records, vote, cluster_id: cluster.as_str().to_owned() })
     }
 }
@@ -231,7 +231,7 @@ mod tests {
             let Payload::Membership(membership) = &entries[0].payload else { panic!("no membership") };
             assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [id("a")]);
             assert_eq!(membership.nodes().count(), 1);
-            let Payload::Normal(encoded) = &entries[1].payload else { panic!("no refusal") };
+            let Payload::Normal(encoded) = &entries[1].payload else { panic!("no revocation command") };
             assert_eq!(encoded.decode(43).unwrap().command, Command::RefuseAgent { id: "c".to_owned() }, "b may come back");
             assert_eq!(codec::decode_vote(&batch.vote).unwrap().leader_id.term, expected);
             assert_ne!(batch.cluster_id, "old");

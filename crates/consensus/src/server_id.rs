@@ -66,7 +66,7 @@ pub struct ServerAddress {
     pub name: String,
     /// RPC host and port.
     pub rpc: String,
-    /// The highest supported cluster version, or zero if not reported. See [`ServerAddress::known_version`].
+    /// The highest supported cluster version, or zero if not reported. See [`ServerAddress::supported_version`].
     #[serde(default)]
     pub version: u32,
 }
@@ -81,7 +81,7 @@ impl ServerAddress {
     }
 
     /// The highest cluster version that the server supports.
-    pub fn known_version(&self) -> u32 {
+    pub fn supported_version(&self) -> u32 {
         self.version.max(DEFAULT_VERSION)
     }
 }

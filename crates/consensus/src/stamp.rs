@@ -76,12 +76,12 @@ impl Stamper {
 
     pub(crate) fn stamp(&self) -> Stamp {
         let now = self.clock.now().0;
-        let before = self.last.fetch_max(now, Ordering::Relaxed);
-        let is_step = before.saturating_sub(now) > MAX_CLOCK_LAG_NS;
-        if is_step {
+        let latest = self.last.fetch_max(now, Ordering::Relaxed);
+        let is_large_step = latest.saturating_sub(now) > MAX_CLOCK_LAG_NS;
+        if is_large_step {
             self.last.store(now, Ordering::Relaxed);
         }
-        Stamp { now: Timestamp(if is_step { now } else { now.max(before) }), seed: self.entropy.seed() }
+        Stamp { now: Timestamp(if is_large_step { now } else { now.max(latest) }), seed: self.entropy.seed() }
     }
 }
 

@@ -17,15 +17,15 @@ impl StopCell {
 
     /// Stores and logs the reason, unless one is already set.
     pub(crate) fn set(&self, reason: StopReason) {
-        let first = self.reason.send_if_modified(|current| {
-            let first = current.is_none();
-            if first {
+        let is_first = self.reason.send_if_modified(|current| {
+            let is_first = current.is_none();
+            if is_first {
                 tracing::error!("stopping Raft on this server: {reason}");
                 *current = Some(reason);
             }
-            first
+            is_first
         });
-        if !first {
+        if !is_first {
             tracing::debug!("a later reason to stop was dropped");
         }
     }
@@ -33,9 +33,9 @@ impl StopCell {
     /// Records a requested shutdown, unless a reason is already set.
     pub(crate) fn close(&self) {
         self.reason.send_if_modified(|current| {
-            let first = current.is_none();
+            let is_first = current.is_none();
             *current = current.take().or(Some(StopReason::Closed));
-            first
+            is_first
         });
     }
 

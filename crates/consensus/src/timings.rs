@@ -17,7 +17,7 @@ pub struct Timings {
     /// The part of `deadline` that may be spent waiting for a leader. Must be longer than an election.
     pub leader_wait: Duration,
     /// Time allowed for a single-server cluster to apply its log at startup.
-    pub recovery: Duration,
+    pub startup: Duration,
 }
 
 impl Default for Timings {
@@ -28,7 +28,7 @@ impl Default for Timings {
             election_max: Duration::from_millis(700),
             deadline: Duration::from_secs(10),
             leader_wait: Duration::from_secs(2),
-            recovery: Duration::from_secs(300),
+            startup: Duration::from_secs(300),
         }
     }
 }
@@ -41,8 +41,8 @@ impl Timings {
     #[must_use]
     pub fn scaled(mut self, factor: u8) -> Self {
         let factor = u32::from(factor);
-        for span in [&mut self.heartbeat, &mut self.election_min, &mut self.election_max, &mut self.leader_wait] {
-            *span *= factor;
+        for duration in [&mut self.heartbeat, &mut self.election_min, &mut self.election_max, &mut self.leader_wait] {
+            *duration *= factor;
         }
         self.deadline = self.deadline.max(2 * self.leader_wait);
         self
@@ -55,34 +55,34 @@ impl Timings {
 
     /// Rejects combinations that cannot work.
     pub(crate) fn validate(&self) -> Result<(), OpenError> {
-        let refuse = |text: String| Err(OpenError::Config(text));
+        let invalid = |text: String| Err(OpenError::Config(text));
         if self.heartbeat < Duration::from_millis(1) {
-            return refuse(format!("heartbeat is {:?}; make it at least 1 ms", self.heartbeat));
+            return invalid(format!("heartbeat is {:?}; make it at least 1 ms", self.heartbeat));
         }
         if self.election_min <= 2 * self.heartbeat {
             let (election, heartbeat) = (self.election_min, self.heartbeat);
-            return refuse(format!(
+            return invalid(format!(
                 "election_min is {election:?} and heartbeat {heartbeat:?}, so one lost heartbeat would call an election; make election_min \
                  more than twice heartbeat"
             ));
         }
         if self.election_max <= self.election_min {
             let (min, max) = (self.election_min, self.election_max);
-            return refuse(format!(
+            return invalid(format!(
                 "election_max is {max:?} and election_min {min:?}, so servers would call elections at the same time; make election_max \
                  longer than election_min"
             ));
         }
         if self.leader_wait <= self.election_max {
             let (wait, max) = (self.leader_wait, self.election_max);
-            return refuse(format!(
+            return invalid(format!(
                 "leader_wait is {wait:?} and election_max {max:?}, so requests would time out during an election; make leader_wait longer \
                  than election_max"
             ));
         }
         if self.deadline < self.leader_wait {
             let (deadline, wait) = (self.deadline, self.leader_wait);
-            return refuse(format!("deadline is {deadline:?} and leader_wait {wait:?}; make deadline at least as long as leader_wait"));
+            return invalid(format!("deadline is {deadline:?} and leader_wait {wait:?}; make deadline at least as long as leader_wait"));
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ impl Subscription {
     }
 
     /// Switches to `topics`. If they are new, the next [`Subscription::changed`] returns at once, because they may have changed already.
-    pub fn follow(&mut self, topics: Vec<Topic>) {
+    pub fn set_topics(&mut self, topics: Vec<Topic>) {
         if topics != self.topics {
             *self = Self::new(self.watchers.clone(), topics);
             self.receiver.mark_changed();
@@ -106,11 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn new_topics_wake_once_and_a_stop_closes() {
+    fn new_topics_wake_once_and_shutdown_closes_the_subscription() {
         let watchers = Arc::new(Watchers::default());
         let mut subscription = Subscription::new(Arc::downgrade(&watchers), vec![Topic::Index]);
         for expected in [Some(Ok(())), None] {
-            subscription.follow(vec![Topic::Table(Table::Jobs)]);
+            subscription.set_topics(vec![Topic::Table(Table::Jobs)]);
             assert_eq!(subscription.changed().now_or_never(), expected);
         }
         drop(watchers);

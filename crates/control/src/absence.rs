@@ -5,7 +5,7 @@ use floe_model::{Nanos, Node, NodeId, NodeStatus, Timestamp};
 use floe_state::{State, command::NodeStatusUpdate, disconnect::downtime};
 
 /// The node event message for a missed heartbeat.
-const MISSED: &str = "Node heartbeat missed";
+const MISSED_MESSAGE: &str = "Node heartbeat missed";
 
 /// Returns a status update for each node whose heartbeat deadline and restart grace period have passed.
 pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<NodeStatusUpdate> {
@@ -17,7 +17,7 @@ pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<
         }
         // Keep watching the node until the state shows its new status, because the write may fail.
         heartbeats.watch(&id, now);
-        updates.push(NodeStatusUpdate { status: view.status_after(&id, Nanos::ZERO), id, message: MISSED.to_owned() });
+        updates.push(NodeStatusUpdate { status: view.status_after_downtime(&id, Nanos::ZERO), id, message: MISSED_MESSAGE.to_owned() });
     }
     updates
 }
@@ -26,7 +26,7 @@ pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<
 pub fn expired(view: &State, now: Timestamp) -> Vec<(NodeId, NodeStatus)> {
     let due = |node: &Node| {
         let absence = downtime(node, now);
-        let status = view.status_after(&node.id, absence);
+        let status = view.status_after_downtime(&node.id, absence);
         (status == NodeStatus::Down || !view.expired_allocs(&node.id, absence).is_empty()).then(|| (node.id.clone(), status))
     };
     view.nodes().filter(|node| node.status == NodeStatus::Disconnected).filter_map(|node| due(node)).collect()
@@ -51,12 +51,12 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_heartbeat_is_reported_until_it_is_written() {
+    fn missed_heartbeat_is_reported_until_committed() {
         assert_eq!(reported_at(false), [13, 26]);
     }
 
     #[test]
-    fn a_restarting_node_gets_its_grace_once() {
+    fn restarting_node_gets_grace_period_once() {
         assert_eq!(reported_at(true), [133, 146]);
     }
 }

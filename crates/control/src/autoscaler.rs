@@ -118,7 +118,7 @@ impl Autoscaler {
         let history = self.histories.get_mut(&(key.clone(), due.group.clone()));
         let (Some(group), Some(history)) = (job.and_then(|job| job.group(&due.group)), history) else { return Decision::Keep };
         let count = i64::from(group.count());
-        let Vote { count: desired, reason, errors } = history.vote(&due.policy, count, measured, now);
+        let Recommendation { count: desired, reason, errors } = history.recommend(&due.policy, count, measured, now);
         history.failure_streak = if errors.is_empty() { 0 } else { history.failure_streak.saturating_add(1) };
         // An error that clears by the next evaluation is not worth reporting.
         let should_report = history.failure_streak == 2;
@@ -152,7 +152,7 @@ fn is_paused(view: &State, key: &JobKey, group: &TaskGroup, policy: &Policy, now
 }
 
 /// The desired count that results from all of a policy's checks.
-struct Vote {
+struct Recommendation {
     count: i64,
     reason: String,
     /// The errors of the failed checks.
@@ -165,7 +165,7 @@ impl SampleHistory {
     }
 
     /// Records the check results in `measured`, which are in check order and were taken at `count`, and returns the recommended count.
-    fn vote(&mut self, policy: &Policy, count: i64, measured: &[CheckResult], now: Timestamp) -> Vote {
+    fn recommend(&mut self, policy: &Policy, count: i64, measured: &[CheckResult], now: Timestamp) -> Recommendation {
         if self.count != count || self.since > now {
             (self.count, self.since, self.samples) = (count, now, BTreeMap::new());
         }
@@ -193,7 +193,7 @@ impl SampleHistory {
             counts.add(check, desired, measurement.unwrap_or_else(|| format!("check {:?} applies", check.name)));
         }
         let (count, reason) = counts.highest(count);
-        Vote { count, reason, errors }
+        Recommendation { count, reason, errors }
     }
 
     /// Records `value` and returns the check's samples within its window, oldest first. Policy validation limits their number.

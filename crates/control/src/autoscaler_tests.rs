@@ -83,7 +83,7 @@ fn target_value_scales_out_at_once_and_in_after_window() {
         assert_eq!(f.count(100.0), None, "the cooldown lasts a minute");
     }
     assert_eq!(f.count(100.0), Some(2));
-    let Decision::Scale { count: 10, reason } = f.evaluate(&[Ok(5000.0)]) else { panic!("bounds hold") };
+    let Decision::Scale { count: 10, reason } = f.evaluate(&[Ok(5000.0)]) else { panic!("the count must be clamped to the maximum") };
     assert_eq!(reason, "check \"a\" measured 5000; the desired count 100 is outside the policy's limits");
 }
 
@@ -194,7 +194,7 @@ fn partial_value_scales_out_but_not_in() {
 }
 
 #[test]
-fn checks_and_policies_have_effect_within_their_schedules() {
+fn checks_and_policies_apply_only_within_their_schedules() {
     let fixed = |value: i64| json!({"fixed-value": {"value": value}});
     let day = json!({"start": "0 8 * * *", "end": "0 18 * * *", "time_zone": "Europe/Berlin"});
     let checks = json!({"base": {"strategy": fixed(1)}, "day": {"strategy": fixed(5), "schedule": day}});
@@ -204,12 +204,12 @@ fn checks_and_policies_have_effect_within_their_schedules() {
     {
         fixture.now = Timestamp(Nanos::from_mins(24 * 60 + minute).0);
         let due = fixture.scaler.due(&fixture.state, fixture.now).pop().unwrap();
-        let verdict = fixture.scaler.evaluate(&fixture.state, &due, &vec![CheckResult::default(); due.policy.checks.len()], fixture.now);
-        assert_eq!(if let Decision::Scale { count, .. } = verdict { Some(count) } else { None }, expected, "{minute}");
+        let decision = fixture.scaler.evaluate(&fixture.state, &due, &vec![CheckResult::default(); due.policy.checks.len()], fixture.now);
+        assert_eq!(if let Decision::Scale { count, .. } = decision { Some(count) } else { None }, expected, "{minute}");
     }
     let problem = |schedule: Value| {
         let policy = serde_json::from_value(json!({"check": {"a": {"strategy": fixed(1), "schedule": schedule}}})).unwrap();
-        schedule::problem(&Policy::parse(&policy).unwrap().unwrap()).unwrap()
+        schedule::validation_error(&Policy::parse(&policy).unwrap().unwrap()).unwrap()
     };
     assert!(problem(json!({"start": "0 8 * * *", "end": "late"})).starts_with("check \"a\" -> schedule: "));
     assert!(problem(json!({"start": "0 8 * * *", "duration": "1h", "time_zone": "Mars"})).contains("unknown time_zone"));

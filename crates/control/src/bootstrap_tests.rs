@@ -167,7 +167,7 @@ impl Simulation {
     }
 
     /// Starts all servers and runs five polling rounds without message loss.
-    fn settle(&mut self) {
+    fn run_without_faults(&mut self) {
         let all = 0..self.machines.len();
         all.clone().for_each(|i| self.run(&Event::Start(i)));
         for _ in 0..5 {
@@ -179,22 +179,22 @@ impl Simulation {
     }
 }
 
-fn event(servers: usize, with_loss: bool) -> impl Strategy<Value = Event> {
+fn event(servers: usize, with_disk_loss: bool) -> impl Strategy<Value = Event> {
     let server = 0..servers;
     prop_oneof![
         20 => (server.clone(), server.clone()).prop_map(|(i, j)| Event::Poll(i, j)),
         8 => server.clone().prop_map(Event::Decide),
         1 => server.clone().prop_map(Event::Stop),
         2 => server.clone().prop_map(Event::Start),
-        u32::from(with_loss) => server.prop_map(Event::Wipe),
+        u32::from(with_disk_loss) => server.prop_map(Event::Wipe),
     ]
 }
 
 /// Shuffled IDs and a sequence of events, for 2 to [`MAX_EXPECT`] servers.
-fn scenario(with_loss: bool) -> impl Strategy<Value = (Vec<u32>, Vec<Event>)> {
+fn scenario(with_disk_loss: bool) -> impl Strategy<Value = (Vec<u32>, Vec<Event>)> {
     (2..=usize::from(MAX_EXPECT)).prop_flat_map(move |servers| {
         let ids = Just((50_000..50_000 + u32::try_from(servers).unwrap()).collect::<Vec<_>>()).prop_shuffle();
-        (ids, proptest::collection::vec(event(servers, with_loss), 0..servers * 80))
+        (ids, proptest::collection::vec(event(servers, with_disk_loss), 0..servers * 80))
     })
 }
 
@@ -209,7 +209,7 @@ proptest! {
             sim.run(event);
             prop_assert!(sim.clusters().len() <= 1);
         }
-        sim.settle();
+        sim.run_without_faults();
         prop_assert!(sim.machines.iter().all(|m| m.cluster.as_ref().is_some_and(|(_, members)| members.len() == ids.len())));
         prop_assert_eq!(sim.clusters().len(), 1);
     }
@@ -237,7 +237,7 @@ proptest! {
             sim.run(event);
             prop_assert!(sim.clusters().len() <= 1);
         }
-        sim.settle();
+        sim.run_without_faults();
         prop_assert!(sim.clusters().len() <= 1);
     }
 }

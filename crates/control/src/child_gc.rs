@@ -11,7 +11,7 @@ pub const RECENT_CHILDREN: usize = 10;
 pub const MAX_FINISHED_CHILDREN: usize = 10_000;
 
 /// Commands that remove finished children with their evaluations and allocations.
-pub fn collect(view: &State, now: Timestamp, keep: Nanos) -> Vec<Command> {
+pub fn collect(view: &State, now: Timestamp, retention: Nanos) -> Vec<Command> {
     let mut by_parent: BTreeMap<JobKey, Vec<(i64, JobKey)>> = BTreeMap::new();
     for job in view.jobs().filter(|job| job.status == JobStatus::Dead) {
         let Some(parent) = job.parent_key() else { continue };
@@ -22,8 +22,8 @@ pub fn collect(view: &State, now: Timestamp, keep: Nanos) -> Vec<Command> {
     let mut expired = Vec::new();
     for mut children in by_parent.into_values() {
         children.sort();
-        for (newer, (finished, key)) in children.into_iter().rev().enumerate().skip(RECENT_CHILDREN) {
-            if newer >= MAX_FINISHED_CHILDREN || Timestamp(finished).plus(keep) <= now {
+        for (newer_count, (finished, key)) in children.into_iter().rev().enumerate().skip(RECENT_CHILDREN) {
+            if newer_count >= MAX_FINISHED_CHILDREN || Timestamp(finished).plus(retention) <= now {
                 expired.push(key);
             }
         }

@@ -27,7 +27,7 @@ impl ChildQueues {
     /// must wait in a queue, and the new head of any queue that it left.
     pub fn update(&mut self, state: &State, id: &EvalId) -> Vec<Arc<Evaluation>> {
         let was_released = self.released.remove(id);
-        let left = self.leave(id);
+        let previous_queue = self.leave(id);
         let eval = state.eval(id).filter(|eval| !eval.is_terminal());
         let mut ready = Vec::new();
         if let Some((eval, placement)) = eval.and_then(|eval| Some((eval, placement_key(state, eval)?))) {
@@ -41,7 +41,7 @@ impl ChildQueues {
         } else {
             ready.extend(eval.cloned());
         }
-        ready.extend(left.and_then(|placement| self.release_head(state, placement)));
+        ready.extend(previous_queue.and_then(|placement| self.release_head(state, placement)));
         ready
     }
 

@@ -60,7 +60,7 @@ fn parent() -> JobKey {
     JobKey::new("default", "p")
 }
 
-fn registered(periodic: Option<PeriodicConfig>, parameterized_job: Option<ParameterizedJobConfig>) -> State {
+fn state_with_parent(periodic: Option<PeriodicConfig>, parameterized_job: Option<ParameterizedJobConfig>) -> State {
     let mut state = State::default();
     apply(&mut state, Command::SetClusterVersion { version: CLUSTER_VERSION });
     let job = Job { id: "p".into(), namespace: "default".into(), job_type: JobType::Batch, periodic, parameterized_job, ..Job::default() };
@@ -91,8 +91,8 @@ fn batch_and_tenancy_commands_wait_for_version_13() {
 }
 
 #[test]
-fn missed_times_launch_once_even_after_the_child_is_purged() {
-    let mut state = registered(Some(config("@hourly", "UTC")), None);
+fn missed_launches_run_once_even_after_child_is_purged() {
+    let mut state = state_with_parent(Some(config("@hourly", "UTC")), None);
     assert!(due(&state, "01-01T00:59").is_empty());
     let launch = due(&state, "01-01T05:30").remove(0);
     apply(&mut state, launch.clone());
@@ -108,7 +108,7 @@ fn missed_times_launch_once_even_after_the_child_is_purged() {
 
 #[test]
 fn prohibit_overlap_skips_launches_until_the_child_is_dead() {
-    let mut state = registered(Some(PeriodicConfig { prohibit_overlap: true, ..config("@hourly", "UTC") }), None);
+    let mut state = state_with_parent(Some(PeriodicConfig { prohibit_overlap: true, ..config("@hourly", "UTC") }), None);
     let launches = |state: &mut State, now| due(state, now).into_iter().any(|command| apply(state, command) != Outcome::Done);
     assert!(launches(&mut state, "01-01T01:00") && !launches(&mut state, "01-01T02:00"));
     set_evals(&mut state, EvalStatus::Complete);
@@ -117,7 +117,7 @@ fn prohibit_overlap_skips_launches_until_the_child_is_dead() {
 
 #[test]
 fn a_periodic_parameterized_job_is_scheduled_once_dispatched() {
-    let mut state = registered(Some(config("@hourly", "UTC")), Some(ParameterizedJobConfig::default()));
+    let mut state = state_with_parent(Some(config("@hourly", "UTC")), Some(ParameterizedJobConfig::default()));
     assert!(due(&state, "01-01T01:00").is_empty());
     apply(&mut state, dispatch());
     let launch = due(&state, "01-01T01:00").remove(0);
@@ -128,7 +128,7 @@ fn a_periodic_parameterized_job_is_scheduled_once_dispatched() {
 
 #[test]
 fn blocked_children_are_released_one_at_a_time_in_order() {
-    let mut state = registered(None, Some(ParameterizedJobConfig::default()));
+    let mut state = state_with_parent(None, Some(ParameterizedJobConfig::default()));
     (0..20).for_each(|_| drop(apply(&mut state, dispatch())));
     set_evals(&mut state, EvalStatus::Blocked);
     let mut evals: Vec<_> = state.evals().cloned().collect();
@@ -147,8 +147,8 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_flood_is_refused_at_the_limit_and_collected_by_count_and_age() {
-        let mut state = registered(None, Some(ParameterizedJobConfig::default()));
+    fn children_are_limited_and_collected_by_count_and_age() {
+        let mut state = state_with_parent(None, Some(ParameterizedJobConfig::default()));
         assert!((0..MAX_ACTIVE_CHILDREN).all(|_| matches!(apply(&mut state, dispatch()), Outcome::Child { .. })));
         assert_eq!(apply(&mut state, dispatch()), Outcome::Refused(LaunchRefusal::TooManyChildren(parent()).into()));
         set_evals(&mut state, EvalStatus::Complete);

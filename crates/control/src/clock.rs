@@ -7,7 +7,7 @@ use floe_state::{
 };
 
 /// How long deadline enforcement pauses after a forward clock step, so that the timer adjustment can be committed first.
-const SETTLE_TIME: Nanos = Nanos::from_secs(5);
+const ENFORCEMENT_PAUSE: Nanos = Nanos::from_secs(5);
 /// How often the state is scanned for timers set by another leader's clock, or during a step too brief to be detected.
 const SCAN_INTERVAL: Nanos = Nanos::from_secs(60);
 
@@ -17,7 +17,7 @@ pub struct ClockWatch {
     /// The wall-clock and monotonic times of the last tick.
     last: Option<(Timestamp, Nanos)>,
     next_scan: Nanos,
-    settled_at: Nanos,
+    paused_until: Nanos,
 }
 
 /// Why the stored timers must be adjusted.
@@ -46,7 +46,7 @@ impl ClockWatch {
         let expected = self.last.replace((now, elapsed)).map_or(now, |(wall, then)| wall.plus(Nanos(elapsed.0.saturating_sub(then.0))));
         let step = now.since(expected);
         if step > TOLERANCE {
-            self.settled_at = elapsed.saturating_add(SETTLE_TIME);
+            self.paused_until = elapsed.saturating_add(ENFORCEMENT_PAUSE);
         }
         if step.0.saturating_abs() > TOLERANCE.0 {
             return Some(ClockChange::Stepped(step));
@@ -64,7 +64,7 @@ impl ClockWatch {
     }
 
     /// Whether stored deadlines may be compared with the wall clock, as of the last tick.
-    pub fn is_settled(&self) -> bool {
-        self.last.is_none_or(|(_, elapsed)| elapsed >= self.settled_at)
+    pub fn can_enforce_deadlines(&self) -> bool {
+        self.last.is_none_or(|(_, elapsed)| elapsed >= self.paused_until)
     }
 }

@@ -51,8 +51,8 @@ impl Schedule {
         self.crons.iter().filter_map(|cron| cron.find_previous_occurrence(&start, true).ok()?.timestamp()).max()
     }
 
-    fn local(&self, time: Timestamp) -> Option<Local> {
-        Some(Local(jiff::Timestamp::from_second(time.0 / NANOS_PER_SEC).ok()?.to_zoned(self.zone.clone())))
+    fn local(&self, time: Timestamp) -> Option<LocalTime> {
+        Some(LocalTime(jiff::Timestamp::from_second(time.0 / NANOS_PER_SEC).ok()?.to_zoned(self.zone.clone())))
     }
 }
 
@@ -69,22 +69,22 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
     let pattern = if text.split_whitespace().count() == 6 { format!("0 {text}") } else { text.to_owned() };
     let parser = CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
     let cron = parser.parse(&pattern).map_err(|error| format!("invalid cron {text:?}: {error}"))?;
-    let epoch = Local(jiff::Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
+    let epoch = LocalTime(jiff::Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
     cron.find_next_occurrence(&epoch, true).map_err(|_| format!("cron {text:?} never fires: no date matches it"))?;
     Ok(cron)
 }
 
 /// Adapts jiff 0.2 to croner, whose own adapter is for jiff 1.
 #[derive(Clone, Debug)]
-struct Local(Zoned);
+struct LocalTime(Zoned);
 
-impl Local {
+impl LocalTime {
     fn timestamp(&self) -> Option<Timestamp> {
         self.0.timestamp().as_second().checked_mul(NANOS_PER_SEC).map(Timestamp)
     }
 }
 
-impl CronDateTime for Local {
+impl CronDateTime for LocalTime {
     fn to_civil(&self) -> CivilDateTime {
         let time = &self.0;
         let [month, day, hour, minute, second] =
@@ -103,7 +103,7 @@ impl CronDateTime for Local {
         let year = i16::try_from(civil.year()).map_err(|_| CronError::InvalidDate)?;
         let time = jiff::civil::DateTime::new(year, month, day, hour, minute, second, 0).map_err(|_| CronError::InvalidDate)?;
         let zoned = self.0.time_zone().to_ambiguous_zoned(time);
-        let local = |time: Result<Zoned, jiff::Error>| time.map(Local).map_err(|_| CronError::InvalidTime);
+        let local = |time: Result<Zoned, jiff::Error>| time.map(LocalTime).map_err(|_| CronError::InvalidTime);
         Ok(match zoned.offset() {
             AmbiguousOffset::Unambiguous { .. } => Resolution::Single(local(zoned.earlier())?),
             AmbiguousOffset::Fold { .. } => Resolution::Ambiguous(local(zoned.clone().earlier())?, local(zoned.later())?),
@@ -112,7 +112,7 @@ impl CronDateTime for Local {
     }
 
     fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(Local)
+        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(LocalTime)
     }
 
     fn cmp_instant(&self, other: &Self) -> std::cmp::Ordering {

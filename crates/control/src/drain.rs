@@ -32,7 +32,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
             if is_past_deadline(drain, now) || (is_system(alloc) && !has_non_system) {
                 moves.insert(alloc.id.clone());
             } else if job_type(alloc) == JobType::Service {
-                moves.extend((is_marked(alloc) && view.has_healthy_replacement(alloc)).then(|| alloc.id.clone()));
+                moves.extend((is_marked_for_migration(alloc) && view.has_healthy_replacement(alloc)).then(|| alloc.id.clone()));
                 services.insert((alloc.job_key(), alloc.task_group.clone()));
             }
         }
@@ -41,7 +41,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
         moves.extend(next_migrations(view, key, group, now));
     }
     // Skip allocations that are already marked for migration, unless the scheduler has no evaluation left to migrate them.
-    moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked(a) || !has_migration_eval(view, a, now)));
+    moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked_for_migration(a) || !has_migration_eval(view, a, now)));
     let mut commands = Vec::new();
     if !moves.is_empty() {
         commands.push(DrainChange::Move { allocs: moves.into_iter().collect() });
@@ -60,7 +60,7 @@ fn is_system(alloc: &Allocation) -> bool {
     matches!(job_type(alloc), JobType::System | JobType::Sysbatch)
 }
 
-fn is_marked(alloc: &Allocation) -> bool {
+fn is_marked_for_migration(alloc: &Allocation) -> bool {
     alloc.desired_transition.migrate == Some(true)
 }
 
@@ -72,7 +72,7 @@ fn next_migrations(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Ve
     let parallel = migrate.max_parallel.and_then(|n| usize::try_from(n).ok()).unwrap_or(1);
     let healthy_deadline = migrate.healthy_deadline.unwrap_or_default();
     let live: Vec<&Arc<Allocation>> =
-        view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked(a)).collect();
+        view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked_for_migration(a)).collect();
     let serving =
         live.iter().filter(|a| !a.is_canary() && is_serving(a, healthy_deadline, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
     // Use the existing count if it is higher, because a lowered count only applies once the new version's canaries are promoted.
@@ -100,7 +100,8 @@ fn desired_count(group: &TaskGroup) -> usize {
 /// Whether an allocation counts as healthy. Older clients report health only during a deployment, so a running allocation outside a
 /// deployment also counts once it is older than `healthy_deadline`, unless it was reported unhealthy.
 fn is_serving(alloc: &Allocation, healthy_deadline: Nanos, now: Timestamp) -> bool {
-    let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(healthy_deadline) <= now;
+    let is_past_healthy_deadline = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(healthy_deadline) <= now;
     let is_known = alloc.client_status != AllocClientStatus::Unknown;
-    (is_known && alloc.is_healthy()) || (!alloc.is_unhealthy() && is_old && alloc.client_status == AllocClientStatus::Running)
+    (is_known && alloc.is_healthy())
+        || (!alloc.is_unhealthy() && is_past_healthy_deadline && alloc.client_status == AllocClientStatus::Running)
 }

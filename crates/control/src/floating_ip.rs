@@ -23,7 +23,7 @@ use std::{
 /// How long the holder may be impaired before the address moves. This tolerates the brief outage of an agent restart.
 pub const GRACE: Nanos = Nanos::from_secs(3);
 /// The shortest time between two moves, unless the holder is down.
-pub const HOLD: Nanos = Nanos::from_secs(60);
+pub const MOVE_COOLDOWN: Nanos = Nanos::from_secs(60);
 
 /// The provider's ID of a server.
 pub type ServerId = u64;
@@ -105,8 +105,8 @@ impl Failover {
             Some((id, None)) => return Decision::Foreign(id),
             None | Some((_, Some((Health::Down, _)))) => Health::Down,
             Some((_, Some(&(health, since)))) => {
-                let is_held = self.last_move.is_some_and(|at| now.since(at) < HOLD);
-                if health == Health::Healthy || now.since(since) < GRACE || is_held {
+                let in_cooldown = self.last_move.is_some_and(|at| now.since(at) < MOVE_COOLDOWN);
+                if health == Health::Healthy || now.since(since) < GRACE || in_cooldown {
                     return Decision::Keep;
                 }
                 health
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_moves_only_from_a_failed_holder_to_a_node_that_serves() {
+    fn address_moves_only_from_failed_holder_to_serving_node() {
         for (servers, holder, at_once, after_grace) in [
             ([Healthy, Healthy], Some(2), Keep, Keep),
             ([Impaired, Healthy], None, Assign(2), Assign(2)),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn proxies_that_fail_in_turn_move_it_once_per_hold_time() {
+    fn flapping_proxies_move_address_once_per_cooldown() {
         let (mut failover, mut holder, mut moves) = (Failover::default(), 1, Vec::new());
         for second in 0..180 {
             let servers = if second / 5 % 2 == 0 { [Impaired, Healthy] } else { [Healthy, Impaired] };
@@ -183,7 +183,7 @@ mod tests {
             }
         }
         assert_eq!(moves, [3, 68, 133]);
-        assert_eq!(step(&mut failover, 180, &[Healthy, Down], Some(2)), Assign(1), "a holder that is down is not held");
+        assert_eq!(step(&mut failover, 180, &[Healthy, Down], Some(2)), Assign(1), "the cooldown does not apply if the holder is down");
     }
 
     #[test]

@@ -41,15 +41,15 @@ impl Default for Thresholds {
 }
 
 /// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call.
-pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
-    let mut commands = crate::child_gc::collect(view, now, keep.jobs);
-    let is_expired = |modified: i64, keep: Nanos| Timestamp(modified).plus(keep) <= now;
-    let (evals, allocs) = evals_and_allocs(view, now, keep);
+pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Command> {
+    let mut commands = crate::child_gc::collect(view, now, retention.jobs);
+    let is_expired = |modified: i64, retention: Nanos| Timestamp(modified).plus(retention) <= now;
+    let (evals, allocs) = evals_and_allocs(view, now, retention);
     let collected_allocs: BTreeSet<&AllocId> = allocs.iter().collect();
     let collected_evals: BTreeSet<&EvalId> = evals.iter().collect();
     let jobs: Vec<_> = view
         .jobs()
-        .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, keep.jobs))
+        .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, retention.jobs))
         .filter(|j| view.job_versions(&j.key()).iter().all(|version| version.version_tag.is_none()))
         .filter(|j| {
             view.allocs_of_job(&j.key()).all(|a| collected_allocs.contains(&a.id))
@@ -58,14 +58,14 @@ pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
         .map(|j| j.key())
         .take(BATCH_SIZE)
         .collect();
-    let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, keep.deployments));
+    let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, retention.deployments));
     let deployments: Vec<_> = terminal.filter(|d| !halts_rollout(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
     if !(evals.is_empty() && allocs.is_empty() && jobs.is_empty() && deployments.is_empty()) {
         commands.push(Command::Collect { evals, allocs, jobs, deployments });
     }
     let nodes: Vec<_> = view
         .nodes()
-        .filter(|n| n.status == NodeStatus::Down && is_expired(n.status_updated_at.saturating_mul(1_000_000_000), keep.nodes))
+        .filter(|n| n.status == NodeStatus::Down && is_expired(n.status_updated_at.saturating_mul(1_000_000_000), retention.nodes))
         .filter(|n| view.allocs_of_node(&n.id).all(|a| a.is_terminal()))
         .map(|n| n.id.clone())
         .take(BATCH_SIZE)
@@ -88,7 +88,7 @@ fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
 
 /// Terminal evaluations whose allocations are all terminal, and those allocations. A batch job that is not dead keeps them, because they
 /// tell the scheduler which work has already run.
-fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<EvalId>, Vec<AllocId>) {
+fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> (Vec<EvalId>, Vec<AllocId>) {
     let (mut evals, mut allocs) = (Vec::new(), Vec::new());
     let required = view.required_jobs();
     for eval in view.evals().filter(|e| e.is_terminal()) {
@@ -96,7 +96,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
             break;
         }
         let batch = eval.job_type.is_batch();
-        let threshold = if batch { keep.batch_evals } else { keep.evals };
+        let threshold = if batch { retention.batch_evals } else { retention.evals };
         let job = view.job(&eval.job_key());
         let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead || required.contains(&j.key()));
         if needed || Timestamp(eval.modify_time).plus(threshold) > now {
@@ -104,7 +104,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
         }
         let eval_allocs: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
         // Keep allocations that a returning node could resume, because the node stops any allocation that the servers have deleted.
-        if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
+        if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(retention.nodes) && view.would_adopt(a)) {
             continue;
         }
         if eval_allocs
@@ -134,7 +134,7 @@ mod tests {
         state.apply(index, &Entry { stamp: Stamp { now: Timestamp(1_000), seed: (index, 0) }, command }).outcome
     }
 
-    fn later(h: i64) -> Timestamp {
+    fn after_hours(h: i64) -> Timestamp {
         Timestamp(1_000).plus(Nanos::from_hours(h))
     }
 
@@ -152,15 +152,15 @@ mod tests {
     #[test]
     fn collects_only_objects_past_their_threshold() {
         let mut s = stopped_job();
-        let keep = Thresholds::default();
-        assert!(collect(&s, later(0), keep).is_empty());
-        let [Command::Collect { evals, jobs, .. }] = &collect(&s, later(1), keep)[..] else { panic!() };
+        let retention = Thresholds::default();
+        assert!(collect(&s, after_hours(0), retention).is_empty());
+        let [Command::Collect { evals, jobs, .. }] = &collect(&s, after_hours(1), retention)[..] else { panic!() };
         assert_eq!((evals.len(), jobs.len()), (2, 0));
-        for command in collect(&s, later(5), keep) {
+        for command in collect(&s, after_hours(5), retention) {
             run(&mut s, command);
         }
         assert_eq!((s.jobs().count(), s.evals().count()), (0, 0));
-        assert!(collect(&s, later(99), keep).is_empty());
+        assert!(collect(&s, after_hours(99), retention).is_empty());
     }
 
     /// A state at the current cluster version with the running job `a`.
@@ -173,8 +173,8 @@ mod tests {
         (s, job)
     }
 
-    fn collected(mut state: State, hours: i64) -> State {
-        for command in collect(&state, later(hours), Thresholds::default()) {
+    fn after_gc(mut state: State, hours: i64) -> State {
+        for command in collect(&state, after_hours(hours), Thresholds::default()) {
             run(&mut state, command);
         }
         state
@@ -186,13 +186,13 @@ mod tests {
         let (job_id, job_create_index, status) = (job.id.clone(), job.create_index, DeploymentStatus::Failed);
         let deployment = Some(Deployment { id: "d".into(), job_id, job_create_index, status, ..Deployment::default() });
         run(&mut s, Command::Plan(Box::new(Plan { deployment, ..Plan::default() })));
-        assert_eq!(collected(s.clone(), 99).deployments().count(), 1);
+        assert_eq!(after_gc(s.clone(), 99).deployments().count(), 1);
         run(&mut s, Command::DeregisterJob { key: job.key(), purge: false, no_shutdown_delay: false });
-        assert_eq!(collected(s, 99).deployments().count(), 0);
+        assert_eq!(after_gc(s, 99).deployments().count(), 0);
     }
 
     #[test]
-    fn an_adoptable_allocation_is_kept_as_long_as_its_node() {
+    fn resumable_lost_allocation_is_kept_as_long_as_its_node() {
         let (mut s, job) = running_job();
         run(&mut s, Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) });
         let eval = Evaluation { status: EvalStatus::Complete, ..(**s.evals().next().unwrap()).clone() };
@@ -203,7 +203,7 @@ mod tests {
         run(&mut s, Command::UpdateNodeStatus { updates });
         let stops = vec![Stop { id: "x".into(), client_status: Some(floe_model::AllocClientStatus::Lost), ..Stop::default() }];
         run(&mut s, Command::Plan(Box::new(Plan { stops, ..Plan::default() })));
-        assert_eq!([23, 25].map(|hours| collected(s.clone(), hours).allocs().count()), [1, 0]);
+        assert_eq!([23, 25].map(|hours| after_gc(s.clone(), hours).allocs().count()), [1, 0]);
     }
 
     #[test]
@@ -212,8 +212,8 @@ mod tests {
         run(&mut s, Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) });
         let update = NodeStatusUpdate { id: "n".into(), status: NodeStatus::Down, message: String::new() };
         run(&mut s, Command::UpdateNodeStatus { updates: vec![update] });
-        assert!(collect(&s, later(23), Thresholds::default()).is_empty());
-        for command in collect(&s, later(25), Thresholds::default()) {
+        assert!(collect(&s, after_hours(23), Thresholds::default()).is_empty());
+        for command in collect(&s, after_hours(25), Thresholds::default()) {
             run(&mut s, command);
         }
         assert_eq!(s.nodes().count(), 0);

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_respects_a_long_ttl_and_postponing_shortens_nothing() {
+    fn failover_respects_min_ttl_and_postpone_only_extends() {
         let mut h = Heartbeats::new(Timing { min_ttl: Nanos::from_secs(60), ..Timing::default() });
         h.watch(&"a".into(), at(0));
         h.postpone(at(10));

@@ -211,7 +211,7 @@ mod tests {
         }
 
         /// Executes steps until none remain, and returns them.
-        fn settle(&mut self, keks: &[String], cas: &[Vec<u8>]) -> Vec<Step> {
+        fn run_until_idle(&mut self, keks: &[String], cas: &[Vec<u8>]) -> Vec<Step> {
             let mut done = Vec::new();
             loop {
                 let steps = self.steps(keks, cas);
@@ -250,52 +250,52 @@ mod tests {
     fn cluster_with_kek_creates_key_and_encrypts_ca() {
         let mut c = Cluster::new();
         let ca = vec![b"ca".to_vec(), b"other".to_vec()];
-        assert_eq!(c.settle(&[], &ca), [], "no key is created without a KEK");
-        assert_eq!(c.settle(&keks(&["a"]), &ca), [Step::Create(Activation::Now), Step::EncryptCa(b"ca".to_vec())]);
-        assert_eq!(c.settle(&[], &ca), [], "removing the KEK undoes nothing");
+        assert_eq!(c.run_until_idle(&[], &ca), [], "no key is created without a KEK");
+        assert_eq!(c.run_until_idle(&keks(&["a"]), &ca), [Step::Create(Activation::Now), Step::EncryptCa(b"ca".to_vec())]);
+        assert_eq!(c.run_until_idle(&[], &ca), [], "removing the KEK undoes nothing");
     }
 
     #[test]
     fn keys_are_prepublished_and_rotated_on_schedule() {
         let mut c = Cluster::new();
         let (keks, ca) = (keks(&["a"]), vec![b"ca".to_vec()]);
-        c.settle(&keks, &ca);
+        c.run_until_idle(&keks, &ca);
         let start = c.now;
         c.now = start.plus(Nanos(359 * HOUR));
-        assert_eq!(c.settle(&keks, &ca), []);
+        assert_eq!(c.run_until_idle(&keks, &ca), []);
         c.now = start.plus(Nanos(360 * HOUR));
         let publish = start.plus(Nanos(720 * HOUR));
         assert_eq!(c.steps(&[], &ca), [], "a leader without a KEK creates no key");
-        assert_eq!(c.settle(&keks, &ca), [Step::Create(Activation::At(publish))]);
+        assert_eq!(c.run_until_idle(&keks, &ca), [Step::Create(Activation::At(publish))]);
         c.now = Timestamp(publish.0 - 1);
-        assert_eq!((c.settle(&keks, &ca), c.active()), (vec![], id(1)));
+        assert_eq!((c.run_until_idle(&keks, &ca), c.active()), (vec![], id(1)));
         c.now = publish;
-        assert_eq!((c.settle(&keks, &ca), c.active()), (vec![Step::Publish(id(2))], id(2)));
+        assert_eq!((c.run_until_idle(&keks, &ca), c.active()), (vec![Step::Publish(id(2))], id(2)));
         // The first key is kept as long as it encrypts the CA key.
         c.now = publish.plus(Nanos(24 * HOUR));
-        assert_eq!(c.settle(&keks, &ca), []);
+        assert_eq!(c.run_until_idle(&keks, &ca), []);
         c.create(&keks, Activation::Full);
-        assert_eq!(c.settle(&keks, &ca), [Step::EncryptCa(b"ca".to_vec())]);
+        assert_eq!(c.run_until_idle(&keks, &ca), [Step::EncryptCa(b"ca".to_vec())]);
         c.now = c.now.plus(Nanos(HOUR));
-        assert_eq!(c.settle(&keks, &ca), [Step::Delete(id(1)), Step::Delete(id(2))]);
+        assert_eq!(c.run_until_idle(&keks, &ca), [Step::Delete(id(1)), Step::Delete(id(2))]);
     }
 
     #[test]
     fn other_keks_add_wraps_and_remove_none() {
         let mut c = Cluster::new();
         let (a, b, both) = (keks(&["a"]), keks(&["b"]), keks(&["a", "b"]));
-        c.settle(&a, &[]);
-        assert_eq!(c.settle(&b, &[]), [Step::Rewrap(id(1))]);
+        c.run_until_idle(&a, &[]);
+        assert_eq!(c.run_until_idle(&b, &[]), [Step::Rewrap(id(1))]);
         for keks in [&a, &b, &both, &a, &b] {
-            assert_eq!(c.settle(keks, &[]), [], "no ping-pong");
+            assert_eq!(c.run_until_idle(keks, &[]), [], "alternating KEKs cause no further rewraps");
         }
         assert!(["a", "b"].iter().all(|kek| c.state.root_key(&id(1)).unwrap().is_wrapped_by(kek)));
         let only_c = keks(&["c"]);
         c.unwrapped.clear();
-        assert_eq!(c.settle(&only_c, &[]), [], "a key that cannot be unwrapped cannot be rewrapped");
+        assert_eq!(c.run_until_idle(&only_c, &[]), [], "a key that cannot be unwrapped cannot be rewrapped");
         // A KEK that is no longer configured does not wrap new keys.
         c.create(&b, Activation::Full);
-        c.settle(&b, &[]);
+        c.run_until_idle(&b, &[]);
         assert!(!c.state.root_key(&id(2)).unwrap().is_wrapped_by("a"));
     }
 
@@ -303,45 +303,45 @@ mod tests {
     fn only_full_rotation_reencrypts_variables() {
         let mut c = Cluster::new();
         let keks = keks(&["a"]);
-        c.settle(&keks, &[]);
+        c.run_until_idle(&keks, &[]);
         c.put("x", &id(1));
         c.create(&keks, Activation::Now);
-        assert_eq!(c.settle(&keks, &[]), [], "a plain rotation re-encrypts nothing");
+        assert_eq!(c.run_until_idle(&keks, &[]), [], "a plain rotation re-encrypts nothing");
         c.put("y", &id(2));
         c.create(&keks, Activation::Full);
         c.unwrapped.remove(&id(2));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(1))], "a key that cannot be unwrapped is skipped");
+        assert_eq!(c.run_until_idle(&keks, &[]), [Step::Reencrypt(id(1))], "a key that cannot be unwrapped is skipped");
         c.unwrapped.insert(id(2));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(2))]);
+        assert_eq!(c.run_until_idle(&keks, &[]), [Step::Reencrypt(id(2))]);
         assert!(c.state.variables().all(|v| v.items.key == id(3)));
         // A lagging server encrypts with a key that has become inactive.
         c.put("z", &id(1));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(1))]);
+        assert_eq!(c.run_until_idle(&keks, &[]), [Step::Reencrypt(id(1))]);
         c.now = c.now.plus(Nanos(HOUR));
-        assert_eq!(c.settle(&keks, &[]), [Step::Delete(id(1)), Step::Delete(id(2))]);
+        assert_eq!(c.run_until_idle(&keks, &[]), [Step::Delete(id(1)), Step::Delete(id(2))]);
     }
 
     #[test]
     fn keks_beyond_wrap_limit_are_skipped() {
         let mut c = Cluster::new();
-        c.settle(&keks(&["a"]), &[]);
+        c.run_until_idle(&keks(&["a"]), &[]);
         let many: Vec<String> = (0..=MAX_WRAPS).map(|n| n.to_string()).collect();
-        assert_eq!(c.settle(&many, &[]), []);
+        assert_eq!(c.run_until_idle(&many, &[]), []);
     }
 
     #[test]
     fn only_trusted_cas_are_encrypted() {
         let mut c = Cluster::new();
         let (keks, cas) = (keks(&["a"]), vec![b"old".to_vec(), b"new".to_vec(), b"foreign".to_vec()]);
-        c.settle(&keks, &cas);
+        c.run_until_idle(&keks, &cas);
         let begin = Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() };
         c.state.apply(c.state.log_index() + 1, &Entry { stamp: Stamp::default(), command: begin });
-        assert_eq!(c.settle(&keks, &cas), [Step::EncryptCa(b"new".to_vec())]);
+        assert_eq!(c.run_until_idle(&keks, &cas), [Step::EncryptCa(b"new".to_vec())]);
         c.unwrapped.clear();
         c.create(&keks, Activation::Full);
         c.unwrapped.clear();
-        assert_eq!(c.settle(&keks, &cas), [], "a key that cannot be unwrapped cannot encrypt");
+        assert_eq!(c.run_until_idle(&keks, &cas), [], "a key that cannot be unwrapped cannot encrypt");
         c.unwrapped.insert(c.active());
-        assert_eq!(c.settle(&keks, &cas), [Step::EncryptCa(b"old".to_vec()), Step::EncryptCa(b"new".to_vec())]);
+        assert_eq!(c.run_until_idle(&keks, &cas), [Step::EncryptCa(b"old".to_vec()), Step::EncryptCa(b"new".to_vec())]);
     }
 }

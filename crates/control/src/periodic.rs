@@ -17,7 +17,7 @@ const LAUNCHES_PER_TICK: usize = 64;
 
 /// The job's next launch time as of `now`, or `None` if it has no active schedule.
 pub fn next_launch(view: &State, job: &Job, now: Timestamp) -> Option<Timestamp> {
-    let next = crate::cron::next_launch(job, now.max(view.launched_until(job)))?;
+    let next = crate::cron::next_launch(job, now.max(view.last_launch_time(job)))?;
     if view.rewound_from(&job.key()) == Some(next) { crate::cron::next_launch(job, next) } else { Some(next) }
 }
 
@@ -50,7 +50,7 @@ impl Launcher {
     pub fn update(&mut self, view: &State, key: &JobKey) {
         let tracked = view.job(key).filter(|job| job.is_scheduled()).and_then(|job| {
             let schedule = Schedule::parse(job.periodic.as_ref()?).ok()?;
-            let next = schedule.next_after(view.launched_until(job))?;
+            let next = schedule.next_after(view.last_launch_time(job))?;
             Some(Tracked { schedule, next, job_modify_index: job.job_modify_index, retry_at: None })
         });
         match tracked {

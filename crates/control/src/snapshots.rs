@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_is_due_an_interval_after_the_last() {
+    fn next_backup_is_due_one_interval_after_last() {
         let schedule = Schedule { interval: Nanos::from_secs(60), ..Schedule::default() };
         assert_eq!(schedule.due(&[], at(5)), at(5));
         assert_eq!(schedule.due(&backups_at(&schedule, &[0, -60, -120]), at(5)), at(60));

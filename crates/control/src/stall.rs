@@ -77,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_reported_and_does_not_count() {
+    fn stall_is_reported_and_excluded_from_clock() {
         let mut clock = StallAwareClock::new(at(0));
         let stalls = [1, 26, 27].map(|seconds| clock.advance(Nanos::from_secs(seconds)));
         assert_eq!((stalls, clock.now()), ([None, Some(Nanos::from_secs(25)), None], at(2)));
     }
 
     #[test]
-    fn an_overdue_deployment_gets_one_progress_deadline_under_a_new_leader() {
+    fn new_leader_extends_expired_deployment_by_one_progress_deadline() {
         let group = DeploymentState {
             desired_total: 1,
             progress_deadline: Nanos::from_secs(60),

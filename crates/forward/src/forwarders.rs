@@ -131,14 +131,14 @@ impl Forwarders {
         let (progress_tx, progress) = watch::channel(Progress { status, finished: BTreeSet::new() });
         let (allocations, path, stop) =
             (self.allocations.clone(), self.checkpoint_dir.join(format!("{name}.json")), CancellationToken::new());
-        let (name, owned, stopped) = (name.to_owned(), config.clone(), stop.clone());
+        let (name, owned_config, stopped) = (name.to_owned(), config.clone(), stop.clone());
         let task = tokio::spawn(async move {
             // Two concurrent instances would write the same checkpoint file.
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
             if let Ok(table) = tokio::task::spawn_blocking(move || LogTable::open(allocations, path)).await {
-                Forwarder::new(name, owned, table, progress_tx, stopped).run().await;
+                Forwarder::new(name, owned_config, table, progress_tx, stopped).run().await;
             }
         });
         Running { config: config.clone(), progress, stop, task }
@@ -150,7 +150,7 @@ impl Forwarders {
     }
 
     /// Waits up to `limit` until every forwarder has sent all logs of the given terminal allocations. Returns `false` on timeout.
-    pub async fn finish(&self, allocs: &[AllocId], limit: Duration) -> bool {
+    pub async fn wait_until_sent(&self, allocs: &[AllocId], limit: Duration) -> bool {
         let all: Vec<_> = self.lock().values().map(|forwarder| forwarder.progress.clone()).collect();
         let sent = async {
             for mut progress in all {

@@ -112,9 +112,9 @@ impl Log {
 
     /// Discards all unread output. Returns the number of lost bytes.
     pub(crate) fn skip_all(&mut self) -> u64 {
-        let (unread, end) = (self.unread(), self.end());
+        let (unread_bytes, end) = (self.unread_bytes(), self.end());
         self.files.clear();
-        self.record_loss(unread, end)
+        self.record_loss(unread_bytes, end)
     }
 
     fn record_loss(&mut self, bytes: u64, next: Position) -> u64 {
@@ -137,7 +137,7 @@ impl Log {
     }
 
     /// Number of unread bytes.
-    pub(crate) fn unread(&self) -> u64 {
+    pub(crate) fn unread_bytes(&self) -> u64 {
         self.files.values().map(FileHistory::size).sum::<u64>().saturating_sub(self.read.offset)
     }
 

@@ -155,7 +155,7 @@ impl LogTable {
 
     /// Number of bytes left to send, excluding those in flight.
     pub(crate) fn backlog(&self) -> u64 {
-        self.logs.values().map(Log::unread).sum()
+        self.logs.values().map(Log::unread_bytes).sum()
     }
 
     /// Gathers the next batch of at most `max_bytes`. Its lines are in flight until [`LogTable::commit`].

@@ -91,7 +91,7 @@ where
 /// A doubly linked list of call and return events. The search unlinks operations as it advances, and relinks them when it backtracks.
 struct Events {
     /// The kind of each event. The first entry is the sentinel head.
-    kinds: Vec<Kind>,
+    kinds: Vec<EventKind>,
     next: Vec<usize>,
     previous: Vec<usize>,
     /// The positions of each operation's call and return. An operation without a response has only a call.
@@ -99,7 +99,7 @@ struct Events {
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum EventKind {
     Head,
     Call(usize),
     Return,
@@ -119,13 +119,13 @@ impl Events {
         // On equal timestamps the call sorts first, so the operations overlap, which is more permissive.
         sorted.sort_unstable();
         let mut events = Self {
-            kinds: vec![Kind::Head],
+            kinds: vec![EventKind::Head],
             next: (1..=sorted.len()).chain([HEAD]).collect(),
             previous: [sorted.len()].into_iter().chain(0..sorted.len()).collect(),
             positions: vec![(HEAD, None); operations.len()],
         };
         for (position, (_, is_return, n)) in (1..).zip(sorted) {
-            events.kinds.push(if is_return { Kind::Return } else { Kind::Call(n) });
+            events.kinds.push(if is_return { EventKind::Return } else { EventKind::Call(n) });
             let Some(positions) = events.positions.get_mut(n) else { continue };
             *positions = if is_return { (positions.0, Some(position)) } else { (position, None) };
         }
@@ -226,15 +226,15 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn run(mut self, steps: u64) -> Verdict {
-        let mut at = (self.events.after(HEAD), Pass::Completed);
+        let mut cursor = (self.events.after(HEAD), Pass::Completed);
         for _ in 0..steps {
             if self.remaining == 0 {
                 return Verdict::Linearizable(self.order.into_iter().map(|(n, _)| n).collect());
             }
-            let (position, pass) = at;
-            at = match self.events.kinds.get(position).copied() {
-                Some(Kind::Call(n)) if pass == self.pass_of(n) && self.try_linearize(n) => (self.events.after(HEAD), Pass::Completed),
-                Some(Kind::Call(_)) => (self.events.after(position), pass),
+            let (position, pass) = cursor;
+            cursor = match self.events.kinds.get(position).copied() {
+                Some(EventKind::Call(n)) if pass == self.pass_of(n) && self.try_linearize(n) => (self.events.after(HEAD), Pass::Completed),
+                Some(EventKind::Call(_)) => (self.events.after(position), pass),
                 _ if pass == Pass::Completed => (self.events.after(HEAD), Pass::Unknown),
                 // An operation returned without being linearized, so an earlier choice was wrong.
                 _ => {

@@ -80,10 +80,10 @@ pub fn client_with_ca_pem(pem: &str, settings: Settings<'_>) -> Result<Client, T
     if pem.is_empty() {
         return client(settings);
     }
-    let listed =
+    let certificates =
         CertificateDer::pem_slice_iter(secret_file::without_bom(pem.as_bytes())).collect::<Result<_, _>>().map_err(|e| e.to_string());
     let verifier =
-        listed.and_then(verify::CaFileVerifier::new).map_err(|reason| TrustError::CaFile { path: "(inline)".to_owned(), reason })?;
+        certificates.and_then(verify::CaFileVerifier::new).map_err(|reason| TrustError::CaFile { path: "(inline)".to_owned(), reason })?;
     let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
     Client::with_tls_config(tls, settings, &TlsOptions::default())

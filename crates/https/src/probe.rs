@@ -22,7 +22,7 @@ impl ProbeTls {
     /// If the system trust store contains no CAs.
     pub fn new(protocol: &str, skip_verify: bool) -> Result<Self, TrustError> {
         let mut tls = if skip_verify {
-            let verifier = Arc::new(AnyCertificate(crate::provider().signature_verification_algorithms));
+            let verifier = Arc::new(AcceptAnyCertificate(crate::provider().signature_verification_algorithms));
             let builder = ClientConfig::builder_with_provider(crate::provider()).with_safe_default_protocol_versions()?;
             builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
         } else {
@@ -45,9 +45,9 @@ impl ProbeTls {
 /// Accepts any server certificate. Also skips the handshake signature check, which proves nothing when any key is accepted and would reject
 /// old or unusual keys.
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct AcceptAnyCertificate(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -18,8 +18,8 @@ impl Proxies {
     /// Reads this process's environment. The upper-case name wins over the lower-case one.
     pub fn from_env() -> Self {
         let read = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let either = |name: &str| read(name).or_else(|| read(&name.to_ascii_lowercase())).unwrap_or_default();
-        Self { http: either("HTTP_PROXY"), https: either("HTTPS_PROXY"), bypass: either("NO_PROXY") }
+        let read_either_case = |name: &str| read(name).or_else(|| read(&name.to_ascii_lowercase())).unwrap_or_default();
+        Self { http: read_either_case("HTTP_PROXY"), https: read_either_case("HTTPS_PROXY"), bypass: read_either_case("NO_PROXY") }
     }
 
     /// The proxy variables to set for a child process. They are in lower case and exempt loopback, because git reads only the lower-case

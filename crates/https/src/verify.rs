@@ -96,8 +96,8 @@ mod tests {
     #[test]
     fn a_self_signed_certificate_must_be_listed_valid_and_for_the_host() {
         // Two certificates for registry.example from `openssl req -x509`, valid from 2026 to 2036.
-        let mut both = CertificateDer::pem_slice_iter(include_bytes!("../tests/self-signed.pem")).map(Result::unwrap);
-        let (listed, other) = (both.next().unwrap(), both.next().unwrap());
+        let mut certificates = CertificateDer::pem_slice_iter(include_bytes!("../tests/self-signed.pem")).map(Result::unwrap);
+        let (listed, other) = (certificates.next().unwrap(), certificates.next().unwrap());
         let verifier = CaFileVerifier::new(vec![listed.clone()]).unwrap();
         let accepts = |certificate: &CertificateDer<'_>, host: &'static str, year: u64| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));

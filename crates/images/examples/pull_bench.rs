@@ -38,15 +38,15 @@ fn main() {
     registry.rule(move |request, _| request.path.contains("/manifests/").then(|| serving.content(request).header("content-type", kind)));
     drop(image);
     let name = registry.name("bench:1");
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let (mut floe_times, mut podman_times) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let dir = tempfile::tempdir_in(&base_dir).unwrap();
-        ours.push(timed(|| pull(dir.path(), &name)));
+        floe_times.push(timed(|| pull(dir.path(), &name)));
         drop(dir);
         let dir = tempfile::tempdir_in(&base_dir).unwrap();
-        theirs.push(timed(|| podman(dir.path(), &name)));
+        podman_times.push(timed(|| podman(dir.path(), &name)));
     }
-    for (tool, times) in [("floe", &mut ours), ("podman", &mut theirs)] {
+    for (tool, times) in [("floe", &mut floe_times), ("podman", &mut podman_times)] {
         times.sort();
         let median = times.get(times.len() / 2).expect("a round");
         let rate = unpacked as f64 / 1e6 / median.as_secs_f64();
@@ -70,7 +70,7 @@ fn pull(base_dir: &Path, name: &str) {
         credentials: None,
         force: false,
         timeout: Duration::from_secs(600),
-        user: "bench".to_owned(),
+        holder_id: "bench".to_owned(),
     };
     runtime.block_on(images.acquire(&pull, |_| {})).unwrap();
 }

@@ -75,7 +75,7 @@ struct RawManifest {
 
 /// Opens an archive for random access, because its layers may be in any order. A compressed archive is decompressed once, into an unnamed
 /// file in `temp_dir`.
-fn seekable(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
+fn open_seekable(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
     let failed = |source| ImageError::Io { what: format!("decompress {} into {}", path.display(), temp_dir.display()), source };
     let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason: format!("{}: {reason}", path.display()) };
     let archive = Span::whole(open(image, path)?);
@@ -113,7 +113,7 @@ pub(crate) fn detect_format(magic: &[u8]) -> LayerFormat {
 pub(crate) fn contents(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
     let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason };
     let (mut links, mut spans) = (BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
-    let archive = seekable(image, path, temp_dir, stop)?;
+    let archive = open_seekable(image, path, temp_dir, stop)?;
     tarball::for_each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
         if stop.is_cancelled() {
             return Err(LayerError::Cancelled);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn links_stay_inside() {
+    fn link_targets_stay_inside_the_archive() {
         assert_eq!(resolve_link(Path::new("b"), "../a/layer.tar"), Path::new("a/layer.tar"));
         assert_eq!(resolve_link(Path::new("b"), "../../../etc/passwd"), Path::new("etc/passwd"));
         assert_eq!(resolve_link(Path::new("b"), "/a/./x"), Path::new("a/x"));

@@ -209,10 +209,10 @@ mod tests {
         assert!(matches!(unpacked(&archive, 10_000 + 3 * 512 - 1).1, Err(DirArchiveError::TooLarge(_))));
 
         let outside = tempfile::tempdir().unwrap();
-        let mut hostile = Builder::new(Vec::new());
-        hostile.append_link(&mut base_header(EntryType::Symlink, 0), "t", outside.path()).unwrap();
-        hostile.append_data(&mut base_header(EntryType::Regular, 1), "t/file", &b"x"[..]).unwrap();
-        let (_dir, result) = unpacked(&hostile.into_inner().unwrap(), 1 << 20);
+        let mut malicious = Builder::new(Vec::new());
+        malicious.append_link(&mut base_header(EntryType::Symlink, 0), "t", outside.path()).unwrap();
+        malicious.append_data(&mut base_header(EntryType::Regular, 1), "t/file", &b"x"[..]).unwrap();
+        let (_dir, result) = unpacked(&malicious.into_inner().unwrap(), 1 << 20);
         assert!(result.is_err() || fs::read_dir(outside.path()).unwrap().count() == 0);
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     }

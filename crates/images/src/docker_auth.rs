@@ -58,13 +58,13 @@ impl DockerAuth {
             Some(path) => tokio::task::spawn_blocking(move || read(&path)).await.map_err(|e| e.to_string())??,
             None => ConfigFile::default(),
         };
-        let specific = lookup(&file.cred_helpers, registry);
-        if specific.is_none()
+        let registry_helper = lookup(&file.cred_helpers, registry);
+        if registry_helper.is_none()
             && let Some(found) = lookup(&file.auths, registry).map(Entry::credentials).transpose()?.flatten()
         {
             return Ok(Some(found));
         }
-        let Some(name) = specific.into_iter().chain(&file.creds_store).chain(&self.helper).find(|name| !name.is_empty()) else {
+        let Some(name) = registry_helper.into_iter().chain(&file.creds_store).chain(&self.helper).find(|name| !name.is_empty()) else {
             return Ok(None);
         };
         let program = if name.starts_with('/') { name.clone() } else { format!("docker-credential-{name}") };

@@ -26,8 +26,8 @@ pub(crate) struct CachedImage<'a> {
 /// Returns the keys of the images to evict. A shared layer counts once.
 pub(crate) fn select_evictions(images: &[CachedImage<'_>], now_ms: u64, retention: Retention) -> BTreeSet<String> {
     let delay_ms = u64::try_from(retention.delay.as_millis()).unwrap_or(u64::MAX);
-    let mut idle: Vec<&CachedImage<'_>> = images.iter().filter(|h| !h.in_use).collect();
-    idle.sort_by_key(|h| (h.used_at_ms, h.key));
+    let mut idle: Vec<&CachedImage<'_>> = images.iter().filter(|cached| !cached.in_use).collect();
+    idle.sort_by_key(|cached| (cached.used_at_ms, cached.key));
     let mut evicted: BTreeSet<String> = BTreeSet::new();
     for image in idle {
         // Saturating, so that setting the clock back expires nothing.
@@ -40,7 +40,8 @@ pub(crate) fn select_evictions(images: &[CachedImage<'_>], now_ms: u64, retentio
 }
 
 fn retained_bytes(images: &[CachedImage<'_>], evicted: &BTreeSet<String>) -> u64 {
-    let layers: BTreeSet<(&str, u64)> = images.iter().filter(|h| !evicted.contains(h.key)).flat_map(|h| h.layers.iter().copied()).collect();
+    let layers: BTreeSet<(&str, u64)> =
+        images.iter().filter(|cached| !evicted.contains(cached.key)).flat_map(|cached| cached.layers.iter().copied()).collect();
     layers.iter().fold(0, |sum, (_, size)| sum.saturating_add(*size))
 }
 

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_modes() {
+    fn ids_and_modes_are_sanitized() {
         assert_eq!((owner(0), owner(MAX_ID), owner(MAX_ID + 1), owner(u64::MAX)), (0, 2_147_483_646, NOBODY, NOBODY));
         assert_eq!((file_mode(0o104_755), dir_mode(0o042_775)), (0o755, 0o2775));
         assert_eq!(dir_mode(0o1777), 0o1777);

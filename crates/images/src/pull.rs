@@ -51,7 +51,7 @@ pub struct PullRequest {
     /// The timeout of the pull.
     pub timeout: Duration,
     /// The ID of the lease holder, such as a task: letters, digits, `.`, `_` and `-`. The image stays cached while it is leased.
-    pub user: String,
+    pub holder_id: String,
 }
 
 /// A runnable image. It stays cached until its lease is released.
@@ -127,7 +127,7 @@ impl Images {
         let mut warning = None;
         let cached = self.inner.store.record(&key);
         if pull.force || is_mutable || cached.is_none() {
-            let pulled = match tokio::time::timeout(pull.timeout, self.wait(pull, &name, &key, &mut on_progress)).await {
+            let pulled = match tokio::time::timeout(pull.timeout, self.wait_for_pull(pull, &name, &key, &mut on_progress)).await {
                 Ok(outcome) => outcome,
                 Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.timeout }),
             };
@@ -141,11 +141,11 @@ impl Images {
                 outcome => outcome?,
             }
         }
-        let (store, user) = (self.inner.store.clone(), pull.user.clone());
+        let (store, holder_id) = (self.inner.store.clone(), pull.holder_id.clone());
         // This guard is dropped with the future. It tells the store that the caller cancelled and will never release the lease.
         let request = Arc::new(());
         let caller_alive = Arc::downgrade(&request);
-        let record = blocking(move || store.acquire(&user, &key, &caller_alive))
+        let record = blocking(move || store.acquire(&holder_id, &key, &caller_alive))
             .await?
             .ok_or_else(|| ImageError::Cancelled { image: name.clone() })?;
         let layers = record.layers.iter().map(|l| self.inner.store.layer_root(&l.chain)).collect();
@@ -153,7 +153,13 @@ impl Images {
     }
 
     /// Joins the running pull for `key`, or starts one, and waits for it.
-    async fn wait(&self, pull: &PullRequest, name: &str, key: &str, on_progress: &mut impl FnMut(Progress)) -> Result<(), ImageError> {
+    async fn wait_for_pull(
+        &self,
+        pull: &PullRequest,
+        name: &str,
+        key: &str,
+        on_progress: &mut impl FnMut(Progress),
+    ) -> Result<(), ImageError> {
         let shared = self.shared_pull(pull, name, key);
         let mut state = shared.state.clone();
         loop {
@@ -186,15 +192,15 @@ impl Images {
     }
 
     /// Releases the image lease of `holder_id`.
-    pub fn release(&self, user: &str) {
-        self.inner.store.release(user);
+    pub fn release(&self, holder_id: &str) {
+        self.inner.store.release(holder_id);
     }
 
     /// Releases the lease of every holder for which `keep` returns false, such as leases left over from a previous agent run.
-    pub fn retain_users(&self, is_user: impl Fn(&str) -> bool) {
-        for user in self.inner.store.users() {
-            if !is_user(&user) {
-                self.inner.store.release(&user);
+    pub fn retain_leases(&self, keep: impl Fn(&str) -> bool) {
+        for holder_id in self.inner.store.lease_holders() {
+            if !keep(&holder_id) {
+                self.inner.store.release(&holder_id);
             }
         }
     }

@@ -113,7 +113,8 @@ impl Repository {
     /// Gets the image's digest with a HEAD request, which Docker Hub does not count as a pull. Returns `None` if a GET is needed to learn
     /// it.
     pub(crate) async fn current_digest(&self) -> Result<Option<Digest>, ImageError> {
-        let response = self.exchange(&RepoRequest { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, offset: 0 }).await?;
+        let response =
+            self.request_with_auth(&RepoRequest { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, offset: 0 }).await?;
         if is_busy(response.status()) {
             return Err(self.status_error(response).await);
         }
@@ -148,8 +149,8 @@ impl Repository {
 
     /// Starts downloading a layer at byte `offset`.
     pub(crate) async fn layer(&self, blob: &Blob, offset: u64) -> Result<BlobStream, ImageError> {
-        let query = RepoRequest { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", offset };
-        let response = self.request_ok(&query).await?;
+        let repo_request = RepoRequest { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", offset };
+        let response = self.request_ok(&repo_request).await?;
         let is_resumed = response.status() == StatusCode::PARTIAL_CONTENT;
         Ok(BlobStream { body: response.into_body(), is_resumed })
     }
@@ -187,9 +188,9 @@ impl Repository {
     }
 
     async fn get_bounded(&self, path: &str, accept: &str, max_bytes: usize) -> Result<Bytes, ImageError> {
-        let query = RepoRequest { method: Method::GET, path: path.to_owned(), accept, offset: 0 };
+        let repo_request = RepoRequest { method: Method::GET, path: path.to_owned(), accept, offset: 0 };
         for _ in 1..MAX_ATTEMPTS {
-            let response = self.request_ok(&query).await?;
+            let response = self.request_ok(&repo_request).await?;
             match self.body(response, max_bytes).await {
                 // Only reading the body failed, so a retry is worthwhile.
                 Err(ImageError::Unreachable { reason, .. }) => {
@@ -198,7 +199,7 @@ impl Repository {
                 outcome => return outcome,
             }
         }
-        self.body(self.request_ok(&query).await?, max_bytes).await
+        self.body(self.request_ok(&repo_request).await?, max_bytes).await
     }
 
     async fn body(&self, response: Response<Incoming>, max_bytes: usize) -> Result<Bytes, ImageError> {
@@ -214,19 +215,19 @@ impl Repository {
     }
 
     /// Sends a request and fails unless the response is successful.
-    async fn request_ok(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
-        let response = self.exchange(query).await?;
+    async fn request_ok(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.request_with_auth(repo_request).await?;
         if response.status().is_success() { Ok(response) } else { Err(self.status_error(response).await) }
     }
 
     /// Sends a request and returns the final response, authenticating first if the registry requires it.
-    async fn exchange(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
-        let response = self.retry(|| self.follow_redirects(query)).await?;
+    async fn request_with_auth(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.retry(|| self.follow_redirects(repo_request)).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
         self.authenticate(&response).await?;
-        self.retry(|| self.follow_redirects(query)).await
+        self.retry(|| self.follow_redirects(repo_request)).await
     }
 
     /// Repeats a request while the server is busy or unreachable.
@@ -260,15 +261,15 @@ impl Repository {
             StatusCode::TOO_MANY_REQUESTS => ImageError::RateLimited { image, location },
             _ => self.invalid_response(format!("it returned status {status}")),
         };
-        self.explain(error, response).await
+        self.with_registry_message(error, response).await
     }
 
     /// Attaches the message of an error response to `error`, redacting any credentials in it.
-    async fn explain(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
+    async fn with_registry_message(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
         let body = self.body(response, MAX_ERROR_BYTES).await.unwrap_or_default();
         let Some(mut message) = error_message(&body) else { return error };
         let sent = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        let credentials = self.endpoint.credentials.iter().flat_map(|c| [basic(c), c.password.clone()]);
+        let credentials = self.endpoint.credentials.iter().flat_map(|c| [basic_auth(c), c.password.clone()]);
         for secret in sent.into_iter().chain(credentials).filter(|secret| !secret.is_empty()) {
             message = message.replace(secret.trim_start_matches("Basic ").trim_start_matches("Bearer "), "***");
         }
@@ -277,15 +278,15 @@ impl Repository {
     }
 
     /// Sends a request and follows redirects. Credentials go only to the registry's own origin.
-    async fn follow_redirects(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
-        let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, query.path);
+    async fn follow_redirects(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, repo_request.path);
         let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         for _ in 0..=MAX_REDIRECTS {
             let uri: Uri =
                 address.parse().map_err(|_| self.invalid_response(format!("it redirects to {address:?}, which is not a valid URL")))?;
-            let mut request = Request::builder().method(&query.method).uri(uri).header(ACCEPT_HEADER, query.accept);
-            if query.offset > 0 {
-                request = request.header(RANGE, format!("bytes={}-", query.offset));
+            let mut request = Request::builder().method(&repo_request.method).uri(uri).header(ACCEPT_HEADER, repo_request.accept);
+            if repo_request.offset > 0 {
+                request = request.header(RANGE, format!("bytes={}-", repo_request.offset));
             }
             if let Some(authorization) = &authorization {
                 request = request.header(AUTHORIZATION, authorization);
@@ -348,7 +349,7 @@ impl Repository {
         let authorization = match challenge {
             Some(Challenge::Bearer { realm, service }) => format!("Bearer {}", self.token(&realm, service.as_deref()).await?),
             Some(Challenge::Basic) => match &self.endpoint.credentials {
-                Some(credentials) => basic(credentials),
+                Some(credentials) => basic_auth(credentials),
                 None => return Err(ImageError::NotFound { image: self.reference.to_string(), location: self.host().to_owned() }),
             },
             None => return Err(self.invalid_response("it requires credentials but sent no usable authentication challenge".to_owned())),
@@ -375,7 +376,7 @@ impl Repository {
         let request = || {
             let request = Request::get(format!("{realm}{separator}{service}scope={}", percent_encode(&scope)));
             match &self.endpoint.credentials {
-                Some(credentials) => request.header(AUTHORIZATION, basic(credentials)),
+                Some(credentials) => request.header(AUTHORIZATION, basic_auth(credentials)),
                 None => request,
             }
         };
@@ -387,7 +388,7 @@ impl Repository {
             }
             status => {
                 return Err(self
-                    .explain(self.invalid_response(format!("the token service responded with status {status}")), response)
+                    .with_registry_message(self.invalid_response(format!("the token service responded with status {status}")), response)
                     .await);
             }
         }
@@ -425,7 +426,7 @@ fn retry_after(response: &Response<Incoming>) -> Duration {
     Duration::from_secs(seconds.unwrap_or(0))
 }
 
-fn basic(credentials: &Credentials) -> String {
+fn basic_auth(credentials: &Credentials) -> String {
     format!("Basic {}", STANDARD.encode(format!("{}:{}", credentials.username, credentials.password)))
 }
 

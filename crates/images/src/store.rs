@@ -59,7 +59,7 @@ struct User {
 #[derive(Default)]
 struct Index {
     records: BTreeMap<String, ImageRecord>,
-    users: BTreeMap<String, User>,
+    leases: BTreeMap<String, User>,
     /// Reference counts of pinned objects.
     pins: BTreeMap<PinTarget, usize>,
 }
@@ -105,8 +105,8 @@ impl Store {
             builder.create(&path).map_err(|e| io_error("make", &path, e))?;
         }
         let records = read_all(&dir.join("images"))?;
-        let users = read_all(&dir.join("users"))?;
-        let store = Self { dir: Arc::new(dir.to_owned()), index: Arc::new(Mutex::new(Index { records, users, pins: BTreeMap::new() })) };
+        let leases = read_all(&dir.join("users"))?;
+        let store = Self { dir: Arc::new(dir.to_owned()), index: Arc::new(Mutex::new(Index { records, leases, pins: BTreeMap::new() })) };
         store.remove_unfinished()?;
         let mut index = store.lock();
         let complete: Vec<String> =
@@ -219,12 +219,12 @@ impl Store {
         write_file(&self.dir.join("images").join(format!("{key}.json")), &json)
     }
 
-    fn user_file(&self, user: &str) -> PathBuf {
-        self.dir.join("users").join(format!("{user}.json"))
+    fn lease_file(&self, holder_id: &str) -> PathBuf {
+        self.dir.join("users").join(format!("{holder_id}.json"))
     }
 
     /// Leases an image to `holder_id` until it is released. Returns `None` if the caller has cancelled or the image is not cached.
-    pub(crate) fn acquire(&self, user: &str, key: &str, caller_alive: &Weak<()>) -> Result<Option<ImageRecord>, ImageError> {
+    pub(crate) fn acquire(&self, holder_id: &str, key: &str, caller_alive: &Weak<()>) -> Result<Option<ImageRecord>, ImageError> {
         let mut index = self.lock();
         // Check for cancellation under the lock, so that a release that follows a cancellation sees any lease written before it.
         if caller_alive.strong_count() == 0 {
@@ -234,29 +234,29 @@ impl Store {
         record.used_at_ms = now_ms();
         let record = record.clone();
         // Persist first: a restarted agent must know which layers its running tasks use.
-        let entry = User { key: key.to_owned(), layers: record.layers.iter().map(|l| l.chain).collect() };
-        let json = serde_json::to_vec(&entry).map_err(|e| io_error("write", Path::new(user), e.into()))?;
-        write_file(&self.user_file(user), &json)?;
-        index.users.insert(user.to_owned(), entry);
+        let lease = User { key: key.to_owned(), layers: record.layers.iter().map(|l| l.chain).collect() };
+        let json = serde_json::to_vec(&lease).map_err(|e| io_error("write", Path::new(holder_id), e.into()))?;
+        write_file(&self.lease_file(holder_id), &json)?;
+        index.leases.insert(holder_id.to_owned(), lease);
         Ok(Some(record))
     }
 
     /// Releases the lease of `holder_id`.
-    pub(crate) fn release(&self, user: &str) {
+    pub(crate) fn release(&self, holder_id: &str) {
         let mut index = self.lock();
-        let Some(entry) = index.users.remove(user) else { return };
-        drop(fs::remove_file(self.user_file(user)));
-        if let Some(record) = index.records.get_mut(&entry.key) {
+        let Some(lease) = index.leases.remove(holder_id) else { return };
+        drop(fs::remove_file(self.lease_file(holder_id)));
+        if let Some(record) = index.records.get_mut(&lease.key) {
             record.used_at_ms = now_ms();
-            if let Err(error) = self.save(&entry.key, record) {
+            if let Err(error) = self.save(&lease.key, record) {
                 tracing::warn!(%error, "failed to record an image's last use");
             }
         }
     }
 
     /// The IDs of all lease holders.
-    pub(crate) fn users(&self) -> Vec<String> {
-        self.lock().users.keys().cloned().collect()
+    pub(crate) fn lease_holders(&self) -> Vec<String> {
+        self.lock().leases.keys().cloned().collect()
     }
 
     /// Removes images that have been unused for a while and returns their names.
@@ -276,7 +276,7 @@ impl Store {
         for path in trash {
             fs::remove_dir_all(&path).map_err(|e| io_error("remove", &path, e))?;
         }
-        self.remove_old_parts(retention.delay)?;
+        self.remove_old_downloads(retention.delay)?;
         Ok(names)
     }
 
@@ -284,7 +284,7 @@ impl Store {
     /// because a retry of an interrupted pull needs them.
     fn discard_layers(&self, index: &Index, delay: Duration) -> Result<Vec<PathBuf>, ImageError> {
         let mut referenced: BTreeSet<Digest> = index.records.values().flat_map(|r| r.layers.iter().map(|l| l.chain)).collect();
-        referenced.extend(index.users.values().flat_map(|u| u.layers.iter().copied()));
+        referenced.extend(index.leases.values().flat_map(|lease| lease.layers.iter().copied()));
         referenced.extend(index.pins.keys().filter_map(|p| if let PinTarget::Layer(chain) = p { Some(*chain) } else { None }));
         let referenced: BTreeSet<String> = referenced.iter().map(Digest::hex).collect();
         let layers = self.dir.join("layers");
@@ -301,7 +301,7 @@ impl Store {
         Ok(trash)
     }
 
-    fn remove_old_parts(&self, delay: Duration) -> Result<(), ImageError> {
+    fn remove_old_downloads(&self, delay: Duration) -> Result<(), ImageError> {
         let blobs = self.dir.join("blobs");
         let index = self.lock();
         for entry in fs::read_dir(&blobs).map_err(|e| io_error("list", &blobs, e))?.flatten() {
@@ -324,7 +324,7 @@ fn plan_evictions(index: &Index, now_ms: u64, retention: Retention) -> BTreeSet<
         .map(|(key, record)| CachedImage {
             key,
             used_at_ms: record.used_at_ms,
-            in_use: index.users.values().any(|u| u.key == *key) || index.pins.contains_key(&PinTarget::Image(key.clone())),
+            in_use: index.leases.values().any(|lease| lease.key == *key) || index.pins.contains_key(&PinTarget::Image(key.clone())),
             layers: record.layers.iter().filter_map(|l| Some((hexes.get(&l.chain)?.as_str(), l.bytes))).collect(),
         })
         .collect();

@@ -39,7 +39,7 @@ pub struct Token {
 
 /// A response and its lifetime.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Cached {
+pub struct CachedResponse {
     /// Vault's response.
     pub response: Value,
     /// When it must be renewed or read again.
@@ -51,14 +51,14 @@ pub struct Cached {
 /// The persisted session state, which outlives the task's process and the agent.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Saved {
+pub struct SessionState {
     /// `None` until a login succeeds.
     pub token: Option<Token>,
     /// Keyed by request digest.
-    responses: BTreeMap<String, Cached>,
+    responses: BTreeMap<String, CachedResponse>,
 }
 
-impl Saved {
+impl SessionState {
     /// Called before the task starts: marks static values for re-reading, and the token for checking or replacement.
     pub fn revalidate(&mut self, now: Timestamp) {
         self.responses.values_mut().filter(|cached| cached.is_static).for_each(|cached| cached.lease.make_due(now));
@@ -70,7 +70,7 @@ impl Saved {
     }
 
     /// The cached response to a request.
-    pub fn response(&self, request: &VaultRequest) -> Option<&Cached> {
+    pub fn response(&self, request: &VaultRequest) -> Option<&CachedResponse> {
         self.responses.get(&digest(request))
     }
 
@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Renews the token if that is due. Returns false when the task needs a new one.
-    pub async fn renew_token(&mut self, saved: &mut Saved) -> Result<bool, Failure> {
+    pub async fn renew_token(&mut self, saved: &mut SessionState) -> Result<bool, Failure> {
         let (Some(token), now) = (&mut saved.token, clock::now()) else { return Ok(false) };
         if !token.lease.is_due(now) || !token.lease.is_renewable() {
             return Ok(!token.lease.is_due(now));
@@ -135,7 +135,7 @@ impl Session {
     }
 
     /// Exchanges a workload identity for a token.
-    pub async fn log_in(&mut self, saved: &mut Saved, jwt: &str) -> Result<(), Failure> {
+    pub async fn log_in(&mut self, saved: &mut SessionState, jwt: &str) -> Result<(), Failure> {
         let now = clock::now();
         let response = self.api.write("", &self.login_path, &json!({ "jwt": jwt, "role": self.role })).await;
         let response =
@@ -145,14 +145,14 @@ impl Session {
         let lease = Lease::granted(now, lease::seconds(&response, "/auth/lease_duration"), true, jitter());
         // As in Nomad, a token that cannot be renewed is not replaced either.
         let is_renewed = !self.may_expire && response.pointer("/auth/renewable") == Some(&Value::Bool(true));
-        saved.token = Some(Token { secret, lease: if is_renewed { lease } else { lease.left_to_expire() } });
+        saved.token = Some(Token { secret, lease: if is_renewed { lease } else { lease.without_renewal() } });
         // Drop cached responses with a lease or a child token: Vault revokes those together with the previous token, which created them.
         saved.responses.retain(|_, cached| lease_id(&cached.response).is_none() && cached.response.pointer("/auth/client_token").is_none());
         Ok(())
     }
 
     /// Renews the lease of a response, or makes the request again. Returns `None` when there is no such secret.
-    pub async fn refresh(&mut self, saved: &mut Saved, request: &VaultRequest) -> Result<Option<Value>, Failure> {
+    pub async fn refresh(&mut self, saved: &mut SessionState, request: &VaultRequest) -> Result<Option<Value>, Failure> {
         let token = saved.token.as_ref().map(|token| token.secret.clone()).unwrap_or_default();
         let (key, now) = (digest(request), clock::now());
         if let Some(cached) = saved.responses.get_mut(&key).filter(|cached| cached.lease.is_renewable()) {
@@ -171,12 +171,12 @@ impl Session {
             return Ok(None);
         };
         let is_static = request.operation == VaultOperation::List || (is_kv && request.operation == VaultOperation::Read);
-        let lease = if is_static { Lease::polled(now, self.poll_interval) } else { Lease::of_response(request, &response, now, jitter()) };
+        let lease = if is_static { Lease::polled(now, self.poll_interval) } else { Lease::for_response(request, &response, now, jitter()) };
         if let Some(id) = response.get_mut("request_id").filter(|_| is_static) {
             // Clear the request ID, which differs at each poll and would look like a change.
             *id = "".into();
         }
-        saved.responses.insert(key, Cached { response: response.clone(), lease, is_static });
+        saved.responses.insert(key, CachedResponse { response: response.clone(), lease, is_static });
         Ok(Some(response))
     }
 }

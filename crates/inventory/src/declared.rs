@@ -181,7 +181,7 @@ impl DeclaredCluster {
     }
 
     /// Whether a host whose agent is at `endpoint` is about to move from its outer address to its tunnel address.
-    pub(crate) fn enters_tunnels(&self, host: &Host, endpoint: &str) -> bool {
+    pub(crate) fn moves_to_tunnel_address(&self, host: &Host, endpoint: &str) -> bool {
         host.address != host.outer_address && is_same_endpoint(endpoint, &self.endpoint_at(&host.outer_address))
     }
 

@@ -33,7 +33,7 @@ fn main() {
     measure("a heredoc", 3, &format!("job \"j\" {{\n  meta {{\n    a = <<E\n{heredoc}E\n  }}\n}}\n"), Format::Hcl2);
     let object = format!("{{{}}},", (0..1_000).map(|i| format!("k{i}=1,")).collect::<String>());
     measure("40 objects of 1000", 1, &format!("locals {{\n  x = [{}]\n}}\njob \"j\" {{}}\n", object.repeat(40)), Format::Hcl2);
-    let hostile = |inner: &str| format!("locals {{\n  x = {inner}\n}}\njob \"j\" {{}}\n");
+    let job_with_local = |inner: &str| format!("locals {{\n  x = {inner}\n}}\njob \"j\" {{}}\n");
     for inner in [
         "[for a in range(60000) : length([for b in range(60000) : a])]",
         "\"%{ for a in range(60000) }%{ for b in range(60000) }%{ endfor }%{ endfor }\"",
@@ -45,6 +45,6 @@ fn main() {
         "[for a in range(60000) : sort([for b in range(1000) : \"${b}\"])]",
         "[for a in range(60000) : fileset(\".\", \"********************************************************************\")]",
     ] {
-        measure(inner, 1, &hostile(inner), Format::Hcl2);
+        measure(inner, 1, &job_with_local(inner), Format::Hcl2);
     }
 }

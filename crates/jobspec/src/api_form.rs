@@ -19,8 +19,8 @@ pub(crate) fn detect(data: &Data) -> Option<&Data> {
     if let Some(job) = find("Job").or_else(|| entries.iter().find(|e| e.key.eq_ignore_ascii_case("Job") && has_id(&e.value))) {
         return Some(&job.value);
     }
-    let bare = |e: &Entry| e.key.eq_ignore_ascii_case("TaskGroups") || &*e.key == "ID";
-    (find("job").is_none() && entries.iter().any(bare)).then_some(data)
+    let is_job_field = |e: &Entry| e.key.eq_ignore_ascii_case("TaskGroups") || &*e.key == "ID";
+    (find("job").is_none() && entries.iter().any(is_job_field)).then_some(data)
 }
 
 /// Decodes `job`, which is either `root` or its `Job` entry.

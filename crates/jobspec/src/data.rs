@@ -96,7 +96,7 @@ impl Data {
             Ok(template) => crate::hcl::template::quoted(cx, &template, unit, env, &self.at),
             // Keep a string that is not a valid template as literal text if the job declares no variables or locals. Generated JSON, such
             // as a rendered Nix job, declares none and does not escape a shell's `${PORT:-80}`.
-            Err(error) if !error.fatal && cx.scope.is_empty_job() => cx.text(text.to_owned(), &self.at),
+            Err(error) if !error.fatal && cx.scope.is_job_without_declarations() => cx.text(text.to_owned(), &self.at),
             Err(mut error) => {
                 error.at = self.at.clone();
                 Err(error)

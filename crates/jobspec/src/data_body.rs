@@ -137,24 +137,24 @@ impl Reader<'_, '_> {
             let Some(child) = schema.child(&kind.key) else {
                 return Err(Error::new(&kind.key_at, format!("unknown block {}", kind.key)));
             };
-            let parts = match &kind.value.node {
+            let specs = match &kind.value.node {
                 Node::List(items) => items.as_slice(),
                 _ => std::slice::from_ref(&kind.value),
             };
-            for part in parts {
-                self.expand(child, kind, part, env, out)?;
+            for spec in specs {
+                self.expand(child, kind, spec, env, out)?;
             }
         }
         Ok(())
     }
 
-    fn expand(&mut self, child: &Child, kind: &Entry, part: &Data, env: &Env<'_>, out: &mut Body) -> Fallible<()> {
+    fn expand(&mut self, child: &Child, kind: &Entry, spec: &Data, env: &Env<'_>, out: &mut Body) -> Fallible<()> {
         let at = &kind.key_at;
-        let (Some(for_each), Some(content)) = (part.get("for_each"), part.get("content")) else {
+        let (Some(for_each), Some(content)) = (spec.get("for_each"), spec.get("content")) else {
             return Err(Error::new(at, "a dynamic block needs for_each and content"));
         };
         let Node::Map(entries) = &content.node else { return Err(self.not_a_block(child, content)) };
-        let iterator: Rc<str> = match part.get("iterator").map(|i| &i.node) {
+        let iterator: Rc<str> = match spec.get("iterator").map(|i| &i.node) {
             None => kind.key.clone(),
             Some(Node::Text(name)) => name.clone(),
             Some(_) => return Err(Error::new(at, "iterator must be a name")),
@@ -166,7 +166,7 @@ impl Reader<'_, '_> {
             }
             let names = [(&*iterator, iterator_value(self.cx, key, value).map_err(|e| e.at(at))?)];
             let inner = env.with(&names);
-            let labels = match part.get("labels") {
+            let labels = match spec.get("labels") {
                 None => Vec::new(),
                 Some(labels) => label_values(&labels.eval(self.cx, self.strings, &inner)?, &labels.at)?,
             };
@@ -183,7 +183,7 @@ pub(crate) fn preamble<'a>(cx: &Context<'_>, file: &'a [Entry], errors: &mut Err
     for entry in file {
         let result = match &*entry.key {
             "variable" => declarations(cx, entry, &mut out, errors),
-            "variables" => shorthand(cx, entry, &mut out, errors),
+            "variables" => shorthand_declarations(cx, entry, &mut out, errors),
             "locals" => locals(entry, &mut out),
             _ => {
                 rest.push(entry);
@@ -211,7 +211,7 @@ fn locals<'a>(entry: &'a Entry, out: &mut Preamble<'a>) -> Fallible<()> {
     Ok(())
 }
 
-fn shorthand<'a>(cx: &Context<'_>, entry: &'a Entry, out: &mut Preamble<'a>, errors: &mut Errors) -> Fallible<()> {
+fn shorthand_declarations<'a>(cx: &Context<'_>, entry: &'a Entry, out: &mut Preamble<'a>, errors: &mut Errors) -> Fallible<()> {
     for variable in entries(entry)? {
         let default = variable.value.eval(cx, StringMode::Templates, &Env::EMPTY)?;
         let kind = Type::of(&default);
@@ -243,10 +243,10 @@ fn declaration<'a>(cx: &Context<'_>, variable: &'a Entry) -> Fallible<Declaratio
             }
             ("validation", Node::List(items)) => {
                 for item in items {
-                    out.validations.push(rule(item)?);
+                    out.validations.push(validation(item)?);
                 }
             }
-            ("validation", _) => out.validations.push(rule(&field.value)?),
+            ("validation", _) => out.validations.push(validation(&field.value)?),
             _ => {
                 return Err(Error::new(
                     &field.key_at,
@@ -259,7 +259,7 @@ fn declaration<'a>(cx: &Context<'_>, variable: &'a Entry) -> Fallible<Declaratio
     Ok(out)
 }
 
-fn rule(data: &Data) -> Fallible<Validation<'_>> {
+fn validation(data: &Data) -> Fallible<Validation<'_>> {
     match (data.get("condition"), data.get("error_message")) {
         (Some(condition), Some(message)) => Ok(Validation { condition: LazyExpr::Json(condition), message: LazyExpr::Json(message) }),
         _ => Err(Error::new(&data.at, "a validation needs condition and error_message")),

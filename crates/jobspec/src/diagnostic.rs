@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_are_cut_and_ranges_past_the_end_are_harmless() {
+    fn long_lines_are_truncated_and_invalid_ranges_do_not_panic() {
         let text = "x".repeat(1_000);
         let out = render(&text, 500..10_000);
         assert!(out.lines().all(|line| line.chars().count() < 140), "{out}");

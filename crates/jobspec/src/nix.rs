@@ -39,13 +39,13 @@ impl floe_nixlang::Files for JobDir<'_> {
     }
 }
 
-fn limits(ours: &Limits) -> floe_nixlang::Limits {
+fn limits(job_limits: &Limits) -> floe_nixlang::Limits {
     floe_nixlang::Limits {
-        source_bytes: ours.source_bytes,
-        output_bytes: ours.output_bytes,
-        string_bytes: ours.value_bytes,
-        fuel: ours.steps,
-        memory_bytes: ours.allocated_bytes,
+        source_bytes: job_limits.source_bytes,
+        output_bytes: job_limits.output_bytes,
+        string_bytes: job_limits.value_bytes,
+        fuel: job_limits.steps,
+        memory_bytes: job_limits.allocated_bytes,
         ..floe_nixlang::Limits::default()
     }
 }
@@ -100,7 +100,7 @@ fn arguments(input: &ParseInput<'_>, dir: &JobDir<'_>, warnings: &mut Vec<String
     for pair in &variables.flags {
         args.extend([typed(pair)?]);
     }
-    for message in args.keys().filter_map(|name| parameters.ignored(name)) {
+    for message in args.keys().filter_map(|name| parameters.ignored_argument_message(name)) {
         if variables.strict {
             return Err(file_error(input, message));
         }

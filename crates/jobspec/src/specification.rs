@@ -49,14 +49,14 @@ pub enum VolumeSpec {
 pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseErrors> {
     let mut is_csi = false;
     let source = if input.format == Format::Hcl2 { maps_as_attributes(input.source) } else { input.source.to_owned() };
-    let as_csi = &ParseInput { source: &source, ..input.clone() };
+    let csi_input = &ParseInput { source: &source, ..input.clone() };
     // Parse once only to read `type`, which selects the schema. Errors in this pass are ignored.
-    drop(parse_with::<Json>(as_csi, &CSI_VOLUME_FILE, &mut |body| {
+    drop(parse_with::<Json>(csi_input, &CSI_VOLUME_FILE, &mut |body| {
         is_csi = body
             .attribute("type")
             .is_some_and(|kind| matches!(&kind.value, crate::value::Value::Text(text) if **text == *floe_model::csi::CSI));
     }));
-    if is_csi { parse(as_csi, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
+    if is_csi { parse(csi_input, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
 }
 
 /// Rewrites map blocks such as `segments {` to attributes (`segments = {`). Nomad reads these files as HCL1, which allows quoted keys and

@@ -90,7 +90,7 @@ pub(crate) struct Map {
     depth: usize,
 }
 
-fn nest(depth: usize) -> BudgetResult<usize> {
+fn increment_depth(depth: usize) -> BudgetResult<usize> {
     if depth >= MAX_VALUE_DEPTH {
         return Err(LimitExceeded(format!("a value nests deeper than {MAX_VALUE_DEPTH} levels")));
     }
@@ -118,7 +118,7 @@ impl Value {
 
     fn sequence(items: Vec<Value>, is_set: bool, budget: &Budget) -> BudgetResult<Self> {
         let bytes = items.iter().fold(2_usize, |sum, item| sum.saturating_add(item.bytes() + 1));
-        let depth = nest(items.iter().map(Value::depth).max().unwrap_or(0))?;
+        let depth = increment_depth(items.iter().map(Value::depth).max().unwrap_or(0))?;
         check_size(bytes, budget)?;
         budget.allocate(items.len() * size_of::<Value>())?;
         Ok(Self::List(Rc::new(List { items, is_set, bytes, depth })))
@@ -126,7 +126,7 @@ impl Value {
 
     pub(crate) fn map(entries: Entries, budget: &Budget) -> BudgetResult<Self> {
         let bytes = entries.iter().fold(2_usize, |sum, (key, value)| sum.saturating_add(key.len() + value.bytes() + 4));
-        let depth = nest(entries.values().map(Value::depth).max().unwrap_or(0))?;
+        let depth = increment_depth(entries.values().map(Value::depth).max().unwrap_or(0))?;
         check_size(bytes, budget)?;
         budget.allocate(entries.len() * (size_of::<Value>() + size_of::<Rc<str>>()))?;
         Ok(Self::Map(Rc::new(Map { entries, bytes, depth })))

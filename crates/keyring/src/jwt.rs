@@ -49,9 +49,9 @@ impl RootKey {
         let pair = self.key_pair(&self.decrypt(CONTEXT, &key.private).map_err(|e| self.error(e))?)?;
         let header = Header { alg: ALGORITHM.to_owned(), kid: self.id().clone(), typ: "JWT".to_owned() };
         let encode = |json: serde_json::Result<Vec<u8>>| json.map(|json| BASE64.encode(json)).map_err(|e| self.error(e));
-        let signed = format!("{}.{}", encode(serde_json::to_vec(&header))?, encode(serde_json::to_vec(claims))?);
-        let signature = pair.sign(&SystemRandom::new(), signed.as_bytes()).map_err(|e| self.error(e))?;
-        Ok(format!("{signed}.{}", BASE64.encode(signature)))
+        let signing_input = format!("{}.{}", encode(serde_json::to_vec(&header))?, encode(serde_json::to_vec(claims))?);
+        let signature = pair.sign(&SystemRandom::new(), signing_input.as_bytes()).map_err(|e| self.error(e))?;
+        Ok(format!("{signing_input}.{}", BASE64.encode(signature)))
     }
 
     fn key_pair(&self, pkcs8: &[u8]) -> Result<EcdsaKeyPair, SignError> {
@@ -71,9 +71,9 @@ pub fn key_id(token: &str) -> Option<KeyId> {
 
 /// Verifies that `key` signed the token, and returns the payload.
 pub fn verify(token: &str, key: &SigningKey) -> Option<Vec<u8>> {
-    let (signed, signature) = token.rsplit_once('.')?;
-    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.public).verify(signed.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
-    BASE64.decode(signed.split_once('.')?.1).ok()
+    let (signing_input, signature) = token.rsplit_once('.')?;
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.public).verify(signing_input.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
+    BASE64.decode(signing_input.split_once('.')?.1).ok()
 }
 
 /// The `x` and `y` members of the key's JWK.

@@ -203,13 +203,17 @@ fn credential_path(name: &str, directory: Option<&Path>) -> Result<std::path::Pa
     if !is_valid {
         return Err("name is not a valid credential name: use letters, digits, ., _, - and @".to_owned());
     }
-    let unit = format!(
+    let unit_directives = format!(
         "LoadCredentialEncrypted={name}:/etc/credstore.encrypted/{name} (made by systemd-creds encrypt), or LoadCredential={name}:PATH"
     );
-    let directory =
-        directory.ok_or_else(|| format!("CREDENTIALS_DIRECTORY is not set: write into the agent's unit, under [Service], {unit}"))?;
+    let directory = directory
+        .ok_or_else(|| format!("CREDENTIALS_DIRECTORY is not set: write into the agent's unit, under [Service], {unit_directives}"))?;
     let path = directory.join(name);
-    if path.exists() { Ok(path) } else { Err(format!("the agent's unit has no such credential: write into it, under [Service], {unit}")) }
+    if path.exists() {
+        Ok(path)
+    } else {
+        Err(format!("the agent's unit has no such credential: write into it, under [Service], {unit_directives}"))
+    }
 }
 
 /// Returns a configuration hint for a wrapped copy that none of this agent's key-encryption keys handles.

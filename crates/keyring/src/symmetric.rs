@@ -141,8 +141,8 @@ mod tests {
         for file in invalid {
             assert_eq!(SymmetricKek::parse(file).err(), Some(KeyFileError::NotAKey), "{file:?}");
         }
-        for same in [&[0; 32][..], &[b'0'; 64], &[b'A'; 43]] {
-            assert_eq!(SymmetricKek::parse(same).err(), Some(KeyFileError::NotRandom));
+        for uniform in [&[0; 32][..], &[b'0'; 64], &[b'A'; 43]] {
+            assert_eq!(SymmetricKek::parse(uniform).err(), Some(KeyFileError::NotRandom));
         }
     }
 }

@@ -41,18 +41,18 @@ pub(crate) struct TransitKek {
 }
 
 #[derive(Deserialize)]
-struct Data<T> {
+struct ResponseBody<T> {
     data: T,
 }
 
 #[derive(Deserialize)]
-struct Encrypted {
+struct EncryptResponse {
     ciphertext: String,
 }
 
 /// The decrypt response. Borrows from the response buffer, which is zeroed on drop. Base64 needs no JSON escapes, so nothing is copied.
 #[derive(Deserialize)]
-struct Decrypted<'a> {
+struct DecryptResponse<'a> {
     #[serde(borrow)]
     plaintext: Cow<'a, str>,
 }
@@ -95,13 +95,13 @@ impl TransitKek {
     pub(crate) async fn wrap(&self, id: &KeyId, payload: &[u8]) -> Result<Vec<u8>, TransitError> {
         let body = json_body("plaintext", &Zeroizing::new(BASE64.encode(payload)));
         let response = self.call("encrypt", body).await?;
-        let wrap = self.parse::<Encrypted>(&response)?.ciphertext;
+        let wrap = self.parse::<EncryptResponse>(&response)?.ciphertext;
         if wrap.len() > MAX_WRAPPED_BYTES || !wrap.starts_with("vault:v") {
             return Err(self.fatal("it did not return a ciphertext (vault:v...): is this the address of a Vault?"));
         }
         let unwrapped = self.unwrap(id, wrap.as_bytes()).await?;
-        let same = payload::encode(&unwrapped).is_some_and(|unwrapped| unwrapped.as_slice() == payload);
-        if same { Ok(wrap.into_bytes()) } else { Err(self.fatal("it returned a different key than it was given")) }
+        let round_trips = payload::encode(&unwrapped).is_some_and(|unwrapped| unwrapped.as_slice() == payload);
+        if round_trips { Ok(wrap.into_bytes()) } else { Err(self.fatal("it returned a different key than it was given")) }
     }
 
     /// Unwraps root key `id`.
@@ -110,14 +110,14 @@ impl TransitKek {
         let wrapped = std::str::from_utf8(wrapped).ok().filter(|w| w.len() <= MAX_WRAPPED_BYTES && w.bytes().all(|b| is_allowed(&b)));
         let wrapped = wrapped.ok_or_else(|| self.fatal("the wrapped key is not a transit ciphertext"))?;
         let response = self.call("decrypt", json_body("ciphertext", wrapped)).await?;
-        let plaintext = BASE64.decode(self.parse::<Decrypted>(&response)?.plaintext.as_bytes()).map(Zeroizing::new);
+        let plaintext = BASE64.decode(self.parse::<DecryptResponse>(&response)?.plaintext.as_bytes()).map(Zeroizing::new);
         let plaintext = plaintext.map_err(|_| self.fatal("it returned invalid base64"))?;
         payload::decode(id, &plaintext).map_err(|reason| self.fatal(&reason.to_string()))
     }
 
     /// Makes a call, retrying with backoff.
-    async fn call(&self, verb: &str, body: Zeroizing<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, TransitError> {
-        let path = format!("/v1/{}/{verb}/{}", self.config.mount_path, self.config.key_name);
+    async fn call(&self, operation: &str, body: Zeroizing<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, TransitError> {
+        let path = format!("/v1/{}/{operation}/{}", self.config.mount_path, self.config.key_name);
         let body = bytes::Bytes::from_owner(body);
         let mut backoff = INITIAL_BACKOFF;
         let mut attempt = 1;
@@ -173,7 +173,7 @@ impl TransitKek {
     }
 
     fn parse<'a, T: Deserialize<'a>>(&self, body: &'a [u8]) -> Result<T, TransitError> {
-        let parse = serde_json::from_slice::<Data<T>>(body);
+        let parse = serde_json::from_slice::<ResponseBody<T>>(body);
         // Drop the parser's message, because it may quote the response.
         parse.map(|parse| parse.data).map_err(|_| self.fatal("not a transit engine response: is this the address of a Vault?"))
     }
@@ -202,16 +202,16 @@ fn json_body(name: &str, value: &str) -> Zeroizing<Vec<u8>> {
 
 /// Validates and normalizes the names in the configuration.
 fn normalize(config: &Transit) -> Result<Transit, String> {
-    let name = |option: &str, text: &str, slashes: bool| {
+    let clean_name = |option: &str, text: &str, allow_slashes: bool| {
         let text = text.trim_matches('/').to_owned();
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || (slashes && c == '/');
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || (allow_slashes && c == '/');
         let is_valid = text.chars().all(is_allowed) && text.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if is_valid { Ok(text) } else { Err(format!("{option} {text:?} is invalid: use letters, digits, ., _ and -")) }
     };
-    let namespace = config.namespace.as_deref().map(|text| name("namespace", text, true)).transpose()?;
+    let namespace = config.namespace.as_deref().map(|text| clean_name("namespace", text, true)).transpose()?;
     Ok(Transit {
-        mount_path: name("mount_path", &config.mount_path, true)?,
-        key_name: name("key_name", &config.key_name, false)?,
+        mount_path: clean_name("mount_path", &config.mount_path, true)?,
+        key_name: clean_name("key_name", &config.key_name, false)?,
         namespace,
         ..config.clone()
     })

@@ -59,7 +59,7 @@ fn invalid(reason: impl Into<String>) -> SourceError {
 }
 
 /// Git hosts whose repositories may be written without a scheme.
-const FORGES: [&str; 3] = ["github.com/", "gitlab.com/", "bitbucket.org/"];
+const GIT_HOSTS: [&str; 3] = ["github.com/", "gitlab.com/", "bitbucket.org/"];
 
 /// The URL prefix of `gcs::` sources, and the prefix that objects are downloaded from, anonymously or with a token.
 const GCS_API: &str = "https://www.googleapis.com/storage/v1/";
@@ -108,7 +108,7 @@ pub fn parse(source: &str, options: &StringMap) -> Result<Source, SourceError> {
     for (name, value) in options {
         match getter.options().contains(&name.as_str()) {
             true => _ = handled.insert(name.clone(), value.clone()),
-            false if getter == Getter::Http => query_pairs.push(format!("{}={}", encoded(name), encoded(value))),
+            false if getter == Getter::Http => query_pairs.push(format!("{}={}", percent_encode(name), percent_encode(value))),
             false => return Err(unknown_option(getter, name)),
         }
     }
@@ -122,7 +122,7 @@ pub fn parse(source: &str, options: &StringMap) -> Result<Source, SourceError> {
     Ok(source)
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
@@ -160,7 +160,7 @@ fn getter(source: &str) -> Result<(Getter, String), SourceError> {
         (None | Some("git"), Some("git" | "ssh")) | (Some("git"), Some("http" | "https")) => unchanged(Getter::Git),
         (None | Some("file"), Some("file")) => Ok((Getter::File, rest.trim_start_matches("file://").to_owned())),
         (None | Some("file"), None) if rest.starts_with('/') => unchanged(Getter::File),
-        (None | Some("git"), None) if FORGES.iter().any(|forge| rest.starts_with(forge)) => Ok((Getter::Git, repo_url(rest))),
+        (None | Some("git"), None) if GIT_HOSTS.iter().any(|forge| rest.starts_with(forge)) => Ok((Getter::Git, repo_url(rest))),
         (None | Some("git"), None) if rest.starts_with("git@") => match rest.split_once(':') {
             Some((host, path)) => Ok((Getter::Git, format!("ssh://{host}/{path}"))),
             None => Err(invalid("a source such as git@host:path/of/repository.git needs the colon")),
@@ -179,8 +179,9 @@ fn getter(source: &str) -> Result<(Getter, String), SourceError> {
 }
 
 /// Expands the shorthand `github.com/owner/name//subdir` to a URL.
-fn repo_url(bare: &str) -> String {
-    let (location, query) = bare.split_once('?').map_or((bare, String::new()), |(location, query)| (location, format!("?{query}")));
+fn repo_url(shorthand: &str) -> String {
+    let (location, query) =
+        shorthand.split_once('?').map_or((shorthand, String::new()), |(location, query)| (location, format!("?{query}")));
     let (repo_url, subdir) =
         location.split_once("//").map_or((location, String::new()), |(location, subdir)| (location, format!("//{subdir}")));
     format!("https://{}.git{subdir}{query}", repo_url.trim_end_matches('/').trim_end_matches(".git"))
@@ -348,7 +349,7 @@ pub enum Checksum {
     /// A literal digest, in hex.
     Digest(Algorithm, String),
     /// The URL of a checksum file that contains the digest.
-    Listed(String),
+    FileUrl(String),
 }
 
 impl Checksum {
@@ -360,7 +361,7 @@ impl Checksum {
         if let Some(address) = text.strip_prefix("file:") {
             let is_http = address.starts_with("http://") || address.starts_with("https://");
             let bad = || invalid("option checksum: file: must be followed by the http or https URL of a checksum list");
-            return if is_http { Ok(Checksum::Listed(address.to_owned())) } else { Err(bad()) };
+            return if is_http { Ok(Checksum::FileUrl(address.to_owned())) } else { Err(bad()) };
         }
         let (name, digest) = text.split_once(':').map_or((None, text), |(name, digest)| (Some(name), digest));
         let matches = |(known, digits, _): &&(&str, usize, Algorithm)| name.is_none_or(|name| name == *known) && digest.len() == *digits;
@@ -458,7 +459,7 @@ mod tests {
             [("archive", "false"), ("token", "a b"), ("checksum", "file:https://x/SUMS")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
         let source = parse("https://x/a.tgz?archive=zip&token=old", &options).unwrap();
         assert_eq!((source.address.as_str(), source.archive_format()), ("https://x/a.tgz?token=a%20b", Ok(ArchiveFormat::File)));
-        assert_eq!(source.checksum().unwrap(), Some(Checksum::Listed("https://x/SUMS".to_owned())));
+        assert_eq!(source.checksum().unwrap(), Some(Checksum::FileUrl("https://x/SUMS".to_owned())));
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::{
     job::DEFAULT_PRIORITY,
     validate::runs_images,
 };
-use service::Names;
+use service::PlaceholderValues;
 
 /// The default of a job's `datacenters`: all of them.
 pub const ANY_DATACENTER: &str = "*";
@@ -72,7 +72,7 @@ pub fn canonicalize(job: &mut Job) {
         migrate: job.migrate.as_ref(),
     };
     for group in &mut job.task_groups {
-        group_defaults(group, &inherited);
+        fill_group_defaults(group, &inherited);
     }
 }
 
@@ -87,7 +87,7 @@ fn without_zero_fill(update: UpdateStrategy) -> Option<UpdateStrategy> {
     (update.max_parallel != Some(0)).then(|| UpdateStrategy { stagger, max_parallel: update.max_parallel, ..UpdateStrategy::default() })
 }
 
-fn group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
+fn fill_group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
     let scaling_min = group.scaling.as_ref().and_then(|s| s.min);
     let count = *group.count.get_or_insert(scaling_min.unwrap_or(1));
     group.scaling.iter_mut().for_each(|s| block::scaling(s, Some(count)));
@@ -99,17 +99,17 @@ fn group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
     }
     crate::disconnect::upgrade_legacy_fields(group);
     group.disconnect.iter_mut().for_each(block::disconnect);
-    ephemeral_disk(group.ephemeral_disk.get_or_insert_default());
+    fill_disk_defaults(group.ephemeral_disk.get_or_insert_default());
     group.update = policy::update(inherited.job_type, group.update.as_ref(), inherited.update);
     group.reschedule_policy = policy::reschedule(inherited.job_type, group.reschedule_policy.as_ref(), inherited.reschedule);
     group.migrate = policy::migrate(inherited.job_type, group.migrate.as_ref(), inherited.migrate);
     let restart = group.restart_policy.take().unwrap_or_default().or(&default_restart(inherited.job_type));
-    if wants_bridge(group) {
+    if defaults_to_bridge(group) {
         group.networks.iter_mut().for_each(|network| default_if_empty(&mut network.mode, "bridge"));
     }
     group.networks.iter_mut().for_each(block::network);
     group.consul.iter_mut().for_each(block::consul);
-    let names = Names { job: inherited.name, group: &group.name, task: GROUP_SERVICE_TASK };
+    let names = PlaceholderValues { job: inherited.name, group: &group.name, task: GROUP_SERVICE_TASK };
     group.services.iter_mut().for_each(|s| default_if_empty(&mut s.name, "${JOB}-${TASKGROUP}"));
     group.tasks.iter_mut().for_each(crate::task_path::canonicalize);
     group.services.iter_mut().for_each(|s| service::service(s, &names));
@@ -121,14 +121,14 @@ fn group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
 
 /// Whether a group without a network mode should default to `bridge`, as in other container engines: all its tasks run container images,
 /// and at least one publishes ports.
-fn wants_bridge(group: &TaskGroup) -> bool {
+fn defaults_to_bridge(group: &TaskGroup) -> bool {
     let allows_bridge =
         |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
     let publishes = |t: &Task| t.config.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty());
     group.tasks.iter().all(allows_bridge) && group.tasks.iter().any(publishes)
 }
 
-fn ephemeral_disk(disk: &mut EphemeralDisk) {
+fn fill_disk_defaults(disk: &mut EphemeralDisk) {
     let EphemeralDisk { sticky, migrate, size_mb, size_is_default } = disk;
     // `migrate` implies `sticky`.
     *sticky.get_or_insert(false) |= *migrate.get_or_insert(false);

@@ -211,11 +211,12 @@ fn same_ports(old: &[Port], new: &[Port]) -> bool {
 
 /// Services are added and removed in place, but a `connect` block starts sidecars.
 fn same_connect(old: &[Service], new: &[Service]) -> bool {
-    fn meshed(services: &[Service]) -> impl Iterator<Item = &Service> {
+    fn connect_services(services: &[Service]) -> impl Iterator<Item = &Service> {
         services.iter().filter(|s| s.connect.is_some())
     }
     let same = |a: &Service, b: &Service| a.name == b.name && a.port_label == b.port_label && a.connect == b.connect;
-    meshed(old).count() == meshed(new).count() && meshed(old).zip(meshed(new)).all(|(a, b)| same(a, b))
+    connect_services(old).count() == connect_services(new).count()
+        && connect_services(old).zip(connect_services(new)).all(|(a, b)| same(a, b))
 }
 
 /// An empty block equals no block.

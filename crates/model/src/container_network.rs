@@ -4,7 +4,7 @@
 
 use crate::{
     Job, Task, TaskGroup, Value,
-    container::{legacy_network, strings},
+    container::{config_strings, legacy_network},
     network::{NetworkMode, NetworkResource},
     validate::runs_images,
 };
@@ -72,7 +72,7 @@ fn bridge_for_port_maps(group: &mut TaskGroup) {
         return;
     }
     let remapped: BTreeSet<&str> = network.ports().filter(|p| p.to > 0 && p.to != p.value).map(|p| p.label.as_str()).collect();
-    if group.tasks.iter().any(|task| has_no_mode(task) && strings(task, "ports").iter().any(|label| remapped.contains(label))) {
+    if group.tasks.iter().any(|task| has_no_mode(task) && config_strings(task, "ports").iter().any(|label| remapped.contains(label))) {
         for task in group.tasks.iter_mut().filter(|task| has_no_mode(task)) {
             task.config.insert(NETWORK_MODE.to_owned(), BRIDGE.into());
         }
@@ -141,7 +141,7 @@ pub fn cni_network_of<'a>(group: &'a TaskGroup, task: &'a Task) -> Option<&'a st
 pub fn mapped_ports(group: &TaskGroup) -> BTreeSet<&str> {
     let is_host = group_mode(group) == NetworkMode::Host;
     let exceptions = group.tasks.iter().filter(|task| is_isolated(group, task) == is_host);
-    let exceptions: BTreeSet<&str> = exceptions.flat_map(|task| strings(task, "ports")).collect();
+    let exceptions: BTreeSet<&str> = exceptions.flat_map(|task| config_strings(task, "ports")).collect();
     let labels = group.network().into_iter().flat_map(NetworkResource::ports).map(|port| port.label.as_str());
     labels.filter(|label| exceptions.contains(label) == is_host).collect()
 }

@@ -206,9 +206,9 @@ impl CsiUse {
     /// Whether this use conflicts with another use of the same volume.
     pub fn conflicts(&self, other: CsiCapability, other_writes: bool, same_node: bool) -> bool {
         let modes = [self.capability.access_mode, other.access_mode];
-        let writers = self.writes && other_writes && modes != [CsiAccessMode::MultiNodeMultiWriter; 2];
+        let write_conflict = self.writes && other_writes && modes != [CsiAccessMode::MultiNodeMultiWriter; 2];
         // Uses on the same node must have the same capability, because a node attaches and stages a volume only once.
-        writers || if same_node { self.capability != other } else { modes.iter().any(|mode| mode.is_single_node()) }
+        write_conflict || if same_node { self.capability != other } else { modes.iter().any(|mode| mode.is_single_node()) }
     }
 }
 

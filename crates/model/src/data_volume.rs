@@ -5,7 +5,7 @@
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{blocks, is_valid_name, requirements::is_volume, setting, strings},
+    container::{blocks, config_strings, image_setting, is_valid_name, requirements::is_volume},
     host_volume::VolumeClaim,
     ids::alloc_index,
     validate::runs_images,
@@ -93,13 +93,13 @@ fn written_named_volumes(task: &Task) -> Vec<String> {
     if !runs_images(&task.driver) {
         return Vec::new();
     }
-    let short = strings(task, "volumes").into_iter().filter(|_| setting(task, "volume_driver").is_some());
-    let short = short.filter_map(|text| BindMount::parse(text).ok()).filter(|mount| !mount.read_only).map(|mount| mount.source);
-    let long = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
-    let long = long.filter(|mount| is_volume(mount) && mount.get("readonly") != Some(&Value::Bool(true)));
-    let long = long.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
+    let short_form = config_strings(task, "volumes").into_iter().filter(|_| image_setting(task, "volume_driver").is_some());
+    let short_form = short_form.filter_map(|text| BindMount::parse(text).ok()).filter(|mount| !mount.read_only).map(|mount| mount.source);
+    let long_form = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
+    let long_form = long_form.filter(|mount| is_volume(mount) && mount.get("readonly") != Some(&Value::Bool(true)));
+    let long_form = long_form.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
     // Of the names with placeholders, keep only those that replacements share. Skip names that contain the allocation ID, which differs for
     // each replacement, and names that expand to paths.
-    let is_reused = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
-    short.chain(long).filter(|name| is_valid_name(name) || is_reused(name)).collect()
+    let is_stable_name = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
+    short_form.chain(long_form).filter(|name| is_valid_name(name) || is_stable_name(name)).collect()
 }

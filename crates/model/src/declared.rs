@@ -81,7 +81,7 @@ pub struct ExistingJob {
 
 /// What to do with an owner's jobs that are no longer declared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leftovers {
+pub enum PrunePolicy {
     /// Stop them.
     Prune,
     /// Leave them running.
@@ -130,7 +130,7 @@ impl Step {
 
 /// Plans the steps that reconcile the cluster with `owner`'s declarations: one per declared job, in order, then one per running job of the
 /// owner that is no longer declared. A job that appears twice in `declared` is refused.
-pub fn plan_steps(owner: &Owner, declared: &[JobId], existing: &[ExistingJob], leftovers: Leftovers) -> Vec<Step> {
+pub fn plan_steps(owner: &Owner, declared: &[JobId], existing: &[ExistingJob], prune_policy: PrunePolicy) -> Vec<Step> {
     let mut counts: BTreeMap<&JobId, usize> = BTreeMap::new();
     declared.iter().for_each(|id| *counts.entry(id).or_default() += 1);
     let by_id: BTreeMap<&JobId, &ExistingJob> = existing.iter().map(|job| (&job.id, job)).collect();
@@ -145,9 +145,9 @@ pub fn plan_steps(owner: &Owner, declared: &[JobId], existing: &[ExistingJob], l
         });
     }
     let undeclared = existing.iter().filter(|job| !job.stop && job.owner.as_deref() == Some(owner.name()) && !counts.contains_key(&job.id));
-    out.extend(undeclared.map(|job| match leftovers {
-        Leftovers::Prune => Step::Prune { id: job.id.clone(), index: job.index },
-        Leftovers::Keep => Step::Keep { id: job.id.clone() },
+    out.extend(undeclared.map(|job| match prune_policy {
+        PrunePolicy::Prune => Step::Prune { id: job.id.clone(), index: job.index },
+        PrunePolicy::Keep => Step::Keep { id: job.id.clone() },
     }));
     out
 }

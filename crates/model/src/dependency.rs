@@ -40,7 +40,7 @@ impl Dependency {
     }
 
     /// Explains why this version of `target` can never meet the dependency; `None` if it can.
-    pub fn problem(&self, target: &Job) -> Option<String> {
+    pub fn unsatisfiable_reason(&self, target: &Job) -> Option<String> {
         if !self.group.is_empty() && target.group(&self.group).is_none() {
             return Some(format!("job {} has no group {}", quoted(target.id.as_str()), quoted(&self.group)));
         }
@@ -78,22 +78,22 @@ pub fn find_cycle<'a>(job: &'a Job, find: impl Fn(&str) -> Option<&'a Job>) -> O
         named.map(|d| (if d.job.is_empty() { id } else { d.job.as_str() }, d.group.as_str())).collect()
     };
     let root = (job.id.as_str(), "");
-    let (mut path, mut entered, mut finished) = (vec![(root, edges(root))], BTreeSet::from([root]), BTreeSet::new());
+    let (mut path, mut visited, mut finished) = (vec![(root, edges(root))], BTreeSet::from([root]), BTreeSet::new());
     while let Some((vertex, remaining)) = path.last_mut() {
         match remaining.pop() {
             None => {
                 finished.insert(*vertex);
                 path.pop();
             }
-            Some(next) if entered.insert(next) => path.push((next, edges(next))),
+            Some(next) if visited.insert(next) => path.push((next, edges(next))),
             Some(next) if finished.contains(&next) => {}
-            Some(next) => return Some(describe(path.iter().map(|(vertex, _)| *vertex).skip_while(|vertex| *vertex != next))),
+            Some(next) => return Some(format_cycle(path.iter().map(|(vertex, _)| *vertex).skip_while(|vertex| *vertex != next))),
         }
     }
     None
 }
 
-fn describe<'a>(cycle: impl Iterator<Item = Vertex<'a>>) -> String {
+fn format_cycle<'a>(cycle: impl Iterator<Item = Vertex<'a>>) -> String {
     let mut groups = cycle.filter(|(_, group)| !group.is_empty());
     let mut steps: Vec<_> = groups.by_ref().take(MAX_LISTED_STEPS).map(|(job, group)| quoted(&format!("{job}.{group}"))).collect();
     steps.extend(groups.next().map(|_| "...".to_owned()));

@@ -52,7 +52,7 @@ impl Policy {
     }
 
     /// Whether the allocation is still `unknown` rather than `lost` after its node has been unreachable for `unreachable_for`.
-    pub fn keeps(self, unreachable_for: Nanos) -> bool {
+    pub fn stays_unknown(self, unreachable_for: Nanos) -> bool {
         self.replace == Replace::Never || unreachable_for < self.lost_after
     }
 }

@@ -31,13 +31,13 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
 }
 
 /// A copy of the allocation whose ports use the node's current addresses; `None` if they are already up to date.
-pub fn readdressed(alloc: &Allocation, node: &Node) -> Option<Allocation> {
+pub fn with_current_addresses(alloc: &Allocation, node: &Node) -> Option<Allocation> {
     let ports = &alloc.allocated_resources.shared.ports;
     if ports.iter().all(|port| current_address(alloc, node, port) == port.host_ip) {
         return None;
     }
-    let mut moved = alloc.clone();
-    let shared = &mut moved.allocated_resources.shared;
+    let mut updated = alloc.clone();
+    let shared = &mut updated.allocated_resources.shared;
     shared.ports =
         ports.iter().map(|port| PortMapping { host_ip: current_address(alloc, node, port).to_owned(), ..port.clone() }).collect();
     for network in &mut shared.networks {
@@ -45,7 +45,7 @@ pub fn readdressed(alloc: &Allocation, node: &Node) -> Option<Allocation> {
             current_address(alloc, node, port).clone_into(&mut network.ip);
         }
     }
-    Some(moved)
+    Some(updated)
 }
 
 /// The address that a node advertises.

@@ -94,7 +94,7 @@ pub fn has_public_default(node: &Node) -> bool {
 
 /// Advice for the operator on keeping a node's ports off its public addresses. Names NixOS options on NixOS hosts, and agent configuration
 /// keys elsewhere.
-pub fn how_to_keep_private(node: &Node) -> String {
+pub fn private_ports_advice(node: &Node) -> String {
     let (address_key, wildcard_key, apply) = if node.attributes.contains_key(NIXOS_VERSION) {
         ("services.floe.client.advertiseAddress", "services.floe.client.bindWildcardDefaultHostNetwork", "deploy the host")
     } else {
@@ -120,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn a_nixos_host_is_advised_its_options() {
+    fn advice_names_nixos_options_on_nixos_hosts() {
         let attributes = [(NIXOS_VERSION, "25.05"), (RPC_ADDRESS_ATTRIBUTE, "10.0.0.1:4647"), ("unique.network.ip-address", "203.0.113.1")];
         let node = Node { attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into(), ..Node::default() };
         let expected =
             "set services.floe.client.advertiseAddress = \"10.0.0.1\" and services.floe.client.bindWildcardDefaultHostNetwork = false,";
-        assert!(how_to_keep_private(&node).starts_with(expected), "{}", how_to_keep_private(&node));
+        assert!(private_ports_advice(&node).starts_with(expected), "{}", private_ports_advice(&node));
     }
 }

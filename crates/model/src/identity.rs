@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_have_nomads_names_and_the_parent_job() {
+    fn claims_use_nomad_names_and_parent_job_id() {
         let vault_claims = [("at".to_owned(), "${job.namespace}/${job.meta.team}/${other}".to_owned())].into();
         let issuer = Issuer { url: "https://floe.test".to_owned(), vault_claims, vault_identity: None };
         let task = task(Vault { role: "web".to_owned(), ..Vault::default() });
@@ -298,12 +298,12 @@ mod tests {
     }
 
     #[test]
-    fn a_block_for_templates_only_uses_the_node_token_unless_it_has_an_identity() {
+    fn template_only_vault_block_uses_node_token_unless_task_has_identity() {
         let mut job = Job { task_groups: vec![crate::TaskGroup::default()], ..Job::default() };
-        let only = task(Vault { env: Some(false), disable_file: Some(true), ..Vault::default() });
-        job.task_groups.iter_mut().for_each(|group| group.tasks.push(only.clone()));
+        let template_only = task(Vault { env: Some(false), disable_file: Some(true), ..Vault::default() });
+        job.task_groups.iter_mut().for_each(|group| group.tasks.push(template_only.clone()));
         Issuer::default().add_vault_identities(&mut job);
-        assert!(!job.has_task(Task::needs_credentials) && only.identity_named(VAULT_NAME).is_none());
+        assert!(!job.has_task(Task::needs_credentials) && template_only.identity_named(VAULT_NAME).is_none());
         let issuer = Issuer { vault_identity: Some(WorkloadIdentity::for_vault()), ..Issuer::default() };
         issuer.add_vault_identities(&mut job);
         issuer.add_vault_identities(&mut job);

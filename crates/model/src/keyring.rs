@@ -85,10 +85,10 @@ mod tests {
 
     #[test]
     fn round_trip_through_msgpack_and_json() {
-        let sealed = Sealed { key: "k".into(), nonce: vec![1, 255], bytes: vec![] };
-        let packed = rmp_serde::to_vec_named(&sealed).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Sealed>(&packed).unwrap(), sealed);
-        assert_eq!(serde_json::from_slice::<Sealed>(&serde_json::to_vec(&sealed).unwrap()).unwrap(), sealed);
+        let ciphertext = Sealed { key: "k".into(), nonce: vec![1, 255], bytes: vec![] };
+        let packed = rmp_serde::to_vec_named(&ciphertext).unwrap();
+        assert_eq!(rmp_serde::from_slice::<Sealed>(&packed).unwrap(), ciphertext);
+        assert_eq!(serde_json::from_slice::<Sealed>(&serde_json::to_vec(&ciphertext).unwrap()).unwrap(), ciphertext);
         let wrapped = Wrapped { kek: "key:00".to_owned(), bytes: vec![200; 300] };
         let packed = rmp_serde::to_vec_named(&wrapped).unwrap();
         assert_eq!(rmp_serde::from_slice::<Wrapped>(&packed).unwrap(), wrapped);

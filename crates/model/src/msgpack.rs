@@ -89,7 +89,7 @@ impl<'de> Reader<'de> {
         self.rest.split_off(..count).ok_or_else(truncated)
     }
 
-    fn fixed<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(truncated)?;
         self.rest = rest;
         Ok(*bytes)
@@ -103,7 +103,7 @@ impl<'de> Reader<'de> {
     }
 
     fn token(&mut self) -> Result<Token<'de>, Error> {
-        let [marker] = self.fixed()?;
+        let [marker] = self.take_array()?;
         Ok(match marker {
             _ if self.in_binary => Token::Unsigned(marker.into()),
             0x00..=0x7f => Token::Unsigned(marker.into()),
@@ -113,16 +113,16 @@ impl<'de> Reader<'de> {
             NIL => Token::Nil,
             0xc2 | 0xc3 => Token::Bool(marker == 0xc3),
             0xc4..=0xc6 => Token::Binary(self.length(1 << (marker - 0xc4))?),
-            0xca => Token::Float(f32::from_be_bytes(self.fixed()?).into()),
-            0xcb => Token::Float(f64::from_be_bytes(self.fixed()?)),
-            0xcc => Token::Unsigned(u8::from_be_bytes(self.fixed()?).into()),
-            0xcd => Token::Unsigned(u16::from_be_bytes(self.fixed()?).into()),
-            0xce => Token::Unsigned(u32::from_be_bytes(self.fixed()?).into()),
-            0xcf => Token::Unsigned(u64::from_be_bytes(self.fixed()?)),
-            0xd0 => Token::Signed(i8::from_be_bytes(self.fixed()?).into()),
-            0xd1 => Token::Signed(i16::from_be_bytes(self.fixed()?).into()),
-            0xd2 => Token::Signed(i32::from_be_bytes(self.fixed()?).into()),
-            0xd3 => Token::Signed(i64::from_be_bytes(self.fixed()?)),
+            0xca => Token::Float(f32::from_be_bytes(self.take_array()?).into()),
+            0xcb => Token::Float(f64::from_be_bytes(self.take_array()?)),
+            0xcc => Token::Unsigned(u8::from_be_bytes(self.take_array()?).into()),
+            0xcd => Token::Unsigned(u16::from_be_bytes(self.take_array()?).into()),
+            0xce => Token::Unsigned(u32::from_be_bytes(self.take_array()?).into()),
+            0xcf => Token::Unsigned(u64::from_be_bytes(self.take_array()?)),
+            0xd0 => Token::Signed(i8::from_be_bytes(self.take_array()?).into()),
+            0xd1 => Token::Signed(i16::from_be_bytes(self.take_array()?).into()),
+            0xd2 => Token::Signed(i32::from_be_bytes(self.take_array()?).into()),
+            0xd3 => Token::Signed(i64::from_be_bytes(self.take_array()?)),
             0xd9..=0xdb => Token::Text(self.length(1 << (marker - 0xd9)).and_then(|length| self.take(length))?),
             0xdc | 0xdd => Token::Array(self.length(2 << (marker - 0xdc))?),
             0xde | 0xdf => Token::Map(self.length(2 << (marker - 0xde))?),
@@ -143,7 +143,7 @@ impl<'de> Reader<'de> {
         utf8(self.bytes(expected)?)
     }
 
-    fn wide(&mut self) -> Result<[u8; 16], Error> {
+    fn int128_bytes(&mut self) -> Result<[u8; 16], Error> {
         self.bytes(&"a 128-bit integer")?.try_into().map_err(|_| error("expected 16 bytes"))
     }
 
@@ -272,11 +272,11 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_u128(u128::from_be_bytes(self.wide()?))
+        visitor.visit_u128(u128::from_be_bytes(self.int128_bytes()?))
     }
 
     fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_i128(i128::from_be_bytes(self.wide()?))
+        visitor.visit_i128(i128::from_be_bytes(self.int128_bytes()?))
     }
 
     forward! {
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn every_width_of_number_and_length_is_read_and_skipped() {
+    fn reads_and_skips_all_integer_and_length_widths() {
         let numbers = (0..64).flat_map(|shift| [(i64::MAX >> shift, 1), (i64::MIN >> shift, 0)]);
         for (number, length) in numbers.chain([15, 16, 128, 65_536].map(|length| (0, length))) {
             let value = (shapes(number, length), 7);
@@ -427,7 +427,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damaged_input_is_refused_or_read_as_rmp_serde_reads_it(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        fn corrupt_input_is_rejected_or_decodes_like_rmp_serde(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let mut bytes = rmp_serde::to_vec_named(&shapes(300, 3)).unwrap();
             *at.get_mut(&mut bytes) = byte;
             if let Ok(read) = from_slice::<Vec<Shape>>(&bytes) {

@@ -4,7 +4,7 @@ use crate::{
     AllocClientStatus, Allocation, Deployment, Job, Task, TaskGroup, Value,
     alloc::TaskPhase,
     bind_mount::BindMount,
-    container::{blocks, requirements::is_volume, setting, strings},
+    container::{blocks, config_strings, image_setting, requirements::is_volume},
     container_network::is_isolated,
     deployment::DeploymentState,
     group::{HealthCheck, UpdateStrategy},
@@ -41,7 +41,7 @@ impl TaskGroup {
 
     /// Whether an allocation of this group may start while the allocation that it replaces, of group `old`, is still running. `leaves_node`
     /// is set in a drain, where the replacement runs on another node.
-    pub fn starts_before(&self, old: &TaskGroup, leaves_node: bool) -> bool {
+    pub fn may_overlap_with(&self, old: &TaskGroup, leaves_node: bool) -> bool {
         let is_safe = |group: &TaskGroup| group.singleton_reason().is_none() && (leaves_node || !group.has_fixed_port());
         match self.update_order() {
             UpdateOrder::Auto => self.all_services().next().is_some() && is_safe(self) && is_safe(old),
@@ -63,7 +63,10 @@ impl TaskGroup {
             (self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky == Some(true)), "a sticky disk"),
             (is_fenced, "a disconnect block that prevents a second instance"),
         ];
-        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason)).or_else(|| self.tasks.iter().find_map(shared_state))
+        reasons
+            .into_iter()
+            .find_map(|(applies, reason)| applies.then_some(reason))
+            .or_else(|| self.tasks.iter().find_map(shared_state_reason))
     }
 
     /// Whether the group has a static port, or may listen on a host port that the scheduler did not choose.
@@ -77,7 +80,7 @@ impl TaskGroup {
 }
 
 /// Describes how a task can reach state outside its allocation; `None` if it cannot.
-fn shared_state(task: &Task) -> Option<&'static str> {
+fn shared_state_reason(task: &Task) -> Option<&'static str> {
     if !runs_images(&task.driver) {
         return (!CONFINED_DRIVERS.contains(&task.driver.as_str())).then_some("a driver that can write to the host");
     }
@@ -86,13 +89,13 @@ fn shared_state(task: &Task) -> Option<&'static str> {
         let is_own = ["${NOMAD_ALLOC_DIR}", "${NOMAD_TASK_DIR}", "${NOMAD_SECRETS_DIR}"].iter().any(|own| source.starts_with(own));
         source.contains("../..") || (source.starts_with(['/', '$']) && !is_own)
     };
-    let is_named = |source: &str| !source.contains('/') && setting(task, "volume_driver").is_some();
+    let is_named = |source: &str| !source.contains('/') && image_setting(task, "volume_driver").is_some();
     let writes_volume = |text| BindMount::parse(text).ok().is_none_or(|m| !m.read_only && (is_outside(&m.source) || is_named(&m.source)));
     let writes_mount = |mount: &Value| {
         let source = mount.get("source").and_then(Value::as_str).unwrap_or_default();
         mount.get("readonly") != Some(&Value::Bool(true)) && !source.is_empty() && (is_volume(mount) || is_outside(source))
     };
-    if strings(task, "volumes").into_iter().any(writes_volume) || values("mount").chain(values("mounts")).any(writes_mount) {
+    if config_strings(task, "volumes").into_iter().any(writes_volume) || values("mount").chain(values("mounts")).any(writes_mount) {
         return Some("a writable bind mount or named volume");
     }
     let is_exclusive = task.is_privileged() || EXCLUSIVE_SETTINGS.into_iter().flat_map(values).any(|value| value != "");
@@ -102,13 +105,13 @@ fn shared_state(task: &Task) -> Option<&'static str> {
 impl Job {
     /// Whether the job uses update settings or dependencies that cluster version 12 does not support.
     pub fn uses_rollout_features(&self) -> bool {
-        let is_new = |u: &UpdateStrategy| {
+        let uses_new_settings = |u: &UpdateStrategy| {
             u.canary.is_some_and(|n| n > 0)
                 || u.auto_revert == Some(true)
                 || u.health_check == Some(HealthCheck::Manual)
                 || u.order.is_some()
         };
-        self.task_groups.iter().any(|group| !group.depends_on.is_empty() || group.update.as_ref().is_some_and(is_new))
+        self.task_groups.iter().any(|group| !group.depends_on.is_empty() || group.update.as_ref().is_some_and(uses_new_settings))
     }
 }
 
@@ -145,7 +148,7 @@ impl Allocation {
             return false;
         };
         let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| self.task_states.get(&task.name));
-        let checks = self.awaited_checks(group);
+        let checks = self.health_check_results(group);
         if main_tasks().any(|task| task.state != TaskPhase::Running) || checks.contains(&Some(false)) {
             return false;
         }
@@ -159,7 +162,7 @@ impl Allocation {
     }
 
     /// The result of each check that counts towards health; `None` for a check that the client has not reported.
-    fn awaited_checks(&self, group: &TaskGroup) -> Vec<Option<bool>> {
+    fn health_check_results(&self, group: &TaskGroup) -> Vec<Option<bool>> {
         if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
             return Vec::new();
         }

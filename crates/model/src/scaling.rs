@@ -9,7 +9,7 @@ mod window;
 
 pub use machines::{MAX_POOL_EVENTS, Machine, MachineState, PoolEvent, PoolScaling};
 pub use pool::{HcloudTarget, MAX_MACHINES, PoolMetric, PoolPolicy, Selector, TOKEN_PLACEHOLDER, Target};
-pub use window::{Window, WindowEnd};
+pub use window::{ScheduleWindow, WindowEnd};
 
 use crate::{
     EvalId, JobId, JobKey, Namespace, Nanos, Timestamp, Value,
@@ -163,7 +163,7 @@ pub struct Check {
     /// How the value determines the count.
     pub strategy: Strategy,
     /// When the check is active; always if absent.
-    pub schedule: Option<Window>,
+    pub schedule: Option<ScheduleWindow>,
 }
 
 /// An autoscaling policy.
@@ -178,7 +178,7 @@ pub struct Policy {
     /// The checks, sorted by name.
     pub checks: Vec<Check>,
     /// When the policy is active; always if absent.
-    pub schedule: Option<Window>,
+    pub schedule: Option<ScheduleWindow>,
 }
 
 impl Policy {
@@ -188,19 +188,19 @@ impl Policy {
     /// # Errors
     /// Returns the first problem found, with its location.
     pub fn parse(policy: &BTreeMap<String, Value>) -> Result<Option<Policy>, String> {
-        let is_foreign = |(key, value): (&String, &Value)| {
+        let is_external_setting = |(key, value): (&String, &Value)| {
             !value.is_array()
                 && !value.is_object()
                 && crate::wire::nearest(key, &["check", "cooldown", "evaluation_interval", "on_check_error"]).is_none()
         };
-        if policy.iter().all(is_foreign) {
+        if policy.iter().all(is_external_setting) {
             return Ok(None);
         }
         Self::from_block(Block { fields: policy.clone() }, Scope::Group).map(Some)
     }
 
     fn from_block(mut block: Block, scope: Scope) -> Result<Policy, String> {
-        let schedule = Window::take(&mut block)?;
+        let schedule = ScheduleWindow::take(&mut block)?;
         let cooldown = block.duration("cooldown", DEFAULT_COOLDOWN, Nanos::ZERO)?;
         let interval = block.duration("evaluation_interval", DEFAULT_INTERVAL, MIN_INTERVAL)?;
         let needs_all_checks = match block.text("on_check_error")?.as_deref() {
@@ -211,7 +211,7 @@ impl Policy {
         let mut checks = Vec::new();
         for (name, fields) in block.labelled("check")? {
             let location = format!("check {}", quoted(&name));
-            checks.push(check(name, fields, interval, scope).map_err(|error| format!("{location} -> {error}"))?);
+            checks.push(parse_check(name, fields, interval, scope).map_err(|error| format!("{location} -> {error}"))?);
         }
         block.finish()?;
         match checks.len() {
@@ -222,11 +222,11 @@ impl Policy {
     }
 }
 
-fn check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Result<Check, String> {
+fn parse_check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Result<Check, String> {
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return Err(format!("its name must have 1 to {MAX_NAME_BYTES} bytes"));
     }
-    let schedule = Window::take(&mut block)?;
+    let schedule = ScheduleWindow::take(&mut block)?;
     let group = block.text("group")?.unwrap_or_default();
     let window = block.duration("query_window", DEFAULT_WINDOW, interval)?;
     let samples = window.0 / interval.0;
@@ -245,7 +245,7 @@ fn check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Resul
     let strategy = strategy(&kind, fields, samples).map_err(|error| format!("strategy {}: {error}", quoted(&kind)))?;
     let query = match source.as_str() {
         "" if text.is_empty() && matches!(strategy, Strategy::FixedValue(_)) => Query::None,
-        "" | "nomad-apm" if scope == Scope::Pool => pool::query(&text)?,
+        "" | "nomad-apm" if scope == Scope::Pool => pool::parse_query(&text)?,
         _ => query(&source, text)?,
     };
     Ok(Check { name, group, query, window, strategy, schedule })

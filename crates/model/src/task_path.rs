@@ -1,15 +1,15 @@
 //! Paths of templates and artifacts, which are relative to the task's directory even with a leading slash.
 
 /// Entries in the task directory that are reserved for the client.
-pub const RESERVED: [&str; 2] = ["private", "image"];
+pub const RESERVED_ENTRIES: [&str; 2] = ["private", "image"];
 /// The directories that are mounted into every task.
-const MOUNTED: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
+const MOUNTED_DIRS: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
 
 /// The path's top-level entry, if an isolated task can see it only through an explicit mount.
 pub(crate) fn unmounted_entry(path: &str) -> Option<&str> {
     let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
     // `/tmp` counts as unmounted, because a container image has its own.
-    (!first.contains("${") && (!MOUNTED.contains(&first) || path.starts_with("/tmp"))).then_some(first)
+    (!first.contains("${") && (!MOUNTED_DIRS.contains(&first) || path.starts_with("/tmp"))).then_some(first)
 }
 
 /// The warning for a destination that the task does not see.

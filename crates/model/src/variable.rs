@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn task_paths_stay_within_its_job() {
+    fn task_paths_stay_within_the_job() {
         assert_eq!(task_variable_paths("j", "g", "t"), ["nomad/jobs", "nomad/jobs/j", "nomad/jobs/j/g", "nomad/jobs/j/g/t"]);
         assert_eq!(task_variable_paths("other/g", "g", "t"), ["nomad/jobs"]);
         assert_eq!(task_variable_paths("j", "", "t"), ["nomad/jobs", "nomad/jobs/j"]);

@@ -15,7 +15,7 @@ pub const MAX_UNKNOWN: usize = 32;
 
 /// A document that does not have the expected structure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{message}", at(.path))]
+#[error("{}{message}", path_prefix(.path))]
 pub struct WireError {
     /// The path of the offending value; empty for the whole document.
     pub path: String,
@@ -23,7 +23,7 @@ pub struct WireError {
     pub message: String,
 }
 
-fn at(path: &str) -> String {
+fn path_prefix(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!("{path}: ") }
 }
 

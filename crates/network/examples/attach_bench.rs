@@ -58,12 +58,12 @@ async fn measure(config: NetworkConfig, count: usize) {
     // The n-th detach from the end runs with n allocations present.
     detached.reverse();
     let start = Instant::now();
-    network.settle().await.unwrap();
-    let settled = start.elapsed();
+    network.wait_for_cleanup().await.unwrap();
+    let cleanup_time = start.elapsed();
     assert!(network.audit().await.unwrap().is_clean());
     network.close().await.unwrap();
     print_table(count, &attached, &detached);
-    println!("open again with {count} known: {reopened:.2?}; last links gone after: {settled:.2?}");
+    println!("open again with {count} known: {reopened:.2?}; last links gone after: {cleanup_time:.2?}");
 }
 
 fn print_table(count: usize, attached: &[Duration], detached: &[Duration]) {

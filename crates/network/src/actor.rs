@@ -12,18 +12,18 @@ use tokio::sync::{mpsc, oneshot};
 use crate::attachment::{AttachRequest, Attachment, INTERFACE, Link, Port, check_id, check_ports};
 use crate::config::NetworkConfig;
 use crate::conntrack::StaleFilter;
-use crate::dns::{Dns, DnsRules};
+use crate::dns::{DnsRules, DnsState};
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, PortHolder};
 use crate::host;
 use crate::inventory::{Audit, Inventory, compare};
-use crate::janitor::{Janitor, RetiredLink};
+use crate::janitor::{Janitor, LinkDeletion};
 use crate::kernel::{self, Kernel};
 use crate::maintain::CheckCache;
 use crate::names;
 use crate::netns::{self, Namespace};
 use crate::pool::AddressPool;
 use crate::ports::{Conflict, PortTable};
-use crate::services::{Routes, ServiceError, Services};
+use crate::services::{ServiceError, ServiceRoutes, Services};
 
 /// Maximum number of names to try for a link. Even a second attempt is very rare.
 const NAME_ATTEMPTS: u32 = 8;
@@ -36,13 +36,13 @@ pub(crate) enum Command {
     Attachments(oneshot::Sender<Vec<Attachment>>),
     Audit(oneshot::Sender<Result<Audit, NetworkError>>),
     Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
-    Republish(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
+    UpdatePortMappings(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
     SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
-    StartServices(Option<Routes>, oneshot::Sender<Result<(), ServiceError>>),
-    RouteServices(Routes, oneshot::Sender<Result<(), KernelError>>),
+    ResetServices(Option<ServiceRoutes>, oneshot::Sender<Result<(), ServiceError>>),
+    UpdateServices(ServiceRoutes, oneshot::Sender<Result<(), KernelError>>),
     SetDns(Option<DnsRules>, oneshot::Sender<Result<(), KernelError>>),
-    Reroute(Vec<std::net::IpAddr>, oneshot::Sender<()>),
-    Settle(oneshot::Sender<()>),
+    FlushUnrepliedConntrack(Vec<std::net::IpAddr>, oneshot::Sender<()>),
+    WaitForCleanup(oneshot::Sender<()>),
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
 
@@ -61,13 +61,13 @@ pub(crate) struct NetworkActor {
     pub(crate) ports: PortTable,
     pub(crate) attached: BTreeMap<String, Attached>,
     /// Links that are being removed. Their names cannot be reused yet.
-    pub(crate) retiring: BTreeSet<String>,
+    pub(crate) deleting_links: BTreeSet<String>,
     /// The value of `ip_forward` before floe changed it.
     pub(crate) ip_forward_before: Option<String>,
     pub(crate) check_cache: CheckCache,
     pub(crate) isolation: crate::isolation::Isolation,
     pub(crate) services: Services,
-    pub(crate) dns: Dns,
+    pub(crate) dns: DnsState,
     /// The operator's MTU setting. `config.mtu` holds the MTU in use.
     pub(crate) configured_mtu: Option<u32>,
 }
@@ -95,20 +95,20 @@ impl NetworkActor {
                 }
                 Command::Detach(id, reply) => respond(reply, self.detach(&id)),
                 Command::Attachments(reply) => {
-                    respond(reply, self.attached.values().map(|h| h.attachment.clone()).collect());
+                    respond(reply, self.attached.values().map(|entry| entry.attachment.clone()).collect());
                 }
                 Command::Audit(reply) => respond(reply, self.audit()),
                 Command::Maintain(uplinks, reply) => respond(reply, self.maintain(&uplinks)),
-                Command::Republish(request, reply) => respond(reply, self.republish(request)),
+                Command::UpdatePortMappings(request, reply) => respond(reply, self.update_port_mappings(request)),
                 Command::SetZones(zones, reply) => respond(reply, self.set_zones(zones)),
-                Command::StartServices(routes, reply) => respond(reply, self.start_services(routes)),
-                Command::RouteServices(routes, reply) => respond(reply, self.route_services(routes)),
+                Command::ResetServices(routes, reply) => respond(reply, self.reset_services(routes)),
+                Command::UpdateServices(routes, reply) => respond(reply, self.update_services(routes)),
                 Command::SetDns(rules, reply) => respond(reply, self.set_dns(rules)),
-                Command::Reroute(hosts, reply) => {
-                    self.janitor.flush_conntrack(hosts.into_iter().map(StaleFilter::Unanswered).collect());
+                Command::FlushUnrepliedConntrack(hosts, reply) => {
+                    self.janitor.flush_conntrack(hosts.into_iter().map(StaleFilter::Unreplied).collect());
                     respond(reply, ());
                 }
-                Command::Settle(reply) => self.janitor.settle(reply),
+                Command::WaitForCleanup(reply) => self.janitor.notify_when_idle(reply),
                 Command::Close(reply) => return respond(reply, self.close()),
             }
         }
@@ -127,7 +127,7 @@ impl NetworkActor {
     fn attach(&mut self, request: &AttachRequest) -> Result<Attachment, AttachError> {
         self.check_new(&request.id)?;
         let ports = check_ports(&request.id, &request.ports)?;
-        self.reclaim();
+        self.reclaim_deleted_links();
         self.ports.reserve(&request.id, &ports)?;
         let attached = self.attach_with_ports(request, &ports);
         if attached.is_err() {
@@ -140,7 +140,7 @@ impl NetworkActor {
         if let Some(host_ip) = ports.iter().filter_map(|port| port.host_ip).find(|ip| ip.is_ipv6() && self.config.subnet_ipv6.is_none()) {
             return Err(crate::attachment::RequestError::Ipv6 { id: request.id.clone(), host_ip }.into());
         }
-        ports.iter().try_for_each(|port| self.probe_port(port))?;
+        ports.iter().try_for_each(|port| self.check_port_free(port))?;
         let address =
             self.pool.allocate().ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
         let link = Link {
@@ -157,9 +157,9 @@ impl NetworkActor {
             cni: None,
             ports: request.ports.clone(),
         };
-        match self.build(&mut attachment, link, ports) {
+        match self.create_kernel_objects(&mut attachment, link, ports) {
             Ok(()) => {
-                self.janitor.flush_conntrack(StaleFilter::by_publishing(ports));
+                self.janitor.flush_conntrack(StaleFilter::for_published_ports(ports));
                 let entry = Attached { attachment: attachment.clone(), ports: ports.to_vec() };
                 self.attached.insert(request.id.clone(), entry);
                 Ok(attachment)
@@ -179,9 +179,9 @@ impl NetworkActor {
     }
 
     /// Creates an attachment's kernel objects. Sets `attachment.link` as soon as there is a link to roll back.
-    fn build(&mut self, attachment: &mut Attachment, link: Link, ports: &[Port]) -> Result<(), KernelError> {
+    fn create_kernel_objects(&mut self, attachment: &mut Attachment, link: Link, ports: &[Port]) -> Result<(), KernelError> {
         let mut netns = netns::create(&attachment.netns)?;
-        let link = self.connect(attachment, link, &mut netns)?;
+        let link = self.create_link(attachment, link, &mut netns)?;
         if ports.is_empty() {
             return Ok(());
         }
@@ -197,17 +197,17 @@ impl NetworkActor {
     }
 
     /// Creates the link under the first free name.
-    fn connect(&mut self, attachment: &mut Attachment, mut link: Link, netns: &mut Namespace) -> Result<Link, KernelError> {
+    fn create_link(&mut self, attachment: &mut Attachment, mut link: Link, netns: &mut Namespace) -> Result<Link, KernelError> {
         let missing = || KernelError::refused(format!("find the bridge {}", self.config.bridge), Errno::ENODEV);
         let bridge = self.kernel.find_link(&self.config.bridge)?.ok_or_else(missing)?.index;
-        let mut taken = KernelError::refused("find a free name for a link", Errno::EEXIST);
+        let mut name_error = KernelError::refused("find a free name for a link", Errno::EEXIST);
         for attempt in 0..NAME_ATTEMPTS {
             link.host_interface = names::host_interface(&attachment.id, attempt);
             if self.is_name_taken(&link.host_interface) {
                 continue;
             }
-            match self.kernel.connect(&self.config, attachment, &link, bridge, netns) {
-                Err(e) if e.is(Errno::EEXIST) => taken = e,
+            match self.kernel.create_veth(&self.config, attachment, &link, bridge, netns) {
+                Err(e) if e.is(Errno::EEXIST) => name_error = e,
                 outcome => {
                     // Record the link for rollback even after a failure, because it may have been created.
                     attachment.link = Some(link.clone());
@@ -215,12 +215,12 @@ impl NetworkActor {
                 }
             }
         }
-        Err(taken)
+        Err(name_error)
     }
 
     fn is_name_taken(&self, name: &str) -> bool {
-        let has = |entry: &Attached| entry.attachment.link.as_ref().is_some_and(|l| l.host_interface == name);
-        self.retiring.contains(name) || self.attached.values().any(has)
+        let uses_name = |entry: &Attached| entry.attachment.link.as_ref().is_some_and(|l| l.host_interface == name);
+        self.deleting_links.contains(name) || self.attached.values().any(uses_name)
     }
 
     fn attach_none(&mut self, id: &str) -> Result<Attachment, AttachError> {
@@ -248,7 +248,7 @@ impl NetworkActor {
             tracing::warn!(%error, id = attachment.id, "failed to remove a partial attachment");
         }
         if let Some(link) = &attachment.link {
-            self.retire(link);
+            self.schedule_link_deletion(link);
         }
     }
 
@@ -267,25 +267,25 @@ impl NetworkActor {
             self.ports.release(id, &ports);
             self.refresh_local_backends(id);
             if let Some(link) = &attachment.link {
-                self.retire(link);
+                self.schedule_link_deletion(link);
                 self.set_zones(Vec::new())?;
             }
         }
         Ok(())
     }
 
-    pub(crate) fn retire(&mut self, link: &Link) {
-        self.retiring.insert(link.host_interface.clone());
+    pub(crate) fn schedule_link_deletion(&mut self, link: &Link) {
+        self.deleting_links.insert(link.host_interface.clone());
         let host_interface = link.host_interface.clone();
         self.janitor.flush_conntrack(self.config.addresses_of(link.address).into_iter().map(StaleFilter::Allocation).collect());
-        self.janitor.retire(RetiredLink { host_interface, address: Some(link.address) });
+        self.janitor.schedule_link_deletion(LinkDeletion { host_interface, address: Some(link.address) });
     }
 
     /// Frees the addresses and names of links that have been removed.
-    fn reclaim(&mut self) {
-        for retired in self.janitor.removed() {
-            self.retiring.remove(&retired.host_interface);
-            if let Some(address) = retired.address {
+    fn reclaim_deleted_links(&mut self) {
+        for deleted in self.janitor.removed() {
+            self.deleting_links.remove(&deleted.host_interface);
+            if let Some(address) = deleted.address {
                 self.pool.release(address);
             }
         }
@@ -293,8 +293,8 @@ impl NetworkActor {
 
     fn audit(&mut self) -> Result<Audit, NetworkError> {
         let inventory = Inventory::read(&mut self.kernel, &self.config)?;
-        let attachments = self.attached.values().map(|h| (&h.attachment, h.ports.as_slice()));
-        Ok(compare(&self.config, inventory, attachments, &self.retiring))
+        let attachments = self.attached.values().map(|entry| (&entry.attachment, entry.ports.as_slice()));
+        Ok(compare(&self.config, inventory, attachments, &self.deleting_links))
     }
 
     /// Removes all of floe's objects. Every removal is attempted; the first error is returned.
@@ -308,13 +308,13 @@ impl NetworkActor {
         }
         for entry in std::mem::take(&mut self.attached).into_values() {
             if let Some(link) = &entry.attachment.link {
-                self.retire(link);
+                self.schedule_link_deletion(link);
             }
         }
-        let (done, settled) = oneshot::channel();
-        self.janitor.settle(done);
+        let (done, cleanup_done) = oneshot::channel();
+        self.janitor.notify_when_idle(done);
         // Ignore the error: it means that the cleanup thread has exited, so deleting the bridge has to suffice.
-        drop(settled.blocking_recv());
+        drop(cleanup_done.blocking_recv());
         outcomes.push(self.kernel.delete_link(&self.config.bridge));
         if let Some(before) = self.ip_forward_before.take() {
             outcomes.push(host::set_sysctl("ip_forward", &before).map(drop));

@@ -4,13 +4,13 @@
 //! kernel does not have to revalidate the ruleset.
 
 /// The supported bucket counts. Small services with equal weights get exactly one bucket per backend.
-pub(crate) const SIZES: [u32; 9] = [1, 2, 3, 4, 5, 12, 60, 256, 1_024];
+pub(crate) const BUCKET_COUNTS: [u32; 9] = [1, 2, 3, 4, 5, 12, 60, 256, 1_024];
 /// Minimum average number of buckets per backend when no smaller count represents the weights exactly. This bounds the rounding error.
 const BUCKETS_PER_BACKEND: usize = 8;
 
 /// The first bucket number for the bucket count `size`. All counts share one map, so each has its own range of numbers.
 pub(crate) fn first_bucket(size: u32) -> u32 {
-    SIZES.iter().take_while(|other| **other < size).sum()
+    BUCKET_COUNTS.iter().take_while(|other| **other < size).sum()
 }
 
 /// Assigns buckets to the backends in proportion to their weights. Returns each bucket's number and backend.
@@ -20,7 +20,7 @@ pub(crate) fn buckets<T: Copy>(backends: &[(T, u16)]) -> Vec<(u32, T)> {
     let fits = |size: &u32| {
         weights().all(|weight| (weight * u64::from(*size)).is_multiple_of(total)) || *size as usize >= BUCKETS_PER_BACKEND * backends.len()
     };
-    let size = SIZES.into_iter().find(fits).or(SIZES.last().copied()).unwrap_or(1);
+    let size = BUCKET_COUNTS.into_iter().find(fits).or(BUCKET_COUNTS.last().copied()).unwrap_or(1);
     let (first, mut filled, mut sum) = (first_bucket(size), Vec::new(), 0);
     for ((backend, _), weight) in backends.iter().zip(weights()) {
         sum += weight;
@@ -47,10 +47,10 @@ mod tests {
         fn every_bucket_is_filled_in_proportion(weights in prop::collection::vec(1..=u16::MAX, 1..300)) {
             let backends: Vec<_> = weights.iter().copied().enumerate().collect();
             let (found, total) = (buckets(&backends), weights.iter().map(|weight| usize::from(*weight)).sum::<usize>());
-            prop_assert!(SIZES.iter().any(|size| *size as usize == found.len() && found.first().is_some_and(|b| b.0 == first_bucket(*size))));
+            prop_assert!(BUCKET_COUNTS.iter().any(|size| *size as usize == found.len() && found.first().is_some_and(|b| b.0 == first_bucket(*size))));
             for (backend, weight) in backends {
-                let own = found.iter().filter(|(_, other)| *other == backend).count();
-                prop_assert!((own * total).abs_diff(usize::from(weight) * found.len()) <= total);
+                let assigned = found.iter().filter(|(_, other)| *other == backend).count();
+                prop_assert!((assigned * total).abs_diff(usize::from(weight) * found.len()) <= total);
             }
         }
     }

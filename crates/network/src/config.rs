@@ -165,7 +165,7 @@ impl NetworkConfig {
     /// The bridge's subnets, IPv4 first.
     #[must_use]
     pub fn subnets(&self) -> Vec<Subnet<IpAddr>> {
-        std::iter::once(self.subnet.any()).chain(self.subnet_ipv6.map(Subnet::any)).collect()
+        std::iter::once(self.subnet.to_any_family()).chain(self.subnet_ipv6.map(Subnet::to_any_family)).collect()
     }
 
     /// The IPv6 address of the allocation with this IPv4 address, if the bridge is dual-stack.

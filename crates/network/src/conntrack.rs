@@ -33,9 +33,9 @@ pub(crate) enum StaleFilter {
     /// Connections that left the subnet for another machine without source NAT.
     Unmasqueraded(Subnet<IpAddr>),
     /// UDP flows from a service address to a backend that was removed. TCP connections are left to finish.
-    Withdrawn { service: Ipv4Addr, backend: SocketAddrV4 },
+    RemovedBackend { service: Ipv4Addr, backend: SocketAddrV4 },
     /// Connections that were DNATed to an unreachable machine and never got a reply.
-    Unanswered(IpAddr),
+    Unreplied(IpAddr),
     /// Flows to a newly published UDP host port that started without DNAT.
     Untranslated {
         /// Port on the host.
@@ -47,7 +47,7 @@ pub(crate) enum StaleFilter {
 
 impl StaleFilter {
     /// Builds filters for the entries that become stale when these ports are published.
-    pub(crate) fn by_publishing(ports: &[Port]) -> Vec<Self> {
+    pub(crate) fn for_published_ports(ports: &[Port]) -> Vec<Self> {
         let udp = ports.iter().filter(|port| port.protocol == Protocol::Udp);
         udp.map(|p| Self::Untranslated { host_port: p.host_port, host_ip: p.host_ip }).collect()
     }
@@ -57,14 +57,14 @@ impl StaleFilter {
         match *self {
             Self::Allocation(address) => connection.source == address || connection.reply_source == address,
             Self::Unmasqueraded(subnet) => {
-                let leaves = !subnet.contains(connection.reply_source) && !local.contains(&connection.reply_source);
-                leaves && subnet.contains(connection.source) && !connection.has_source_nat
+                let is_outbound = !subnet.contains(connection.reply_source) && !local.contains(&connection.reply_source);
+                is_outbound && subnet.contains(connection.source) && !connection.has_source_nat
             }
-            Self::Withdrawn { service, backend } => {
+            Self::RemovedBackend { service, backend } => {
                 let is_backend = connection.reply_source == *backend.ip() && connection.reply_port == backend.port();
                 is_backend && connection.destination == service && connection.protocol == Protocol::Udp.number()
             }
-            Self::Unanswered(host) => connection.reply_source == host && connection.destination != host && !connection.has_response,
+            Self::Unreplied(host) => connection.reply_source == host && connection.destination != host && !connection.seen_reply,
             Self::Untranslated { host_port, host_ip } => {
                 let is_local = match host_ip {
                     Some(ip) => connection.destination == ip,
@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     pub(crate) reply_source: IpAddr,
     reply_port: u16,
     has_source_nat: bool,
-    has_response: bool,
+    seen_reply: bool,
     /// The raw attributes that identify the entry to the kernel.
     identity: Vec<(u16, Vec<u8>)>,
 }
@@ -124,7 +124,7 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
         reply_source: reply.source,
         reply_port: reply.source_port,
         has_source_nat: reply.destination != original.source,
-        has_response: attribute(STATUS).and_then(u32_be).is_none_or(|status| status & STATUS_SEEN_REPLY != 0),
+        seen_reply: attribute(STATUS).and_then(u32_be).is_none_or(|status| status & STATUS_SEEN_REPLY != 0),
         identity,
     })
 }
@@ -186,7 +186,7 @@ mod tests {
             reply_source,
             reply_port: destination_port,
             has_source_nat: false,
-            has_response: false,
+            seen_reply: false,
             identity: vec![],
         }
     }
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn publishing_tcp_makes_nothing_stale() {
         let port = |protocol| Port { protocol, host_port: 53, host_ip: None, container_port: 53 };
-        assert!(StaleFilter::by_publishing(&[port(Protocol::Tcp)]).is_empty());
-        assert_eq!(StaleFilter::by_publishing(&[port(Protocol::Udp)]).len(), 1);
+        assert!(StaleFilter::for_published_ports(&[port(Protocol::Tcp)]).is_empty());
+        assert_eq!(StaleFilter::for_published_ports(&[port(Protocol::Udp)]).len(), 1);
     }
 }

@@ -22,7 +22,7 @@ pub struct DnsRules {
 
 /// The desired rules, and the table as it was last written.
 #[derive(Default)]
-pub(crate) struct Dns {
+pub(crate) struct DnsState {
     rules: Option<DnsRules>,
     /// The table's chains and rules as last written; empty if the table must be rewritten.
     structure: Vec<Vec<u8>>,
@@ -50,7 +50,7 @@ impl NetworkActor {
         let table = self.dns_table();
         self.dns.structure.clear();
         let Some(rules) = &self.dns.rules else { return self.kernel.delete_table(&table) };
-        let ruleset = Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.resolver_subnet().any() };
+        let ruleset = Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.resolver_subnet().to_any_family() };
         self.kernel.netfilter.transaction(&nft::dns::write(ruleset, self.config.subnet.gateway(), rules))?;
         self.dns.structure = self.kernel.table_structure(&table)?;
         Ok(())
@@ -58,13 +58,15 @@ impl NetworkActor {
 
     /// Fails if this port map would capture traffic for a host process. For port 53, skips the addresses of the node's own resolvers, which
     /// the DNS rules exempt from port maps.
-    pub(crate) fn probe_port(&mut self, port: &Port) -> Result<(), AttachError> {
+    pub(crate) fn check_port_free(&mut self, port: &Port) -> Result<(), AttachError> {
         let Some(rules) = self.dns.rules.as_ref().filter(|_| port.host_port == DNS_PORT && port.host_ip.is_none()) else {
-            return host::probe(port);
+            return host::check_port_free(port);
         };
         let addresses = self.kernel.observe()?.addresses.into_iter().map(|state| state.address);
         let is_exempt =
             |address: &Ipv4Addr| rules.addresses.contains(address) || (address.is_loopback() && *address != Ipv4Addr::LOCALHOST);
-        addresses.filter(|address| !is_exempt(address)).try_for_each(|ip| host::probe(&Port { host_ip: Some(IpAddr::V4(ip)), ..*port }))
+        addresses
+            .filter(|address| !is_exempt(address))
+            .try_for_each(|ip| host::check_port_free(&Port { host_ip: Some(IpAddr::V4(ip)), ..*port }))
     }
 }

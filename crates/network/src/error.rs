@@ -167,7 +167,7 @@ pub enum AttachError {
     #[error("allocation {0} is attached already: detach it first")]
     AlreadyAttached(String),
     /// The host port is already in use.
-    #[error("port {port}/{protocol}{on} is already in use by {holder}", on = on(*host_ip))]
+    #[error("port {port}/{protocol}{on} is already in use by {holder}", on = address_suffix(*host_ip))]
     PortInUse {
         /// Port on the host.
         port: u16,
@@ -210,7 +210,7 @@ pub enum AttachError {
     Unavailable(#[from] Unavailable),
 }
 
-fn on(host_ip: Option<IpAddr>) -> String {
+fn address_suffix(host_ip: Option<IpAddr>) -> String {
     host_ip.map(|ip| format!(" on {ip}")).unwrap_or_default()
 }
 

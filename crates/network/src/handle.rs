@@ -86,8 +86,8 @@ impl Network {
     ///
     /// # Errors
     /// If a port is invalid or held by another attachment, or a kernel operation fails.
-    pub async fn republish(&self, request: AttachRequest) -> Result<(), AttachError> {
-        self.call(|reply| Command::Republish(request, reply)).await?
+    pub async fn update_port_mappings(&self, request: AttachRequest) -> Result<(), AttachError> {
+        self.call(|reply| Command::UpdatePortMappings(request, reply)).await?
     }
 
     /// Restores the table, the bridge and the sysctls if another program changed them, and adjusts the bridge's MTU to that of the
@@ -114,16 +114,16 @@ impl Network {
     ///
     /// # Errors
     /// If the service subnet is in use, or the kernel rejects the rules.
-    pub async fn start_services(&self, routes: Option<Vec<(Ipv4Addr, Vec<Backend>)>>) -> Result<(), ServiceError> {
-        self.call(|reply| Command::StartServices(routes, reply)).await?
+    pub async fn reset_services(&self, routes: Option<Vec<(Ipv4Addr, Vec<Backend>)>>) -> Result<(), ServiceError> {
+        self.call(|reply| Command::ResetServices(routes, reply)).await?
     }
 
     /// Replaces the backends of these service addresses. An address without backends refuses connections.
     ///
     /// # Errors
     /// If the kernel rejects the update; [`Network::maintain`] then tries again.
-    pub async fn route_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
-        Ok(self.call(|reply| Command::RouteServices(routes, reply)).await??)
+    pub async fn update_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
+        Ok(self.call(|reply| Command::UpdateServices(routes, reply)).await??)
     }
 
     /// Flushes the conntrack entries of connections that have had no reply from these hosts, so that their next packet picks a backend
@@ -131,8 +131,8 @@ impl Network {
     ///
     /// # Errors
     /// If the network thread does not respond.
-    pub async fn reroute_from(&self, hosts: Vec<IpAddr>) -> Result<(), ServiceError> {
-        Ok(self.call(|reply| Command::Reroute(hosts, reply)).await?)
+    pub async fn flush_unreplied_conntrack(&self, hosts: Vec<IpAddr>) -> Result<(), ServiceError> {
+        Ok(self.call(|reply| Command::FlushUnrepliedConntrack(hosts, reply)).await?)
     }
 
     /// Installs the nftables rules that direct queries to the node's DNS server, or removes them with `None`.
@@ -163,8 +163,8 @@ impl Network {
     ///
     /// # Errors
     /// If the network thread does not respond in time.
-    pub async fn settle(&self) -> Result<(), NetworkError> {
-        Ok(self.call(Command::Settle).await?)
+    pub async fn wait_for_cleanup(&self) -> Result<(), NetworkError> {
+        Ok(self.call(Command::WaitForCleanup).await?)
     }
 
     /// Removes the bridge, the table, all namespaces and all links, and restores `ip_forward` if this instance changed it (a change by an

@@ -17,10 +17,10 @@ const CAP_SYS_ADMIN: u32 = 21;
 /// The required capabilities that this thread lacks, formatted for a message; `None` if it has them all.
 pub(crate) fn missing_capabilities() -> Option<String> {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    missing_in(&status)
+    missing_from_status(&status)
 }
 
-fn missing_in(status: &str) -> Option<String> {
+fn missing_from_status(status: &str) -> Option<String> {
     let effective = status
         .lines()
         .find_map(|line| line.strip_prefix("CapEff:"))
@@ -68,7 +68,7 @@ pub(crate) fn legacy_tables() -> String {
 }
 
 /// Checks whether a host process holds the port, by briefly binding it.
-pub(crate) fn probe(port: &Port) -> Result<(), AttachError> {
+pub(crate) fn check_port_free(port: &Port) -> Result<(), AttachError> {
     match try_bind(port) {
         Ok(()) => Ok(()),
         Err(Errno::EADDRINUSE) => {
@@ -144,9 +144,9 @@ mod tests {
 
     #[test]
     fn missing_capabilities_are_named() {
-        assert_eq!(missing_in("CapEff:\t000001ffffffffff\n"), None);
-        assert_eq!(missing_in("CapEff:\t0000000000200000\n").unwrap(), "CAP_NET_ADMIN");
-        assert_eq!(missing_in("").unwrap(), "CAP_NET_ADMIN and CAP_SYS_ADMIN");
+        assert_eq!(missing_from_status("CapEff:\t000001ffffffffff\n"), None);
+        assert_eq!(missing_from_status("CapEff:\t0000000000200000\n").unwrap(), "CAP_NET_ADMIN");
+        assert_eq!(missing_from_status("").unwrap(), "CAP_NET_ADMIN and CAP_SYS_ADMIN");
     }
 
     #[test]
@@ -165,17 +165,17 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let host_port = listener.local_addr().unwrap().port();
         let port = Port { protocol: Protocol::Tcp, host_port, host_ip: None, container_port: 80 };
-        let AttachError::PortInUse { holder, .. } = probe(&port).unwrap_err() else { panic!() };
+        let AttachError::PortInUse { holder, .. } = check_port_free(&port).unwrap_err() else { panic!() };
         let PortHolder::Process { pid, .. } = holder else { panic!("{holder:?}") };
         assert_eq!(pid, std::process::id());
         drop(listener);
-        probe(&port).unwrap();
+        check_port_free(&port).unwrap();
     }
 
     #[test]
     fn an_address_of_another_host_is_refused() {
         let host_ip = Some(Ipv4Addr::new(203, 0, 113, 7).into());
         let port = Port { protocol: Protocol::Udp, host_port: 53, host_ip, container_port: 53 };
-        assert!(matches!(probe(&port), Err(AttachError::NotALocalAddress { .. })));
+        assert!(matches!(check_port_free(&port), Err(AttachError::NotALocalAddress { .. })));
     }
 }

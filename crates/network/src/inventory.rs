@@ -127,7 +127,7 @@ pub struct Audit {
     /// Objects that should exist but do not. Reopening the network repairs them.
     pub missing: Vec<Object>,
     /// Links of detached allocations that the kernel has not removed yet.
-    pub retiring: Vec<String>,
+    pub deleting_links: Vec<String>,
     /// The kernel state that was compared.
     pub inventory: Inventory,
 }
@@ -145,7 +145,7 @@ pub(crate) fn compare<'a>(
     config: &NetworkConfig,
     inventory: Inventory,
     attachments: impl Iterator<Item = (&'a Attachment, &'a [Port])>,
-    retiring: &BTreeSet<String>,
+    deleting_links: &BTreeSet<String>,
 ) -> Audit {
     let (mut links, mut namespaces, mut port_maps) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (attachment, ports) in attachments {
@@ -160,15 +160,15 @@ pub(crate) fn compare<'a>(
         }));
     }
     // Only count links that still exist: the cleanup thread may not have reported a completed deletion yet.
-    let still_present = inventory.links.iter().filter(|link| retiring.contains(*link));
-    let mut audit = Audit { retiring: still_present.cloned().collect(), ..Audit::default() };
+    let still_present = inventory.links.iter().filter(|link| deleting_links.contains(*link));
+    let mut audit = Audit { deleting_links: still_present.cloned().collect(), ..Audit::default() };
     if !inventory.bridge {
         audit.missing.push(Object::Bridge);
     }
     if !inventory.table {
         audit.missing.push(Object::Table);
     }
-    let present = inventory.links.iter().filter(|l| !retiring.contains(*l)).cloned().collect();
+    let present = inventory.links.iter().filter(|l| !deleting_links.contains(*l)).cloned().collect();
     diff(&mut audit, &links, &present, Object::Link);
     let present = inventory.namespaces.iter().cloned().collect();
     diff(&mut audit, &namespaces, &present, Object::Namespace);
@@ -247,12 +247,12 @@ mod tests {
     }
 
     #[test]
-    fn retiring_link_is_not_a_leak() {
+    fn link_pending_deletion_is_not_a_leak() {
         let attachments: [(&Attachment, &[Port]); 0] = [];
         let inventory = Inventory { namespaces: vec![], port_maps: vec![], ..expected_inventory() };
-        let retiring = BTreeSet::from(["fl0".to_owned()]);
-        let audit = compare(&NetworkConfig::default(), inventory, attachments.into_iter(), &retiring);
+        let deleting_links = BTreeSet::from(["fl0".to_owned()]);
+        let audit = compare(&NetworkConfig::default(), inventory, attachments.into_iter(), &deleting_links);
         assert!(audit.is_clean());
-        assert_eq!(audit.retiring, ["fl0"]);
+        assert_eq!(audit.deleting_links, ["fl0"]);
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) ->
         })?;
     // Ignore routes with a shorter prefix: they are delegated prefixes or aggregates, from which subnets are meant to be taken.
     if let Some(other) = routes.iter().find(|route| route.overlaps(subnet) && route.prefix_len() >= subnet.prefix_len().min(64)) {
-        return Err(OpenError::Overlap { subnet: subnet.any(), other: format!("the route to {other}") });
+        return Err(OpenError::Overlap { subnet: subnet.to_any_family(), other: format!("the route to {other}") });
     }
     set_net_sysctl(&format!("ipv6/conf/{}/disable_ipv6", config.bridge), "0")?;
     set_net_sysctl(&format!("ipv6/conf/{}/accept_ra", config.bridge), "0")?;

@@ -14,7 +14,7 @@ use crate::rtnl;
 pub(crate) struct Isolation {
     zones: BTreeMap<String, String>,
     structure: Vec<Vec<u8>>,
-    sets: usize,
+    zone_count: usize,
 }
 
 impl NetworkActor {
@@ -34,7 +34,7 @@ impl NetworkActor {
             feature: "CONFIG_BRIDGE_NETFILTER (module br_netfilter)",
             source,
         })?;
-        self.kernel.route.call(&[rtnl::filter_bridge(&self.config.bridge)])
+        self.kernel.route.call(&[rtnl::enable_bridge_netfilter(&self.config.bridge)])
     }
 
     pub(crate) fn set_zones(&mut self, zones: Vec<(String, String)>) -> Result<(), KernelError> {
@@ -51,10 +51,10 @@ impl NetworkActor {
         }
         let table = self.isolation_table();
         let write =
-            |subnet| nft::zones::write(Ruleset { table: &table, bridge: &self.config.bridge, subnet }, &members, self.isolation.sets);
+            |subnet| nft::zones::write(Ruleset { table: &table, bridge: &self.config.bridge, subnet }, &members, self.isolation.zone_count);
         let requests: Vec<_> = self.config.subnets().into_iter().flat_map(write).collect();
         self.kernel.netfilter.transaction(&requests)?;
-        self.isolation.sets = members.len();
+        self.isolation.zone_count = members.len();
         self.isolation.structure = self.kernel.table_structure(&table)?;
         Ok(())
     }

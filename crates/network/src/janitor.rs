@@ -23,22 +23,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A link that awaits deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RetiredLink {
+pub(crate) struct LinkDeletion {
     pub(crate) host_interface: String,
     /// The address to free once the link is gone; `None` for a leaked link.
     pub(crate) address: Option<Ipv4Addr>,
 }
 
 enum Job {
-    Retire(RetiredLink),
+    DeleteLink(LinkDeletion),
     FlushConntrack(Vec<StaleFilter>),
-    Settle(oneshot::Sender<()>),
+    WaitForCleanup(oneshot::Sender<()>),
 }
 
 /// The actor's handle to the janitor thread.
 pub(crate) struct Janitor {
     jobs: SyncSender<Job>,
-    removed: Receiver<RetiredLink>,
+    removed: Receiver<LinkDeletion>,
 }
 
 impl Janitor {
@@ -47,7 +47,7 @@ impl Janitor {
         let kernel = Kernel::open()?;
         let (jobs, inbox) = sync_channel(QUEUE_CAPACITY);
         let (outbox, removed) = channel();
-        let worker = Worker { kernel, outbox, retired: Vec::new(), settling: Vec::new() };
+        let worker = Worker { kernel, outbox, pending: Vec::new(), idle_waiters: Vec::new() };
         std::thread::Builder::new()
             .name("floe-net-janitor".into())
             .spawn(move || worker.run(&inbox))
@@ -56,8 +56,8 @@ impl Janitor {
     }
 
     /// Waits in the background for a link to disappear, and deletes it if it outlasts the grace period.
-    pub(crate) fn retire(&self, retired: RetiredLink) {
-        self.send(Job::Retire(retired));
+    pub(crate) fn schedule_link_deletion(&self, deletion: LinkDeletion) {
+        self.send(Job::DeleteLink(deletion));
     }
 
     /// Flushes the matching conntrack entries.
@@ -68,12 +68,12 @@ impl Janitor {
     }
 
     /// Replies on `done` once all earlier jobs have finished.
-    pub(crate) fn settle(&self, done: oneshot::Sender<()>) {
-        self.send(Job::Settle(done));
+    pub(crate) fn notify_when_idle(&self, done: oneshot::Sender<()>) {
+        self.send(Job::WaitForCleanup(done));
     }
 
     /// The links that have disappeared since the last call.
-    pub(crate) fn removed(&self) -> impl Iterator<Item = RetiredLink> {
+    pub(crate) fn removed(&self) -> impl Iterator<Item = LinkDeletion> {
         self.removed.try_iter()
     }
 
@@ -86,9 +86,9 @@ impl Janitor {
 
 struct Worker {
     kernel: Kernel,
-    outbox: Sender<RetiredLink>,
-    retired: Vec<(RetiredLink, Instant)>,
-    settling: Vec<oneshot::Sender<()>>,
+    outbox: Sender<LinkDeletion>,
+    pending: Vec<(LinkDeletion, Instant)>,
+    idle_waiters: Vec<oneshot::Sender<()>>,
 }
 
 impl Worker {
@@ -98,17 +98,17 @@ impl Worker {
             let mut stale = Vec::new();
             for job in first.into_iter().chain(inbox.try_iter().take(QUEUE_CAPACITY)) {
                 match job {
-                    Job::Retire(retired) => {
-                        self.retired.push((retired, Instant::now()));
+                    Job::DeleteLink(deletion) => {
+                        self.pending.push((deletion, Instant::now()));
                     }
                     Job::FlushConntrack(more) => stale.extend(more),
-                    Job::Settle(done) => self.settling.push(done),
+                    Job::WaitForCleanup(done) => self.idle_waiters.push(done),
                 }
             }
             self.flush_conntrack(&stale);
-            self.poll_retired();
-            if self.retired.is_empty() {
-                for done in self.settling.drain(..) {
+            self.poll_pending();
+            if self.pending.is_empty() {
+                for done in self.idle_waiters.drain(..) {
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
@@ -118,7 +118,7 @@ impl Worker {
 
     /// Waits for the next job. Returns `Some(None)` when it is time to poll, and `None` when the actor has exited.
     fn wait(&self, inbox: &Receiver<Job>) -> Option<Option<Job>> {
-        if self.retired.is_empty() {
+        if self.pending.is_empty() {
             return inbox.recv().ok().map(Some);
         }
         match inbox.recv_timeout(POLL_INTERVAL) {
@@ -138,27 +138,27 @@ impl Worker {
         }
     }
 
-    fn poll_retired(&mut self) {
+    fn poll_pending(&mut self) {
         let now = Instant::now();
-        let mut waiting = Vec::with_capacity(self.retired.len());
-        for (retired, since) in std::mem::take(&mut self.retired) {
-            let overdue = now.duration_since(since) >= GRACE_PERIOD;
-            match self.is_gone(&retired.host_interface, overdue) {
+        let mut waiting = Vec::with_capacity(self.pending.len());
+        for (deletion, since) in std::mem::take(&mut self.pending) {
+            let grace_expired = now.duration_since(since) >= GRACE_PERIOD;
+            match self.poll_link_gone(&deletion.host_interface, grace_expired) {
                 // If the actor has exited, the address is no longer needed.
-                Ok(true) => drop(self.outbox.send(retired)),
-                Ok(false) => waiting.push((retired, since)),
+                Ok(true) => drop(self.outbox.send(deletion)),
+                Ok(false) => waiting.push((deletion, since)),
                 Err(error) => {
-                    let link = &retired.host_interface;
+                    let link = &deletion.host_interface;
                     tracing::warn!(%error, link, "a link of a detached allocation could not be removed");
-                    waiting.push((retired, now));
+                    waiting.push((deletion, now));
                 }
             }
         }
-        self.retired = waiting;
+        self.pending = waiting;
     }
 
-    fn is_gone(&mut self, link: &str, overdue: bool) -> Result<bool, KernelError> {
-        if overdue {
+    fn poll_link_gone(&mut self, link: &str, grace_expired: bool) -> Result<bool, KernelError> {
+        if grace_expired {
             self.kernel.delete_link(link)?;
             return Ok(true);
         }

@@ -70,7 +70,7 @@ impl Kernel {
     }
 
     /// Creates the veth pair between the bridge and the namespace, and configures the namespace.
-    pub(crate) fn connect(
+    pub(crate) fn create_veth(
         &mut self,
         config: &NetworkConfig,
         attachment: &Attachment,
@@ -87,11 +87,11 @@ impl Kernel {
         };
         // Create the pair in a separate call, so that an existing interface with this name causes an error and is not reconfigured.
         self.route.call(&[rtnl::create_pair(&pair)])?;
-        self.reconfigure(config, attachment, link, bridge, netns)
+        self.configure_veth(config, attachment, link, bridge, netns)
     }
 
     /// Reapplies the configuration of an existing veth pair. Correct settings are unaffected.
-    pub(crate) fn reconfigure(
+    pub(crate) fn configure_veth(
         &mut self,
         config: &NetworkConfig,
         attachment: &Attachment,

@@ -30,6 +30,7 @@
 #![deny(unsafe_code)]
 
 mod actor;
+pub mod alloc_netns;
 pub mod attachment;
 mod attributes;
 mod balance;
@@ -40,7 +41,6 @@ pub mod error;
 mod firewall;
 mod handle;
 mod host;
-pub mod inside;
 pub mod inventory;
 mod ipv6;
 mod isolation;

@@ -104,7 +104,7 @@ impl NetworkActor {
             tracing::warn!(table = self.config.table, "the nftables table was changed or deleted by another program; restored it");
         }
         // Flush flows that began while the table was missing: they would stay untranslated for as long as they send packets.
-        let published = self.attached.values().flat_map(|entry| StaleFilter::by_publishing(&entry.ports));
+        let published = self.attached.values().flat_map(|entry| StaleFilter::for_published_ports(&entry.ports));
         self.janitor.flush_conntrack(published.chain(self.config.subnets().into_iter().map(StaleFilter::Unmasqueraded)).collect());
         Ok(())
     }
@@ -121,13 +121,13 @@ impl NetworkActor {
             self.kernel.rebuild_table(&self.config, &elements)?;
             structure = self.kernel.table_structure(&self.config.table)?;
         }
-        let is_ours = self.kernel.generation()? == before.wrapping_add(1);
-        self.check_cache.structure = is_ours.then_some(structure);
+        let no_other_transaction = self.kernel.generation()? == before.wrapping_add(1);
+        self.check_cache.structure = no_other_transaction.then_some(structure);
         Ok(())
     }
 
     /// Replaces the port maps of an attachment. On a conflict it keeps the old ones.
-    pub(crate) fn republish(&mut self, request: AttachRequest) -> Result<(), AttachError> {
+    pub(crate) fn update_port_mappings(&mut self, request: AttachRequest) -> Result<(), AttachError> {
         let ports = check_ports(&request.id, &request.ports)?;
         let Some(entry) = self.attached.get_mut(&request.id).filter(|entry| entry.ports != ports) else { return Ok(()) };
         self.ports.release(&request.id, &entry.ports);
@@ -135,7 +135,7 @@ impl NetworkActor {
             self.ports.reserve(&request.id, &entry.ports)?;
             return Err(conflict.into());
         }
-        let stale = StaleFilter::by_publishing(&ports);
+        let stale = StaleFilter::for_published_ports(&ports);
         (entry.ports, entry.attachment.ports) = (ports, request.ports);
         // Invalidate the cached generation, so that the next check repeats this write if it fails.
         self.check_cache.generation = None;

@@ -46,11 +46,11 @@ impl NetworkActor {
     /// own MTU keeps it when the agent restarts.
     fn set_mtu_of(&mut self, attachment: &Attachment, mtu: u32) -> Result<(), KernelError> {
         let Some(link) = &attachment.link else { return Ok(()) };
-        if self.kernel.find_link(&link.host_interface)?.is_none_or(|outer| outer.mtu == mtu) {
+        if self.kernel.find_link(&link.host_interface)?.is_none_or(|host_end| host_end.mtu == mtu) {
             return Ok(());
         }
-        let Some(mut inside) = netns::open(&attachment.netns)? else { return Ok(()) };
-        match inside.channel.call(&[rtnl::set_mtu(&link.interface, mtu)]) {
+        let Some(mut namespace) = netns::open(&attachment.netns)? else { return Ok(()) };
+        match namespace.channel.call(&[rtnl::set_mtu(&link.interface, mtu)]) {
             // Ignore a missing interface: a task with NET_ADMIN may have renamed it.
             Err(error) if error.is(nix::errno::Errno::ENODEV) => Ok(()),
             other => other.and_then(|()| self.kernel.route.call(&[rtnl::set_mtu(&link.host_interface, mtu)])),

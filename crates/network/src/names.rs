@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_not_ours() {
+    fn foreign_names_are_not_recognised() {
         for name in ["floe", "fl", "eth0", "fl0000000000000", "flABCDEF012345", "xx000000000000"] {
             assert!(!is_host_interface(name), "{name}");
         }

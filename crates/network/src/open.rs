@@ -9,11 +9,11 @@ use crate::attachment::{Attachment, Link};
 use crate::config::NetworkConfig;
 use crate::error::{KernelError, OpenError};
 use crate::host;
-use crate::janitor::{Janitor, RetiredLink};
+use crate::janitor::{Janitor, LinkDeletion};
 use crate::kernel::{self, Kernel};
 use crate::maintain::CheckCache;
 use crate::netns::{self, Namespace};
-use crate::plan::{self, Broken, BrokenReason, Observed, Wiring};
+use crate::plan::{self, Broken, BrokenReason, Observed, VethStatus};
 use crate::rtnl;
 
 /// The problems found and the repairs made while opening the network.
@@ -49,24 +49,24 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Netwo
     let host = reconcile_bridge(&mut kernel, &config)?;
     let ip_forward_before = set_sysctls(&config)?;
     netns::create_dir(&config.netns_dir)?;
-    let admission = plan::admit(&config, known);
+    let validated = plan::validate_records(&config, known);
     let mut actor = NetworkActor {
         janitor: Janitor::start()?,
         kernel,
-        pool: admission.pool,
-        ports: admission.ports,
+        pool: validated.pool,
+        ports: validated.ports,
         attached: BTreeMap::new(),
-        retiring: BTreeSet::new(),
+        deleting_links: BTreeSet::new(),
         ip_forward_before,
         check_cache: CheckCache::default(),
         isolation: crate::isolation::Isolation::default(),
         services: crate::services::Services::default(),
-        dns: crate::dns::Dns::default(),
+        dns: crate::dns::DnsState::default(),
         configured_mtu: config.mtu,
         config,
     };
-    let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };
-    for (attachment, ports) in admission.admitted {
+    let mut report = OpenReport { broken: validated.broken, ..OpenReport::default() };
+    for (attachment, ports) in validated.valid {
         actor.restore(Attached { attachment, ports }, &host, &mut report);
     }
     actor.remove_leaks(&mut report)?;
@@ -89,7 +89,7 @@ pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, Kern
 pub(crate) fn reconcile_bridge(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
     let host = kernel.observe()?;
     if let Some(other) = plan::overlap(config, &host) {
-        return Err(OpenError::Overlap { subnet: config.subnet.any(), other });
+        return Err(OpenError::Overlap { subnet: config.subnet.to_any_family(), other });
     }
     let steps = plan::bridge_steps(config, &host)?;
 
@@ -119,7 +119,7 @@ impl NetworkActor {
         self.ports.release(&id, &entry.ports);
         // If its link still exists, the address is only freed once the link is gone.
         match &entry.attachment.link {
-            Some(link) if host.link(&link.host_interface).is_some() => self.retire(link),
+            Some(link) if host.link(&link.host_interface).is_some() => self.schedule_link_deletion(link),
             Some(link) => self.pool.release(link.address),
             None => {}
         }
@@ -139,32 +139,32 @@ impl NetworkActor {
             return Ok(None);
         };
         let inside = kernel::observe(&mut netns.channel).map_err(broken)?;
-        let wiring = plan::wiring(&self.config, link, host, &inside);
-        self.repair(attachment, link, wiring, host, &mut netns).map_err(broken)
+        let veth_status = plan::check_veth(&self.config, link, host, &inside);
+        self.repair(attachment, link, veth_status, host, &mut netns).map_err(broken)
     }
 
     fn repair(
         &mut self,
         attachment: &Attachment,
         link: &Link,
-        wiring: Wiring,
+        veth_status: VethStatus,
         host: &Observed,
         netns: &mut Namespace,
     ) -> Result<Option<&'static str>, KernelError> {
         let bridge = host.link(&self.config.bridge).map_or(0, |bridge| bridge.index);
-        match wiring {
-            Wiring::Intact => crate::ipv6::configure_link(&mut netns.channel, &self.config, link).map(|()| None),
-            Wiring::Reconfigure(problem) => {
-                self.kernel.reconfigure(&self.config, attachment, link, bridge, netns)?;
+        match veth_status {
+            VethStatus::Intact => crate::ipv6::configure_link(&mut netns.channel, &self.config, link).map(|()| None),
+            VethStatus::Reconfigure(problem) => {
+                self.kernel.configure_veth(&self.config, attachment, link, bridge, netns)?;
                 Ok(Some(problem))
             }
-            Wiring::Rebuild(problem) => {
+            VethStatus::Rebuild(problem) => {
                 self.kernel.delete_link(&link.host_interface)?;
                 match netns.channel.call(&[rtnl::delete_link(&link.interface)]) {
                     Err(e) if e.is(nix::errno::Errno::ENODEV) => {}
                     other => other?,
                 }
-                self.kernel.connect(&self.config, attachment, link, bridge, netns)?;
+                self.kernel.create_veth(&self.config, attachment, link, bridge, netns)?;
                 Ok(Some(problem))
             }
         }
@@ -181,12 +181,13 @@ impl NetworkActor {
             }
         }
         let links = self.attached.values().filter_map(|entry| entry.attachment.link.as_ref());
-        let keep: BTreeSet<&str> = links.map(|link| link.host_interface.as_str()).chain(self.retiring.iter().map(String::as_str)).collect();
+        let keep: BTreeSet<&str> =
+            links.map(|link| link.host_interface.as_str()).chain(self.deleting_links.iter().map(String::as_str)).collect();
         let leaked = plan::leaked_links(&self.config, &host, &keep);
         for host_interface in leaked {
             report.removed.push(format!("the link {host_interface}"));
-            self.retiring.insert(host_interface.clone());
-            self.janitor.retire(RetiredLink { host_interface, address: None });
+            self.deleting_links.insert(host_interface.clone());
+            self.janitor.schedule_link_deletion(LinkDeletion { host_interface, address: None });
         }
         Ok(())
     }

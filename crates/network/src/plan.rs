@@ -86,7 +86,7 @@ pub struct Broken {
 
 /// The state of a known attachment's connection to the bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wiring {
+pub(crate) enum VethStatus {
     /// Nothing needs repair.
     Intact,
     /// The veth pair exists but is misconfigured. Reapplying its settings repairs it without dropping connections.
@@ -97,8 +97,8 @@ pub(crate) enum Wiring {
 
 /// The result of validating the attachment records, with the addresses and ports that the valid ones hold.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    pub(crate) admitted: Vec<(Attachment, Vec<Port>)>,
+pub(crate) struct ValidatedRecords {
+    pub(crate) valid: Vec<(Attachment, Vec<Port>)>,
     pub(crate) broken: Vec<Broken>,
     pub(crate) pool: AddressPool,
     pub(crate) ports: PortTable,
@@ -169,25 +169,25 @@ pub(crate) fn our_links(config: &NetworkConfig, host: &Observed) -> impl Iterato
 }
 
 /// Checks the records of the known attachments against the configuration and each other.
-pub(crate) fn admit(config: &NetworkConfig, known: &[Attachment]) -> Admission {
-    let mut admission =
-        Admission { admitted: Vec::new(), broken: Vec::new(), pool: AddressPool::new(config.subnet), ports: PortTable::default() };
+pub(crate) fn validate_records(config: &NetworkConfig, known: &[Attachment]) -> ValidatedRecords {
+    let mut validated =
+        ValidatedRecords { valid: Vec::new(), broken: Vec::new(), pool: AddressPool::new(config.subnet), ports: PortTable::default() };
     let mut ids = BTreeSet::new();
     for attachment in known {
         let is_new_id = ids.insert(attachment.id.as_str());
-        match admit_one(config, attachment, is_new_id, &mut admission) {
-            Ok(ports) => admission.admitted.push((attachment.clone(), ports)),
-            Err(reason) => admission.broken.push(Broken { id: attachment.id.clone(), reason }),
+        match validate_record(config, attachment, is_new_id, &mut validated) {
+            Ok(ports) => validated.valid.push((attachment.clone(), ports)),
+            Err(reason) => validated.broken.push(Broken { id: attachment.id.clone(), reason }),
         }
     }
-    admission
+    validated
 }
 
-fn admit_one(
+fn validate_record(
     config: &NetworkConfig,
     attachment: &Attachment,
     is_new_id: bool,
-    admission: &mut Admission,
+    validated: &mut ValidatedRecords,
 ) -> Result<Vec<Port>, BrokenReason> {
     let invalid = |error: &dyn fmt::Display| BrokenReason::Record(error.to_string());
     if !is_new_id {
@@ -210,15 +210,15 @@ fn admit_one(
         return Err(invalid(&format_args!("{} is not a link of ours", link.host_interface)));
     }
     let same_link = |a: &Link| a.host_interface == link.host_interface;
-    if admission.admitted.iter().any(|(a, _)| a.link.as_ref().is_some_and(same_link)) {
+    if validated.valid.iter().any(|(a, _)| a.link.as_ref().is_some_and(same_link)) {
         return Err(BrokenReason::Duplicate("link"));
     }
-    admission.pool.claim(link.address).map_err(|error| match error {
+    validated.pool.claim(link.address).map_err(|error| match error {
         ClaimError::Outside => BrokenReason::OutsideSubnet { address: link.address, subnet: config.subnet },
         ClaimError::Taken => BrokenReason::Duplicate("address"),
     })?;
-    admission.ports.reserve(&attachment.id, &ports).map_err(|_| {
-        admission.pool.release(link.address);
+    validated.ports.reserve(&attachment.id, &ports).map_err(|_| {
+        validated.pool.release(link.address);
         BrokenReason::Duplicate("published port")
     })?;
     Ok(ports)
@@ -226,36 +226,36 @@ fn admit_one(
 
 /// Compares both ends of a veth pair with the desired state. `host` is the host namespace after the bridge was reconciled, and `inside` is
 /// the attachment's namespace.
-pub(crate) fn wiring(config: &NetworkConfig, link: &Link, host: &Observed, inside: &Observed) -> Wiring {
-    let Some(outer) = host.link(&link.host_interface) else {
-        return Wiring::Rebuild("its link to the bridge was missing");
+pub(crate) fn check_veth(config: &NetworkConfig, link: &Link, host: &Observed, inside: &Observed) -> VethStatus {
+    let Some(host_end) = host.link(&link.host_interface) else {
+        return VethStatus::Rebuild("its link to the bridge was missing");
     };
-    let Some(inner) = inside.link(&link.interface) else {
-        return Wiring::Rebuild("its interface was missing");
+    let Some(alloc_end) = inside.link(&link.interface) else {
+        return VethStatus::Rebuild("its interface was missing");
     };
-    if inner.peer != Some(outer.index) || outer.peer != Some(inner.index) {
-        return Wiring::Rebuild("its interface led elsewhere");
+    if alloc_end.peer != Some(host_end.index) || host_end.peer != Some(alloc_end.index) {
+        return VethStatus::Rebuild("its interface led elsewhere");
     }
     let bridge = host.link(&config.bridge).map(|bridge| bridge.index);
-    if bridge.is_none() || outer.bridge != bridge {
-        return Wiring::Reconfigure("its link was not in the bridge");
+    if bridge.is_none() || host_end.bridge != bridge {
+        return VethStatus::Reconfigure("its link was not in the bridge");
     }
     let loopback_up = inside.links.iter().any(|l| l.index == LOOPBACK_INDEX && l.up);
-    if !outer.up || !inner.up || !loopback_up {
-        return Wiring::Reconfigure("an interface was down");
+    if !host_end.up || !alloc_end.up || !loopback_up {
+        return VethStatus::Reconfigure("an interface was down");
     }
-    if outer.hairpin != config.hairpin || outer.alias.is_empty() {
-        return Wiring::Reconfigure("its bridge port was not configured");
+    if host_end.hairpin != config.hairpin || host_end.alias.is_empty() {
+        return VethStatus::Reconfigure("its bridge port was not configured");
     }
-    let has_address = inside.addresses_of(inner.index).any(|a| (a.address, a.prefix_len) == (link.address, link.prefix_len));
+    let has_address = inside.addresses_of(alloc_end.index).any(|a| (a.address, a.prefix_len) == (link.address, link.prefix_len));
     if !has_address {
-        return Wiring::Reconfigure("its address was missing");
+        return VethStatus::Reconfigure("its address was missing");
     }
     let is_default = |r: &&RouteState| r.destination.prefix_len() == 0;
     if inside.routes.iter().find(is_default).and_then(|r| r.gateway) != Some(link.gateway) {
-        return Wiring::Reconfigure("its default route was missing");
+        return VethStatus::Reconfigure("its default route was missing");
     }
-    Wiring::Intact
+    VethStatus::Intact
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use super::*;
 use crate::attachment::{PortMap, Protocol};
 
 const BRIDGE: u32 = 5;
-const OUTER: u32 = 9;
-const INNER: u32 = 2;
+const HOST_END: u32 = 9;
+const ALLOC_END: u32 = 2;
 const HOST_INTERFACE: &str = "fl0123456789ab";
 
 fn config() -> NetworkConfig {
@@ -32,10 +32,10 @@ fn host() -> Observed {
     let mac = names::hardware_address(config().subnet.gateway()).to_vec();
     let outer = LinkState {
         bridge: Some(BRIDGE),
-        peer: Some(INNER),
+        peer: Some(ALLOC_END),
         hairpin: true,
         alias: "floe/floe/a".into(),
-        ..link(OUTER, HOST_INTERFACE, "veth")
+        ..link(HOST_END, HOST_INTERFACE, "veth")
     };
     Observed {
         links: vec![link(1, "lo", ""), link(3, "eth0", ""), LinkState { mac, ..link(BRIDGE, "floe", "bridge") }, outer],
@@ -45,11 +45,11 @@ fn host() -> Observed {
 }
 
 fn inside() -> Observed {
-    let inner = LinkState { peer: Some(OUTER), ..link(INNER, INTERFACE, "veth") };
+    let inner = LinkState { peer: Some(HOST_END), ..link(ALLOC_END, INTERFACE, "veth") };
     Observed {
         links: vec![link(1, "lo", ""), inner],
-        addresses: vec![address(INNER, "172.26.64.2/20")],
-        routes: vec![route("0.0.0.0/0", Some("172.26.64.1"), INNER), route("172.26.64.0/20", None, INNER)],
+        addresses: vec![address(ALLOC_END, "172.26.64.2/20")],
+        routes: vec![route("0.0.0.0/0", Some("172.26.64.1"), ALLOC_END), route("172.26.64.0/20", None, ALLOC_END)],
     }
 }
 
@@ -83,7 +83,7 @@ fn correct_state_needs_no_steps() {
     assert_eq!(overlap(&config(), &host()), None);
     assert_eq!(bridge_steps(&config(), &host()).unwrap(), []);
     assert!(leaked_links(&config(), &host(), &BTreeSet::from([HOST_INTERFACE])).is_empty());
-    assert_eq!(wiring(&config(), &expected_link(), &host(), &inside()), Wiring::Intact);
+    assert_eq!(check_veth(&config(), &expected_link(), &host(), &inside()), VethStatus::Intact);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn each_bridge_defect_is_repaired() {
 }
 
 #[test]
-fn only_our_own_links_are_leaks() {
+fn only_floe_links_count_as_leaked() {
     let keep = BTreeSet::new();
     assert_eq!(leaked_links(&config(), &host(), &keep), [HOST_INTERFACE]);
     // Another program's container on floe's bridge.
@@ -160,7 +160,8 @@ fn only_our_own_links_are_leaks() {
 
 #[test]
 fn missing_or_mispaired_veth_is_rebuilt() {
-    let rebuilds = |host: &Observed, inside: &Observed| matches!(wiring(&config(), &expected_link(), host, inside), Wiring::Rebuild(_));
+    let rebuilds =
+        |host: &Observed, inside: &Observed| matches!(check_veth(&config(), &expected_link(), host, inside), VethStatus::Rebuild(_));
     let mut outer = host();
     outer.links.pop();
     assert!(rebuilds(&outer, &inside()));
@@ -168,7 +169,7 @@ fn missing_or_mispaired_veth_is_rebuilt() {
     inner.links.pop();
     assert!(rebuilds(&host(), &inner));
     let mut inner = inside();
-    inner.links[1].peer = Some(OUTER + 1);
+    inner.links[1].peer = Some(HOST_END + 1);
     assert!(rebuilds(&host(), &inner));
 }
 
@@ -188,26 +189,26 @@ fn misconfigured_veth_is_reconfigured() {
     for (number, breakage) in breakages.iter().enumerate() {
         let (mut outer, mut inner) = (host(), inside());
         breakage(&mut outer, &mut inner);
-        let wiring = wiring(&config(), &expected_link(), &outer, &inner);
-        assert!(matches!(wiring, Wiring::Reconfigure(_)), "{number}: {wiring:?}");
+        let status = check_veth(&config(), &expected_link(), &outer, &inner);
+        assert!(matches!(status, VethStatus::Reconfigure(_)), "{number}: {status:?}");
     }
 }
 
 #[test]
 fn known_attachments_keep_their_addresses_and_ports() {
     let known = [published("a", 2, 80), published("b", 3, 81)];
-    let mut admission = admit(&config(), &known);
-    assert_eq!(admission.admitted.len(), 2);
-    assert!(admission.broken.is_empty());
-    assert_eq!(admission.pool.allocate(), Some(Ipv4Addr::new(172, 26, 64, 4)));
-    let port = admission.admitted[0].1[0];
-    assert_eq!(admission.ports.reserve("c", &[port]).unwrap_err().holder, "a");
+    let mut validated = validate_records(&config(), &known);
+    assert_eq!(validated.valid.len(), 2);
+    assert!(validated.broken.is_empty());
+    assert_eq!(validated.pool.allocate(), Some(Ipv4Addr::new(172, 26, 64, 4)));
+    let port = validated.valid[0].1[0];
+    assert_eq!(validated.ports.reserve("c", &[port]).unwrap_err().holder, "a");
 }
 
 #[test]
 fn records_that_contradict_each_other_are_broken() {
     let reason = |known: &[Attachment]| {
-        let mut broken = admit(&config(), known).broken;
+        let mut broken = validate_records(&config(), known).broken;
         assert_eq!(broken.len(), 1);
         broken.remove(0).reason
     };
@@ -224,7 +225,7 @@ fn records_that_contradict_each_other_are_broken() {
 
 #[test]
 fn records_that_do_not_fit_the_configuration_are_broken() {
-    let reason = |attachment: Attachment| admit(&config(), &[attachment]).broken.remove(0).reason;
+    let reason = |attachment: Attachment| validate_records(&config(), &[attachment]).broken.remove(0).reason;
     let mut elsewhere = attachment("a", 2);
     elsewhere.link.as_mut().unwrap().address = Ipv4Addr::new(10, 0, 0, 2);
     assert!(matches!(reason(elsewhere), BrokenReason::OutsideSubnet { .. }));
@@ -245,7 +246,7 @@ fn records_that_do_not_fit_the_configuration_are_broken() {
 #[test]
 fn broken_record_reserves_nothing() {
     let known = [published("a", 2, 80), published("b", 3, 80), published("c", 3, 81)];
-    let admission = admit(&config(), &known);
-    let ids: Vec<_> = admission.admitted.iter().map(|(a, _)| a.id.as_str()).collect();
+    let validated = validate_records(&config(), &known);
+    let ids: Vec<_> = validated.valid.iter().map(|(a, _)| a.id.as_str()).collect();
     assert_eq!(ids, ["a", "c"]);
 }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_freed_address_comes_last() {
+    fn freed_address_is_reused_last() {
         let mut pool = pool("10.0.0.0/29");
         let first = pool.allocate().unwrap();
         pool.release(first);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_capacity_fits() {
+    fn pool_is_exhausted_at_capacity() {
         let mut pool = pool("10.0.0.0/29");
         assert_eq!(pool.capacity(), 5);
         for _ in 0..5 {
@@ -139,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_address_is_given_twice(steps in proptest::collection::vec(proptest::option::of(0usize..8), 0..200)) {
+        fn no_address_is_allocated_twice(steps in proptest::collection::vec(proptest::option::of(0usize..8), 0..200)) {
             let mut pool = pool("10.0.0.0/28");
             let mut allocated: Vec<Ipv4Addr> = Vec::new();
             for step in steps {

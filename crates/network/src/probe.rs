@@ -67,9 +67,9 @@ impl Pinger {
 
 /// An attempt to open a TCP connection.
 #[derive(Debug)]
-pub struct Dial(Result<TcpStream, io::ErrorKind>);
+pub struct TcpProbe(Result<TcpStream, io::ErrorKind>);
 
-impl Dial {
+impl TcpProbe {
     /// Starts a non-blocking connect.
     ///
     /// # Errors

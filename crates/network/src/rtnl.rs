@@ -127,7 +127,7 @@ pub(crate) fn enslave(name: &str, bridge: u32) -> Request {
 }
 
 /// Passes the packets between the bridge's ports through the IP hooks of netfilter.
-pub(crate) fn filter_bridge(name: &str) -> Request {
+pub(crate) fn enable_bridge_netfilter(name: &str) -> Request {
     let mut message = named(name);
     let options = InfoData::Bridge(vec![InfoBridge::NfCallIpTables(true), InfoBridge::NfCallIp6Tables(true)]);
     message.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge), LinkInfo::Data(options)]));

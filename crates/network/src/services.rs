@@ -40,7 +40,7 @@ pub enum ServiceError {
 }
 
 /// Service addresses and their backends. An address without backends is removed.
-pub(crate) type Routes = Vec<(Ipv4Addr, Vec<Backend>)>;
+pub(crate) type ServiceRoutes = Vec<(Ipv4Addr, Vec<Backend>)>;
 
 /// The desired backends, and what was last written to the kernel.
 #[derive(Default)]
@@ -76,12 +76,12 @@ impl NetworkActor {
 
     /// Replaces all service addresses and their backends, or removes the table with `None`. Connections established under a previous agent
     /// run continue.
-    pub(crate) fn start_services(&mut self, routes: Option<Routes>) -> Result<(), ServiceError> {
+    pub(crate) fn reset_services(&mut self, routes: Option<ServiceRoutes>) -> Result<(), ServiceError> {
         self.services = Services::default();
         let Some(routes) = routes else { return Ok(self.kernel.delete_table(&self.services_table())?) };
         let subnet = self.config.service_subnet();
-        let own = self.config.subnet.overlaps(subnet).then(|| "the bridge's subnet".to_owned());
-        if let Some(other) = own.or(plan::overlap_of(subnet, &self.config.bridge, &self.kernel.observe()?)) {
+        let bridge_overlap = self.config.subnet.overlaps(subnet).then(|| "the bridge's subnet".to_owned());
+        if let Some(other) = bridge_overlap.or(plan::overlap_of(subnet, &self.config.bridge, &self.kernel.observe()?)) {
             self.kernel.delete_table(&self.services_table())?;
             return Err(ServiceError::Overlap(subnet, other));
         }
@@ -92,7 +92,7 @@ impl NetworkActor {
     }
 
     /// Replaces the backends of the given service addresses, at a cost independent of the number of other services.
-    pub(crate) fn route_services(&mut self, routes: Routes) -> Result<(), KernelError> {
+    pub(crate) fn update_services(&mut self, routes: ServiceRoutes) -> Result<(), KernelError> {
         let addresses: Vec<_> = routes.iter().map(|(address, _)| *address).collect();
         routes.into_iter().for_each(|(address, backends)| self.services.put(address, backends));
         self.update_buckets(&addresses)
@@ -100,9 +100,9 @@ impl NetworkActor {
 
     /// Updates the service addresses with a backend in attachment `id`, after it was created or removed.
     pub(crate) fn refresh_local_backends(&mut self, id: &str) {
-        let uses_it =
+        let uses_attachment =
             |address: &&Ipv4Addr| self.services.backends.get(*address).into_iter().flatten().any(|b| b.attachment.as_deref() == Some(id));
-        let addresses: Vec<_> = self.services.local.iter().filter(uses_it).copied().collect();
+        let addresses: Vec<_> = self.services.local.iter().filter(uses_attachment).copied().collect();
         if let Err(error) = self.update_buckets(&addresses) {
             tracing::warn!(%error, id, "failed to update service addresses; retrying");
         }
@@ -155,7 +155,9 @@ impl NetworkActor {
             added.extend(new.difference(&old));
             let backends = |buckets: &BTreeSet<Bucket>| buckets.iter().map(|bucket| bucket.backend).collect::<BTreeSet<_>>();
             stale.extend(
-                backends(&old).difference(&backends(&new)).map(|backend| StaleFilter::Withdrawn { service: *address, backend: *backend }),
+                backends(&old)
+                    .difference(&backends(&new))
+                    .map(|backend| StaleFilter::RemovedBackend { service: *address, backend: *backend }),
             );
             if !new.is_empty() {
                 self.services.written.insert(*address, new);
@@ -172,7 +174,8 @@ impl NetworkActor {
         self.services.structure.clear();
         self.services.written = self.services.backends.keys().map(|address| (*address, self.buckets_of(*address))).collect();
         let (table, all) = (self.services_table(), self.services.written.values().flatten().copied().collect::<Vec<_>>());
-        let mut requests = reset(Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.service_subnet().any() });
+        let mut requests =
+            reset(Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.service_subnet().to_any_family() });
         requests.extend(change(&table, &[], &all));
         if self.kernel.netfilter.transaction(&requests).is_err() {
             // Delete the table and retry, because an existing table with this name may have incompatible chains or maps.

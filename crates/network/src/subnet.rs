@@ -110,7 +110,7 @@ impl<A: Address> Subnet<A> {
 
     /// Converts to a family-independent subnet.
     #[must_use]
-    pub fn any(self) -> Subnet<IpAddr> {
+    pub fn to_any_family(self) -> Subnet<IpAddr> {
         Subnet { network: self.network.into(), prefix_len: self.prefix_len }
     }
 

@@ -81,7 +81,7 @@ impl Heap {
     }
 
     /// Creates a child environment of `parent`. Its slots must be filled with [`Heap::push_slot`] before another environment is created.
-    pub(crate) fn open_env(&mut self, parent: EnvId) -> EnvId {
+    pub(crate) fn new_env(&mut self, parent: EnvId) -> EnvId {
         let id = EnvId(to_index(self.envs.len()));
         self.envs.push(Env { parent, base: to_index(self.slots.len()) });
         id
@@ -101,6 +101,6 @@ impl Heap {
     }
 
     fn env(&self, id: EnvId) -> Env {
-        *self.envs.get(id.0 as usize).expect("invariant: an EnvId comes from `open_env`")
+        *self.envs.get(id.0 as usize).expect("invariant: an EnvId comes from `new_env`")
     }
 }

@@ -84,7 +84,7 @@ impl Renderer<'_, '_> {
 
     /// As in Nix, a set with `__toString` or `outPath` is rendered as that attribute's result.
     fn set(&mut self, value: Value, site: ExprId) -> Fallible<Json> {
-        if let Some(text) = self.evaluator.string_of_set(&value, site)? {
+        if let Some(text) = self.evaluator.coerce_set(&value, site)? {
             let text = self.evaluator.alloc_value(text, site)?;
             return self.thunk(text, site);
         }

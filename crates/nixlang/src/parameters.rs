@@ -32,7 +32,7 @@ pub struct Parameters {
 
 impl Parameters {
     /// An error message if the file would silently ignore the argument `name`.
-    pub fn ignored(&self, name: &str) -> Option<String> {
+    pub fn ignored_argument_message(&self, name: &str) -> Option<String> {
         (self.ignores_others && !self.named.contains_key(name)).then(|| match nearest(name, self.named.keys().map(String::as_str)) {
             Some(near) => format!("the job has no variable {name}: did you mean {near}?"),
             None => format!("the job has no variable {name}: declare it, as in {{ {name}, ... }}:"),

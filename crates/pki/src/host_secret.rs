@@ -51,7 +51,7 @@ impl HostSecret {
     }
 
     /// Whether servers with the bootstrap secret `cluster` accept this secret for the given host name and role.
-    pub fn is_for(&self, cluster: &BootstrapSecret, name: &str, role: Role) -> bool {
+    pub fn is_valid_for(&self, cluster: &BootstrapSecret, name: &str, role: Role) -> bool {
         *self == Self::derive(cluster, name, role, self.serial)
     }
 
@@ -86,7 +86,7 @@ impl HostSecret {
 
 fn checksum(payload: &[u8]) -> [u8; 4] {
     let digest: [u8; 32] = Sha256::new().chain_update(CHECKSUM_DOMAIN).chain_update(payload).finalize().into();
-    *digest.first_chunk().expect("invariant: 32 bytes start with 4")
+    *digest.first_chunk().expect("invariant: a SHA-256 digest has at least 4 bytes")
 }
 
 impl FromStr for HostSecret {
@@ -112,10 +112,10 @@ mod tests {
     fn secret_is_valid_for_one_cluster_name_and_role() {
         let cluster = BootstrapSecret::generate();
         let secret = HostSecret::issue(&cluster, "web", Role::Client);
-        assert!(secret.is_for(&cluster, "web", Role::Client));
-        assert!(!secret.is_for(&cluster, "web", Role::Server));
-        assert!(!secret.is_for(&cluster, "db", Role::Client));
-        assert!(!secret.is_for(&BootstrapSecret::generate(), "web", Role::Client));
+        assert!(secret.is_valid_for(&cluster, "web", Role::Client));
+        assert!(!secret.is_valid_for(&cluster, "web", Role::Server));
+        assert!(!secret.is_valid_for(&cluster, "db", Role::Client));
+        assert!(!secret.is_valid_for(&BootstrapSecret::generate(), "web", Role::Client));
     }
 
     #[test]

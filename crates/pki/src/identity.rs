@@ -63,7 +63,7 @@ fn parse_id(text: &str) -> Result<Uuid, IdentityError> {
     id.ok_or_else(|| IdentityError::Id(text.chars().take(64).collect()))
 }
 
-macro_rules! id_text {
+macro_rules! impl_id_text {
     ($($name:ident),*) => {$(
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { self.0.hyphenated().fmt(f) }
@@ -77,7 +77,7 @@ macro_rules! id_text {
         }
     )*};
 }
-id_text!(AgentId, ClusterId);
+impl_id_text!(AgentId, ClusterId);
 
 /// An agent's role in the cluster. An agent that is both server and client has a server certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

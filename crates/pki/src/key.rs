@@ -119,13 +119,13 @@ mod tests {
 
     /// The expected ID for a seed of 32 bytes with the value 7. Computed independently: the first 16 bytes of the SHA-256 of the output of
     /// `openssl pkey -pubout -outform DER`, with the UUID version 8 and variant bits set.
-    const GOLDEN: &str = "324be2de-a8bc-8446-9b02-33e51fa48902";
+    const GOLDEN_ID: &str = "324be2de-a8bc-8446-9b02-33e51fa48902";
 
     #[test]
     fn id_derivation_is_stable() {
         let key = Keypair::from_seed(&[7; 32]);
-        assert_eq!(key.id().to_string(), GOLDEN);
-        assert_eq!(key.id(), GOLDEN.parse().unwrap());
+        assert_eq!(key.id().to_string(), GOLDEN_ID);
+        assert_eq!(key.id(), GOLDEN_ID.parse().unwrap());
         assert_ne!(Keypair::from_seed(&[8; 32]).id(), key.id());
     }
 

@@ -84,5 +84,5 @@ pub(crate) fn build(key: &Keypair, name: &Name) -> Vec<u8> {
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(rcgen::DnType::CommonName, name.as_str());
     let request = params.serialize_request(&CertificateSigner(key.clone()));
-    request.expect("invariant: a name and an Ed25519 key make a request").der().to_vec()
+    request.expect("invariant: a valid name and an Ed25519 key always serialize to a request").der().to_vec()
 }

@@ -97,8 +97,8 @@ impl FromStr for JoinToken {
         if version != VERSION {
             return Err(TokenError::UnknownVersion(version.chars().take(8).collect()));
         }
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        if let Some(at) = body.chars().position(|c| !allowed(c)) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        if let Some(at) = body.chars().position(|c| !is_allowed(c)) {
             return Err(TokenError::Character(PREFIX.len() + VERSION.len() + 2 + at));
         }
         if body.len() != BODY_CHARS {

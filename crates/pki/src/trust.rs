@@ -148,8 +148,8 @@ impl Trust {
         let usage = webpki::KeyUsage::server_auth();
         let leaf_der = webpki::EndEntityCert::try_from(leaf_der)?;
         let path = leaf_der.verify_for_usage(&[webpki::ring::ED25519], &self.anchors, &[], now, usage, None, None)?;
-        let mut all = self.anchors.iter().zip(self.roots.iter().zip(&self.certificates));
-        all.find(|(anchor, _)| *anchor == path.anchor()).map(|(_, found)| found).ok_or(webpki::Error::UnknownIssuer)
+        let mut cas = self.anchors.iter().zip(self.roots.iter().zip(&self.certificates));
+        cas.find(|(anchor, _)| *anchor == path.anchor()).map(|(_, found)| found).ok_or(webpki::Error::UnknownIssuer)
     }
 }
 

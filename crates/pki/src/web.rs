@@ -16,13 +16,13 @@ pub fn inspect(host: &str, chain: &str, key: &str) -> Result<Validity, String> {
     let chain: Vec<_> =
         CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(|_| "the certificate is not PEM")?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "the key is not an unencrypted PEM key")?;
-    let first = chain.first().ok_or("the certificate is not PEM")?.clone();
-    let (_, parsed) = x509_parser::parse_x509_certificate(&first).map_err(|_| "the certificate is not X.509")?;
+    let leaf = chain.first().ok_or("the certificate is not PEM")?.clone();
+    let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(|_| "the certificate is not X.509")?;
     CertifiedKey::from_der(chain, key, &tls::provider()).map_err(|error| format!("the key does not fit the certificate: {error}"))?;
     // For a wildcard host, replace `*` with a label that no real host name can have, so that only a wildcard certificate matches.
     let name = ServerName::try_from(host.replace('*', "_any")).map_err(|error| error.to_string())?;
-    let covers = ParsedCertificate::try_from(&first).and_then(|certificate| rustls::client::verify_server_name(&certificate, &name));
-    covers.map_err(|_| "the certificate is for other names")?;
+    let name_check = ParsedCertificate::try_from(&leaf).and_then(|certificate| rustls::client::verify_server_name(&certificate, &name));
+    name_check.map_err(|_| "the certificate is for other names")?;
     Ok(validity(&parsed))
 }
 

@@ -174,18 +174,18 @@ impl Channels {
     }
 
     async fn send(&self, address: &str, request: Request<RequestBody>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
-        let end = Instant::now() + deadline;
+        let expires_at = Instant::now() + deadline;
         let timed_out = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
         let mut request = request;
-        let mut dead = None;
+        let mut dead_generation = None;
         loop {
-            let connected = timeout_at(end, self.connection(address, dead)).await.map_err(|_| timed_out(true))?;
+            let connected = timeout_at(expires_at, self.connection(address, dead_generation)).await.map_err(|_| timed_out(true))?;
             let (mut sender, generation) = connected.map_err(|source| CallError::Connect { address: address.to_owned(), source })?;
-            match timeout_at(end, sender.try_send_request(request)).await.map_err(|_| timed_out(false))? {
+            match timeout_at(expires_at, sender.try_send_request(request)).await.map_err(|_| timed_out(false))? {
                 Ok(response) => return Ok(response),
                 Err(mut failed) => match failed.take_message() {
                     // The connection had died unnoticed. The request was not sent, so retry it on a new connection.
-                    Some(unsent) if dead.is_none() => (request, dead) = (unsent, Some(generation)),
+                    Some(unsent) if dead_generation.is_none() => (request, dead_generation) = (unsent, Some(generation)),
                     message => {
                         let reason = floe_errors::chain(failed.error());
                         return Err(CallError::Broken { address: address.to_owned(), reason, unsent: message.is_some() });
@@ -197,10 +197,10 @@ impl Channels {
 
     /// Returns the live connection to `address` and its generation, or opens a new one. Never reuses the connection with generation
     /// `dead_generation`.
-    async fn connection(&self, address: &str, dead: Option<u64>) -> io::Result<(Sender, u64)> {
+    async fn connection(&self, address: &str, dead_generation: Option<u64>) -> io::Result<(Sender, u64)> {
         let requested_at = Instant::now();
         let state = self.slot(address).lock_owned().await;
-        if let Some(sender) = state.live_sender().filter(|_| dead != Some(state.generation)) {
+        if let Some(sender) = state.live_sender().filter(|_| dead_generation != Some(state.generation)) {
             return Ok((sender.clone(), state.generation));
         }
         // Another call's attempt timed out while this one waited. Fail now instead of queueing for the same timeout, so the caller can try
@@ -288,8 +288,8 @@ async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream:
 ///
 /// # Errors
 /// If the body is larger, the connection breaks, or reading takes longer than `deadline`.
-pub async fn read_body(body: Incoming, limit: usize, within: Duration) -> io::Result<Bytes> {
-    let collected = timeout(within, Limited::new(body, limit).collect()).await;
+pub async fn read_body(body: Incoming, limit: usize, deadline: Duration) -> io::Result<Bytes> {
+    let collected = timeout(deadline, Limited::new(body, limit).collect()).await;
     let collected = collected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
     collected.map(http_body_util::Collected::to_bytes).map_err(io::Error::other)
 }

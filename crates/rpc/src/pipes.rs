@@ -206,17 +206,17 @@ impl Drop for InFlight<'_> {
 
 impl Pipe {
     async fn call(&self, address: &str, name: &str, body: &[u8], deadline: Duration) -> Option<Result<Response, CallError>> {
-        let end = Instant::now() + deadline;
+        let expires_at = Instant::now() + deadline;
         let timed_out = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
         let (id, response) = self.pending.register()?;
         let _in_flight = InFlight(&self.pending, id);
-        match timeout_at(end, self.calls.send(frames::encode(id, name, body))).await {
+        match timeout_at(expires_at, self.calls.send(frames::encode(id, name, body))).await {
             Ok(Ok(())) => {}
             Ok(Err(_closed)) => return None,
             Err(_) => return Some(Err(timed_out(true))),
         }
         let broken = |_| CallError::Broken { address: address.to_owned(), reason: "before a response arrived".to_owned(), unsent: false };
-        Some(timeout_at(end, response).await.map_err(|_| timed_out(false)).and_then(|response| response.map_err(broken)))
+        Some(timeout_at(expires_at, response).await.map_err(|_| timed_out(false)).and_then(|response| response.map_err(broken)))
     }
 }
 

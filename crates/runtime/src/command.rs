@@ -82,7 +82,7 @@ pub(crate) fn resolve(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Optio
             Err(source) => return Err(CommandError::Lookup { command: command(), path, source }),
         }
     }
-    Err(first_error.unwrap_or_else(|| CommandError::NotFound { command: command(), searched: searched(spec) }))
+    Err(first_error.unwrap_or_else(|| CommandError::NotFound { command: command(), searched: describe_search_path(spec) }))
 }
 
 /// Like [`resolve`], for the task's main command. As in Nomad, a command that a template or an artifact delivered is made executable.
@@ -118,7 +118,7 @@ pub(crate) fn check_work_dir(dir: &Path, probe: impl Fn(&Path) -> io::Result<Opt
     }
 }
 
-fn searched(spec: &TaskSpec) -> String {
+fn describe_search_path(spec: &TaskSpec) -> String {
     if spec.command.contains('/') {
         return candidates(spec).iter().map(|path| path.display().to_string()).collect();
     }

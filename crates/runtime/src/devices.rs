@@ -108,10 +108,10 @@ impl DeviceEdits {
     }
 
     /// Describes the first invalid edit, if any.
-    pub(crate) fn problem(&self, is_plain: fn(&Path) -> bool) -> Option<String> {
+    pub(crate) fn problem(&self, is_normalized: fn(&Path) -> bool) -> Option<String> {
         let check_node = |node: &DeviceNode| {
             let (path, host) = (&node.path, &node.host_path);
-            let below_dev = is_plain(path) && path.starts_with("/dev") && path != Path::new("/dev");
+            let below_dev = is_normalized(path) && path.starts_with("/dev") && path != Path::new("/dev");
             if !below_dev || node.is_reserved() {
                 return Some(format!("node {} must be below /dev and must not conflict with a standard container path", path.display()));
             }
@@ -126,7 +126,7 @@ impl DeviceEdits {
         let check_mount = |mount: &DeviceMount| {
             let to = &mount.destination;
             let reserved = ["/proc", "/sys", "/dev"].iter().any(|prefix| to.starts_with(prefix));
-            let is_valid = is_plain(to) && to != Path::new("/") && !reserved && mount.source.is_absolute();
+            let is_valid = is_normalized(to) && to != Path::new("/") && !reserved && mount.source.is_absolute();
             (!is_valid).then(|| {
                 format!(
                     "mount {} must be absolute, without '..', and not at /, /proc, /sys or /dev (from {})",

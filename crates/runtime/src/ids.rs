@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_round_trip_and_skip_the_hosts_own() {
+    fn ids_round_trip_and_other_host_ids_are_unmapped() {
         for (id, host) in [(0, 100_000), (65_535, 165_535), (65_536, 2_147_549_184), (MAX_ID, u32::MAX - 1)] {
             assert_eq!((IdMap(100_000).to_host(id), IdMap(100_000).to_container(host)), (host, Some(id)));
             assert_eq!((IdMap(0).to_host(id), IdMap(0).to_container(id)), (id, Some(id)));

@@ -19,13 +19,13 @@ use crate::error::{Context, SystemError, chain};
 use crate::process::{self, ProcessId};
 use crate::records::{SHIM_LOG, TaskHandle};
 use crate::signal::Signal;
-use crate::task::{Attached, Leftovers, reattach};
+use crate::task::{Attached, CleanupReport, reattach};
 
 /// How long tasks have to exit after being signalled. The value is fixed, because their `kill_timeout` was lost with the state.
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Sends the configured kill signal to every task that has state files below `root`, and waits up to ten seconds. [`crate::reap_leftovers`]
-/// kills the tasks that remain.
+/// Sends the configured kill signal to every task that has state files below `root`, and waits up to ten seconds.
+/// [`crate::destroy_unknown_tasks`] kills the tasks that remain.
 pub fn stop_gracefully(root: &Path) {
     let handles = fs::read_dir(root).into_iter().flatten().flatten().filter_map(|entry| TaskHandle::load(&entry.path()).ok().flatten());
     let mut signalled = Vec::new();
@@ -36,7 +36,7 @@ pub fn stop_gracefully(root: &Path) {
             signalled.push(task);
         }
     }
-    let deadline = Instant::now() + GRACE;
+    let deadline = Instant::now() + GRACE_PERIOD;
     for task in signalled {
         let _ = task.wait(deadline.saturating_duration_since(Instant::now()));
     }
@@ -52,19 +52,19 @@ pub fn stop_orphans(
     cgroup_parent: &Path,
     known_ids: &BTreeSet<String>,
     is_in_use: impl Fn(&Path) -> bool,
-) -> Result<Leftovers, SystemError> {
+) -> Result<CleanupReport, SystemError> {
     let pids = fs::read_dir("/proc").context(|| "list processes")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let mut orphans = Vec::new();
-    for (id, shim) in pids.filter_map(|pid| orphan(pid, root, &is_in_use)).filter(|(id, _)| !known_ids.contains(id)) {
+    for (id, shim) in pids.filter_map(|pid| as_orphaned_shim(pid, root, &is_in_use)).filter(|(id, _)| !known_ids.contains(id)) {
         let cgroup = Cgroup::new(cgroup_parent.join(&id))?;
         for pid in cgroup.processes() {
             let _ = kill(Pid::from_raw(pid), SIGTERM);
         }
         orphans.push((id, shim, cgroup));
     }
-    let (deadline, mut result) = (Instant::now() + GRACE, Leftovers::default());
+    let (deadline, mut result) = (Instant::now() + GRACE_PERIOD, CleanupReport::default());
     for (id, shim, cgroup) in orphans {
-        match kill_at(deadline, &shim, &cgroup) {
+        match kill_after_deadline(deadline, &shim, &cgroup) {
             Ok(()) => result.destroyed.push(id),
             Err(error) => result.failed.push((id, chain(&error))),
         }
@@ -72,7 +72,7 @@ pub fn stop_orphans(
     Ok(result)
 }
 
-fn kill_at(deadline: Instant, shim: &OwnedFd, cgroup: &Cgroup) -> Result<(), SystemError> {
+fn kill_after_deadline(deadline: Instant, shim: &OwnedFd, cgroup: &Cgroup) -> Result<(), SystemError> {
     process::wait_for_exit(shim.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
     cgroup.kill_all(TrackedProcesses::default(), || ())?;
     process::send_signal(shim.as_fd(), Signal::KILL)?;
@@ -81,18 +81,18 @@ fn kill_at(deadline: Instant, shim: &OwnedFd, cgroup: &Cgroup) -> Result<(), Sys
 }
 
 /// Returns the task ID and a pidfd for the shim, if `pid` is an orphaned shim that was started for `root`.
-fn orphan(pid: i32, root: &Path, is_in_use: impl Fn(&Path) -> bool) -> Option<(String, OwnedFd)> {
+fn as_orphaned_shim(pid: i32, root: &Path, is_in_use: impl Fn(&Path) -> bool) -> Option<(String, OwnedFd)> {
     let proc = Path::new("/proc").join(pid.to_string());
     if fs::read(proc.join("comm")).ok()? != b"floe-shim\n" {
         return None;
     }
     let shim = ProcessId::of(pid).ok()?;
     let command = fs::read(proc.join("cmdline")).ok()?;
-    let names_root = command.split(|byte| *byte == 0).skip(1).take(2).eq([b"shim".as_slice(), root.as_os_str().as_bytes()]);
+    let cmdline_matches = command.split(|byte| *byte == 0).skip(1).take(2).eq([b"shim".as_slice(), root.as_os_str().as_bytes()]);
     // Also check the PID namespace and the user: an agent in a container can have the same path, and any user can imitate a command line.
     let shares_namespace = fs::read_link(proc.join("ns/pid")).ok()? == fs::read_link("/proc/self/ns/pid").ok()?;
     let is_root = fs::read_to_string(proc.join("status")).ok()?.contains("\nUid:\t0\t");
-    if !(names_root && shares_namespace && is_root) {
+    if !(cmdline_matches && shares_namespace && is_root) {
         return None;
     }
     let (log_path, log) = (fs::read_link(proc.join("fd/2")).ok()?, fs::metadata(proc.join("fd/2")).ok()?);

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn own_process_is_running_and_impostors_are_not() {
+    fn process_matches_only_its_own_pid_start_time_and_boot() {
         assert!(current().is_running());
         assert!(!ProcessId { start_time: current().start_time + 1, ..current() }.is_running());
         assert!(!ProcessId { boot_id: "another".to_owned(), ..current() }.is_running());
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn stat_with_a_hostile_program_name() {
+    fn stat_parses_with_parentheses_in_the_program_name() {
         let stat = parse_stat("7 (a) Z (b)) S 1 7 7 0 -1 4194560 1 0 0 0 1 2 3 4 20 0 1 0 98765 1 1").unwrap();
         assert_eq!((stat.start_time, stat.parent), (98765, 1));
         assert!(!stat.is_dead);

@@ -14,15 +14,15 @@ use crate::error::{Context, SystemError};
 use crate::process::ProcessId;
 
 /// The task spec, written by the agent.
-pub(crate) const TASK: &str = "task.json";
+pub(crate) const TASK_FILE: &str = "task.json";
 /// The handle for reattaching, written by the shim before it creates anything else.
-pub(crate) const HANDLE: &str = "handle.json";
+pub(crate) const HANDLE_FILE: &str = "handle.json";
 /// Written by the shim once the task's program is running.
-pub(crate) const STARTED: &str = "started.json";
+pub(crate) const STARTED_FILE: &str = "started.json";
 /// The shim's error log, for when it cannot write the other files.
 pub(crate) const SHIM_LOG: &str = "shim.log";
 /// Written by the shim when the task has exited or failed to start.
-pub(crate) const EXIT: &str = "exit.json";
+pub(crate) const EXIT_FILE: &str = "exit.json";
 
 /// The space that [`reserve`] allocates.
 const RESERVED_BYTES: i64 = 4096;
@@ -49,7 +49,7 @@ impl TaskHandle {
     /// # Errors
     /// If the file exists but cannot be read.
     pub fn load(dir: &Path) -> Result<Option<Self>, SystemError> {
-        read(&dir.join(HANDLE))
+        read(&dir.join(HANDLE_FILE))
     }
 }
 
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn records_round_trip_and_are_private() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(EXIT);
+        let path = dir.path().join(EXIT_FILE);
         assert_eq!(read::<ExitStatus>(&path).unwrap(), None);
         let status = ExitStatus { exit_code: 3, error: Some("why".into()), ..ExitStatus::default() };
         reserve(&path).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn a_damaged_record_is_an_error_that_names_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(EXIT);
+        let path = dir.path().join(EXIT_FILE);
         fs::write(&path, "{").unwrap();
         assert!(read::<ExitStatus>(&path).unwrap_err().to_string().contains("exit.json"));
     }

@@ -17,10 +17,10 @@ use std::{
 };
 
 /// Network and cluster file systems.
-const NETWORK: &str = "afs beegfs ceph cifs gfs2 gpfs lustre nfs nfs4 ocfs2 smb3 fuse.ceph fuse.ceph-fuse fuse.gcsfuse fuse.glusterfs \
+const NETWORK_FS_TYPES: &str = "afs beegfs ceph cifs gfs2 gpfs lustre nfs nfs4 ocfs2 smb3 fuse.ceph fuse.ceph-fuse fuse.gcsfuse fuse.glusterfs \
     fuse.juicefs fuse.mfs fuse.rclone fuse.s3fs fuse.seaweedfs fuse.sshfs";
 /// Local file systems that support ID-mapped mounts.
-const MAPPABLE: &str = "bcachefs btrfs erofs exfat ext2 ext3 ext4 f2fs hugetlbfs ntfs3 squashfs tmpfs vfat xfs zfs";
+const MAPPABLE_FS_TYPES: &str = "bcachefs btrfs erofs exfat ext2 ext3 ext4 f2fs hugetlbfs ntfs3 squashfs tmpfs vfat xfs zfs";
 
 fn has_type_in(list: &str, mount: &MountInfo) -> bool {
     list.split(' ').any(|name| name == mount.fs_type)
@@ -28,12 +28,12 @@ fn has_type_in(list: &str, mount: &MountInfo) -> bool {
 
 impl MountInfo {
     /// Whether this is a network share: a file system provided by a server, a hypervisor or a FUSE daemon.
-    pub(crate) fn is_share(&self) -> bool {
-        has_type_in(NETWORK, self) || has_type_in("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
+    pub(crate) fn is_network_share(&self) -> bool {
+        has_type_in(NETWORK_FS_TYPES, self) || has_type_in("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
     }
 
     /// Whether the mount holds kernel interfaces or runtime state instead of stored files.
-    pub(crate) fn is_volatile(&self) -> bool {
+    pub(crate) fn is_virtual(&self) -> bool {
         ["/proc", "/sys", "/dev"].iter().any(|dir| self.point.starts_with(dir))
             || (self.point.starts_with("/run") && has_type_in("nsfs ramfs tmpfs", self))
     }
@@ -83,9 +83,10 @@ impl MountTable {
     /// Whether an open volume holds data that only this node has. Returns `true` if in doubt.
     pub fn holds_local_data(&self, volume: OwnedFd) -> bool {
         let file = File::from(volume);
-        let is_channel = file.metadata().is_ok_and(|found| found.file_type().is_socket() || found.file_type().is_fifo());
-        let is_elsewhere = |mount: &MountInfo| has_type_in(NETWORK, mount) || (mount.point == Path::new("/run") && mount.is_volatile());
-        !is_channel && !self.of(&file).ok().flatten().is_some_and(is_elsewhere)
+        let is_socket_or_fifo = file.metadata().is_ok_and(|found| found.file_type().is_socket() || found.file_type().is_fifo());
+        let has_no_local_data =
+            |mount: &MountInfo| has_type_in(NETWORK_FS_TYPES, mount) || (mount.point == Path::new("/run") && mount.is_virtual());
+        !is_socket_or_fifo && !self.of(&file).ok().flatten().is_some_and(has_no_local_data)
     }
 
     fn unmapped_at(&self, source: &Path, read_only: bool) -> Result<Vec<UnmappedPath>, SystemError> {
@@ -96,8 +97,9 @@ impl MountTable {
             return Ok(Vec::new());
         };
         let creates_files = !read_only && file.metadata().is_ok_and(|found| found.is_dir());
-        let is_affected =
-            |mount: &&MountInfo| !mount.is_volatile() && (mount.is_share() || (creates_files && !has_type_in(MAPPABLE, mount)));
+        let is_affected = |mount: &&MountInfo| {
+            !mount.is_virtual() && (mount.is_network_share() || (creates_files && !has_type_in(MAPPABLE_FS_TYPES, mount)))
+        };
         let entry =
             |path: &Path, mount: &MountInfo, is_submount| UnmappedPath { path: path.into(), fs_type: mount.fs_type.clone(), is_submount };
         let mut found: Vec<_> = self.of(&file)?.filter(is_affected).map(|mount| entry(source, mount, false)).into_iter().collect();

@@ -16,7 +16,7 @@ use crate::cgroup::{Cgroup, TaskStats, TrackedProcesses};
 use crate::error::{Context, SystemError, chain};
 use crate::external;
 use crate::process::{self, boot_id};
-use crate::records::{self, EXIT, ExitStatus, SHIM_LOG, STARTED, Started, TASK, TaskHandle};
+use crate::records::{self, EXIT_FILE, ExitStatus, SHIM_LOG, STARTED_FILE, Started, TASK_FILE, TaskHandle};
 use crate::shim::START_TIMEOUT;
 use crate::signal::Signal;
 use crate::spec::{SpecError, TaskSpec};
@@ -82,15 +82,15 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     }
     destroy(dir)?;
     DirBuilder::new().recursive(true).mode(0o700).create(dir).context(|| format!("create {}", dir.display()))?;
-    records::write(&dir.join(TASK), spec)?;
+    records::write(&dir.join(TASK_FILE), spec)?;
     // Reserve space for the two records that are written after the program has started. If either were lost to a full disk, the program
     // would run again.
-    [STARTED, EXIT].into_iter().try_for_each(|record| records::reserve(&dir.join(record)))?;
+    [STARTED_FILE, EXIT_FILE].into_iter().try_for_each(|record| records::reserve(&dir.join(record)))?;
     if !wait_ready(&zygote.fork_shim(dir)?)? {
         destroy(dir)?;
         return Err(SpawnError::TimedOut { id: spec.id.clone() });
     }
-    let started: Option<Started> = records::read(&dir.join(STARTED))?;
+    let started: Option<Started> = records::read(&dir.join(STARTED_FILE))?;
     match (started, TaskHandle::load(dir)?) {
         (Some(_), Some(handle)) => Ok(handle),
         (_, handle) => {
@@ -116,7 +116,7 @@ fn wait_ready(ready: &OwnedFd) -> Result<bool, SystemError> {
 }
 
 fn start_failure(spec: &TaskSpec, dir: &Path) -> SpawnError {
-    match records::read::<ExitStatus>(&dir.join(EXIT)) {
+    match records::read::<ExitStatus>(&dir.join(EXIT_FILE)) {
         Ok(Some(ExitStatus { error: Some(error), may_pass: true, .. })) => SpawnError::Driver(error),
         Ok(Some(ExitStatus { error: Some(error), .. })) => SpawnError::Task(error),
         _ => {
@@ -152,7 +152,7 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
     if let Some(shim) = handle.shim.open()? {
         return Ok(Attached::Running(TaskProcess { handle: handle.clone(), shim, cgroup }));
     }
-    let exit = records::read::<ExitStatus>(&handle.dir.join(EXIT));
+    let exit = records::read::<ExitStatus>(&handle.dir.join(EXIT_FILE));
     // Skip the cleanup if the directory was reused, because the cgroup then belongs to the task that runs there now.
     let is_current = TaskHandle::load(&handle.dir).ok().flatten().is_none_or(|current| current.shim == handle.shim);
     if is_current {
@@ -216,12 +216,12 @@ impl TaskProcess {
 
     /// The task's main process and when it started.
     pub fn started(&self) -> Option<Started> {
-        records::read(&self.handle.dir.join(STARTED)).ok().flatten()
+        records::read(&self.handle.dir.join(STARTED_FILE)).ok().flatten()
     }
 
     /// The task's exit status. `None` while it runs, and permanently if the shim was killed (`reattach` then returns `Lost`).
     pub fn try_exit(&self) -> Option<ExitStatus> {
-        records::read(&self.handle.dir.join(EXIT)).ok().flatten()
+        records::read(&self.handle.dir.join(EXIT_FILE)).ok().flatten()
     }
 
     /// Waits for the shim to exit. Returns `false` on timeout.
@@ -238,7 +238,7 @@ impl TaskProcess {
     /// If the task has exited.
     pub fn signal(&self, signal: Signal) -> Result<(), SignalError> {
         let ended = || SignalError::Ended { id: self.handle.id.clone(), signal };
-        if signal == Signal::STOP && self.handle.dir.join(external::RECORD).exists() {
+        if signal == Signal::STOP && self.handle.dir.join(external::RECORD_FILE).exists() {
             return Err(SignalError::NotForwardable(signal));
         }
         let task = self.started().ok_or_else(ended)?.task;
@@ -248,7 +248,7 @@ impl TaskProcess {
 
     /// The task's configured kill signal, or `None` if its spec can no longer be read.
     pub fn kill_signal(&self) -> Option<Signal> {
-        records::read::<TaskSpec>(&self.handle.dir.join(TASK)).ok().flatten().map(|spec| spec.kill_signal)
+        records::read::<TaskSpec>(&self.handle.dir.join(TASK_FILE)).ok().flatten().map(|spec| spec.kill_signal)
     }
 
     /// Sends SIGKILL to every process of the task. The shim then records the exit and cleans up.
@@ -278,7 +278,7 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
     let handle = TaskHandle::load(dir).ok().flatten();
     // A shim that was killed early left no handle, so fall back to the spec for the cgroup path.
     let from_task =
-        || records::read::<TaskSpec>(&dir.join(TASK)).ok().flatten().filter(|spec| spec.validate().is_ok()).map(|spec| spec.cgroup());
+        || records::read::<TaskSpec>(&dir.join(TASK_FILE)).ok().flatten().filter(|spec| spec.validate().is_ok()).map(|spec| spec.cgroup());
     let cgroup = handle.as_ref().map(|handle| handle.cgroup.clone()).or_else(from_task).map(Cgroup::new).transpose()?;
     // The task's processes may start to exit as soon as the shim dies, so track them first.
     let mut tracked = TrackedProcesses::default();
@@ -299,9 +299,9 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
     }
 }
 
-/// Removes `task.json` last, so that [`reap_leftovers`] still recognizes the directory if the agent dies midway.
+/// Removes `task.json` last, so that [`destroy_unknown_tasks`] still recognizes the directory if the agent dies midway.
 fn remove_records(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_name() != TASK) {
+    for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_name() != TASK_FILE) {
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
         } else {
@@ -315,21 +315,21 @@ fn remove_records(dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// If `root` cannot be read. A missing `root` is not an error.
-pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Leftovers, SystemError> {
-    let mut leftovers = Leftovers::default();
+pub fn destroy_unknown_tasks(root: &Path, known_ids: &BTreeSet<String>) -> Result<CleanupReport, SystemError> {
+    let mut report = CleanupReport::default();
     let entries = match fs::read_dir(root) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(leftovers),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(report),
         entries => entries.context(|| format!("read {}", root.display()))?,
     };
     for entry in entries.flatten() {
         let dir = entry.path();
         // Only shim directories are destroyed; foreign ones are kept.
-        if !dir.join(TASK).is_file() {
+        if !dir.join(TASK_FILE).is_file() {
             // An empty directory is left if an agent died just before removing it.
             let _ = fs::remove_dir(&dir);
             continue;
         }
-        let id = match records::read::<TaskSpec>(&dir.join(TASK)) {
+        let id = match records::read::<TaskSpec>(&dir.join(TASK_FILE)) {
             Ok(Some(spec)) => spec.id,
             _ => entry.file_name().to_string_lossy().into_owned(),
         };
@@ -337,16 +337,16 @@ pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Lefto
             continue;
         }
         match destroy(&dir) {
-            Ok(()) => leftovers.destroyed.push(id),
-            Err(error) => leftovers.failed.push((id, chain(&error))),
+            Ok(()) => report.destroyed.push(id),
+            Err(error) => report.failed.push((id, chain(&error))),
         }
     }
-    Ok(leftovers)
+    Ok(report)
 }
 
 /// Result of cleaning up tasks that the agent no longer knows.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Leftovers {
+pub struct CleanupReport {
     /// IDs of the destroyed tasks.
     pub destroyed: Vec<String>,
     /// IDs of tasks that could not be fully removed, each with the error.

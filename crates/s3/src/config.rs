@@ -150,8 +150,8 @@ impl Config {
             return Err(ConfigError::Region(region.clone()));
         }
         let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
-        let has_dots = prefix.split('/').any(|part| part == "." || part == "..");
-        if prefix.len() > 512 || !prefix.chars().all(is_key_char) || prefix.starts_with('/') || prefix.contains("//") || has_dots {
+        let has_dot_segment = prefix.split('/').any(|part| part == "." || part == "..");
+        if prefix.len() > 512 || !prefix.chars().all(is_key_char) || prefix.starts_with('/') || prefix.contains("//") || has_dot_segment {
             return Err(ConfigError::KeyPrefix(prefix.clone()));
         }
         Ok(())

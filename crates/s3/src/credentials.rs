@@ -119,17 +119,17 @@ mod tests {
     #[test]
     fn reads_combined_and_separate_files() {
         let dir = tempfile::tempdir().unwrap();
-        let two = CredentialFiles::Separate {
+        let separate = CredentialFiles::Separate {
             access_key_id: file(dir.path(), "id", "AKID\n"),
             secret_access_key: file(dir.path(), "secret", " s/e+c=ret \n"),
         };
-        assert_eq!(read_parts(&two), ("AKID".to_owned(), "s/e+c=ret".to_owned(), None));
+        assert_eq!(read_parts(&separate), ("AKID".to_owned(), "s/e+c=ret".to_owned(), None));
         let text = "# mine\n[other]\naws_access_key_id=no\n[default]\naws_access_key_id = AKID\naws_secret_access_key=s/e+c=ret\n\
                     aws_session_token = t\n[more]\naws_secret_access_key=no\n";
-        let one = CredentialFiles::Combined(file(dir.path(), "one", text));
-        assert_eq!(read_parts(&one), ("AKID".to_owned(), "s/e+c=ret".to_owned(), Some("t".to_owned())));
-        let bare = CredentialFiles::Combined(file(dir.path(), "bare", "aws_access_key_id=a\naws_secret_access_key=b"));
-        assert_eq!(read_parts(&bare), ("a".to_owned(), "b".to_owned(), None));
+        let combined = CredentialFiles::Combined(file(dir.path(), "one", text));
+        assert_eq!(read_parts(&combined), ("AKID".to_owned(), "s/e+c=ret".to_owned(), Some("t".to_owned())));
+        let no_section = CredentialFiles::Combined(file(dir.path(), "bare", "aws_access_key_id=a\naws_secret_access_key=b"));
+        assert_eq!(read_parts(&no_section), ("a".to_owned(), "b".to_owned(), None));
     }
 
     #[test]
@@ -144,7 +144,7 @@ mod tests {
         assert!(read_error(dir.path().join("gone")).contains("gone"));
         assert!(read_error(file(dir.path(), "large", &"x".repeat(MAX_FILE_BYTES + 1))).contains("larger than"));
         let empty = file(dir.path(), "empty", "\n");
-        let two = CredentialFiles::Separate { access_key_id: empty.clone(), secret_access_key: empty };
-        assert!(two.read().unwrap_err().to_string().contains("nothing else"));
+        let separate = CredentialFiles::Separate { access_key_id: empty.clone(), secret_access_key: empty };
+        assert!(separate.read().unwrap_err().to_string().contains("nothing else"));
     }
 }

@@ -84,7 +84,7 @@ impl Store {
     /// # Errors
     /// If a request fails, or there are more than 100,000 objects.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, S3Error> {
-        let (prefix, mut found, mut token) = (self.key(prefix), Vec::new(), None);
+        let (prefix, mut objects, mut token) = (self.key(prefix), Vec::new(), None);
         let list_error = |reason| self.call_error("list", "", reason);
         for _ in 0..MAX_PAGES {
             let mut call = Call::new("list", Method::GET, "").with_query("encoding-type", "url").with_query("list-type", "2");
@@ -95,16 +95,16 @@ impl Store {
             let page = xml::objects(&self.call(&call).await?.body).map_err(list_error)?;
             let names =
                 page.entries.into_iter().filter_map(|(key, bytes)| Some((key.strip_prefix(&self.config.key_prefix)?.to_owned(), bytes)));
-            found.extend(names.map(|(name, bytes)| Object { name, bytes }));
+            objects.extend(names.map(|(name, bytes)| Object { name, bytes }));
             token = page.next;
             if token.is_none() {
-                return Ok(found);
+                return Ok(objects);
             }
-            if found.len() >= MAX_KEYS {
+            if objects.len() >= MAX_KEYS {
                 break;
             }
         }
-        Err(list_error(Reason::TooManyKeys(found.len())))
+        Err(list_error(Reason::TooManyKeys(objects.len())))
     }
 
     /// Uploads an object, in parts if it is large, and verifies that the store has it. `bytes` are not copied.

@@ -93,7 +93,7 @@ mod tests {
             other.allocated_resources.tasks.entry("t".to_owned()).or_default().cpu.reserved_cores = vec![3];
             other
         });
-        assert_eq!(cores.assign(&node, &usage), None, "two are left");
+        assert_eq!(cores.assign(&node, &usage), None, "only two cores are free");
     }
 
     #[test]

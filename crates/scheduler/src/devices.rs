@@ -135,8 +135,8 @@ impl<'a> DeviceRequest<'a> {
         usage: &Usage,
         assigned: &[(&str, AllocatedDeviceResource)],
     ) -> Option<Vec<&'n str>> {
-        let same = |d: &AllocatedDeviceResource| (&d.vendor, &d.device_type) == (&group.vendor, &group.device_type);
-        let is_assigned = |id: &String| assigned.iter().any(|(_, d)| same(d) && d.device_ids.contains(id));
+        let is_same_type = |d: &AllocatedDeviceResource| (&d.vendor, &d.device_type) == (&group.vendor, &group.device_type);
+        let is_assigned = |id: &String| assigned.iter().any(|(_, d)| is_same_type(d) && d.device_ids.contains(id));
         let free_instances = group
             .instances
             .iter()

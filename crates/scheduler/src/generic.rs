@@ -54,9 +54,9 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
         by_group.entry(&alloc.task_group).or_default().push(alloc);
     }
     let mut results = Vec::new();
-    for (position, group) in job.task_groups.iter().enumerate() {
+    for (group_index, group) in job.task_groups.iter().enumerate() {
         let allocs = by_group.remove(group.name.as_str()).unwrap_or_default();
-        results.push((position, group, run.reconcile_group(position, group, &allocs)));
+        results.push((group_index, group, run.reconcile_group(group_index, group, &allocs)));
     }
     for allocs in by_group.values() {
         run.stop_removed_group(allocs);
@@ -66,14 +66,14 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
         run.finish_overlaps(group, results);
         run.stop_and_update(group, results);
     }
-    for (position, group, results) in results {
-        run.place_group(position, group, results);
+    for (group_index, group, results) in results {
+        run.place_group(group_index, group, results);
     }
     run.finish()
 }
 
 impl<'a> GenericScheduler<'a, '_> {
-    fn reconcile_group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) -> ReconcileResult<'a> {
+    fn reconcile_group(&mut self, group_index: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) -> ReconcileResult<'a> {
         let Request { view, eval, now, .. } = *self.request;
         let is_blocked = view.blocking_dependency(self.job, group).is_some();
         let inputs = Inputs {
@@ -84,14 +84,14 @@ impl<'a> GenericScheduler<'a, '_> {
             now,
             deployment: self.deployment,
             waits_for_dependency: is_blocked,
-            is_held: is_blocked,
+            is_update_held: is_blocked,
         };
         let placer = &mut self.placer;
         let result = reconcile::reconcile(&inputs, allocs, &mut |alloc| match view.node(&alloc.node_id) {
-            Some(node) => placer.in_place_blocker(position, alloc, node),
+            Some(node) => placer.in_place_blocker(group_index, alloc, node),
             None => Some(descriptions::NODE_GONE.to_owned()),
         });
-        self.fallbacks.extend(result.fallback.and_then(|job| Some((position, (placer.add_group(job, &group.name)?, job)))));
+        self.fallbacks.extend(result.fallback.and_then(|job| Some((group_index, (placer.add_group(job, &group.name)?, job)))));
         result
     }
 
@@ -115,7 +115,7 @@ impl<'a> GenericScheduler<'a, '_> {
         }
         let needs_deployment = |group: &TaskGroup, results: &ReconcileResult<'_>| {
             let has_updates = !results.destructive.is_empty() || !results.in_place.is_empty() || results.desired_canaries > 0;
-            rollout::max_parallel(self.job, group).is_some() && group.count() > 0 && (!results.had_current || has_updates)
+            rollout::max_parallel(self.job, group).is_some() && group.count() > 0 && (!results.has_current_version || has_updates)
         };
         let groups: BTreeMap<_, _> = results
             .iter()
@@ -150,16 +150,17 @@ impl<'a> GenericScheduler<'a, '_> {
             self.draft.explanation.add_reason(name, reason, 1);
         }
         for alloc in &result.migrating {
-            if !self.may_wait(alloc) {
+            if !self.may_keep_running(alloc) {
                 self.stop(alloc, descriptions::MIGRATED);
             }
         }
         for alloc in &result.in_place {
             self.update_in_place(group, alloc);
         }
-        let orphans = result.lost.len().saturating_sub(result.place.iter().filter(|(_, p)| p.is_some_and(|p| !p.is_terminal())).count());
+        let unreplaced_lost =
+            result.lost.len().saturating_sub(result.place.iter().filter(|(_, p)| p.is_some_and(|p| !p.is_terminal())).count());
         let explanation = &mut self.draft.explanation;
-        explanation.count(name, ChangeKind::Stop, (result.surplus.len() + orphans) as u64);
+        explanation.count(name, ChangeKind::Stop, (result.surplus.len() + unreplaced_lost) as u64);
         explanation.count(name, ChangeKind::InPlace, result.in_place.len() as u64);
         explanation.count(name, ChangeKind::Ignore, result.ignored + result.held_back);
         explanation.add_reason(name, descriptions::NOT_NEEDED, result.surplus.len() as u64);
@@ -231,12 +232,12 @@ impl<'a> GenericScheduler<'a, '_> {
     }
 
     /// Makes the group's placements. Replacements go first, because each frees its predecessor's resources.
-    fn place_group(&mut self, position: usize, group: &'a TaskGroup, result: ReconcileResult<'a>) {
+    fn place_group(&mut self, group_index: usize, group: &'a TaskGroup, result: ReconcileResult<'a>) {
         self.draft.queued.entry(group.name.clone()).or_default();
         let mut replacements = Vec::new();
         for (alloc, reason) in result.destructive {
             self.draft.explanation.add_reason(&group.name, &reason, 1);
-            let placement = self.replacement_request(position, group, alloc, None);
+            let placement = self.replacement_request(group_index, group, alloc, None);
             replacements.push(Replacement {
                 alloc,
                 placement,
@@ -246,7 +247,7 @@ impl<'a> GenericScheduler<'a, '_> {
             });
         }
         for (alloc, delay) in result.reschedule_now {
-            let placement = self.reschedule_request(position, group, alloc, delay);
+            let placement = self.reschedule_request(group_index, group, alloc, delay);
             replacements.push(Replacement {
                 alloc,
                 placement,
@@ -255,23 +256,23 @@ impl<'a> GenericScheduler<'a, '_> {
                 failure: None,
             });
         }
-        let (waiting, migrating): (Vec<_>, Vec<_>) = result.migrating.into_iter().partition(|a| self.may_wait(a));
+        let (waiting, migrating): (Vec<_>, Vec<_>) = result.migrating.into_iter().partition(|a| self.may_keep_running(a));
         for alloc in waiting {
-            let placement = self.replacement_request(position, group, alloc, alloc.reschedule_tracker.clone());
+            let placement = self.replacement_request(group_index, group, alloc, alloc.reschedule_tracker.clone());
             replacements.push(Replacement { alloc, placement, reason: descriptions::MIGRATED, kind: ChangeKind::Migrate, failure: None });
         }
         replacements.retain_mut(|replacement| {
-            result.outgoing.contains_key(replacement.alloc.name.as_str()) || !self.start_first(group, replacement)
+            result.outgoing.contains_key(replacement.alloc.name.as_str()) || !self.try_start_first(group, replacement)
         });
         self.replace(group, replacements);
         for alloc in migrating {
-            let placement = self.replacement_request(position, group, alloc, alloc.reschedule_tracker.clone());
+            let placement = self.replacement_request(group_index, group, alloc, alloc.reschedule_tracker.clone());
             self.try_place(group, &placement, ChangeKind::Migrate);
         }
         for (index, previous) in result.place {
             let mut placement = match previous {
-                Some(lost) => self.replacement_request(position, group, lost, lost.reschedule_tracker.clone()),
-                None => self.request_with_fallback(position, group, None),
+                Some(lost) => self.replacement_request(group_index, group, lost, lost.reschedule_tracker.clone()),
+                None => self.request_with_fallback(group_index, group, None),
             };
             placement.name = alloc_name(&self.job.id, &group.name, index);
             // Do not prefer the predecessor's node: the node is unreachable, and so is its data.
@@ -279,18 +280,18 @@ impl<'a> GenericScheduler<'a, '_> {
             let kind = if previous.is_some() { ChangeKind::Migrate } else { ChangeKind::Place };
             self.try_place(group, &placement, kind);
         }
-        self.place_canaries(position, group, result.canaries);
+        self.place_canaries(group_index, group, result.canaries);
     }
 
     /// Whether a migrating allocation keeps running until its replacement can be placed. False if an operator stopped it.
-    fn may_wait(&self, alloc: &Allocation) -> bool {
+    fn may_keep_running(&self, alloc: &Allocation) -> bool {
         let Request { view, eval, now, .. } = *self.request;
-        eval.triggered_by != EvalTrigger::AllocStop && floe_state::drain::may_wait(view, alloc, now)
+        eval.triggered_by != EvalTrigger::AllocStop && floe_state::drain::may_await_replacement(view, alloc, now)
     }
 
-    fn new_request(&mut self, position: usize, group: &TaskGroup) -> PlacementRequest {
+    fn new_request(&mut self, group_index: usize, group: &TaskGroup) -> PlacementRequest {
         PlacementRequest {
-            group: position,
+            group: group_index,
             id: self.ids.next_uuid().into(),
             deployment: self.deployment_of(group),
             ..PlacementRequest::default()
@@ -300,7 +301,7 @@ impl<'a> GenericScheduler<'a, '_> {
     /// A placement request that replaces `previous` and inherits its name.
     fn replacement_request(
         &mut self,
-        position: usize,
+        group_index: usize,
         group: &TaskGroup,
         previous: &Allocation,
         tracker: Option<RescheduleTracker>,
@@ -311,24 +312,24 @@ impl<'a> GenericScheduler<'a, '_> {
             previous: previous.id.clone(),
             tracker,
             prefer: sticky.then(|| previous.node_id.clone()),
-            ..self.request_with_fallback(position, group, Some(previous))
+            ..self.request_with_fallback(group_index, group, Some(previous))
         }
     }
 
     /// A placement request that reschedules a failed allocation. It carries the reschedule history and avoids nodes where predecessors
     /// failed.
-    fn reschedule_request(&mut self, position: usize, group: &TaskGroup, failed: &Allocation, delay: Nanos) -> PlacementRequest {
+    fn reschedule_request(&mut self, group_index: usize, group: &TaskGroup, failed: &Allocation, delay: Nanos) -> PlacementRequest {
         let tracker = reschedule::history(failed, group.reschedule_policy.as_ref(), delay, self.request.now);
         let avoid: Vec<NodeId> = tracker.events.iter().map(|e| e.prev_node_id.clone()).collect();
-        PlacementRequest { avoid, ..self.replacement_request(position, group, failed, Some(tracker)) }
+        PlacementRequest { avoid, ..self.replacement_request(group_index, group, failed, Some(tracker)) }
     }
 
     /// Stops each allocation whose replacement can be placed, and leaves the others running. Each stop frees capacity, so failed placements
     /// are retried as long as any succeeds.
     fn replace(&mut self, group: &TaskGroup, mut waiting: Vec<Replacement<'_>>) {
-        let mut before = usize::MAX;
-        while waiting.len() < before && !waiting.is_empty() {
-            before = waiting.len();
+        let mut previous_len = usize::MAX;
+        while waiting.len() < previous_len && !waiting.is_empty() {
+            previous_len = waiting.len();
             waiting.retain_mut(|replacement| !self.try_replace(group, replacement));
         }
         for (failure, kind) in waiting.into_iter().filter_map(|s| Some((s.failure?, s.kind))) {

@@ -51,7 +51,7 @@ pub(crate) struct Placer<'a> {
     /// The placement rules, by group index.
     rules: Vec<GroupRules<'a>>,
     /// Allocations that are about to stop, and are left out of spread and anti-affinity scores. See [`Placer::discount`].
-    discounted: BTreeSet<AllocId>,
+    unscored: BTreeSet<AllocId>,
     config: SchedulerConfig,
     /// The last failed preemption attempt, so that it is not repeated: the group index, and the length and last entry of the freed-node
     /// list at that time.
@@ -65,7 +65,7 @@ pub(crate) struct PlacementRequest {
     pub(crate) version: Option<Arc<Job>>,
     pub(crate) is_canary: bool,
     /// Use only free capacity; never preempt.
-    pub(crate) is_optional: bool,
+    pub(crate) forbids_preemption: bool,
     /// The index of the group in the job.
     pub(crate) group: usize,
     pub(crate) id: AllocId,
@@ -137,7 +137,7 @@ impl<'a> Placer<'a> {
             proposed: ProposedState::new(view, &job.key()),
             rules,
             config: view.scheduler_config_for(job),
-            discounted: BTreeSet::new(),
+            unscored: BTreeSet::new(),
             failed_preemption: None,
         };
         if placer.rules.iter().any(GroupRules::has_tallies) {
@@ -161,7 +161,7 @@ impl<'a> Placer<'a> {
 
     /// Stops an allocation.
     pub(crate) fn stop(&mut self, alloc: &Allocation, stop: Stop) {
-        self.recount(alloc);
+        self.include_in_scoring(alloc);
         if self.proposed.is_stopped(&alloc.id) {
             return;
         }
@@ -176,7 +176,7 @@ impl<'a> Placer<'a> {
         self.proposed.undo_stop(alloc);
         let freed = self.proposed.freed().len();
         for rules in &mut self.rules {
-            rules.exhausted_since = rules.exhausted_since.map(|mark| mark.min(freed));
+            rules.exhausted_since = rules.exhausted_since.map(|freed_len| freed_len.min(freed));
         }
         if !alloc.is_terminal() {
             self.update_tallies(TallyChange::Add, alloc);
@@ -199,7 +199,8 @@ impl<'a> Placer<'a> {
         let others = || self.proposed.volumes_of(&node.id, self.job, &alloc.id);
         let requester = PendingAlloc { job: self.job, group: rules.spec, name: &alloc.name };
         let alloc_reason = || {
-            volumes::per_alloc_filter_reason(rules.spec, &alloc.name, node).or_else(|| self.view.volume_obstacle(requester, node, others))
+            volumes::per_alloc_filter_reason(rules.spec, &alloc.name, node)
+                .or_else(|| self.view.host_volume_filter_reason(requester, node, others))
         };
         if let Some(reason) = group_reason.or_else(alloc_reason) {
             return Some(format!("its node does not fit any more: {reason}"));
@@ -214,33 +215,34 @@ impl<'a> Placer<'a> {
     /// # Errors
     /// The search metrics, if no node fits.
     pub(crate) fn place(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
-        let data = self.data_locations(request);
-        let binding: Vec<_> = data.iter().filter(|data| data.is_binding).collect();
-        if let Some(first) = binding.first() {
-            return self.place_with_data(request, first, &binding);
+        let location = self.data_locations(request);
+        let binding_locations: Vec<_> = location.iter().filter(|location| location.is_required).collect();
+        if let Some(first) = binding_locations.first() {
+            return self.place_with_data(request, first, &binding_locations);
         }
         let mut stats = SearchStats::default();
-        let with_data = data.iter().map(|data| data.node).find(|node| !request.avoid.contains(node));
-        let mut options = self.rank_preferred(with_data.or(request.prefer.as_ref()), request, &mut stats);
-        if options.is_empty() {
-            options = match self.rules.get(request.group).and_then(|r| r.exhausted_since) {
-                Some(mark) => self.search_freed(mark, request, &mut stats),
+        let data_node = location.iter().map(|location| location.node).find(|node| !request.avoid.contains(node));
+        let mut ranked_nodes = self.rank_preferred(data_node.or(request.prefer.as_ref()), request, &mut stats);
+        if ranked_nodes.is_empty() {
+            ranked_nodes = match self.rules.get(request.group).and_then(|r| r.exhausted_since) {
+                Some(freed_len) => self.search_freed(freed_len, request, &mut stats),
                 None => self.search(request, &mut stats),
             };
         }
-        if options.is_empty() && !request.is_optional && self.preempt_anywhere(request) {
+        if ranked_nodes.is_empty() && !request.forbids_preemption && self.preempt_anywhere(request) {
             return Ok(());
         }
         // The first node in seeded order wins ties.
-        let best = (0..options.len()).reduce(|best, i| if score_at(&options, i) > score_at(&options, best) { i } else { best });
+        let best =
+            (0..ranked_nodes.len()).reduce(|best, i| if score_at(&ranked_nodes, i) > score_at(&ranked_nodes, best) { i } else { best });
         let mut metric = self.metric(request.group, stats);
-        let Some(best) = best.map(|i| options.swap_remove(i)) else {
+        let Some(best) = best.map(|i| ranked_nodes.swap_remove(i)) else {
             if self.candidates.unhealthy > 0 {
                 metric.constraint_filtered.insert("missing disk space (see floe node status)".to_owned(), self.candidates.unhealthy);
             }
             return Err(Box::new(metric));
         };
-        metric.score_meta_data = score_meta(&best, &options);
+        metric.score_meta_data = score_meta(&best, &ranked_nodes);
         self.commit(request, &best, metric);
         Ok(())
     }
@@ -292,19 +294,19 @@ impl<'a> Placer<'a> {
         }
         let missing = limit.saturating_sub(found.len());
         found.extend(skipped.into_iter().take(missing));
-        let mark = self.proposed.freed().len();
+        let freed_len = self.proposed.freed().len();
         if let Some(rules) =
             self.rules.get_mut(request.group).filter(|r| found.is_empty() && !r.has_distinct_property() && !volumes::vary_per_alloc(r.spec))
         {
-            rules.exhausted_since = Some(mark);
+            rules.exhausted_since = Some(freed_len);
         }
         found
     }
 
     /// Searches only the nodes where capacity was freed since a full search failed. `freed_len` is the length of the freed-node list at
     /// that failure.
-    fn search_freed(&mut self, mark: usize, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
-        let freed: BTreeSet<NodeId> = self.proposed.freed().iter().skip(mark).cloned().collect();
+    fn search_freed(&mut self, freed_len: usize, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
+        let freed: BTreeSet<NodeId> = self.proposed.freed().iter().skip(freed_len).cloned().collect();
         let positions: Vec<usize> = freed.iter().filter_map(|id| self.candidates.position(id)).collect();
         let node = |p: usize| self.candidates.get(p).map(|n| (p, n));
         let nodes: Vec<_> = positions.into_iter().filter_map(node).collect();
@@ -331,7 +333,7 @@ impl<'a> Placer<'a> {
         let requester = PendingAlloc { job: self.job, group: rules.spec, name: &request.name };
         let volume = || {
             volumes::per_alloc_filter_reason(rules.spec, &request.name, node)
-                .or_else(|| self.view.volume_obstacle(requester, node, others))
+                .or_else(|| self.view.host_volume_filter_reason(requester, node, others))
                 .map(Cow::Owned)
         };
         let csi = || self.proposed.csi_filter_reason(requester, node).map(Cow::Owned);
@@ -459,8 +461,8 @@ fn check_fit(
     }
 }
 
-fn score_at(options: &[RankedNode<'_>], i: usize) -> f64 {
-    options.get(i).map_or(f64::NEG_INFINITY, |o| o.score)
+fn score_at(ranked_nodes: &[RankedNode<'_>], i: usize) -> f64 {
+    ranked_nodes.get(i).map_or(f64::NEG_INFINITY, |o| o.score)
 }
 
 /// The scores of the chosen node and of the runners-up.

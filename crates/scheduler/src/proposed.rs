@@ -160,7 +160,7 @@ impl<'a> ProposedState<'a> {
 
     /// Why a new allocation cannot have its CSI volumes on `node`.
     pub(crate) fn csi_filter_reason(&self, requester: floe_state::host_volumes::PendingAlloc<'_>, node: &Node) -> Option<String> {
-        self.view.csi_obstacle(requester, node, &self.placements, &|id| self.stopped.contains(id))
+        self.view.csi_filter_reason(requester, node, &self.placements, &|id| self.stopped.contains(id))
     }
 
     /// The nodes on which stops and preemptions freed capacity, in order.

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 /// Number of nodes scored for batch jobs, and the minimum for other jobs.
 const MIN_CANDIDATES: usize = 2;
 /// Minimum number of nodes scored for a group with affinities or spreads.
-const WIDE_CANDIDATES: usize = 100;
+const MIN_CANDIDATES_WITH_AFFINITY: usize = 100;
 
 /// The placement rules of one group.
 pub(crate) struct GroupRules<'a> {
@@ -81,7 +81,7 @@ impl<'a> GroupRules<'a> {
     /// How many nodes are scored before the best is picked.
     pub(crate) fn candidate_limit(&self, job_type: JobType, nodes: usize, configured: usize) -> usize {
         if !self.affinities.is_empty() || !self.spreads.rules.is_empty() || self.requirements.devices.has_affinities() {
-            return if configured > 0 { configured } else { WIDE_CANDIDATES.max(self.spec.count() as usize) };
+            return if configured > 0 { configured } else { MIN_CANDIDATES_WITH_AFFINITY.max(self.spec.count() as usize) };
         }
         match job_type {
             JobType::Service => MIN_CANDIDATES.max(ceil_log2(nodes)),

@@ -1,6 +1,6 @@
 //! The scheduler for system and sysbatch jobs: one allocation of each group on every feasible node.
 
-mod pace;
+mod pacing;
 mod rollout;
 
 use crate::{
@@ -16,7 +16,7 @@ use floe_model::{
     ids::alloc_name,
 };
 use floe_state::{ids::IdSource, plan::Stop};
-use rollout::{Rollout, is_suspect};
+use rollout::{Rollout, may_be_unavailable};
 use std::{collections::BTreeMap, sync::Arc};
 
 struct SystemScheduler<'a, 'i> {
@@ -63,9 +63,9 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
     for alloc in request.view.allocs_of_job(&job.key()) {
         by_group.entry(&alloc.task_group).or_default().push(alloc);
     }
-    for (position, group) in job.task_groups.iter().enumerate() {
+    for (group_index, group) in job.task_groups.iter().enumerate() {
         let allocs = by_group.remove(group.name.as_str()).unwrap_or_default();
-        run.group(position, group, &allocs);
+        run.group(group_index, group, &allocs);
     }
     for alloc in by_group.into_values().flatten().filter(|a| !a.is_terminal()) {
         run.stop(alloc, descriptions::NOT_NEEDED);
@@ -90,7 +90,7 @@ fn batch_settings(job: &Job) -> Option<(usize, floe_model::Nanos)> {
 }
 
 impl<'a> SystemScheduler<'a, '_> {
-    fn group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
+    fn group(&mut self, group_index: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
         self.draft.queued.entry(group.name.clone()).or_default();
         if let Some(rollout) = &self.rollout {
             // Do not wait for allocations that this evaluation stops: they will never report their health.
@@ -106,7 +106,7 @@ impl<'a> SystemScheduler<'a, '_> {
         }
         let mut outcomes: BTreeMap<&NodeId, NodeOutcome<'a>> = BTreeMap::new();
         for (node, allocs) in by_node {
-            if let Some(outcome) = self.reconcile_node(position, group, &allocs) {
+            if let Some(outcome) = self.reconcile_node(group_index, group, &allocs) {
                 outcomes.insert(node, outcome);
             }
         }
@@ -124,27 +124,27 @@ impl<'a> SystemScheduler<'a, '_> {
             match outcomes.remove(&node.id) {
                 Some(NodeOutcome::Keep) => {}
                 Some(NodeOutcome::Replace(alloc, reason)) => outdated.push((i, alloc, reason)),
-                Some(NodeOutcome::Vacant(previous)) => self.place_missing(i, position, group, previous),
-                None => self.place_missing(i, position, group, AllocId::default()),
+                Some(NodeOutcome::Vacant(previous)) => self.place_missing(i, group_index, group, previous),
+                None => self.place_missing(i, group_index, group, AllocId::default()),
             }
         }
-        self.pace(group, allocs, outdated.len(), batch_size - self.budget);
+        self.limit_batch(group, allocs, outdated.len(), batch_size - self.budget);
         // Replace possibly unavailable allocations first, so that a second bad version takes down no healthy instance.
-        outdated.sort_by_key(|(_, alloc, _)| !is_suspect(alloc));
+        outdated.sort_by_key(|(_, alloc, _)| !may_be_unavailable(alloc));
         for (i, alloc, reason) in outdated {
-            if !self.replace(i, position, group, alloc, &reason)
+            if !self.replace(i, group_index, group, alloc, &reason)
                 && let Some(rollout) = &mut self.rollout
             {
                 rollout.defer(group);
             }
         }
         // Outdated allocations on unschedulable nodes are left alone.
-        let left = outcomes.values().filter(|p| matches!(p, NodeOutcome::Replace(..))).count();
-        self.draft.explanation.count(&group.name, ChangeKind::Ignore, left as u64);
+        let skipped = outcomes.values().filter(|p| matches!(p, NodeOutcome::Replace(..))).count();
+        self.draft.explanation.count(&group.name, ChangeKind::Ignore, skipped as u64);
     }
 
     /// Reconciles the group's allocations on one node, and stops those that must stop immediately.
-    fn reconcile_node(&mut self, position: usize, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<NodeOutcome<'a>> {
+    fn reconcile_node(&mut self, group_index: usize, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<NodeOutcome<'a>> {
         let mut live: Vec<&Allocation> = allocs.iter().filter(|a| !a.is_terminal()).copied().collect();
         live.sort_by_key(|a| (is_current(a, self.job), a.create_index, a.id.clone()));
         let newest = live.pop();
@@ -164,7 +164,7 @@ impl<'a> SystemScheduler<'a, '_> {
             self.stop(alloc, descriptions::MIGRATED);
             return Some(NodeOutcome::Vacant(alloc.id.clone()));
         }
-        self.reconcile_running(position, group, alloc)
+        self.reconcile_running(group_index, group, alloc)
     }
 
     /// Reconciles a node on which all of the group's allocations are terminal.
@@ -192,14 +192,14 @@ impl<'a> SystemScheduler<'a, '_> {
         }
     }
 
-    fn reconcile_running(&mut self, position: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<NodeOutcome<'a>> {
+    fn reconcile_running(&mut self, group_index: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<NodeOutcome<'a>> {
         let node = self.request.view.node(&alloc.node_id)?;
         if self.waits_for_dependency || (is_current(alloc, self.job) && !self.rollout.as_ref().is_some_and(|rollout| rollout.is_retry)) {
             self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
             return Some(NodeOutcome::Keep);
         }
         let outside = !feasible::covers_datacenter(self.job, &node.datacenter) || !feasible::covers_pool(self.job, feasible::pool_of(node));
-        if outside || self.placer.is_infeasible(position, node) {
+        if outside || self.placer.is_infeasible(group_index, node) {
             self.stop(alloc, descriptions::NODE_INFEASIBLE);
             return None;
         }
@@ -208,7 +208,7 @@ impl<'a> SystemScheduler<'a, '_> {
             None => Some("it is of an earlier job with the same id".to_owned()),
             Some(old) => needs_replacement(old, self.job, &group.name),
         };
-        match change.or_else(|| self.placer.in_place_blocker(position, alloc, node)) {
+        match change.or_else(|| self.placer.in_place_blocker(group_index, alloc, node)) {
             Some(reason) => Some(NodeOutcome::Replace(alloc, reason)),
             None => {
                 self.update_in_place(group, alloc);
@@ -228,14 +228,14 @@ impl<'a> SystemScheduler<'a, '_> {
         };
         self.placer.proposed.update(updated);
         self.draft.explanation.count(&group.name, ChangeKind::InPlace, 1);
-        if is_suspect(alloc) {
+        if may_be_unavailable(alloc) {
             self.count_in_batch();
         }
     }
 
     /// Places an allocation on a node that has none.
-    fn place_missing(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId) {
-        if self.place(candidate, position, group, previous, ChangeKind::Place) {
+    fn place_missing(&mut self, candidate: usize, group_index: usize, group: &TaskGroup, previous: AllocId) {
+        if self.place(candidate, group_index, group, previous, ChangeKind::Place) {
             self.count_in_batch();
         }
     }
@@ -261,7 +261,7 @@ impl<'a> SystemScheduler<'a, '_> {
     }
 
     /// Replaces an outdated allocation if the batch budget allows it and the replacement fits. Returns whether it was replaced.
-    fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, reason: &str) -> bool {
+    fn replace(&mut self, candidate: usize, group_index: usize, group: &TaskGroup, alloc: &Allocation, reason: &str) -> bool {
         if self.budget == 0 {
             self.held_back = true;
             self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
@@ -269,7 +269,7 @@ impl<'a> SystemScheduler<'a, '_> {
             return false;
         }
         self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: descriptions::REPLACED.to_owned(), ..Stop::default() });
-        if self.place(candidate, position, group, alloc.id.clone(), ChangeKind::Destructive) {
+        if self.place(candidate, group_index, group, alloc.id.clone(), ChangeKind::Destructive) {
             self.budget = self.budget.saturating_sub(1);
             self.draft.explanation.add_reason(&group.name, reason, 1);
             true
@@ -280,9 +280,10 @@ impl<'a> SystemScheduler<'a, '_> {
     }
 
     /// Places one allocation on one node. Returns whether it succeeded.
-    fn place(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId, kind: ChangeKind) -> bool {
+    fn place(&mut self, candidate: usize, group_index: usize, group: &TaskGroup, previous: AllocId, kind: ChangeKind) -> bool {
         let name = alloc_name(&self.job.id, &group.name, 0);
-        let request = PlacementRequest { group: position, id: self.ids.next_uuid().into(), name, previous, ..PlacementRequest::default() };
+        let request =
+            PlacementRequest { group: group_index, id: self.ids.next_uuid().into(), name, previous, ..PlacementRequest::default() };
         match self.placer.place_on(candidate, &request) {
             Ok(()) => {
                 self.draft.explanation.count(&group.name, kind, 1);

@@ -91,9 +91,9 @@ impl AuditConfig {
     }
 
     fn rotate(&self) -> io::Result<()> {
-        let older = |age: u32| if age == 0 { self.path.clone() } else { self.path.with_added_extension(age.to_string()) };
-        for age in (1..self.max_files).rev().filter(|age| older(age - 1).exists()) {
-            fs::rename(older(age - 1), older(age))?;
+        let path_for_age = |age: u32| if age == 0 { self.path.clone() } else { self.path.with_added_extension(age.to_string()) };
+        for age in (1..self.max_files).rev().filter(|age| path_for_age(age - 1).exists()) {
+            fs::rename(path_for_age(age - 1), path_for_age(age))?;
         }
         if self.max_files > 1 { Ok(()) } else { fs::remove_file(&self.path) }
     }

@@ -93,14 +93,15 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
             // Rebuild the Prometheus client on each election win, because its credential and certificate files may have changed.
             let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
             let sources = MetricSources { agent: agent.clone(), prometheus };
-            let pools: Vec<_> = config.pools.iter().map(|policy| pools::lead(&server, &sources, policy, config.hcloud.as_ref())).collect();
+            let pools: Vec<_> =
+                config.pools.iter().map(|policy| pools::scale_pool(&server, &sources, policy, config.hcloud.as_ref())).collect();
             let pools = async {
                 futures::future::join_all(pools).await;
                 std::future::pending::<()>().await;
             };
             // All loops stop and restart together. A cancelled call is recovered in the same way as after a leader crash.
             tokio::select! {
-                () = lead(&server, &sources) => {}
+                () = scale_groups(&server, &sources) => {}
                 () = pools => {}
                 () = leadership_lost(&server) => {}
             }
@@ -114,7 +115,7 @@ async fn leadership_lost(server: &Server) {
     let _ = server.consensus().leadership().wait_for(|now| !now.is_leader).await;
 }
 
-async fn lead(server: &Server, sources: &MetricSources) {
+async fn scale_groups(server: &Server, sources: &MetricSources) {
     let mut scaler = Autoscaler::default();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -128,14 +129,14 @@ async fn lead(server: &Server, sources: &MetricSources) {
         });
         let mut checks = stream::iter(checks).buffer_unordered(MAX_CONCURRENT_GROUPS);
         while let Some((due, results)) = checks.next().await {
-            let verdict = scaler.evaluate(&server.view(), &due, &results, server.now());
-            apply_verdict(server, &due, verdict).await;
+            let decision = scaler.evaluate(&server.view(), &due, &results, server.now());
+            apply_decision(server, &due, decision).await;
         }
     }
 }
 
-async fn apply_verdict(server: &Server, due: &DuePolicy, verdict: Decision) {
-    let (count, message) = match verdict {
+async fn apply_decision(server: &Server, due: &DuePolicy, decision: Decision) {
+    let (count, message) = match decision {
         Decision::Keep => return,
         Decision::Scale { count, reason } => (Some(count), reason),
         Decision::ChecksFailed(reason) => (None, reason),
@@ -170,7 +171,7 @@ impl MetricSources {
     async fn run_checks(&self, view: &State, due: &DuePolicy) -> Vec<CheckResult> {
         let needs_usage = due.policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
         let (usage, error) = if needs_usage { self.usage(view, due).await } else { (Vec::new(), None) };
-        let run_checks = |query: Query| async {
+        let run_check = |query: Query| async {
             match query {
                 Query::Usage(aggregate, metric) => {
                     let value = aggregate_values(aggregate, usage.iter().map(|usage| usage.value(metric)));
@@ -180,7 +181,7 @@ impl MetricSources {
                 Query::Pool(_) | Query::None => CheckResult::default(),
             }
         };
-        futures::future::join_all(due.policy.checks.iter().map(|check| run_checks(check.query.clone()))).await
+        futures::future::join_all(due.policy.checks.iter().map(|check| run_check(check.query.clone()))).await
     }
 
     /// Returns the resource usage of the group's running allocations, and the first error if any could not be measured.

@@ -56,7 +56,7 @@ pub async fn run(server: Server, config: FloatingIpConfig) {
     while leadership.wait_for(|now| now.is_leader).await.is_ok() {
         let (unresponsive_tx, unresponsive) = watch::channel(BTreeSet::new());
         tokio::select! {
-            () = lead(&server, &config, unresponsive) => {}
+            () = run_as_leader(&server, &config, unresponsive) => {}
             () = probe(&server, &config, unresponsive_tx) => {}
             () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
         }
@@ -93,7 +93,7 @@ async fn responds(address: SocketAddr) -> bool {
     matches!(timeout(PROBE_TIMEOUT, request).await, Ok(Ok(_)))
 }
 
-async fn lead(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Receiver<BTreeSet<ServerId>>) {
+async fn run_as_leader(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Receiver<BTreeSet<ServerId>>) {
     let mut assigner = Assigner { server, config, unresponsive, failover: Failover::default(), holder: None };
     let (mut backoff, mut reported) = (Duration::ZERO, None);
     loop {

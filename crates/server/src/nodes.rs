@@ -68,21 +68,21 @@ impl Server {
 #[derive(Clone, Debug, Default)]
 pub struct SentAllocs {
     known: BTreeMap<AllocId, u64>,
-    not_before: u64,
+    min_index: u64,
     is_first: bool,
 }
 
 impl SentAllocs {
     /// Starts from the allocations that the node already knows, with their modify indexes, as of state index `index`.
     pub fn new(known: BTreeMap<AllocId, u64>, index: u64) -> Self {
-        Self { known, not_before: index, is_first: true }
+        Self { known, min_index: index, is_first: true }
     }
 
     /// The topics whose changes can produce an update after `state`.
     pub(crate) fn topics(&self, state: &State, node: &NodeId) -> Vec<Topic> {
         // Watch every change while this server lags behind the node, or while an allocation waits for its replacement, which may be on any
         // node.
-        if state.index() < self.not_before || state.allocs_of_node(node).any(|alloc| state.awaits_successor(alloc)) {
+        if state.index() < self.min_index || state.allocs_of_node(node).any(|alloc| state.awaits_successor(alloc)) {
             return vec![Topic::Index];
         }
         vec![Topic::AllocsOf(node.clone()), Topic::Row(Change::Node(node.clone()))]
@@ -94,7 +94,7 @@ impl SentAllocs {
     /// withheld while the allocation has no replacement and so can resume, because the stream may reach a node before it has registered
     /// again.
     pub fn next_update(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
-        if state.index() < self.not_before {
+        if state.index() < self.min_index {
             return None;
         }
         let mut desired = Desired { index: state.index(), ..Desired::default() };

@@ -18,18 +18,18 @@ pub struct Peers {
     channels: Channels,
     /// Carries Raft RPCs.
     pipes: Pipes,
-    own: Arc<str>,
+    own_address: Arc<str>,
 }
 
 impl Peers {
     /// Creates a client that sends over `channels` and advertises `own` as this server's RPC address.
-    pub fn new(channels: Channels, own: &str) -> Self {
-        Self { pipes: Pipes::new(channels.clone(), rpc::RAFT_CALLS, rpc::TARGET_HEADER), channels, own: own.into() }
+    pub fn new(channels: Channels, own_address: &str) -> Self {
+        Self { pipes: Pipes::new(channels.clone(), rpc::RAFT_CALLS, rpc::TARGET_HEADER), channels, own_address: own_address.into() }
     }
 
     /// This server's advertised RPC address.
     pub fn own_address(&self) -> &str {
-        &self.own
+        &self.own_address
     }
 
     /// Sends a message to a server and waits for the response headers.
@@ -60,21 +60,21 @@ impl Peers {
             };
             fail(e.to_string(), delivery)
         };
-        let (verdict, reply) = match self.pipes.call(&to.address.rpc, to.id.as_str(), rpc.name(), &body, timeout).await {
+        let (outcome, reply) = match self.pipes.call(&to.address.rpc, to.id.as_str(), rpc.name(), &body, timeout).await {
             Some(reply) => reply.map(|reply| (reply.outcome, reply.body)).map_err(call_failed)?,
             None => {
                 let path = format!("{}{}", rpc::RAFT, rpc.name());
                 let response = self.post(&to, &path, &[], body.into(), timeout).await.map_err(call_failed)?;
-                let verdict = match response.status() {
+                let outcome = match response.status() {
                     status if status.is_success() => Outcome::Done,
                     StatusCode::MISDIRECTED_REQUEST => Outcome::Refused,
                     _ => Outcome::Failed,
                 };
                 let reply = read_body(response.into_body(), MAX_CALL_BYTES, timeout).await;
-                (verdict, reply.map_err(|e| fail(format!("read the response of {}: {e}", to.address.rpc), Delivery::Unknown))?)
+                (outcome, reply.map_err(|e| fail(format!("read the response of {}: {e}", to.address.rpc), Delivery::Unknown))?)
             }
         };
-        let delivery = match verdict {
+        let delivery = match outcome {
             Outcome::Done => return Ok(reply.into()),
             Outcome::Refused => Delivery::Refused,
             Outcome::Failed => Delivery::Unknown,
@@ -210,10 +210,10 @@ fn track_removal(consensus: &Consensus, removed_by: &mut BTreeSet<String>, targe
     };
     let reporters: Vec<String> = peers_with(|outcome| matches!(outcome, AnnounceOutcome::Removed(_))).cloned().collect();
     if !reporters.is_empty() {
-        consensus.retire();
+        consensus.suspend_as_removed();
         removed_by.extend(reporters);
     } else if peers_with(|outcome| *outcome == AnnounceOutcome::Member).any(|target| removed_by.contains(target)) {
-        consensus.reinstate();
+        consensus.resume_as_member();
         removed_by.clear();
     }
 }

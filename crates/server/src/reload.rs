@@ -13,9 +13,9 @@ pub struct ReloadRequest(oneshot::Sender<Result<AgentReloaded, String>>);
 
 impl ReloadRequest {
     /// Sends the result to the requester.
-    pub fn respond(self, respond: Result<AgentReloaded, String>) {
+    pub fn respond(self, result: Result<AgentReloaded, String>) {
         // If the requester is gone, the result is still in the log.
-        let _ = self.0.send(respond);
+        let _ = self.0.send(result);
     }
 }
 

@@ -180,7 +180,7 @@ async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activ
     activity.note_request();
     let has_body = !request.body().is_end_stream();
     // Pause the stall timer while the request is handled, except for RPC callers without a certificate, who can make only short calls.
-    let _working = (request.extensions().get::<Caller>() != Some(&Caller::Anonymous)).then(|| activity.work());
+    let _pause = (request.extensions().get::<Caller>() != Some(&Caller::Anonymous)).then(|| activity.pause_timer());
     let is_http2 = request.version() == Version::HTTP_2;
     let response = if has_body && is_http2 && request.extensions().get::<Caller>() == Some(&Caller::Trusted) {
         upload::route(router, request.map(Body::new)).await?

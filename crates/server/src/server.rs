@@ -96,12 +96,12 @@ pub struct Server {
 
 /// The number and total duration of the writes that went through [`Server::propose`].
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Writes {
+pub(crate) struct WriteStats {
     pub(crate) count: u64,
     pub(crate) total: Duration,
 }
 
-impl Writes {
+impl WriteStats {
     fn add(&mut self, duration: Duration) {
         (self.count, self.total) = (self.count + 1, self.total + duration);
     }
@@ -119,7 +119,7 @@ struct Inner {
     keks: RwLock<Option<Arc<Keks>>>,
     root_keys: RootKeys,
     plan_permits: Semaphore,
-    writes: Mutex<Writes>,
+    writes: Mutex<WriteStats>,
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
     floating_ip_warning: Mutex<Option<String>>,
@@ -249,7 +249,7 @@ impl Server {
     pub(crate) fn plan_permits(&self) -> &Semaphore {
         &self.inner.plan_permits
     }
-    pub(crate) fn writes(&self) -> Writes {
+    pub(crate) fn writes(&self) -> WriteStats {
         *self.inner.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub(crate) fn providers(&self) -> &crate::sso::provider::Providers {

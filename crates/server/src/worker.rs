@@ -128,7 +128,7 @@ async fn view_at(consensus: &Consensus, index: u64) -> Option<State> {
 async fn schedule(scheduler: &mut Scheduler, consensus: &Consensus, view: State, eval: Arc<Evaluation>) -> Option<Decision> {
     let mut owned = std::mem::take(scheduler);
     let (now, seed) = (consensus.now(), consensus.random());
-    let task = executor::blocking_expendable(move || {
+    let task = executor::blocking_retryable(move || {
         let decision = owned.schedule(Request { view: &view, eval: &eval, now, seed });
         (owned, decision)
     });

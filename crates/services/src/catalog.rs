@@ -71,7 +71,7 @@ impl Writer {
         let mut next = self.catalog.borrow().clone();
         let changed = change(&mut next);
         if let Some(network) = self.network.as_ref().filter(|_| !changed.is_empty())
-            && let Err(error) = network.route_services(routes::backends_by_address(&next, changed)).await
+            && let Err(error) = network.update_services(routes::backends_by_address(&next, changed)).await
         {
             tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
         }

@@ -16,7 +16,7 @@ use floe_catalog::Catalog;
 use floe_node::link::Link;
 use floe_rpc::Security;
 use futures::StreamExt;
-use inbound::Gate;
+use inbound::AdmissionControl;
 use std::{io, net::Ipv4Addr, path::PathBuf, time::Duration};
 use tokio::{
     io::AsyncWriteExt,
@@ -34,7 +34,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits concurrent socket creation, so that a burst of connections cannot exhaust the blocking pool. Creating a socket in a namespace
 /// briefly occupies two threads.
-static SOCKET_THREADS: Semaphore = Semaphore::const_new(8);
+static SOCKET_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// The node's proxy for `connect` services.
 pub struct Connect {
@@ -42,19 +42,25 @@ pub struct Connect {
     catalog: watch::Receiver<Catalog>,
     security: Security,
     netns_dir: PathBuf,
-    gate: Gate,
+    admission: AdmissionControl,
 }
 
 impl Connect {
     pub(crate) fn new(settings: &Settings, link: Link, catalog: watch::Receiver<Catalog>) -> Self {
-        Self { link, catalog, security: settings.security.clone(), netns_dir: settings.network.netns_dir.clone(), gate: Gate::default() }
+        Self {
+            link,
+            catalog,
+            security: settings.security.clone(),
+            netns_dir: settings.network.netns_dir.clone(),
+            admission: AdmissionControl::default(),
+        }
     }
 }
 
 /// Connects to a loopback port in an allocation's network namespace, without blocking a thread on the service.
 pub async fn dial_in_netns(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
-    let permit = SOCKET_THREADS.acquire().await.map_err(|e| e.to_string())?;
-    let created = tokio::task::spawn_blocking(move || floe_network::inside::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
+    let permit = SOCKET_PERMITS.acquire().await.map_err(|e| e.to_string())?;
+    let created = tokio::task::spawn_blocking(move || floe_network::alloc_netns::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
     drop(permit);
     let socket = TcpSocket::from_std_stream(created.map_err(|e| floe_errors::chain(&e))?);
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect((Ipv4Addr::LOCALHOST, port).into())).await;

@@ -134,9 +134,9 @@ fn binds_dns_port(alloc: &Allocation) -> bool {
 }
 
 /// A server whose sockets are bound but not served yet.
-pub struct Prepared {
+pub struct BoundServer {
     sockets: Sockets,
-    predecessor: Option<standby::Predecessor>,
+    predecessor: Option<standby::PreviousStandby>,
     context: watch::Receiver<Context>,
     moves: mpsc::Receiver<MoveRequest>,
     network: Option<Network>,
@@ -151,10 +151,10 @@ pub async fn prepare(
     network: Option<&Network>,
     service_subnet: Option<Subnet>,
     live: Vec<&Allocation>,
-) -> (Dns, Prepared) {
+) -> (Dns, BoundServer) {
     let dir = paths.catalog();
     let inherit =
-        tokio::task::spawn_blocking(move || (standby::Predecessor::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
+        tokio::task::spawn_blocking(move || (standby::PreviousStandby::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
     let (inherited, Context { mut namespaces, .. }) = inherit.await.unwrap_or_default();
     let (predecessor, mut sockets) = inherited.map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
     // Keep the resolver addresses that an earlier agent gave to tasks that are still running.
@@ -182,7 +182,7 @@ pub async fn prepare(
     let move_requests = (subnet.is_some() && port == PORT).then_some(move_requests);
     let dns = Dns { address, resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };
     let (network, exe) = (network.cloned(), config.exe.clone());
-    (dns, Prepared { sockets, predecessor, context: watched, moves, network, dir: paths.catalog(), exe })
+    (dns, BoundServer { sockets, predecessor, context: watched, moves, network, dir: paths.catalog(), exe })
 }
 
 async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> Result<(), String> {
@@ -192,7 +192,7 @@ async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> R
     network.set_dns((!addresses.is_empty()).then_some(DnsRules { addresses, port })).await.map_err(|e| floe_errors::chain(&e))
 }
 
-impl Prepared {
+impl BoundServer {
     /// Serves until `stop`, then leaves the sockets to the standby.
     pub async fn run(mut self, catalog: watch::Receiver<Catalog>, stop: CancellationToken) {
         let (mut server, mut has_moved) = (Server::start(&self.sockets, catalog.clone(), self.context.clone()), false);

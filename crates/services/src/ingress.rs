@@ -85,8 +85,8 @@ pub(crate) async fn run(
     loop {
         let has_catalog = catalog.borrow().version().is_some();
         ingress.update_routes();
-        let is_settled = ingress.reconcile(has_catalog).await;
-        let next = Instant::now() + if is_settled { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL };
+        let is_converged = ingress.reconcile(has_catalog).await;
+        let next = Instant::now() + if is_converged { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL };
         while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.update_routes() {}
     }
 }
@@ -107,7 +107,7 @@ impl Ingress {
     /// Syncs certificates and configures Caddy. Returns whether everything has converged.
     async fn reconcile(&mut self, has_catalog: bool) -> bool {
         let hosts = self.routes.hosts();
-        self.certificates.set_own(self.proxy.stored_certificates(hosts.clone()).await);
+        self.certificates.set_local(self.proxy.stored_certificates(hosts.clone()).await);
         let synced = self.sync(&hosts).await;
         self.has_certificates |= has_catalog && synced == Ok(false);
         if let Err(error) = &synced {
@@ -116,16 +116,16 @@ impl Ingress {
         // Leave Caddy's configuration alone until all certificates have arrived, which requires a reachable server.
         if !self.has_certificates || synced == Ok(true) {
             if let Some(error) = synced.as_ref().err().filter(|_| self.started.elapsed() > START_GRACE) {
-                self.report(INGRESS_PROBLEM, Some(format!("Caddy keeps its last configuration: {error}")));
+                self.set_status_attribute(INGRESS_PROBLEM, Some(format!("Caddy keeps its last configuration: {error}")));
             }
             return false;
         }
         let outcome = self.configure(&hosts).await;
-        let is_settled = self.report_certificates(&hosts, outcome.as_ref().ok().copied());
+        let is_converged = self.report_certificates(&hosts, outcome.as_ref().ok().copied());
         let has_issuer = self.cluster.as_ref().is_some_and(|cluster| !cluster.issuer.is_empty());
-        let is_settled = is_settled && has_issuer && outcome.is_ok() && !self.loader.is_waiting();
-        self.report(INGRESS_PROBLEM, outcome.err());
-        is_settled
+        let is_converged = is_converged && has_issuer && outcome.is_ok() && !self.loader.is_waiting();
+        self.set_status_attribute(INGRESS_PROBLEM, outcome.err());
+        is_converged
     }
 
     /// Reports missing and expiring certificates in the node's attributes. Returns true if none is missing or about to expire.
@@ -142,9 +142,9 @@ impl Ingress {
         };
         let problem = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|problem| !problem.is_empty());
         let missing: Vec<_> = problem.chain(hosts.iter().filter_map(describe)).collect();
-        let expiring: Vec<_> = hosts.iter().filter_map(|host| self.certificates.overdue(host, now)).collect();
-        self.report(INGRESS_WAITING, summary(&missing));
-        self.report(INGRESS_EXPIRING, summary(&expiring));
+        let expiring: Vec<_> = hosts.iter().filter_map(|host| self.certificates.validity_warning(host, now)).collect();
+        self.set_status_attribute(INGRESS_WAITING, summary(&missing));
+        self.set_status_attribute(INGRESS_EXPIRING, summary(&expiring));
         missing.is_empty() && !hosts.iter().any(|host| self.certificates.is_urgent(host, now))
     }
 
@@ -168,7 +168,7 @@ impl Ingress {
     async fn configure(&mut self, hosts: &[String]) -> Result<Features, String> {
         let resolver = self.resolver.ok_or("ingress needs the node's DNS server, which is not running")?;
         let (features, warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
-        self.report(INGRESS_WARNING, summary(&warnings));
+        self.set_status_attribute(INGRESS_WARNING, summary(&warnings));
         let is_issuer = self.is_issuer();
         let issuer =
             self.cluster.as_ref().map(|cluster| cluster.issuer_address.as_str()).filter(|address| !is_issuer && !address.is_empty());
@@ -184,7 +184,7 @@ impl Ingress {
         self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)
     }
 
-    fn report(&self, attribute: &str, text: Option<String>) {
+    fn set_status_attribute(&self, attribute: &str, text: Option<String>) {
         if self.node.borrow().attributes.get(attribute) == text.as_ref() {
             return;
         }

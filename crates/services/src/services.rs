@@ -35,7 +35,7 @@ pub struct Background {
     network: Option<Network>,
     catalog: watch::Sender<Catalog>,
     journal_dir: PathBuf,
-    dns_server: dns::Prepared,
+    dns_server: dns::BoundServer,
     dns_address: Option<Ipv4Addr>,
 }
 

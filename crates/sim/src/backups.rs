@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 /// Timeout for a restore.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The client ID under which restores appear in the history.
-const OPERATOR: u64 = u64::MAX - 1;
+const RESTORE_CLIENT_ID: u64 = u64::MAX - 1;
 /// Maximum number of chunks per backup.
 const MAX_CHUNKS: u64 = 6;
 
@@ -39,8 +39,8 @@ impl World {
     /// Takes a backup or restores an earlier one.
     pub(crate) async fn back_up_or_restore(self: Rc<Self>, name: String, owner: Owner, server: Consensus) {
         let existing = self.pick(&self.backups.borrow());
-        self.busy.set(self.busy.get() + 1);
-        match existing.filter(|_| self.below(3) > 0) {
+        self.pending_ops.set(self.pending_ops.get() + 1);
+        match existing.filter(|_| self.random_below(3) > 0) {
             None => {
                 if let Some(backup) = self.back_up(owner, &server).await {
                     self.backups.borrow_mut().push(backup);
@@ -48,12 +48,12 @@ impl World {
             }
             Some(backup) => drop(self.restore_backup(&name, owner, server, backup).await),
         }
-        self.busy.set(self.busy.get() - 1);
+        self.pending_ops.set(self.pending_ops.get() - 1);
     }
 
     /// Restores an earlier backup, or a fresh one if there is none.
     pub(crate) async fn back_up_and_restore(self: Rc<Self>, name: String, owner: Owner, server: Consensus) {
-        self.busy.set(self.busy.get() + 1);
+        self.pending_ops.set(self.pending_ops.get() + 1);
         let existing = self.pick(&self.backups.borrow());
         let backup = match existing {
             Some(backup) => Some(backup),
@@ -62,7 +62,7 @@ impl World {
         if let Some(backup) = backup {
             self.restore_backup(&name, owner, server, backup).await;
         }
-        self.busy.set(self.busy.get() - 1);
+        self.pending_ops.set(self.pending_ops.get() - 1);
     }
 
     /// Takes a backup from the leader, if there is one.
@@ -87,11 +87,11 @@ impl World {
         self.trace.count(Fault::Restore.name());
         self.trace.log(format_args!("a backup is restored at {name}"));
         let record_write = |(key, value): (&String, &Option<String>)| {
-            let call = self.clients.with_history(key, |history| history.call(OPERATOR, RegisterInput::Write(value.clone())));
+            let call = self.clients.with_history(key, |history| history.call(RESTORE_CLIENT_ID, RegisterInput::Write(value.clone())));
             (key.clone(), call)
         };
         let calls: Vec<(String, Call)> = backup.values.iter().map(record_write).collect();
-        let chunk_size = backup.bytes.len() / usize::try_from(1 + self.below(MAX_CHUNKS)).unwrap_or(1) + 1;
+        let chunk_size = backup.bytes.len() / usize::try_from(1 + self.random_below(MAX_CHUNKS)).unwrap_or(1) + 1;
         let request = async move { floe_server::restore_in_chunks(&server, backup.bytes.into(), true, chunk_size).await };
         let done = timeout(RESTORE_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await;
         match done {

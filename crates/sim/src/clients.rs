@@ -148,7 +148,7 @@ pub(crate) struct ClientOp {
     pub(crate) client: u64,
     pub(crate) key: String,
     /// For compare-and-swap: the expected value and its modify index.
-    pub(crate) only_if: Option<(Option<String>, u64)>,
+    pub(crate) swap_from: Option<(Option<String>, u64)>,
     /// Delete the key instead of writing it.
     pub(crate) is_delete: bool,
 }
@@ -157,23 +157,23 @@ impl World {
     /// Main loop of a client.
     pub(crate) async fn run_client(self: Rc<Self>, number: u64) {
         while !self.faults_ended.get() {
-            sleep(Duration::from_millis(self.executor.below(self.plan.think_ms))).await;
+            sleep(Duration::from_millis(self.executor.random_below(self.plan.think_ms))).await;
             // Check again after the sleep. A recovery may follow the faults and lose writes that no survivor had, so these clients must use
             // neither the recovered cluster nor the old one.
             if self.faults_ended.get() {
                 return;
             }
             let Some((name, owner, server)) = self.any_server() else { continue };
-            let key = key(self.executor.below(self.plan.keys));
-            let is_delete = key.starts_with(VARIABLE_PREFIX) && self.executor.below(4) == 0;
-            let op = ClientOp { client: number, key, only_if: None, is_delete };
-            match self.executor.below(6) {
+            let key = key(self.executor.random_below(self.plan.keys));
+            let is_delete = key.starts_with(VARIABLE_PREFIX) && self.executor.random_below(4) == 0;
+            let op = ClientOp { client: number, key, swap_from: None, is_delete };
+            match self.executor.random_below(6) {
                 0 | 1 => self.read(op, &name, owner, server).await,
                 2 | 3 if supports_swap(&op.key) => {
                     // Take the expected value from this server's local state. If that is stale, another client has written first, and the
                     // swap must fail.
-                    let only_if = Some(read_value(&server.view(), &op.key));
-                    let _ = self.write(ClientOp { only_if, ..op }, &name, owner, server).await;
+                    let swap_from = Some(read_value(&server.view(), &op.key));
+                    let _ = self.write(ClientOp { swap_from, ..op }, &name, owner, server).await;
                 }
                 _ => {
                     let _ = self.write(op, &name, owner, server).await;
@@ -190,17 +190,17 @@ impl World {
     fn any_server(&self) -> Option<(String, Owner, Consensus)> {
         let hosts = self.hosts.borrow();
         let up: Vec<_> = hosts.values().filter_map(|h| Some((h.name.clone(), h.owner?, h.server.clone()?))).collect();
-        let nth = usize::try_from(self.executor.below(up.len() as u64)).ok()?;
+        let nth = usize::try_from(self.executor.random_below(up.len() as u64)).ok()?;
         up.get(nth).cloned()
     }
 
     /// Performs one write. Returns its log index if it was acknowledged.
     pub(crate) async fn write(self: &Rc<Self>, op: ClientOp, name: &str, owner: Owner, server: Consensus) -> Option<u64> {
-        let ClientOp { client, key, only_if, is_delete } = op;
+        let ClientOp { client, key, swap_from, is_delete } = op;
         let value = (!is_delete).then(|| format!("{VALUE_PREFIX}{}", self.clients.next_value.replace(self.clients.next_value.get() + 1)));
-        let shown = value.as_deref().unwrap_or("nothing").to_owned();
-        let command = write_command(&key, value.as_deref(), only_if.as_ref().map(|(_, index)| *index));
-        let input = match only_if {
+        let display_value = value.as_deref().unwrap_or("nothing").to_owned();
+        let command = write_command(&key, value.as_deref(), swap_from.as_ref().map(|(_, index)| *index));
+        let input = match swap_from {
             None => RegisterInput::Write(value.clone()),
             Some((expected, _)) => RegisterInput::Swap { expected, new: value.clone() },
         };
@@ -211,13 +211,13 @@ impl World {
                 let _ = server.propose(first).await;
             }
             let proposed = server.propose(command).await;
-            let view = server.view().log_index();
-            (proposed, view)
+            let view_index = server.view().log_index();
+            (proposed, view_index)
         };
         let result = timeout(REQUEST_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await;
         match result {
-            Ok(Some((Ok(Proposed { log_index: index, outcome, .. }), view))) => {
-                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}: entry {index}, {outcome:?}"));
+            Ok(Some((Ok(Proposed { log_index: index, outcome, .. }), view_index))) => {
+                self.trace.log(format_args!("client {client} wrote {key}={display_value} at {name}: entry {index}, {outcome:?}"));
                 let is_done = !matches!(outcome, Outcome::Refused(_));
                 let output = match input {
                     RegisterInput::Swap { .. } => {
@@ -230,8 +230,11 @@ impl World {
                 self.clients.with_history(&key, |history| if has_no_key { history.discard(call) } else { history.complete(call, output) });
                 self.clients.responses.set(self.clients.responses.get() + 1);
                 self.clients.max_index.set(self.clients.max_index.get().max(index));
-                if view < index {
-                    self.violated(Invariant::ResponseIsInView, format!("{name} answered with entry {index} and shows {view}"));
+                if view_index < index {
+                    self.violated(
+                        Invariant::ResponseIsInView,
+                        format!("{name} acknowledged entry {index}, but its state is at {view_index}"),
+                    );
                 }
                 value.iter().for_each(|value| self.observer.borrow_mut().on_write_acknowledged(self, index, value));
                 if is_delete && is_done {
@@ -240,17 +243,17 @@ impl World {
                 return Some(index);
             }
             Ok(Some((Err(error), _))) if is_refusal(&error) => {
-                self.trace.log(format_args!("client {client} was refused {key}={shown} at {name}: {error}"));
+                self.trace.log(format_args!("client {client} was refused {key}={display_value} at {name}: {error}"));
                 self.clients.with_history(&key, |history| history.discard(call));
                 value.iter().for_each(|value| self.observer.borrow_mut().on_write_refused(self, value));
             }
             Ok(Some((Err(error), _))) => {
-                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}, in doubt: {error}"));
+                self.trace.log(format_args!("client {client} wrote {key}={display_value} at {name}, in doubt: {error}"));
                 self.trace.count("in doubt");
                 self.clients.in_doubt.borrow_mut().push((key, call, value));
             }
             Ok(None) | Err(_) => {
-                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}, and never heard of it"));
+                self.trace.log(format_args!("client {client} wrote {key}={display_value} at {name}, and never heard of it"));
                 self.clients.in_doubt.borrow_mut().push((key, call, value));
             }
         }
@@ -268,7 +271,7 @@ impl World {
                 self.clients.read_values.borrow_mut().extend(found.clone());
                 self.trace.log(format_args!("client {client} read {key}={found:?} at {name}: index {}", view.log_index()));
                 if view.log_index() < seen {
-                    let text = format!("{name} read at index {}, though {seen} was answered before", view.log_index());
+                    let text = format!("{name} read at index {}, but an earlier response had index {seen}", view.log_index());
                     self.violated(Invariant::ReadsNeverGoBack, text);
                 }
                 self.clients.max_index.set(self.clients.max_index.get().max(view.log_index()));

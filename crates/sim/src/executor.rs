@@ -36,12 +36,12 @@ type TaskId = u64;
 
 /// The runnable tasks. Shared with wakers, which must be `Send`.
 #[derive(Default)]
-struct Ready {
+struct RunQueue {
     tasks: Mutex<BTreeSet<TaskId>>,
     root: Mutex<Option<Waker>>,
 }
 
-impl Ready {
+impl RunQueue {
     fn tasks(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,7 +55,7 @@ impl Ready {
 
 struct TaskWaker {
     task: TaskId,
-    ready: Arc<Ready>,
+    ready: Arc<RunQueue>,
 }
 
 impl Wake for TaskWaker {
@@ -81,7 +81,7 @@ struct OwnerState {
 
 /// Deterministic single-threaded task executor.
 pub(crate) struct Executor {
-    ready: Arc<Ready>,
+    ready: Arc<RunQueue>,
     tasks: RefCell<BTreeMap<TaskId, Task>>,
     owners: RefCell<BTreeMap<Owner, OwnerState>>,
     next_task: Cell<TaskId>,
@@ -144,7 +144,7 @@ impl Executor {
     }
 
     /// A random number below `limit`.
-    pub(crate) fn below(&self, limit: u64) -> u64 {
+    pub(crate) fn random_below(&self, limit: u64) -> u64 {
         self.rng.borrow_mut().below(limit)
     }
 
@@ -153,7 +153,7 @@ impl Executor {
     }
 
     /// Forks an independent generator, so that the number of draws in one place does not affect another.
-    pub(crate) fn fork(&self) -> SeededRng {
+    pub(crate) fn fork_rng(&self) -> SeededRng {
         SeededRng::new(self.next_u64())
     }
 
@@ -179,7 +179,7 @@ impl Executor {
     /// A random latency for the owner's next disk operation.
     pub(crate) fn disk_delay(&self, owner: Owner) -> Duration {
         let max_ms = self.owners.borrow().get(&owner).map_or(0, |o| o.disk_ms);
-        Duration::from_millis(self.below(max_ms + 1))
+        Duration::from_millis(self.random_below(max_ms + 1))
     }
 
     pub(crate) fn set_disk_latency(&self, owner: Owner, disk_ms: u64) {
@@ -244,7 +244,7 @@ impl Executor {
     fn pick(&self) -> Option<TaskId> {
         loop {
             let mut ready = self.ready.tasks();
-            let nth = usize::try_from(self.below(ready.len() as u64)).ok()?;
+            let nth = usize::try_from(self.random_below(ready.len() as u64)).ok()?;
             let id = *ready.iter().nth(nth)?;
             ready.remove(&id);
             let owner = self.tasks.borrow().get(&id).map(|task| task.owner);
@@ -287,7 +287,7 @@ impl floe_consensus::executor::Executor for Handle {
         self.0.spawn(self.0.current.get(), task);
     }
 
-    fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+    fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let owner = self.0.current.get();
         let (sender, receiver) = oneshot::channel::<()>();
         let (before, after) = (self.0.disk_delay(owner), self.0.disk_delay(owner));
@@ -301,8 +301,8 @@ impl floe_consensus::executor::Executor for Handle {
         Box::pin(async move { drop(receiver.await) })
     }
 
-    fn drops_work(&self) -> bool {
-        crate::world::current().drops_work(self.0.current.get())
+    fn should_drop_work(&self) -> bool {
+        crate::world::current().should_drop_work(self.0.current.get())
     }
 
     fn random(&self) -> u64 {

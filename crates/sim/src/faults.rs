@@ -13,21 +13,21 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 impl World {
-    pub(crate) fn below(&self, limit: u64) -> u64 {
-        self.executor.below(limit)
+    pub(crate) fn random_below(&self, limit: u64) -> u64 {
+        self.executor.random_below(limit)
     }
 
     pub(crate) fn pick<T: Clone>(&self, items: &[T]) -> Option<T> {
-        let nth = usize::try_from(self.below(items.len() as u64)).ok()?;
+        let nth = usize::try_from(self.random_below(items.len() as u64)).ok()?;
         items.get(nth).cloned()
     }
 
-    pub(crate) fn names(&self, filter: impl Fn(&Host) -> bool) -> Vec<String> {
+    pub(crate) fn host_names(&self, filter: impl Fn(&Host) -> bool) -> Vec<String> {
         self.hosts.borrow().values().filter(|host| filter(host)).map(|host| host.name.clone()).collect()
     }
 
-    pub(crate) fn running(&self) -> Vec<String> {
-        self.names(|host| host.owner.is_some())
+    pub(crate) fn running_hosts(&self) -> Vec<String> {
+        self.host_names(|host| host.owner.is_some())
     }
 
     pub(crate) fn server(&self, name: &str) -> Option<(Owner, Consensus)> {
@@ -40,8 +40,8 @@ impl World {
     pub(crate) async fn inject_faults(self: Rc<Self>) {
         let end = Instant::now() + self.plan.duration;
         while Instant::now() < end {
-            sleep(Duration::from_millis(self.below(self.plan.fault_interval_ms))).await;
-            let fault = self.plan.fault(&mut self.executor.fork());
+            sleep(Duration::from_millis(self.random_below(self.plan.fault_interval_ms))).await;
+            let fault = self.plan.fault(&mut self.executor.fork_rng());
             if let Some(fault) = fault {
                 self.inject(fault);
             }
@@ -57,36 +57,36 @@ impl World {
             | Fault::Stop
             | Fault::FullDisk
             | Fault::FailedSync
-            | Fault::SlowDisk => self.inject_disk(fault),
+            | Fault::SlowDisk => self.inject_crash_or_disk_fault(fault),
             Fault::BitFlip | Fault::LostLog => self.damage_disk(fault),
-            Fault::Pause | Fault::ClockJump => self.inject_time(fault),
-            Fault::FlakyNetwork | Fault::Isolation | Fault::OneWay | Fault::Bridge | Fault::Split => self.inject_net(fault),
+            Fault::Pause | Fault::ClockJump => self.inject_pause_or_clock_jump(fault),
+            Fault::FlakyNetwork | Fault::Isolation | Fault::OneWay | Fault::Bridge | Fault::Split => self.inject_network_fault(fault),
             Fault::Transfer | Fault::Replace | Fault::Snapshot | Fault::Restore => self.inject_admin_op(fault),
-            Fault::NodeSilent => self.silence_node(),
-            Fault::LeftBehind | Fault::CrashInInstall => self.inject_install(fault),
+            Fault::NodeSilent => self.disconnect_random_node(),
+            Fault::LeftBehind | Fault::CrashInInstall => self.inject_snapshot_fault(fault),
             Fault::LostWork | Fault::PauseInWork | Fault::CutInRestore | Fault::NodeWithLeader | Fault::TwoReplaced => {
                 self.inject_targeted(fault)
             }
         }
     }
 
-    fn inject_disk(self: &Rc<Self>, fault: Fault) {
-        let running = self.running();
-        let Some(name) = self.victim() else { return };
+    fn inject_crash_or_disk_fault(self: &Rc<Self>, fault: Fault) {
+        let running_hosts = self.running_hosts();
+        let Some(name) = self.pick_target() else { return };
         match fault {
             Fault::Crash => {
                 self.trace.count(fault.name());
                 self.power_cycle(&name);
             }
-            Fault::CrashAtStep => self.crash_after(&name, self.below(400), fault),
+            Fault::CrashAtStep => self.crash_after(&name, self.random_below(400), fault),
             Fault::Blackout => {
                 self.trace.count(fault.name());
-                running.iter().for_each(|name| self.power_cycle(name));
+                running_hosts.iter().for_each(|name| self.power_cycle(name));
             }
-            Fault::Stop => self.stop(&name),
+            Fault::Stop => self.shutdown(&name),
             Fault::SlowDisk => self.slow_disk(&name),
             _ => {
-                let after = self.below(60);
+                let after = self.random_below(60);
                 self.trace.count(fault.name());
                 self.trace.log(format_args!("{name}: {fault:?} after {after} operations"));
                 let mut hosts = self.hosts.borrow_mut();
@@ -105,10 +105,10 @@ impl World {
     /// that window.
     pub(crate) fn on_rare_event(self: &Rc<Self>, name: &str, what: &'static str) {
         self.trace.count(what);
-        if !self.plan.crashes_after_events || self.faults_ended.get() || self.below(4) > 0 {
+        if !self.plan.crashes_after_events || self.faults_ended.get() || self.random_below(4) > 0 {
             return;
         }
-        let after = Duration::from_millis(self.below(25));
+        let after = Duration::from_millis(self.random_below(25));
         let (world, name) = (Rc::clone(self), name.to_owned());
         self.executor.spawn(Owner::WORLD, async move {
             sleep(after).await;
@@ -127,7 +127,7 @@ impl World {
     /// Schedules a power loss after the given number of polls of the server's tasks.
     pub(crate) fn crash_after(&self, name: &str, steps: u64, cause: Fault) {
         if let Some(host) = self.hosts.borrow_mut().get_mut(name) {
-            host.steps_left = host.steps_left.or(Some((steps, cause)));
+            host.polls_until_crash = host.polls_until_crash.or(Some((steps, cause)));
         }
     }
 
@@ -135,37 +135,37 @@ impl World {
     pub(crate) fn count_down_crash(&self, owner: Owner) -> Option<(String, Fault)> {
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.values_mut().find(|host| host.owner == Some(owner))?;
-        match host.steps_left.take() {
+        match host.polls_until_crash.take() {
             Some((0, fault)) => Some((host.name.clone(), fault)),
             remaining => {
-                host.steps_left = remaining.map(|(steps, fault)| (steps - 1, fault));
+                host.polls_until_crash = remaining.map(|(steps, fault)| (steps - 1, fault));
                 None
             }
         }
     }
 
     /// Shuts a server down gracefully and restarts it.
-    fn stop(self: &Rc<Self>, name: &str) {
+    fn shutdown(self: &Rc<Self>, name: &str) {
         let Some((owner, server)) = self.server(name) else { return };
         let agent = self.hosts.borrow().get(name).and_then(|host| host.agent.clone());
         self.trace.count(Fault::Stop.name());
         self.trace.log(format_args!("{name} is shut down"));
         let (world, name) = (Rc::clone(self), name.to_owned());
         self.executor.spawn(Owner::WORLD, async move {
-            let stop = async move {
+            let shutdown = async move {
                 match agent {
                     Some(agent) => agent.stop().await,
                     None => server.shutdown().await,
                 }
             };
-            if Rc::clone(&world.executor).run_as(owner, stop).await.is_some() {
+            if Rc::clone(&world.executor).run_as(owner, shutdown).await.is_some() {
                 world.power_cycle(&name);
             }
         });
     }
 
     fn slow_disk(self: &Rc<Self>, name: &str) {
-        let (ms, duration) = (50 + self.below(1000), Duration::from_millis(self.below(5000)));
+        let (ms, duration) = (50 + self.random_below(1000), Duration::from_millis(self.random_below(5000)));
         let Some(owner) = self.hosts.borrow().get(name).and_then(|host| host.owner) else { return };
         self.trace.log(format_args!("{name}: the disk takes up to {ms} ms for {duration:?}"));
         self.executor.set_disk_latency(owner, ms);
@@ -179,9 +179,9 @@ impl World {
 
     /// Injects permanent disk damage, on at most one server and only if the others still form a majority.
     fn damage_disk(self: &Rc<Self>, fault: Fault) {
-        let is_first = self.hosts.borrow().values().all(|host| host.health == DiskHealth::Intact);
-        let initial_servers: Vec<String> = self.names(|host| host.owner.is_some() && host.start != Start::Join);
-        if self.plan.servers < 3 || !is_first || self.min_voters() < 3 {
+        let all_intact = self.hosts.borrow().values().all(|host| host.health == DiskHealth::Intact);
+        let initial_servers: Vec<String> = self.host_names(|host| host.owner.is_some() && host.start != Start::Join);
+        if self.plan.servers < 3 || !all_intact || self.min_voters() < 3 {
             return;
         }
         let Some(name) = self.pick(&initial_servers) else { return };
@@ -199,13 +199,13 @@ impl World {
     fn min_voters(&self) -> usize {
         let count = |server: &Consensus| server.members().iter().filter(|member| member.is_voter).count();
         let known = self.hosts.borrow().values().filter_map(|host| host.server.as_ref()).map(count).filter(|voters| *voters > 0).min();
-        known.unwrap_or(self.plan.servers).saturating_sub(self.replacing.get())
+        known.unwrap_or(self.plan.servers).saturating_sub(self.pending_replacements.get())
     }
 
-    fn inject_time(self: &Rc<Self>, fault: Fault) {
-        let Some(name) = self.victim() else { return };
+    fn inject_pause_or_clock_jump(self: &Rc<Self>, fault: Fault) {
+        let Some(name) = self.pick_target() else { return };
         if fault == Fault::ClockJump {
-            let by_ms = i64::try_from(self.below(7_200_000)).unwrap_or(0) - 3_600_000;
+            let by_ms = i64::try_from(self.random_below(7_200_000)).unwrap_or(0) - 3_600_000;
             self.trace.log(format_args!("{name}: the clock jumps by {by_ms} ms"));
             self.trace.count(fault.name());
             self.trace.count(if by_ms < 0 { "clock goes back" } else { "clock goes ahead" });
@@ -214,7 +214,7 @@ impl World {
             }
             return;
         }
-        self.pause(&name, Duration::from_millis(100 + self.below(4000)), fault);
+        self.pause(&name, Duration::from_millis(100 + self.random_below(4000)), fault);
     }
 
     /// Pauses a server for the given duration.
@@ -230,15 +230,15 @@ impl World {
         });
     }
 
-    fn inject_net(self: &Rc<Self>, fault: Fault) {
-        let duration = Duration::from_millis(200 + self.below(5000));
+    fn inject_network_fault(self: &Rc<Self>, fault: Fault) {
+        let duration = Duration::from_millis(200 + self.random_below(5000));
         if fault == Fault::FlakyNetwork {
             let conditions = NetConditions {
-                slow_ms: 10 + self.below(600),
-                slow: self.below(40),
-                lost: self.below(25),
-                duplicated: self.below(25),
-                broken: self.below(15),
+                slow_ms: 10 + self.random_below(600),
+                slow: self.random_below(40),
+                lost: self.random_below(25),
+                duplicated: self.random_below(25),
+                broken: self.random_below(15),
             };
             self.trace.log(format_args!("for {duration:?} {conditions:?}"));
             *self.net.conditions.borrow_mut() = conditions;
@@ -259,10 +259,10 @@ impl World {
     }
 
     fn partition(&self, fault: Fault, duration: Duration) {
-        let all = self.names(|_| true);
-        let Some(target) = self.victim().or_else(|| self.pick(&all)) else { return };
+        let all = self.host_names(|_| true);
+        let Some(target) = self.pick_target().or_else(|| self.pick(&all)) else { return };
         let others: Vec<String> = all.iter().filter(|name| **name != target).cloned().collect();
-        let half: BTreeSet<String> = others.iter().filter(|_| self.below(2) == 0).cloned().collect();
+        let half: BTreeSet<String> = others.iter().filter(|_| self.random_below(2) == 0).cloned().collect();
         let cut_both_ways = |a: &str, b: &str| {
             self.net.cut(a, b);
             self.net.cut(b, a);
@@ -270,7 +270,7 @@ impl World {
         self.trace.log(format_args!("{fault:?} around {target}, {half:?} on one side, for {duration:?}"));
         match fault {
             Fault::Isolation => others.iter().for_each(|other| cut_both_ways(&target, other)),
-            Fault::OneWay if self.below(2) == 0 => others.iter().for_each(|other| self.net.cut(&target, other)),
+            Fault::OneWay if self.random_below(2) == 0 => others.iter().for_each(|other| self.net.cut(&target, other)),
             Fault::OneWay => others.iter().for_each(|other| self.net.cut(other, &target)),
             _ => {
                 // For `Bridge`, the target stays connected to both halves. For `Split`, it is cut off from `half` too.
@@ -284,7 +284,7 @@ impl World {
     }
 
     fn inject_admin_op(self: &Rc<Self>, fault: Fault) {
-        let Some(name) = self.pick(&self.running()) else { return };
+        let Some(name) = self.pick(&self.running_hosts()) else { return };
         let Some((owner, server)) = self.server(&name) else { return };
         let world = Rc::clone(self);
         self.trace.log(format_args!("{name} is asked for: {fault:?}"));
@@ -311,8 +311,8 @@ impl World {
             return;
         }
         let old = self.pick(&server.members());
-        self.busy.set(self.busy.get() + 1);
-        self.replacing.set(self.replacing.get() + 1);
+        self.pending_ops.set(self.pending_ops.get() + 1);
+        self.pending_replacements.set(self.pending_replacements.get() + 1);
         self.hosts.borrow_mut().insert(name.clone(), Host::new(&name, Start::Join, self.plan.disk_ms));
         self.executor.spawn(Owner::WORLD, Rc::clone(&self).start(name.clone()));
         let request = {
@@ -339,7 +339,7 @@ impl World {
         };
         // Ignore the result: the server that handles the request may crash in the meantime.
         let _ = Rc::clone(&self.executor).run_as(owner, request).await;
-        self.busy.set(self.busy.get() - 1);
-        self.replacing.set(self.replacing.get() - 1);
+        self.pending_ops.set(self.pending_ops.get() - 1);
+        self.pending_replacements.set(self.pending_replacements.get() - 1);
     }
 }

@@ -21,16 +21,16 @@ impl World {
         self.trace.log(format_args!("all faults end"));
         self.net.heal();
         *self.net.conditions.borrow_mut() = NetConditions::default();
-        for name in self.names(|_| true) {
+        for name in self.host_names(|_| true) {
             self.repair(&name);
         }
         self.expect_convergence().await;
         self.observer.borrow().check_restores(self);
-        if self.below(3) == 0 {
+        if self.random_below(3) == 0 {
             self.wait_until_idle().await;
             self.expect_membership_change().await;
         }
-        self.expect_settled().await;
+        self.expect_workload_converges().await;
     }
 
     /// Checks that the current cluster's servers accept a write and converge in time.
@@ -45,7 +45,7 @@ impl World {
     /// refused.
     async fn expect_membership_change(self: &Rc<Self>) {
         const TIMEOUT: Duration = Duration::from_secs(20);
-        let all_healthy = self.names(|host| host.health != DiskHealth::Intact || host.server.is_none()).is_empty();
+        let all_healthy = self.host_names(|host| host.health != DiskHealth::Intact || host.server.is_none()).is_empty();
         let Some((name, (owner, server))) =
             self.leader_name().filter(|_| all_healthy).and_then(|name| Some((name.clone(), self.server(&name)?)))
         else {
@@ -55,7 +55,7 @@ impl World {
         self.hosts.borrow_mut().insert(new.clone(), Host::new(&new, Start::Join, self.plan.disk_ms));
         self.executor.spawn(Owner::WORLD, Rc::clone(self).start(new.clone()));
         if !self.join(owner, &server, &new).await {
-            return self.violated(Invariant::MembersCanChange, format!("{new} could not join {name} when all faults were over"));
+            return self.violated(Invariant::MembersCanChange, format!("{new} could not join {name} after all faults ended"));
         }
         // Do not remove the server that handles the request: once removed, it cannot confirm the removal.
         let others: Vec<_> = server.members().into_iter().filter(|member| member.id != *server.id()).collect();
@@ -72,7 +72,7 @@ impl World {
             Ok(())
         };
         if let Some(Err(error)) = Rc::clone(&self.executor).run_as(owner, request).await {
-            self.violated(Invariant::MembersCanChange, format!("{old} could not be removed when all faults were over: {error}"));
+            self.violated(Invariant::MembersCanChange, format!("{old} could not be removed after all faults ended: {error}"));
         }
         self.trace.count("members changed at last");
         self.expect_convergence().await;
@@ -112,15 +112,15 @@ impl World {
     /// Retries a write on random servers until it succeeds, and returns its log index.
     async fn final_write(self: &Rc<Self>) -> u64 {
         loop {
-            let names =
-                self.names(|host| host.server.is_some() && host.health == DiskHealth::Intact && host.generation == self.generation.get());
+            let names = self
+                .host_names(|host| host.server.is_some() && host.health == DiskHealth::Intact && host.generation == self.generation.get());
             if let Some(name) = self.pick(&names)
                 && let Some((owner, server)) = self.server(&name)
             {
                 let op = ClientOp {
                     client: u64::MAX,
                     key: if self.generation.get() > 0 { RECOVERY_KEY } else { FINAL_KEY }.to_owned(),
-                    only_if: None,
+                    swap_from: None,
                     is_delete: false,
                 };
                 if let Some(index) = self.write(op, &name, owner, server).await {
@@ -134,15 +134,15 @@ impl World {
     /// The states of all members that are expected to run, with `None` for those that have not started yet.
     fn member_views(&self) -> Vec<Option<floe_state::State>> {
         let hosts = self.hosts.borrow();
-        let era = self.generation.get();
+        let generation = self.generation.get();
         let newest = hosts
             .values()
-            .filter(|host| host.generation == era)
+            .filter(|host| host.generation == generation)
             .filter_map(|h| h.server.as_ref())
             .max_by_key(|server| server.view().log_index());
         let members: BTreeSet<_> = newest.map(|server| server.members().into_iter().map(|m| m.id).collect()).unwrap_or_default();
         let is_expected = |host: &&Host| {
-            host.generation == era
+            host.generation == generation
                 && members.contains(&host.id())
                 && !matches!(host.health, DiskHealth::DamageDetected | DiskHealth::LostLog)
         };

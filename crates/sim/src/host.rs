@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 const EPOCH: i64 = 1_700_000_000_000_000_000;
 
 /// Entries between state digest comparisons in the simulation.
-const CHECK_ENTRIES: u64 = 64;
+const DIGEST_CHECK_INTERVAL: u64 = 64;
 
 /// Permanent damage to a server's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,15 +61,15 @@ pub(crate) struct Host {
     /// A disk fault was injected, so the server is allowed to stop.
     pub(crate) is_disk_faulty: bool,
     /// Whether, at the last power loss, the log would have detected corruption of any acknowledged write, including the last one.
-    is_settled: bool,
+    can_detect_corruption: bool,
     pub(crate) disk_ms: u64,
     /// Cluster generation: 0 in the original cluster, 1 in the cluster recovered after a permanent loss of quorum.
     pub(crate) generation: u32,
     /// Remaining task polls until a scheduled power loss, and the fault that caused it.
-    pub(crate) steps_left: Option<(u64, plan::Fault)>,
+    pub(crate) polls_until_crash: Option<(u64, plan::Fault)>,
     /// Whether a power loss is armed for the arrival of a snapshot chunk, or shortly after it.
     pub(crate) crashes_in_install: bool,
-    clock_ns: Arc<AtomicI64>,
+    clock_offset_ns: Arc<AtomicI64>,
 }
 
 impl Host {
@@ -86,12 +86,12 @@ impl Host {
             snapshots: None,
             health: DiskHealth::Intact,
             is_disk_faulty: false,
-            is_settled: true,
+            can_detect_corruption: true,
             disk_ms,
             generation: 0,
-            steps_left: None,
+            polls_until_crash: None,
             crashes_in_install: false,
-            clock_ns: Arc::default(),
+            clock_offset_ns: Arc::default(),
         }
     }
 
@@ -116,8 +116,8 @@ impl Host {
     }
 
     /// Shifts the wall clock.
-    pub(crate) fn shift_clock(&self, by: i64) {
-        self.clock_ns.fetch_add(by, Ordering::Relaxed);
+    pub(crate) fn shift_clock(&self, by_ns: i64) {
+        self.clock_offset_ns.fetch_add(by_ns, Ordering::Relaxed);
     }
 }
 
@@ -173,12 +173,12 @@ impl World {
             snapshot_entries: interval,
             log_entries_kept: 2 * interval,
             snapshot_chunk_bytes: self.plan.chunk_bytes,
-            check_entries: CHECK_ENTRIES,
+            digest_check_interval: DIGEST_CHECK_INTERVAL,
             apply: State::apply,
-            known_version: CLUSTER_VERSION,
+            supported_version: CLUSTER_VERSION,
             transport: Arc::new(SimTransport { from: host.name.clone() }),
-            clock: Arc::new(SimClock { start: self.start_time, offset_ns: Arc::clone(&host.clock_ns) }),
-            entropy: Arc::new(SimEntropy(Mutex::new(self.executor.fork()))),
+            clock: Arc::new(SimClock { start: self.start_time, offset_ns: Arc::clone(&host.clock_offset_ns) }),
+            entropy: Arc::new(SimEntropy(Mutex::new(self.executor.fork_rng()))),
         }
     }
 
@@ -187,7 +187,7 @@ impl World {
         let Some((owner, config, store, snapshots)) = self.power_on(&name) else { return };
         let has_nodes = self.plan.nodes > 0;
         let open = async move {
-            let server = Consensus::open_on(config, store, snapshots).await?;
+            let server = Consensus::open_with_stores(config, store, snapshots).await?;
             let agent = has_nodes.then(|| Server::start(ServerConfig { workers: 2, ..ServerConfig::default() }, server.clone(), None));
             Ok::<_, floe_consensus::OpenError>((server, agent))
         };
@@ -212,7 +212,7 @@ impl World {
             let mut hosts = self.hosts.borrow_mut();
             let host = hosts.get_mut(name).filter(|host| host.owner.is_none() && host.health != DiskHealth::DamageDetected)?;
             let tail = if self.plan.keeps_tail { TAIL_BYTES } else { 0 };
-            let log = LogStore::open_driven(host.disk.clone(), tail).map_err(|e| floe_errors::chain(&e));
+            let log = LogStore::open_without_writer_thread(host.disk.clone(), tail).map_err(|e| floe_errors::chain(&e));
             log.and_then(|log| {
                 SnapshotStore::open_in(Arc::new(host.snapshot_dir.clone())).map(|s| (log, s)).map_err(|e| floe_errors::chain(&e))
             })
@@ -225,7 +225,7 @@ impl World {
         match opened {
             Ok((owner, config, log, snapshots, writer)) => {
                 self.trace.log(format_args!("{name} starts"));
-                self.executor.spawn(owner, drive_writer(writer, owner));
+                self.executor.spawn(owner, run_log_writer(writer, owner));
                 let generation = self.generation_of(name);
                 self.on_log_opened(name, &log, generation);
                 Some((owner, config, log, snapshots))
@@ -242,17 +242,17 @@ impl World {
         let (owner, handles) = {
             let mut hosts = self.hosts.borrow_mut();
             let Some(host) = hosts.get_mut(name) else { return };
-            let mut rng = self.executor.fork();
+            let mut rng = self.executor.fork_rng();
             let ((log, unsynced), files) = (host.disk.after_crash_with_stats(&mut rng), host.snapshot_dir.after_crash(&mut rng));
             let outcomes = [("unsynced kept", unsynced.kept), ("unsynced lost", unsynced.lost), ("unsynced torn", unsynced.torn)];
             outcomes.into_iter().filter(|(_, times)| *times > 0).for_each(|(what, _)| self.trace.count(what));
             self.trace.count(if host.is_powered_off() { "crash on disk" } else { "crash" });
             self.trace.log(format_args!("{name} crashes; {} bytes of log and {} snapshots are left", log.len(), files.len()));
             host.set_fault(|_| Fault::PowerCut { at: 0 });
-            host.is_settled = host.log.as_ref().is_none_or(LogStore::is_settled);
+            host.can_detect_corruption = host.log.as_ref().is_none_or(LogStore::both_commit_slots_current);
             host.disk = Disk::with_content(log, Fault::None);
             host.snapshot_dir = Dir::with_content(files, Fault::None);
-            (host.is_disk_faulty, host.steps_left) = (false, None);
+            (host.is_disk_faulty, host.polls_until_crash) = (false, None);
             (host.owner.take(), (host.server.take(), host.agent.take(), host.log.take(), host.snapshots.take()))
         };
         drop(handles);
@@ -267,9 +267,9 @@ impl World {
     pub(crate) fn corrupt_bit(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
-        let mut rng = self.executor.fork();
-        if !host.is_settled {
-            let Ok(opened) = LogStore::open_driven(host.disk.clone(), 0) else { return };
+        let mut rng = self.executor.fork_rng();
+        if !host.can_detect_corruption {
+            let Ok(opened) = LogStore::open_without_writer_thread(host.disk.clone(), 0) else { return };
             host.disk = Disk::with_content(host.disk.after_crash(&mut rng), Fault::None);
             drop(opened);
         }
@@ -300,7 +300,7 @@ impl World {
 }
 
 /// Runs a server's log writer, with the latency of its simulated disk.
-pub(crate) async fn drive_writer(mut writer: LogWriter, owner: Owner) {
+pub(crate) async fn run_log_writer(mut writer: LogWriter, owner: Owner) {
     while let Some(first) = writer.next().await {
         sleep(crate::executor::current().disk_delay(owner)).await;
         let written = writer.write(first);

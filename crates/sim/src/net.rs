@@ -44,7 +44,7 @@ pub(crate) struct Net {
     pub(crate) conditions: RefCell<NetConditions>,
     rng: RefCell<SeededRng>,
     /// Per direction, the number of messages sent and the highest sequence number delivered.
-    order: RefCell<BTreeMap<(String, String), (u64, u64)>>,
+    sequences: RefCell<BTreeMap<(String, String), (u64, u64)>>,
 }
 
 /// What happens to one message.
@@ -88,7 +88,7 @@ impl Net {
             cuts: RefCell::default(),
             conditions: RefCell::default(),
             rng: RefCell::new(rng),
-            order: RefCell::default(),
+            sequences: RefCell::default(),
         }
     }
 
@@ -117,28 +117,28 @@ impl Net {
         self.cuts.borrow_mut().clear();
     }
 
-    fn below(&self, limit: u64) -> u64 {
+    fn random_below(&self, limit: u64) -> u64 {
         self.rng.borrow_mut().below(limit)
     }
 
-    fn happens(&self, percent: u64) -> bool {
-        self.below(100) < percent
+    fn chance(&self, percent: u64) -> bool {
+        self.random_below(100) < percent
     }
 
     /// Assigns a sequence number to an outgoing message.
     fn next_sequence(&self, from: &str, to: &str) -> u64 {
-        let mut order = self.order.borrow_mut();
-        let (sent, _) = order.entry((from.to_owned(), to.to_owned())).or_default();
+        let mut sequences = self.sequences.borrow_mut();
+        let (sent, _) = sequences.entry((from.to_owned(), to.to_owned())).or_default();
         *sent += 1;
         *sent
     }
 
     /// Records a delivery and returns whether a later message arrived first.
-    fn is_overtaken(&self, from: &str, to: &str, number: u64) -> bool {
-        let mut order = self.order.borrow_mut();
-        let (_, arrived) = order.entry((from.to_owned(), to.to_owned())).or_default();
-        let is_overtaken = *arrived > number;
-        *arrived = number.max(*arrived);
+    fn is_overtaken(&self, from: &str, to: &str, sequence: u64) -> bool {
+        let mut sequences = self.sequences.borrow_mut();
+        let (_, arrived) = sequences.entry((from.to_owned(), to.to_owned())).or_default();
+        let is_overtaken = *arrived > sequence;
+        *arrived = sequence.max(*arrived);
         is_overtaken
     }
 
@@ -148,11 +148,11 @@ impl Net {
 
     fn transit(&self, from: &str, to: &str) -> Transit {
         let conditions = self.conditions.borrow().clone();
-        if self.is_cut_between(from, to) || self.happens(conditions.lost) {
+        if self.is_cut_between(from, to) || self.chance(conditions.lost) {
             return Transit::Lost;
         }
-        let max_ms = if self.happens(conditions.slow) { conditions.slow_ms } else { BASE_LATENCY_MS };
-        Transit::Arrives(Duration::from_millis(1 + self.below(max_ms)))
+        let max_ms = if self.chance(conditions.slow) { conditions.slow_ms } else { BASE_LATENCY_MS };
+        Transit::Arrives(Duration::from_millis(1 + self.random_below(max_ms)))
     }
 }
 
@@ -160,9 +160,9 @@ impl World {
     fn send(self: &Rc<Self>, message: Message) -> oneshot::Receiver<RpcResult> {
         let (sender, receiver) = oneshot::channel();
         let caller = Caller(Rc::new(RefCell::new(Some(sender))));
-        let copies = if self.net.happens(self.net.conditions.borrow().duplicated) { 2 } else { 1 };
-        self.trace.mix(format!("{}>{} {} {}", message.from, message.to, message.rpc.name(), message.body.len()).as_bytes());
-        self.trace.mix(&message.body);
+        let copies = if self.net.chance(self.net.conditions.borrow().duplicated) { 2 } else { 1 };
+        self.trace.add_to_hash(format!("{}>{} {} {}", message.from, message.to, message.rpc.name(), message.body.len()).as_bytes());
+        self.trace.add_to_hash(&message.body);
         if copies == 2 {
             self.trace.count("message twice");
         }
@@ -174,14 +174,14 @@ impl World {
     }
 
     async fn deliver(self: Rc<Self>, message: Message, caller: Caller, is_single: bool) {
-        let number = self.net.next_sequence(&message.from, &message.to);
+        let sequence = self.net.next_sequence(&message.from, &message.to);
         match self.net.transit(&message.from, &message.to) {
             Transit::Arrives(delay) => {
                 sleep(delay).await;
                 if delay > Duration::from_millis(2 * BASE_LATENCY_MS) {
                     self.trace.count("message late");
                 }
-                if self.net.is_overtaken(&message.from, &message.to, number) {
+                if self.net.is_overtaken(&message.from, &message.to, sequence) {
                     self.trace.count("message overtaken");
                 }
                 if self.net.is_cut_between(&message.from, &message.to) {
@@ -191,8 +191,8 @@ impl World {
                 }
             }
             // Some networks report an unreachable host immediately.
-            Transit::Lost if is_single && self.net.happens(50) => {
-                sleep(Duration::from_millis(1 + self.net.below(BASE_LATENCY_MS))).await;
+            Transit::Lost if is_single && self.net.chance(50) => {
+                sleep(Duration::from_millis(1 + self.net.random_below(BASE_LATENCY_MS))).await;
                 return caller.respond(Err((Delivery::Refused, "unreachable".to_owned())));
             }
             Transit::Lost => {
@@ -211,7 +211,7 @@ impl World {
             Transit::Arrives(delay) => sleep(delay).await,
             Transit::Lost => {
                 self.trace.count("answer lost");
-                sleep(if self.net.happens(50) { message.deadline } else { Duration::from_millis(BASE_LATENCY_MS) }).await;
+                sleep(if self.net.chance(50) { message.deadline } else { Duration::from_millis(BASE_LATENCY_MS) }).await;
                 return caller.respond(Err((Delivery::Unknown, "the answer was lost".to_owned())));
             }
         }
@@ -221,7 +221,7 @@ impl World {
     async fn dispatch(self: &Rc<Self>, message: &Message) -> RpcResult {
         let found = self.net.listeners.borrow().get(&message.address).map(|l| (l.owner, l.host.clone(), l.server.clone()));
         let Some((owner, host, server)) = found else { return Err((Delivery::Absent, "connection refused".to_owned())) };
-        let limit = if self.net.happens(self.net.conditions.borrow().broken) { self.net.below(20) } else { 600_000 };
+        let limit = if self.net.chance(self.net.conditions.borrow().broken) { self.net.random_below(20) } else { 600_000 };
         if message.rpc == Rpc::Snapshot {
             self.trace.count("piece of a snapshot");
             self.on_snapshot_chunk(&host);

@@ -84,9 +84,9 @@ fn node(number: usize) -> Node {
 
 impl World {
     fn agents(&self) -> Vec<(Owner, Server)> {
-        let era = self.generation.get();
+        let generation = self.generation.get();
         let running_agent = |host: &Host| Some((host.owner?, host.agent.clone()?));
-        self.hosts.borrow().values().filter(|host| host.generation == era).filter_map(running_agent).collect()
+        self.hosts.borrow().values().filter(|host| host.generation == generation).filter_map(running_agent).collect()
     }
 
     /// The leader to which `server` would forward a node's request.
@@ -104,7 +104,7 @@ impl World {
         let Some(sim_node) = self.nodes.get(number).cloned() else { return };
         let mut next_heartbeat: Option<Instant> = None;
         while !self.is_done.get() {
-            sleep(Duration::from_millis(100 + self.below(300))).await;
+            sleep(Duration::from_millis(100 + self.random_below(300))).await;
             let Some(server) = self.pick(&self.agents()).filter(|_| sim_node.is_alive.get()) else {
                 next_heartbeat = if sim_node.is_alive.get() { next_heartbeat } else { None };
                 continue;
@@ -128,8 +128,8 @@ impl World {
             }
             // Occasionally fail an allocation, unless clocks can jump: rescheduling waits for a time on the leader's clock, which may then
             // be an hour off.
-            if self.below(100) == 0 && !self.faults_ended.get() && !self.plan.has(Fault::ClockJump) {
-                self.fail_one(&sim_node);
+            if self.random_below(100) == 0 && !self.faults_ended.get() && !self.plan.has(Fault::ClockJump) {
+                self.fail_random_alloc(&sim_node);
             }
             self.report(&server, &sim_node, number).await;
         }
@@ -142,7 +142,7 @@ impl World {
         timeout(REQUEST_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await.ok()??
     }
 
-    fn fail_one(&self, sim_node: &SimNode) {
+    fn fail_random_alloc(&self, sim_node: &SimNode) {
         if let Some(id) = self.pick(&sim_node.running().into_iter().collect::<Vec<_>>()) {
             self.trace.count("allocation failed");
             sim_node.set(&id, AllocClientStatus::Failed);
@@ -172,18 +172,18 @@ impl World {
     }
 
     /// Stops a random node's communication for a while.
-    pub(crate) fn silence_node(self: &Rc<Self>) {
-        let nth = usize::try_from(self.below(self.nodes.len() as u64)).unwrap_or(0);
+    pub(crate) fn disconnect_random_node(self: &Rc<Self>) {
+        let nth = usize::try_from(self.random_below(self.nodes.len() as u64)).unwrap_or(0);
         let Some(sim_node) = self.nodes.get(nth).filter(|sim_node| sim_node.is_alive.get()).cloned() else { return };
-        let duration = Duration::from_millis(500 + self.below(25_000));
+        let duration = Duration::from_millis(500 + self.random_below(25_000));
         self.trace.count(Fault::NodeSilent.name());
         self.trace.log(format_args!("{} is silent for {duration:?}", node_id(nth)));
-        self.silence(sim_node, duration);
+        self.disconnect_node(sim_node, duration);
     }
 
     /// Stops a node's communication for the given duration. If faults have ended by then, the final workload check revives the node
     /// instead.
-    pub(crate) fn silence(self: &Rc<Self>, sim_node: Rc<SimNode>, duration: Duration) {
+    pub(crate) fn disconnect_node(self: &Rc<Self>, sim_node: Rc<SimNode>, duration: Duration) {
         sim_node.is_alive.set(false);
         let world = Rc::clone(self);
         self.executor.spawn(Owner::WORLD, async move {

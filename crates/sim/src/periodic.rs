@@ -8,7 +8,7 @@ use std::{rc::Rc, time::Duration};
 /// Seeds from this one on include the periodic job. Lower seeds omit it, so that regression seeds keep reproducing the same runs.
 pub const FIRST_PERIODIC_SEED: u64 = 1_000_000;
 
-fn register() -> Command {
+fn register_periodic_job() -> Command {
     let periodic = Some(PeriodicConfig { spec: "* * * * * * *".to_owned(), ..PeriodicConfig::default() });
     let job = Job { id: "cron".into(), namespace: "default".into(), job_type: JobType::Batch, periodic, ..Job::default() };
     Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None })
@@ -21,7 +21,7 @@ impl World {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let Some(state) = self.newest_state() else { continue };
             if state.job(&JobKey::new("default", "cron")).is_none() {
-                self.submit(register()).await;
+                self.submit(register_periodic_job()).await;
             }
             for child in state.jobs().filter(|job| !job.parent_id.is_empty()) {
                 self.submit(Command::DeregisterJob { key: child.key(), purge: true, no_shutdown_delay: false }).await;
@@ -43,11 +43,14 @@ pub(crate) fn check_launch<'a>(
     let Outcome::Child { id, .. } = outcome else { return world.trace.count("periodic launch ignored") };
     world.trace.count("periodic launch");
     let child = JobKey::new(launch.parent.namespace.clone(), id.clone());
-    let until = |state: &State| state.job(&launch.parent).map(|job| state.launched_until(job));
+    let launched_until = |state: &State| state.job(&launch.parent).map(|job| state.last_launch_time(job));
     let mut history = Vec::new();
     let mut after = state;
     for (term, before) in earlier.take_while(|(_, before)| before.restored() == state.restored()) {
-        if until(after) < until(before) && after.rewound_from(&launch.parent) == until(before) && until(after).is_some() {
+        if launched_until(after) < launched_until(before)
+            && after.rewound_from(&launch.parent) == launched_until(before)
+            && launched_until(after).is_some()
+        {
             world.trace.count("periodic launch after the clock went back");
             break;
         }

@@ -3,7 +3,7 @@
 
 use crate::{
     executor::Owner,
-    host::{DiskHealth, Host, address, drive_writer, id},
+    host::{DiskHealth, Host, address, id, run_log_writer},
     invariant::Invariant,
     world::World,
 };
@@ -35,12 +35,13 @@ impl World {
         self.trace.log(format_args!("all servers lose power, and a majority never comes back"));
         self.net.heal();
         *self.net.conditions.borrow_mut() = crate::net::NetConditions::default();
-        for name in self.names(|_| true) {
+        for name in self.host_names(|_| true) {
             self.crash(&name);
         }
         let remaining = self.survivors();
         let Some(best) = remaining.iter().max_by_key(|remaining| remaining.summary.last) else { return false };
-        let ids: BTreeSet<_> = remaining.iter().filter(|l| l.name != best.name).map(|l| l.summary.id.clone()).collect();
+        let ids: BTreeSet<_> =
+            remaining.iter().filter(|survivor| survivor.name != best.name).map(|survivor| survivor.summary.id.clone()).collect();
         let mut done = self.recover_once(&best.name, &ids, true).await;
         // Retry without a power loss. Recovery is atomic, so a second attempt after a crash must succeed.
         if !done {
@@ -52,14 +53,14 @@ impl World {
         };
         self.trace.count("recovered");
         self.trace.log(format_args!("{} goes on after {:?}; also left: {ids:?}", best.name, best.summary.last));
-        self.adopt_recovered(best, &remaining, &records);
+        self.switch_to_recovered_cluster(best, &remaining, &records);
         true
     }
 
     /// Picks a minority of the voters and reads their logs.
     fn survivors(self: &Rc<Self>) -> Vec<Survivor> {
         let mut all: Vec<Survivor> =
-            self.names(|host| host.health == DiskHealth::Intact).into_iter().filter_map(|name| self.summary(name)).collect();
+            self.host_names(|host| host.health == DiskHealth::Intact).into_iter().filter_map(|name| self.summary(name)).collect();
         let Some(newest) = all.iter().max_by_key(|survivor| survivor.summary.last) else { return Vec::new() };
         let voters: BTreeSet<_> = newest.summary.members.iter().filter(|m| m.is_voter).map(|m| m.id.clone()).collect();
         // Skip servers that were removed or do not know that they are voters.
@@ -70,7 +71,7 @@ impl World {
                 && survivor.summary.lost_members(&BTreeSet::new()).is_ok()
         });
         while all.len() > (voters.len() - 1) / 2 && all.len() > 1 {
-            all.remove(usize::try_from(self.below(all.len() as u64)).unwrap_or(0));
+            all.remove(usize::try_from(self.random_below(all.len() as u64)).unwrap_or(0));
         }
         let is_known = |survivor: &Survivor, best: &LogSummary| best.members.iter().any(|m| m.id == survivor.summary.id);
         let best = all.iter().max_by_key(|survivor| survivor.summary.last).map(|best| best.summary.clone());
@@ -81,7 +82,7 @@ impl World {
     fn open_log(&self, name: &str) -> Option<(LogStore, SnapshotStore)> {
         let hosts = self.hosts.borrow();
         let host = hosts.get(name)?;
-        let (log, _) = LogStore::open_driven(host.disk.clone(), 0).ok()?;
+        let (log, _) = LogStore::open_without_writer_thread(host.disk.clone(), 0).ok()?;
         Some((log, SnapshotStore::open_in(Arc::new(host.snapshot_dir.clone())).ok()?))
     }
 
@@ -96,7 +97,9 @@ impl World {
         let opened = {
             let hosts = self.hosts.borrow();
             let Some(host) = hosts.get(name) else { return false };
-            LogStore::open_driven(host.disk.clone(), 0).ok().zip(SnapshotStore::open_in(Arc::new(host.snapshot_dir.clone())).ok())
+            LogStore::open_without_writer_thread(host.disk.clone(), 0)
+                .ok()
+                .zip(SnapshotStore::open_in(Arc::new(host.snapshot_dir.clone())).ok())
         };
         let Some(((log, writer), snapshots)) = opened else { return false };
         let summary = match LogSummary::from_stores(&log, &snapshots) {
@@ -104,17 +107,17 @@ impl World {
             Err(_) => return false,
         };
         let owner = self.executor.owner(self.plan.disk_ms);
-        if may_crash && self.below(2) == 0 {
-            let after = self.below(30);
+        if may_crash && self.random_below(2) == 0 {
+            let after = self.random_below(30);
             self.with_host(name, |host| host.disk.set_fault(Fault::PowerCut { at: host.disk.operations() + after }));
         }
-        self.executor.spawn(owner, drive_writer(writer, owner));
+        self.executor.spawn(owner, run_log_writer(writer, owner));
         let (stamp, survivor_ids) =
             (Stamp { seed: (self.executor.next_u64(), self.executor.next_u64()), ..Stamp::default() }, survivors.clone());
         let request = async move { summary.force_new_cluster(&log, &survivor_ids, stamp).await };
         let done = Rc::clone(&self.executor).run_as(owner, request).await;
         self.executor.kill(owner);
-        let mut rng = self.executor.fork();
+        let mut rng = self.executor.fork_rng();
         self.with_host(name, |host| host.disk = Disk::with_content(host.disk.after_crash(&mut rng), Fault::None));
         if done.as_ref().is_none_or(Result::is_err) {
             self.trace.count("power gone in a recovery");
@@ -129,7 +132,7 @@ impl World {
     }
 
     /// Checks that no committed entry was lost, and switches the observer to the new cluster.
-    fn adopt_recovered(self: &Rc<Self>, best: &Survivor, survivors: &[Survivor], records: &[LogRecord]) {
+    fn switch_to_recovered_cluster(self: &Rc<Self>, best: &Survivor, survivors: &[Survivor], records: &[LogRecord]) {
         let is_kept = |record: &LogRecord| {
             let purged = best.summary.snapshot.is_some_and(|snapshot| snapshot.index >= record.index());
             purged || records.iter().any(|own| own.position == record.position && own.payload == record.payload)
@@ -150,10 +153,10 @@ impl World {
     /// Starts the recovered server and lets an old member rejoin. The old servers may run alongside it.
     pub(crate) async fn run_recovered(self: &Rc<Self>) {
         let generation = self.generation.get();
-        let Some(first) = self.names(|host| host.generation == generation).pop() else { return };
-        let old = self.names(|host| host.generation < generation);
+        let Some(first) = self.host_names(|host| host.generation == generation).pop() else { return };
+        let old = self.host_names(|host| host.generation < generation);
         self.executor.spawn(Owner::WORLD, Rc::clone(self).start(first.clone()));
-        if self.below(2) == 0 {
+        if self.random_below(2) == 0 {
             old.iter().for_each(|name| self.executor.spawn(Owner::WORLD, Rc::clone(self).start(name.clone())));
         }
         let end = Instant::now() + TIMEOUT;
@@ -161,7 +164,7 @@ impl World {
             sleep(Duration::from_millis(50)).await;
         }
         let Some((owner, server)) = self.server(&first) else {
-            return self.violated(Invariant::RecoveryKeepsAll, format!("{first} does not open after its recovery"));
+            return self.violated(Invariant::RecoveryKeepsAll, format!("{first} did not start after its recovery"));
         };
         let may_rejoin = |name: &&String| !server.view().is_agent_revoked(id(name).as_str());
         let members: BTreeSet<String> = old.iter().filter(may_rejoin).cloned().collect();
@@ -177,7 +180,7 @@ impl World {
             }
         }
         self.expect_convergence().await;
-        self.expect_settled().await;
+        self.expect_workload_converges().await;
     }
 
     /// Adds a server with an empty disk and promotes it to voter.

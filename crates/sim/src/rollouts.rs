@@ -24,7 +24,7 @@ fn key(id: &str) -> JobKey {
     JobKey::new("default", id)
 }
 
-fn register(id: &str, release: u64) -> Command {
+fn register_job(id: &str, release: u64) -> Command {
     let resources = Some(Resources { cpu: Some(0), memory_mb: Some(1), ..Resources::default() });
     let env = [("RELEASE".to_owned(), release.to_string())].into();
     let update = UpdateStrategy {
@@ -66,17 +66,17 @@ impl World {
     }
 
     fn next_rollout_step(&self, state: &State, id: &str) -> Option<Command> {
-        let (key, misbehaves) = (key(id), !self.faults_ended.get() && self.below(5) == 0);
-        let Some(job) = state.job(&key) else { return Some(register(id, 0)) };
+        let (key, should_disrupt) = (key(id), !self.faults_ended.get() && self.random_below(5) == 0);
+        let Some(job) = state.job(&key) else { return Some(register_job(id, 0)) };
         let deployment = state.latest_deployment(&key).filter(|d| d.job_version == job.version)?;
         if !deployment.is_active() {
             let is_degraded = state.allocs_of_job(&key).filter(|a| a.is_available()).count() < 2;
-            return (misbehaves || is_degraded).then(|| register(id, self.below(1_000_000)));
+            return (should_disrupt || is_degraded).then(|| register_job(id, self.random_below(1_000_000)));
         }
         let awaits_health =
             |a: &Allocation| a.client_status == floe_model::AllocClientStatus::Running && !a.is_terminal() && !a.is_healthy();
         let alloc = state.allocs_of_job(&key).find(|a| a.deployment_id == deployment.id && awaits_health(a))?;
-        let action = DeploymentAction::SetHealth(vec![(alloc.id.clone(), !misbehaves)]);
+        let action = DeploymentAction::SetHealth(vec![(alloc.id.clone(), !should_disrupt)]);
         Some(Command::Rollout(Box::new(RolloutChange::Deployment(deployment.id.clone(), action))))
     }
 }
@@ -90,11 +90,16 @@ pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &
         let mut names = std::collections::BTreeSet::new();
         for alloc in state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()) {
             if !names.insert((&alloc.name, alloc.job_version(), alloc.is_canary())) {
-                world.violated(Invariant::UniqueAllocNames, format!("{} is wanted twice in version {}", alloc.name, alloc.job_version()));
+                world.violated(
+                    Invariant::UniqueAllocNames,
+                    format!("{} has two live allocations in version {}", alloc.name, alloc.job_version()),
+                );
             }
             match before.alloc(&alloc.id) {
                 Some(old) if old.is_canary() && !alloc.is_canary() => world.trace.count("rollout promoted"),
-                None if before.eval(&alloc.eval_id).is_some_and(|eval| before.is_released(eval)) => world.trace.count("rollout released"),
+                None if before.eval(&alloc.eval_id).is_some_and(|eval| before.has_unblocked_group(eval)) => {
+                    world.trace.count("rollout released")
+                }
                 _ => {}
             }
         }
@@ -102,8 +107,8 @@ pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &
 }
 
 /// Describes the jobs if they have not converged yet. Returns `None` once they have.
-pub(crate) fn unsettled(state: &State) -> Option<String> {
-    let is_unsettled = |key: &JobKey| {
+pub(crate) fn describe_unconverged(state: &State) -> Option<String> {
+    let is_unconverged = |key: &JobKey| {
         let live = state.allocs_of_job(key).filter(|a| !a.is_terminal()).count();
         state.latest_deployment(key).is_some_and(|deployment| deployment.is_active() || live != 2)
             || state.evals_of_job(key).any(|eval| !eval.is_terminal())
@@ -115,5 +120,5 @@ pub(crate) fn unsettled(state: &State) -> Option<String> {
         let job = state.job(&key).map(|job| (job.version, state.dependencies(job)));
         format!("{} is {job:?}, with deployment {deployment:?} and allocations {allocs:?}", key.id)
     };
-    JOBS.map(key).iter().any(is_unsettled).then(|| JOBS.map(key).map(describe).join("; "))
+    JOBS.map(key).iter().any(is_unconverged).then(|| JOBS.map(key).map(describe).join("; "))
 }

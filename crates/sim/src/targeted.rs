@@ -21,22 +21,23 @@ impl World {
         let era = self.generation.get();
         let is_leader =
             |host: &Host| host.generation == era && host.server.as_ref().is_some_and(|server| server.leadership().borrow().is_leader);
-        self.names(is_leader).pop()
+        self.host_names(is_leader).pop()
     }
 
     /// Picks a fault's target: the leader one time in three, otherwise any running server.
-    pub(crate) fn victim(&self) -> Option<String> {
-        let leader = if self.below(3) == 0 { self.leader_name() } else { None };
-        leader.or_else(|| self.pick(&self.running()))
+    pub(crate) fn pick_target(&self) -> Option<String> {
+        let leader = if self.random_below(3) == 0 { self.leader_name() } else { None };
+        leader.or_else(|| self.pick(&self.running_hosts()))
     }
 
     pub(crate) fn inject_targeted(self: &Rc<Self>, fault: Fault) {
         match fault {
             Fault::PauseInWork => self.armed.pause_in_work.set(true),
-            Fault::LostWork => self.armed.work_to_drop.set(1 + self.below(3)),
-            Fault::NodeWithLeader => self.lose_node_with_leader(),
+            Fault::LostWork => self.armed.work_to_drop.set(1 + self.random_below(3)),
+            Fault::NodeWithLeader => self.fail_node_and_leader(),
             Fault::CutInRestore => {
-                let Some((name, (owner, server))) = self.pick(&self.running()).and_then(|name| Some((name.clone(), self.server(&name)?)))
+                let Some((name, (owner, server))) =
+                    self.pick(&self.running_hosts()).and_then(|name| Some((name.clone(), self.server(&name)?)))
                 else {
                     return;
                 };
@@ -46,7 +47,7 @@ impl World {
             _ => {
                 self.trace.count(fault.name());
                 for _ in 0..2 {
-                    if let Some((owner, server)) = self.pick(&self.running()).and_then(|name| self.server(&name)) {
+                    if let Some((owner, server)) = self.pick(&self.running_hosts()).and_then(|name| self.server(&name)) {
                         self.executor.spawn(Owner::WORLD, Rc::clone(self).replace_member(owner, server));
                     }
                 }
@@ -56,15 +57,15 @@ impl World {
 
     /// From now on, drops fewer scheduler computations than would make a worker give up on an evaluation.
     pub(crate) fn limit_dropped_work(&self) {
-        self.armed.work_to_drop.set(self.below(3));
+        self.armed.work_to_drop.set(self.random_below(3));
     }
 
     /// Called when one of this owner's scheduler workers starts computing a plan. Returns whether to drop that computation.
-    pub(crate) fn drops_work(self: &Rc<Self>, owner: Owner) -> bool {
+    pub(crate) fn should_drop_work(self: &Rc<Self>, owner: Owner) -> bool {
         if !self.faults_ended.get() && self.armed.pause_in_work.take() {
-            let name = self.names(|host| host.owner == Some(owner)).pop().unwrap_or_default();
+            let name = self.host_names(|host| host.owner == Some(owner)).pop().unwrap_or_default();
             let (after, duration) =
-                (Duration::from_millis(self.below(2 * self.plan.disk_ms)), Duration::from_millis(2500 + self.below(3000)));
+                (Duration::from_millis(self.random_below(2 * self.plan.disk_ms)), Duration::from_millis(2500 + self.random_below(3000)));
             let world = Rc::clone(self);
             self.executor.spawn(Owner::WORLD, async move {
                 sleep(after).await;
@@ -72,7 +73,7 @@ impl World {
             });
         }
         let remaining = self.armed.work_to_drop.get();
-        if remaining == 0 || self.below(2) == 0 {
+        if remaining == 0 || self.random_below(2) == 0 {
             return false;
         }
         self.trace.count(Fault::LostWork.name());
@@ -86,10 +87,10 @@ impl World {
         if self.faults_ended.get() || !is_leader || self.hosts.borrow().len() < 2 || !self.armed.cut_in_restore.take() {
             return;
         }
-        let duration = Duration::from_millis(2500 + self.below(4000));
+        let duration = Duration::from_millis(2500 + self.random_below(4000));
         self.trace.log(format_args!("{} is cut off for {duration:?} with the end of a restore in its log", host.name));
         self.trace.count(Fault::CutInRestore.name());
-        for other in self.names(|other| other.name != host.name) {
+        for other in self.host_names(|other| other.name != host.name) {
             self.net.cut(&host.name, &other);
             self.net.cut(&other, &host.name);
         }
@@ -101,37 +102,37 @@ impl World {
     }
 
     /// Fails a node and the leader together, as if they shared a machine.
-    fn lose_node_with_leader(self: &Rc<Self>) {
-        let nth = usize::try_from(self.below(self.nodes.len() as u64)).unwrap_or(0);
+    fn fail_node_and_leader(self: &Rc<Self>) {
+        let nth = usize::try_from(self.random_below(self.nodes.len() as u64)).unwrap_or(0);
         let (Some(node), Some(leader)) = (self.nodes.get(nth).filter(|node| node.is_alive.get()).cloned(), self.leader_name()) else {
             return;
         };
-        let duration = Duration::from_millis(500 + self.below(25_000));
+        let duration = Duration::from_millis(500 + self.random_below(25_000));
         self.trace.count(Fault::NodeWithLeader.name());
         self.trace.log(format_args!("{} is gone with {leader}, for {duration:?}", node_id(nth)));
-        self.silence(node, duration);
+        self.disconnect_node(node, duration);
         self.power_cycle(&leader);
     }
 
     /// Forces a snapshot install, or arms a crash during one.
-    pub(crate) fn inject_install(self: &Rc<Self>, fault: Fault) {
+    pub(crate) fn inject_snapshot_fault(self: &Rc<Self>, fault: Fault) {
         if fault == Fault::CrashInInstall {
             self.hosts.borrow_mut().values_mut().for_each(|host| host.crashes_in_install = true);
             return;
         }
-        let Some(name) = self.pick(&self.running()) else { return };
+        let Some(name) = self.pick(&self.running_hosts()) else { return };
         if self.plan.servers < 3 || self.net.is_cut() {
             return;
         }
         self.trace.log(format_args!("{name} is cut off until it needs a snapshot"));
-        for other in self.names(|host| host.name != name) {
+        for other in self.host_names(|host| host.name != name) {
             self.net.cut(&name, &other);
             self.net.cut(&other, &name);
         }
-        self.executor.spawn(Owner::WORLD, Rc::clone(self).leave_behind(name));
+        self.executor.spawn(Owner::WORLD, Rc::clone(self).heal_once_log_is_purged(name));
     }
 
-    async fn leave_behind(self: Rc<Self>, name: String) {
+    async fn heal_once_log_is_purged(self: Rc<Self>, name: String) {
         const TIMEOUT: Duration = Duration::from_secs(6);
         let end = Instant::now() + TIMEOUT;
         let bounds = |host: &Host| host.log.as_ref().map(floe_store::LogStore::bounds);
@@ -152,11 +153,11 @@ impl World {
     /// Called when a snapshot chunk reaches a server.
     pub(crate) fn on_snapshot_chunk(&self, name: &str) {
         let is_armed = self.hosts.borrow().get(name).is_some_and(|host| host.crashes_in_install);
-        if is_armed && !self.faults_ended.get() && self.below(2) == 0 {
+        if is_armed && !self.faults_ended.get() && self.random_below(2) == 0 {
             if let Some(host) = self.hosts.borrow_mut().get_mut(name) {
                 host.crashes_in_install = false;
             }
-            self.crash_after(name, self.below(80), Fault::CrashInInstall);
+            self.crash_after(name, self.random_below(80), Fault::CrashInInstall);
         }
     }
 }

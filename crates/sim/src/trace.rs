@@ -33,7 +33,7 @@ impl Trace {
     /// Logs a human-readable event.
     pub(crate) fn log(&self, text: fmt::Arguments<'_>) {
         let line = format!("{:>9.3} {text}", self.start.elapsed().as_secs_f64());
-        self.mix(line.as_bytes());
+        self.add_to_hash(line.as_bytes());
         if self.verbose {
             #[allow(clippy::print_stdout, reason = "prints the trace when a single seed is run")]
             {
@@ -49,7 +49,7 @@ impl Trace {
     }
 
     /// Adds data to the hash without logging it.
-    pub(crate) fn mix(&self, bytes: &[u8]) {
+    pub(crate) fn add_to_hash(&self, bytes: &[u8]) {
         let mut inner = self.inner.borrow_mut();
         // FNV-1a, because it is short and platform-independent.
         inner.hash = bytes.iter().fold(inner.hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));

@@ -103,7 +103,7 @@ pub(crate) fn vote(bytes: &[u8]) -> Option<Vote> {
 }
 
 /// The vote that a server granted, if any.
-pub(crate) fn granted(request: &[u8], response: &[u8]) -> Option<Vote> {
+pub(crate) fn granted_vote(request: &[u8], response: &[u8]) -> Option<Vote> {
     match rmp_serde::from_slice::<Response<VoteResponse>>(response).ok()? {
         Response::Done(VoteResponse { vote_granted: true }) => {}
         Response::Done(_) | Response::Removed => return None,
@@ -112,7 +112,7 @@ pub(crate) fn granted(request: &[u8], response: &[u8]) -> Option<Vote> {
 }
 
 /// The name of the forwarded command, if the RPC is a proposal.
-pub(crate) fn proposed(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
+pub(crate) fn proposed_command(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
     #[derive(Deserialize)]
     struct Proposal {
         command: bytes::Bytes,
@@ -125,7 +125,7 @@ pub(crate) fn proposed(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
 }
 
 /// The last index that a follower acknowledged, if the append succeeded.
-pub(crate) fn acknowledged(request: &[u8], response: &[u8]) -> Option<u64> {
+pub(crate) fn acknowledged_index(request: &[u8], response: &[u8]) -> Option<u64> {
     match rmp_serde::from_slice::<Response<AppendResponse>>(response).ok()? {
         Response::Done(AppendResponse::Success) => {}
         Response::Done(AppendResponse::Other) | Response::Removed => return None,

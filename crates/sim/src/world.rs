@@ -43,9 +43,9 @@ pub(crate) struct World {
     pub(crate) faults_ended: Cell<bool>,
     pub(crate) is_done: Cell<bool>,
     /// Number of running tasks that change jobs, change members or restore a backup.
-    pub(crate) busy: Cell<u32>,
+    pub(crate) pending_ops: Cell<u32>,
     /// Number of member replacements in progress.
-    pub(crate) replacing: Cell<usize>,
+    pub(crate) pending_replacements: Cell<usize>,
     /// The generation of the observed cluster. See [`Host::generation`].
     pub(crate) generation: Cell<u32>,
     pub(crate) start_time: Instant,
@@ -85,8 +85,8 @@ impl World {
             violation: RefCell::default(),
             faults_ended: Cell::new(false),
             is_done: Cell::new(false),
-            busy: Cell::new(0),
-            replacing: Cell::new(0),
+            pending_ops: Cell::new(0),
+            pending_replacements: Cell::new(0),
             generation: Cell::new(0),
             start_time: Instant::now(),
             data,
@@ -104,7 +104,7 @@ impl World {
         }
         let entered = world.executor.enter();
         CURRENT.set(Some(Rc::clone(&world)));
-        world.executor.spawn(Owner::WORLD, Rc::clone(&world).script());
+        world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_scenario());
         Rc::clone(&world.executor).run(&world).await;
         if world.violation.borrow().is_none() {
             world.check_history();
@@ -129,7 +129,7 @@ impl World {
         drop(hosts);
     }
 
-    async fn script(self: Rc<Self>) {
+    async fn run_scenario(self: Rc<Self>) {
         let names: Vec<String> = (1..=self.plan.servers).map(|n| format!("s{n}")).collect();
         for name in &names {
             self.hosts.borrow_mut().insert(name.clone(), Host::new(name, bootstrap(&names), self.plan.disk_ms));
@@ -140,7 +140,7 @@ impl World {
         }
         self.start_workload();
         // Let most clusters bootstrap before the faults start.
-        if self.executor.below(4) > 0 {
+        if self.executor.random_below(4) > 0 {
             sleep(Duration::from_secs(3)).await;
         }
         Rc::clone(&self).inject_faults().await;
@@ -166,13 +166,13 @@ impl World {
     /// of `host`.
     pub(crate) fn responded(&self, (from, requested): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
         let (request, response) = body;
-        self.trace.mix(response);
-        if let Some(name) = wire::proposed(rpc, body.0).filter(|name| LEADER_COMMANDS.contains(name)) {
+        self.trace.add_to_hash(response);
+        if let Some(name) = wire::proposed_command(rpc, body.0).filter(|name| LEADER_COMMANDS.contains(name)) {
             self.violated(Invariant::DecisionsNotForwarded, format!("{from} forwarded its leader-only {name} command to {host}"));
         }
         let responded = self.generation_of(host);
         if requested != responded {
-            let text = format!("{host} of era {responded} answered {} of {from} of era {requested}", rpc.name());
+            let text = format!("{host} of generation {responded} handled {} from {from} of generation {requested}", rpc.name());
             return self.violated(Invariant::RecoveredClusterIsolated, text);
         }
         if responded < self.generation.get() {
@@ -217,7 +217,7 @@ impl World {
 
     /// Restarts a server after a random delay.
     pub(crate) fn restart_later(self: &Rc<Self>, name: &str) {
-        let after = Duration::from_millis(50 + self.executor.below(2500));
+        let after = Duration::from_millis(50 + self.executor.random_below(2500));
         let (world, name) = (Rc::clone(self), name.to_owned());
         self.executor.spawn(Owner::WORLD, async move {
             sleep(after).await;
@@ -266,7 +266,7 @@ impl World {
 /// Implemented on `Rc<World>` because crashing a server needs an owned handle.
 impl Hooks for Rc<World> {
     fn on_poll(&self, owner: Owner, task: u64) -> bool {
-        self.trace.mix(&task.to_be_bytes());
+        self.trace.add_to_hash(&task.to_be_bytes());
         if owner != Owner::WORLD {
             self.touched.borrow_mut().insert(owner);
             self.handle_power_loss(owner);

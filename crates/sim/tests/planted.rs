@@ -4,7 +4,7 @@
 #![allow(clippy::panic)]
 
 use floe_sim::Invariant;
-use floe_store::injected::{Bug, InjectedBug};
+use floe_store::fault_injection::{Bug, InjectedBug};
 
 /// Number of seeds within which a bug must be caught.
 const MAX_SEEDS: u64 = 40;
@@ -13,17 +13,17 @@ const MAX_SEEDS: u64 = 40;
 /// this number should be updated.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::FailedEvaluationIsDone | Bug::NewLeaderDropsEvaluations => 2,
+        Bug::NackedEvaluationCompleted | Bug::NewLeaderDropsEvaluations => 2,
         Bug::TwoVotersLeaveAtOnce | Bug::WholeLogIsCommitted => 3,
         Bug::MissingReadIndex => 4,
-        Bug::ForwardRepeatedInDoubt | Bug::LearnerIsVoter | Bug::PromotionUnchecked => 5,
+        Bug::ForwardRetriedAfterUnknownOutcome | Bug::LearnerIsVoter | Bug::PromotionUnchecked => 5,
         Bug::LeaderMissesRestore | Bug::RecoveryKeepsCluster => 9,
         Bug::FailedSyncIgnored | Bug::SnapshotStateNotInstalled => 11,
-        Bug::InterruptedIsRefused | Bug::LostLogVotes => 14,
-        Bug::NewLeaderExpectsNoNodes => 15,
+        Bug::InterruptedReportedAsRejected | Bug::LostLogVotes => 14,
+        Bug::NewLeaderSkipsHeartbeatTimers => 15,
         Bug::ChangeUsesStaleMembership => 76,
-        Bug::DuplicateProposalTaken => 20,
-        Bug::LostRestoreIsDone => 35,
+        Bug::DuplicateProposalApplied => 20,
+        Bug::LostRestoreReportedComplete => 35,
         Bug::LeaderDecisionForwarded => 307,
         Bug::TruncationNotWritten => 1_122,
         _ => 1,
@@ -31,7 +31,7 @@ fn first_seed(bug: Bug) -> u64 {
 }
 
 /// Runs seeds until one detects the bug, and returns that seed and its violation.
-fn caught_by(bug: Bug) -> Option<(u64, Invariant, String)> {
+fn find_detecting_seed(bug: Bug) -> Option<(u64, Invariant, String)> {
     let _injected = InjectedBug::enable(bug);
     let start_override = std::env::var("FLOE_PLANTED_FIRST").ok().and_then(|first| first.parse().ok());
     let seeds = if start_override.is_some() { u64::MAX } else { MAX_SEEDS };
@@ -42,13 +42,13 @@ fn caught_by(bug: Bug) -> Option<(u64, Invariant, String)> {
 }
 
 fn assert_caught(bug: Bug) {
-    match caught_by(bug) {
+    match find_detecting_seed(bug) {
         Some((seed, invariant, text)) => eprintln!("{bug:?}: seed {seed}, {invariant:?}: {text}"),
         None => panic!("{bug:?} went unnoticed in {MAX_SEEDS} seeds from {}: a gap in the simulation's coverage", first_seed(bug)),
     }
 }
 
-macro_rules! each_is_caught {
+macro_rules! injected_bug_tests {
     ($($test:ident: $bug:ident,)*) => {
         $(#[test]
         fn $test() {
@@ -63,7 +63,7 @@ macro_rules! each_is_caught {
     };
 }
 
-each_is_caught! {
+injected_bug_tests! {
     ack_before_fsync: AckBeforeFsync,
     vote_not_synced: VoteNotSynced,
     truncation_not_written: TruncationNotWritten,
@@ -76,24 +76,24 @@ each_is_caught! {
     snapshot_state_not_installed: SnapshotStateNotInstalled,
     double_apply: DoubleApply,
     entry_after_snapshot_skipped: EntryAfterSnapshotSkipped,
-    forward_repeated_in_doubt: ForwardRepeatedInDoubt,
-    duplicate_proposal_taken: DuplicateProposalTaken,
+    forward_repeated_in_doubt: ForwardRetriedAfterUnknownOutcome,
+    duplicate_proposal_taken: DuplicateProposalApplied,
     lost_response_is_success: LostResponseIsSuccess,
     quorum_off_by_one: QuorumOffByOne,
     lost_log_votes: LostLogVotes,
     short_log_gets_votes: ShortLogGetsVotes,
     whole_log_is_committed: WholeLogIsCommitted,
-    interrupted_is_refused: InterruptedIsRefused,
+    interrupted_is_refused: InterruptedReportedAsRejected,
     learner_is_voter: LearnerIsVoter,
     promotion_unchecked: PromotionUnchecked,
     two_voters_leave_at_once: TwoVotersLeaveAtOnce,
-    change_of_old_membership: ChangeUsesStaleMembership,
+    change_uses_stale_membership: ChangeUsesStaleMembership,
     unconfirmed_leader_acts: UnconfirmedLeaderActs,
     recovery_keeps_cluster: RecoveryKeepsCluster,
-    lost_restore_is_done: LostRestoreIsDone,
+    lost_restore_is_done: LostRestoreReportedComplete,
     leader_misses_restore: LeaderMissesRestore,
     leader_forwards_decision: LeaderDecisionForwarded,
-    new_leader_expects_no_heartbeats: NewLeaderExpectsNoNodes,
-    failed_evaluation_is_done: FailedEvaluationIsDone,
-    new_leader_forgets_evaluations: NewLeaderDropsEvaluations,
+    new_leader_expects_no_heartbeats: NewLeaderSkipsHeartbeatTimers,
+    failed_evaluation_is_done: NackedEvaluationCompleted,
+    new_leader_drops_evaluations: NewLeaderDropsEvaluations,
 }

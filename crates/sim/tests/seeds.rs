@@ -142,7 +142,7 @@ fn every_seed_is_well() {
     };
     let Results { seeds, seen, failed, flaky } = run_all(fixed, next);
     eprintln!("{seeds} seeds, {fixed} from 1 on and the others from {first} on: {seen:?}");
-    flaky.iter().for_each(|text| eprintln!("not the same when it was run again, so nothing follows from it for floe: {text}"));
+    flaky.iter().for_each(|text| eprintln!("failure did not reproduce, so it does not indicate a bug in floe: {text}"));
     if let Some(report) = failed {
         if report.seed > fixed {
             eprintln!("new seed {} failed: fix the bug, which may predate the last change, and add it to FAILED_BEFORE", report.seed);
@@ -152,7 +152,7 @@ fn every_seed_is_well() {
     // Require every fault kind to have taken effect. One that never does is a coverage gap.
     let required = REQUIRED_EVENTS.iter().copied().chain(floe_sim::fault_names());
     let missing: Vec<_> = required.filter(|event| fixed >= FIXED_SEEDS && !seen.contains_key(event)).collect();
-    assert!(missing.is_empty(), "in {seeds} seeds there was none of {missing:?}: the faults do not cover their targets");
+    assert!(missing.is_empty(), "coverage gap: {missing:?} never occurred in {seeds} seeds");
 }
 
 #[test]

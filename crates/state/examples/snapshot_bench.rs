@@ -29,11 +29,12 @@ fn main() {
 }
 
 fn measure(label: &str, state: &State) {
-    let (bytes, write) = best_of(|| state.encode());
-    let (read, reading) = best_of(|| State::decode(&bytes).unwrap());
-    assert_eq!(read.digest(), state.digest());
-    let (write, reading) = (write.map(|t| format!("{t:.2?}")).join(" | "), reading.map(|t| format!("{t:.2?}")).join(" | "));
-    println!("| {label} | {:.1} | {write} | {reading} |", bytes.len() as f64 / 1e6);
+    let (bytes, encode_times) = best_of(|| state.encode());
+    let (decoded, decode_times) = best_of(|| State::decode(&bytes).unwrap());
+    assert_eq!(decoded.digest(), state.digest());
+    let (encode_times, decode_times) =
+        (encode_times.map(|t| format!("{t:.2?}")).join(" | "), decode_times.map(|t| format!("{t:.2?}")).join(" | "));
+    println!("| {label} | {:.1} | {encode_times} | {decode_times} |", bytes.len() as f64 / 1e6);
 }
 
 /// Runs `work` several times. Returns its result, and the minimum wall-clock and CPU times.

@@ -93,7 +93,7 @@ impl State {
     }
 
     /// The last launch time that was handled for a periodic job, or the job's submit time if none has been handled for this version.
-    pub fn launched_until(&self, job: &Job) -> Timestamp {
+    pub fn last_launch_time(&self, job: &Job) -> Timestamp {
         let last = self.periodic_launches.get(&job.key()).filter(|last| last.modify_index > job.job_modify_index);
         last.map_or(Timestamp(job.submit_time), |last| last.time)
     }

@@ -23,13 +23,13 @@ pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
 
 /// A jump of the leader's clock. `now` is the time after the jump.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Step {
+pub(crate) struct ClockStep {
     pub(crate) now: Timestamp,
     /// The size of a forward jump; zero for a backward jump.
     pub(crate) forward: Nanos,
 }
 
-impl Step {
+impl ClockStep {
     /// The new deadline of a timer that runs for `duration`; `None` if it is unchanged.
     fn deadline(self, deadline: Timestamp, duration: Nanos) -> Option<Timestamp> {
         let latest = self.now.plus(duration.max(Nanos::ZERO));
@@ -84,7 +84,7 @@ impl Step {
 
 /// A row with adjusted timers.
 #[derive(Debug)]
-pub(crate) enum Adjusted {
+pub(crate) enum AdjustedRow {
     Lock(Lock),
     Launch(PeriodicLaunch),
     Node(Box<Node>),
@@ -96,13 +96,13 @@ pub(crate) enum Adjusted {
 impl State {
     /// Whether any timer was started by a clock that was ahead of `now`.
     pub fn has_future_timers(&self, now: Timestamp) -> bool {
-        self.adjusted(Step { now, forward: Nanos::ZERO }).next().is_some()
+        self.adjusted_rows(ClockStep { now, forward: Nanos::ZERO }).next().is_some()
     }
 
     /// The rows whose timers a clock jump changes, with their new values.
-    pub(crate) fn adjusted(&self, step: Step) -> impl Iterator<Item = Adjusted> {
+    pub(crate) fn adjusted_rows(&self, step: ClockStep) -> impl Iterator<Item = AdjustedRow> {
         let launches = self.jobs().filter(|job| job.is_scheduled()).filter_map(move |job| {
-            let until = self.launched_until(job);
+            let until = self.last_launch_time(job);
             is_future(until, step.now).then(|| PeriodicLaunch {
                 job: job.key(),
                 time: step.now,
@@ -112,11 +112,11 @@ impl State {
         });
         let deployments = self.deployments().filter(|deployment| deployment.is_active());
         launches
-            .map(Adjusted::Launch)
-            .chain(self.variable_locks.values().filter_map(move |lock| step.lock(lock)).map(Adjusted::Lock))
-            .chain(self.nodes().filter_map(move |node| step.node(node)).map(|row| Adjusted::Node(row.into())))
-            .chain(deployments.filter_map(move |deployment| step.deployment(deployment)).map(|row| Adjusted::Deployment(row.into())))
-            .chain(self.evals().filter_map(move |eval| step.eval(eval)).map(|row| Adjusted::Eval(row.into())))
-            .chain(self.pool_scaling.values().filter_map(move |pool| step.pool(pool)).map(|row| Adjusted::Pool(row.into())))
+            .map(AdjustedRow::Launch)
+            .chain(self.variable_locks.values().filter_map(move |lock| step.lock(lock)).map(AdjustedRow::Lock))
+            .chain(self.nodes().filter_map(move |node| step.node(node)).map(|row| AdjustedRow::Node(row.into())))
+            .chain(deployments.filter_map(move |deployment| step.deployment(deployment)).map(|row| AdjustedRow::Deployment(row.into())))
+            .chain(self.evals().filter_map(move |eval| step.eval(eval)).map(|row| AdjustedRow::Eval(row.into())))
+            .chain(self.pool_scaling.values().filter_map(move |pool| step.pool(pool)).map(|row| AdjustedRow::Pool(row.into())))
     }
 }

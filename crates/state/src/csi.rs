@@ -51,7 +51,7 @@ pub enum CsiAction {
 
 impl CsiAction {
     /// Builds the command that applies this action to a volume.
-    pub fn on(self, (namespace, id): CsiKey) -> crate::Command {
+    pub fn into_command(self, (namespace, id): CsiKey) -> crate::Command {
         crate::Command::Csi(Box::new(CsiChange { namespace, id, action: self }))
     }
 }
@@ -78,7 +78,7 @@ pub(crate) fn uses(alloc: &Allocation) -> Vec<CsiUse> {
 }
 
 /// Whether an existing attachment, on the node `holder`, prevents the `wanted` use on `node`.
-fn excludes((holder, attachment): (&NodeId, &CsiAttachment), wanted: &CsiUse, node: &NodeId) -> bool {
+fn blocks_use((holder, attachment): (&NodeId, &CsiAttachment), wanted: &CsiUse, node: &NodeId) -> bool {
     let is_detaching = attachment.state == AttachmentState::Detaching;
     // Count a detaching volume as written: a fenced node's claims are gone, but its tasks may write until the provider has detached the
     // volume.
@@ -121,8 +121,8 @@ impl State {
     }
 
     /// The node whose attachment prevents a claim, and the reason.
-    pub fn csi_holder<'v>(&self, volume: &'v CsiVolume, wanted: &CsiUse, node: &NodeId) -> Option<(&'v NodeId, String)> {
-        let (holder, attachment) = volume.attachments.iter().find(|entry| excludes(*entry, wanted, node))?;
+    pub fn csi_claim_conflict<'v>(&self, volume: &'v CsiVolume, wanted: &CsiUse, node: &NodeId) -> Option<(&'v NodeId, String)> {
+        let (holder, attachment) = volume.attachments.iter().find(|entry| blocks_use(*entry, wanted, node))?;
         let name = self.node(holder).map_or(holder.as_str(), |node| node.name.as_str());
         let reason = match attachment.claims.keys().next() {
             Some(_) if self.is_node_unreachable(holder) && !attachment.by_controller => {
@@ -138,7 +138,7 @@ impl State {
     }
 
     /// Why a new allocation cannot use its CSI volumes on `node`, given a plan's placements and stops; `None` if it can.
-    pub fn csi_obstacle(
+    pub fn csi_filter_reason(
         &self,
         pending: PendingAlloc<'_>,
         node: &Node,
@@ -159,11 +159,11 @@ impl State {
         let live = live.filter(|alloc| !alloc.is_terminal() && !is_stopped(&alloc.id)).map(|alloc| (&alloc.node_id, uses(alloc)));
         let placed = placed.iter().map(|alloc| (&alloc.node_id, CsiUse::all(alloc.job.as_deref().unwrap_or(pending.job), alloc)));
         let others: Vec<(bool, CsiUse)> =
-            live.chain(placed).flat_map(|(at, uses)| uses.into_iter().map(move |used| (*at == node.id, used))).collect();
+            live.chain(placed).flat_map(|(node_id, uses)| uses.into_iter().map(move |used| (*node_id == node.id, used))).collect();
         let node_volumes: BTreeSet<&CsiKey> =
             others.iter().filter(|(is_local, _)| *is_local).map(|(_, used)| used).chain(&wanted).map(|u| &u.key).collect();
         wanted.iter().find_map(|used| {
-            let reason = self.csi_volume_obstacle(used, node, &others, &node_volumes)?;
+            let reason = self.csi_use_filter_reason(used, node, &others, &node_volumes)?;
             Some(format!("CSI volume {:?} {reason}", used.key.1))
         })
     }
@@ -175,7 +175,7 @@ impl State {
         max > 0 && node_volumes.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == *plugin).count() > max
     }
 
-    fn csi_volume_obstacle(
+    fn csi_use_filter_reason(
         &self,
         wanted: &CsiUse,
         node: &Node,
@@ -203,7 +203,7 @@ impl State {
         // Refuse the placement if the volume cannot be detached from an unreachable node. The lost allocation then has no replacement, and
         // keeps running when its node reconnects.
         let is_stuck = |entry: (&NodeId, &CsiAttachment)| {
-            !entry.1.by_controller && self.is_node_unreachable(entry.0) && excludes(entry, wanted, &node.id)
+            !entry.1.by_controller && self.is_node_unreachable(entry.0) && blocks_use(entry, wanted, &node.id)
         };
         volume.attachments.iter().any(is_stuck).then(|| "is held by an unreachable node (see floe volume detach)".to_owned())
     }

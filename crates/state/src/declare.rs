@@ -11,7 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::sync::Arc;
 
 /// Tables introduced up to this cluster version appear in snapshots and digests even when they are empty.
-const ALWAYS_LISTED: u32 = 12;
+const ALWAYS_LISTED_VERSION: u32 = 12;
 
 /// What backups and restores do with a table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl State {
     /// and digests.
     pub(crate) fn listed_tables(&self) -> impl Iterator<Item = (&'static Declaration, &dyn AnyTable)> {
         let all = crate::tables::DECLARATIONS.iter().map(|table| (table, (table.of)(self)));
-        all.filter(|(table, rows)| table.since <= ALWAYS_LISTED || rows.count() > 0)
+        all.filter(|(table, rows)| table.since <= ALWAYS_LISTED_VERSION || rows.count() > 0)
     }
 
     /// Replaces the tables of the given backup kinds with those of `source`.
@@ -286,6 +286,6 @@ pub(crate) use tables;
 /// A no-op loader for the older tables that [`crate::encode`] loads itself. Fails to compile for a new table without `#[rows]`, whose data
 /// would be lost on restart.
 pub(crate) const fn loaded_separately(since: u32) -> Load {
-    assert!(since <= ALWAYS_LISTED, "a new table needs #[rows(..)]");
+    assert!(since <= ALWAYS_LISTED_VERSION, "a new table needs #[rows(..)]");
     |_, _| Ok(())
 }

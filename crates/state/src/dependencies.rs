@@ -25,7 +25,7 @@ impl State {
 
     /// The first dependency that keeps a group from starting its job's current version.
     pub fn blocking_dependency<'a>(&self, job: &Job, group: &'a TaskGroup) -> Option<&'a Dependency> {
-        if group.depends_on.is_empty() || !self.has_yet_to_start(job, group) {
+        if group.depends_on.is_empty() || !self.awaits_first_alloc(job, group) {
             return None;
         }
         group.depends_on.iter().find(|dependency| self.unmet_reason(job, dependency).is_some())
@@ -35,7 +35,7 @@ impl State {
     pub fn dependencies(&self, job: &Job) -> Vec<DependencyStatus> {
         let mut all = Vec::new();
         for group in job.task_groups.iter().filter(|group| !group.depends_on.is_empty()) {
-            let has_yet_to_start = self.has_yet_to_start(job, group);
+            let awaits_first_alloc = self.awaits_first_alloc(job, group);
             for dependency in &group.depends_on {
                 let reason = self.unmet_reason(job, dependency);
                 let condition = self.dependency_target(job, dependency).map(|target| dependency.condition_for(target));
@@ -43,7 +43,7 @@ impl State {
                     task_group: group.name.clone(),
                     depends_on: Dependency { condition: condition.or(dependency.condition), ..dependency.clone() },
                     met: reason.is_none(),
-                    blocking: reason.is_some() && has_yet_to_start,
+                    blocking: reason.is_some() && awaits_first_alloc,
                     description: reason.unwrap_or_default(),
                 });
             }
@@ -52,7 +52,7 @@ impl State {
     }
 
     /// Whether a blocked evaluation has a group that was queued behind its dependencies and is no longer blocked by them.
-    pub fn is_released(&self, eval: &Evaluation) -> bool {
+    pub fn has_unblocked_group(&self, eval: &Evaluation) -> bool {
         let unplaced = |name: &str| eval.failed_tg_allocs.get(name).map_or(0, |metric| metric.coalesced_failures + 1);
         eval.queued_allocations.iter().filter(|(name, queued)| **queued > unplaced(name)).any(|(name, _)| {
             let Some(job) = self.job(&eval.job_key()) else { return false };
@@ -70,7 +70,7 @@ impl State {
         required
     }
 
-    fn has_yet_to_start(&self, job: &Job, group: &TaskGroup) -> bool {
+    fn awaits_first_alloc(&self, job: &Job, group: &TaskGroup) -> bool {
         !job.stop && group.count() > 0 && !self.allocs_of_job(&job.key()).any(|a| a.task_group == group.name && runs_version(a, job))
     }
 
@@ -84,20 +84,22 @@ impl State {
             self.latest_deployment(&target.key()).is_some_and(|d| d.job_version == target.version && d.status == DeploymentStatus::Failed);
         let any_version = failed && !dependency.job.is_empty();
         let mut groups = target.task_groups.iter().filter(|g| g.count() > 0 && (dependency.group.is_empty() || g.name == dependency.group));
-        dependency.problem(target).or_else(|| groups.find_map(|g| self.shortfall(target, g, dependency.condition_for(target), any_version)))
+        dependency
+            .unsatisfiable_reason(target)
+            .or_else(|| groups.find_map(|g| self.group_unmet_reason(target, g, dependency.condition_for(target), any_version)))
     }
 
-    fn shortfall(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
+    fn group_unmet_reason(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
         let (mut total, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
         let uses_current_outcomes = self.cluster_version() >= CURRENT_OUTCOMES;
         for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {
-            let counts = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
+            let is_counted = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
             let outcome =
                 if uses_current_outcomes { alloc.batch_outcome() } else { alloc.ran_successfully().then_some(BatchOutcome::Succeeded) };
             // The allocation succeeded before the stop reached it. It still counts, since the scheduler does not run it again.
-            let ended_first =
+            let succeeded_before_stop =
                 uses_current_outcomes && alloc.desired_status == AllocDesiredStatus::Stop && outcome == Some(BatchOutcome::Succeeded);
-            if (alloc.is_server_terminal() && !ended_first) || (alloc.is_terminal() && !counts) {
+            if (alloc.is_server_terminal() && !succeeded_before_stop) || (alloc.is_terminal() && !is_counted) {
                 continue;
             }
             let is_running = alloc.client_status == AllocClientStatus::Running;
@@ -109,7 +111,7 @@ impl State {
                 Condition::Complete => outcome == Some(BatchOutcome::Succeeded),
             };
             total += 1;
-            reached += u32::from(counts && has_reached);
+            reached += u32::from(is_counted && has_reached);
             failed += u32::from(alloc.client_status == AllocClientStatus::Failed);
             timed_out += u32::from(outcome == Some(BatchOutcome::TimedOut));
         }

@@ -55,7 +55,7 @@ impl From<(u64, u64)> for Digest {
 }
 
 impl From<Digest> for (u64, u64) {
-    #[allow(clippy::cast_possible_truncation, reason = "the two halves")]
+    #[allow(clippy::cast_possible_truncation, reason = "splits the value into its two 64-bit halves")]
     fn from(digest: Digest) -> Self {
         ((digest.0 >> 64) as u64, digest.0 as u64)
     }

@@ -30,7 +30,7 @@ pub fn downtime(node: &Node, now: Timestamp) -> Nanos {
 
 impl State {
     /// The status of a node that has been unreachable for `downtime`.
-    pub fn status_after(&self, node: &NodeId, downtime: Nanos) -> NodeStatus {
+    pub fn status_after_downtime(&self, node: &NodeId, downtime: Nanos) -> NodeStatus {
         let waits = |a: &Arc<Allocation>| !a.is_terminal() && downtime < Policy::of(a).lost_after;
         if self.cluster_version() >= DISCONNECTS && self.allocs_of_node(node).any(waits) {
             NodeStatus::Disconnected
@@ -42,7 +42,7 @@ impl State {
     /// A node's `unknown` allocations that must be marked lost once it has been unreachable for `downtime`.
     pub fn expired_allocs(&self, node: &NodeId, downtime: Nanos) -> Vec<Arc<Allocation>> {
         let unknown = self.allocs_of_node(node).filter(|a| a.client_status == AllocClientStatus::Unknown && !a.is_server_terminal());
-        unknown.filter(|a| !Policy::of(a).keeps(downtime)).cloned().collect()
+        unknown.filter(|a| !Policy::of(a).stays_unknown(downtime)).cloned().collect()
     }
 
     /// Whether a node is down, disconnected or purged.

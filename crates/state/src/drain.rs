@@ -78,14 +78,14 @@ pub fn is_past_deadline(drain: &DrainStrategy, now: Timestamp) -> bool {
 
 /// Whether a migrating allocation may keep running until its replacement can be placed: its node is draining and the deadline has not
 /// passed.
-pub fn may_wait(state: &State, alloc: &Allocation, now: Timestamp) -> bool {
+pub fn may_await_replacement(state: &State, alloc: &Allocation, now: Timestamp) -> bool {
     state.node(&alloc.node_id).and_then(|node| node.drain_strategy.as_ref()).is_some_and(|drain| !is_past_deadline(drain, now))
 }
 
 /// Whether an open evaluation will migrate an allocation that was marked before it. A blocked evaluation does not count once the deadline
 /// has passed.
 pub fn has_migration_eval(state: &State, alloc: &Allocation, now: Timestamp) -> bool {
-    let waits = may_wait(state, alloc, now) && !state.has_healthy_replacement(alloc);
+    let waits = may_await_replacement(state, alloc, now) && !state.has_healthy_replacement(alloc);
     state.evals_of_job(&alloc.job_key()).any(|eval| match eval.status {
         EvalStatus::Pending => eval.wait_until <= now,
         EvalStatus::Blocked => waits,

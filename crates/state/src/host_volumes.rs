@@ -207,7 +207,7 @@ impl State {
 
     /// Why an allocation cannot use its host volumes on a node that offers volumes with those names; `None` if it can. `others` returns the
     /// volumes used by the node's other allocations.
-    pub fn volume_obstacle(
+    pub fn host_volume_filter_reason(
         &self,
         pending: PendingAlloc<'_>,
         node: &Node,
@@ -216,12 +216,12 @@ impl State {
         let requests = pending.group.volumes.values().filter(|v| v.volume_type == HOST_VOLUME);
         requests.into_iter().find_map(|request| {
             let name = request.source_of(alloc_index(pending.name));
-            let reason = self.request_obstacle(pending, request, &name, node, &others)?;
+            let reason = self.request_filter_reason(pending, request, &name, node, &others)?;
             Some(format!("missing host volume {name:?}{reason}"))
         })
     }
 
-    fn request_obstacle(
+    fn request_filter_reason(
         &self,
         pending: PendingAlloc<'_>,
         request: &VolumeRequest,

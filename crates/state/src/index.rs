@@ -148,7 +148,7 @@ fn edit<K: Ord + Clone, V: IndexEntry>(map: &mut OrdMap<K, Arc<V>>, key: K, chan
 }
 
 /// Adds the ID of an inserted row, or removes the ID of a deleted one.
-fn track<I: Ord + Clone>(ids: &mut OrdSet<I>, old: Option<&I>, new: Option<&I>) {
+fn track_id<I: Ord + Clone>(ids: &mut OrdSet<I>, old: Option<&I>, new: Option<&I>) {
     match (old, new) {
         (None, Some(id)) => _ = ids.insert(id.clone()),
         (Some(id), None) => _ = ids.remove(id),

@@ -49,7 +49,7 @@ fn put<const N: usize>(into: &mut Vec<u8>, marker: u8, number: [u8; N]) {
     into.extend_from_slice(&number);
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
+#[allow(clippy::cast_possible_truncation, reason = "each match arm's range guarantees that the value fits")]
 fn put_count(into: &mut Vec<u8>, (fix, marker16, marker32): Container, count: usize) {
     match count {
         0..16 => into.push(fix | count as u8),
@@ -58,7 +58,7 @@ fn put_count(into: &mut Vec<u8>, (fix, marker16, marker32): Container, count: us
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
+#[allow(clippy::cast_possible_truncation, reason = "each match arm's range guarantees that the value fits")]
 fn put_unsigned(into: &mut Vec<u8>, n: u64) {
     match n {
         0..0x80 => into.push(n as u8),
@@ -69,7 +69,7 @@ fn put_unsigned(into: &mut Vec<u8>, n: u64) {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "each branch says that it fits")]
+#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "each match arm's range guarantees that the value fits")]
 fn put_signed(into: &mut Vec<u8>, n: i64) {
     match n {
         0.. => put_unsigned(into, n as u64),
@@ -81,7 +81,7 @@ fn put_signed(into: &mut Vec<u8>, n: i64) {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
+#[allow(clippy::cast_possible_truncation, reason = "each match arm's range guarantees that the value fits")]
 fn put_str(into: &mut Vec<u8>, text: &str) {
     match text.len() {
         length @ 0..32 => into.push(0xa0 | length as u8),
@@ -92,7 +92,7 @@ fn put_str(into: &mut Vec<u8>, text: &str) {
     into.extend_from_slice(text.as_bytes());
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
+#[allow(clippy::cast_possible_truncation, reason = "each match arm's range guarantees that the value fits")]
 fn put_bytes(into: &mut Vec<u8>, bytes: &[u8]) {
     match bytes.len() {
         length @ 0..0x100 => put(into, 0xc4, [length as u8]),
@@ -390,7 +390,7 @@ mod tests {
         rmp_serde::to_vec_named(value).unwrap()
     }
 
-    fn all(n: i64, text: &str, depth: u8) -> AllTypes {
+    fn sample(n: i64, text: &str, depth: u8) -> AllTypes {
         let kinds = || vec![Kind::Unit, Kind::New(0), Kind::Pair(0, text.to_owned()), Kind::Named { zero: 0, text: String::new() }];
         let times = usize::try_from(n.rem_euclid(20)).unwrap();
         AllTypes {
@@ -403,7 +403,7 @@ mod tests {
             letter: 'ä',
             text: text.repeat(times),
             maybe: (n % 3 == 0).then_some(0),
-            list: if depth > 0 { vec![all(n / 2, text, depth - 1), AllTypes::default()] } else { Vec::new() },
+            list: if depth > 0 { vec![sample(n / 2, text, depth - 1), AllTypes::default()] } else { Vec::new() },
             map: (0..n.rem_euclid(20)).map(|i| (format!("{text}{i}"), i)).collect(),
             kinds: kinds(),
             inner: (depth > 0).then(Box::default),
@@ -414,13 +414,13 @@ mod tests {
     proptest! {
         #[test]
         fn output_matches_rmp_serde(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
-            let value = all(n >> shift, &text, 2);
+            let value = sample(n >> shift, &text, 2);
             prop_assert_eq!(packed(&value), packed_by_rmp(&value));
         }
 
         #[test]
         fn compact_value_round_trips(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
-            let mut value = all(n >> shift, &text, 2);
+            let mut value = sample(n >> shift, &text, 2);
             let mut bytes = Vec::new();
             value.left = "behind".to_owned();
             pack_compact(&value, "left", &mut bytes);

@@ -142,8 +142,9 @@ impl State {
     pub(crate) fn overlapping_replacement(&self, old: &Allocation) -> Option<&Allocation> {
         let key = old.job_key();
         let newer = self.allocs_of_job(&key).filter(|a| a.create_index > old.create_index && a.name == old.name && !a.is_canary());
-        let open = newer.filter(|a| a.next_allocation.is_empty() && (!a.is_terminal() || a.client_status == AllocClientStatus::Failed));
-        open.max_by_key(|a| a.create_index).filter(|_| self.cluster_version() >= ROLLOUTS && !old.is_canary()).map(|alloc| &**alloc)
+        let candidates =
+            newer.filter(|a| a.next_allocation.is_empty() && (!a.is_terminal() || a.client_status == AllocClientStatus::Failed));
+        candidates.max_by_key(|a| a.create_index).filter(|_| self.cluster_version() >= ROLLOUTS && !old.is_canary()).map(|alloc| &**alloc)
     }
 
     /// Whether the replacement that was started while `old` kept running is healthy, so that `old` can stop.

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_gets_everything_once_and_then_only_changes() {
+    fn feed_sends_full_catalog_once_then_only_changes() {
         let mut state = State::default();
         (0..10_000).for_each(|n| put(&mut state, n, 1));
         let mut feed = ServiceFeed::new("n".into(), None);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_does_not_walk_the_catalog() {
+    fn update_does_not_scan_the_catalog() {
         let fastest = |services: u32| {
             let (mut state, mut feed) = (State::default(), ServiceFeed::new("n".into(), None));
             (0..services).for_each(|n| put(&mut state, n, 0));

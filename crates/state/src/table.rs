@@ -101,8 +101,8 @@ struct Hashed<V> {
 
 /// Rows are compared by their digests.
 impl<V> PartialEq for Hashed<V> {
-    fn eq(&self, digest_after: &Self) -> bool {
-        self.digest == digest_after.digest
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest
     }
 }
 

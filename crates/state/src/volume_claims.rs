@@ -31,7 +31,7 @@ pub struct DataLocation<'a> {
     /// The node that has the data. The node may no longer exist.
     pub node: &'a NodeId,
     /// Whether the allocation must run on that node. Otherwise the node is only preferred.
-    pub is_binding: bool,
+    pub is_required: bool,
 }
 
 impl State {
@@ -66,13 +66,13 @@ impl State {
             Mobility::OnNodeLoss => self.node(node).is_some_and(|node| !node.status.is_unreachable()),
             Mobility::Free => false,
         };
-        Some(DataLocation { volume, claim, node, is_binding: must_stay && own.is_some() && !claim.released })
+        Some(DataLocation { volume, claim, node, is_required: must_stay && own.is_some() && !claim.released })
     }
 
     /// Whether a claim keeps the replacement of `alloc` on its node.
     pub(crate) fn is_pinned(&self, alloc: &Allocation) -> bool {
         let Some(job) = self.job(&alloc.job_key()) else { return false };
         let locations = job.group(&alloc.task_group).map(|group| self.data_locations(PendingAlloc { job, group, name: &alloc.name }));
-        locations.into_iter().flatten().any(|location| location.is_binding && *location.node == alloc.node_id)
+        locations.into_iter().flatten().any(|location| location.is_required && *location.node == alloc.node_id)
     }
 }

@@ -198,8 +198,8 @@ impl Disk {
 
     /// A disk with this content.
     pub fn with_content(content: Vec<u8>, fault: Fault) -> Self {
-        let bytes = FileState { durable: content.clone(), current: content, ..FileState::default() };
-        Self { inner: Arc::new(Mutex::new((FaultInjector::new(fault), bytes))) }
+        let file = FileState { durable: content.clone(), current: content, ..FileState::default() };
+        Self { inner: Arc::new(Mutex::new((FaultInjector::new(fault), file))) }
     }
 
     /// The content after a crash. `rng` decides whether each unsynced write is kept, lost or torn.
@@ -405,9 +405,9 @@ impl Directory for Dir {
         let mut state = self.lock();
         state.injector.step(Operation::Write)?;
         let id = state.files.keys().next_back().map_or(0, |id| id + 1);
-        let mut bytes = FileState::default();
-        bytes.change(Change::Write { offset: 0, data: parts.concat() });
-        state.files.insert(id, bytes);
+        let mut file = FileState::default();
+        file.change(Change::Write { offset: 0, data: parts.concat() });
+        state.files.insert(id, file);
         state.change_names(vec![(name.to_owned(), Some(id))]);
         Ok(())
     }
@@ -416,12 +416,12 @@ impl Directory for Dir {
         let mut state = self.lock();
         let outcome = state.injector.step(Operation::Sync)?;
         let id = state.id(name)?;
-        let Some(bytes) = state.files.get_mut(&id) else { return Err(io::ErrorKind::NotFound.into()) };
+        let Some(file) = state.files.get_mut(&id) else { return Err(io::ErrorKind::NotFound.into()) };
         match outcome {
-            Outcome::Proceed => bytes.sync(),
+            Outcome::Proceed => file.sync(),
             Outcome::SyncLost => {
-                let lost = std::mem::take(&mut bytes.pending);
-                bytes.abandoned.extend(lost);
+                let lost = std::mem::take(&mut file.pending);
+                file.abandoned.extend(lost);
                 return Err(io::Error::other("input/output error while syncing"));
             }
         }

@@ -6,7 +6,7 @@
 //! | [`log`] | [`LogStore`]: the Raft log, the vote, and the committed and purged positions | `server/raft.redb` |
 //! | [`snapshot`] | [`SnapshotStore`]: the two newest state snapshots | `server/snapshots/<index>-<term>.snap` |
 //! | [`local`] | [`LocalState`]: client state that persists across restarts | `client/state.redb` |
-//! | [`injected`] | injected bugs for testing the simulation | |
+//! | [`fault_injection`] | injected bugs for testing the simulation | |
 //! | [`fake_disk`] | an in-memory disk and directory with fault injection | |
 //!
 //! | thread | input | output |
@@ -22,8 +22,8 @@
 
 pub mod data_dir;
 pub mod fake_disk;
+pub mod fault_injection;
 mod frame;
-pub mod injected;
 pub mod local;
 pub mod log;
 mod panics;

@@ -522,8 +522,8 @@ impl AllocMachine {
 
     fn restart_scope(&self, restarted: &[String]) -> RestartScope {
         let mut serving = self.order.main_tasks(&self.tasks).filter(|(_, task)| task.is_running()).peekable();
-        let is_whole = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
-        if is_whole { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
+        let is_whole_group = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
+        if is_whole_group { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
     }
 
     fn add_event(&mut self, task: &str, event: TaskEvent) {
@@ -534,7 +534,7 @@ impl AllocMachine {
 
     /// Applies an in-place update of the job.
     fn update(&mut self, alloc: &Allocation, now: Timestamp) {
-        if self.health_tracker.as_ref().is_none_or(|w| !w.is_for(alloc)) {
+        if self.health_tracker.as_ref().is_none_or(|tracker| !tracker.is_for(alloc)) {
             self.health_tracker = HealthTracker::new(alloc, now);
         }
         let Some((_, group)) = job_and_group(alloc) else { return };
@@ -566,13 +566,13 @@ impl AllocMachine {
             if let Some(cause) = self.cause().or_else(|| self.timeout_cause(now)) {
                 self.start_shutdown(cause, now);
             }
-            actions.extend(if self.shutdown.is_some() { self.continue_shutdown(now) } else { self.open_gates(now) });
+            actions.extend(if self.shutdown.is_some() { self.continue_shutdown(now) } else { self.start_ready_tasks(now) });
         }
         let health_state = self.health_state();
         let was_undecided = self.health().is_none();
-        actions.extend(self.health_tracker.as_mut().and_then(|w| w.observe(health_state, now)).map(Action::WakeAt));
+        actions.extend(self.health_tracker.as_mut().and_then(|tracker| tracker.observe(health_state, now)).map(Action::WakeAt));
         if was_undecided && health_state == HealthState::Pending && self.health().is_some_and(|health| health.healthy == Some(false)) {
-            self.note_unhealthy(now);
+            self.record_unhealthy_reason(now);
         }
         if self.tasks.values().all(TaskMachine::is_dead) && !matches!(self.phase, Phase::CleaningUp | Phase::Finished) {
             self.phase = Phase::CleaningUp;
@@ -582,7 +582,7 @@ impl AllocMachine {
     }
 
     /// Records in the task events why the allocation was not healthy by its deadline. Nothing else reports the reason.
-    fn note_unhealthy(&mut self, now: Timestamp) {
+    fn record_unhealthy_reason(&mut self, now: Timestamp) {
         let pending = self
             .tasks
             .iter()
@@ -604,11 +604,11 @@ impl AllocMachine {
     }
 
     fn ignores_checks(&self) -> bool {
-        self.health_tracker.as_ref().is_some_and(|w| !w.uses_checks())
+        self.health_tracker.as_ref().is_some_and(|tracker| !tracker.uses_checks())
     }
 
     /// Starts the tasks whose gates are open.
-    fn open_gates(&mut self, now: Timestamp) -> Vec<Action> {
+    fn start_ready_tasks(&mut self, now: Timestamp) -> Vec<Action> {
         if self.phase != Phase::Running {
             return Vec::new();
         }

@@ -53,7 +53,7 @@ struct TrackedCheck {
     /// A truncated summary of the result that led to the status.
     reason: String,
     /// Whether the check is inactive.
-    is_idle: bool,
+    is_inactive: bool,
     /// The length of the current streak of critical results, or of non-critical ones.
     streak: i64,
     /// The start of the current run of passing results.
@@ -64,7 +64,7 @@ struct TrackedCheck {
 
 impl TrackedCheck {
     fn new(check: Arc<Check>) -> Self {
-        Self { check, last: None, status: None, reason: String::new(), is_idle: false, streak: 0, passing_since: None, failures: 0 }
+        Self { check, last: None, status: None, reason: String::new(), is_inactive: false, streak: 0, passing_since: None, failures: 0 }
     }
 
     /// Applies the thresholds to a result.
@@ -128,7 +128,7 @@ impl Checks {
         for tracked in &mut new.0 {
             match self.0.iter().find(|old| old.check.id == tracked.check.id) {
                 Some(old) if old.check == tracked.check => *tracked = old.clone(),
-                Some(old) => (tracked.status, tracked.reason, tracked.is_idle) = (old.status, old.reason.clone(), old.is_idle),
+                Some(old) => (tracked.status, tracked.reason, tracked.is_inactive) = (old.status, old.reason.clone(), old.is_inactive),
                 None => {}
             }
         }
@@ -137,7 +137,7 @@ impl Checks {
 
     /// Restores the statuses that the agent reported before it restarted.
     pub(crate) fn restore(&mut self, saved: &CheckStates) {
-        for tracked in self.0.iter_mut().filter(|w| w.status.is_none()) {
+        for tracked in self.0.iter_mut().filter(|entry| entry.status.is_none()) {
             if let Some(state) = saved.get(&tracked.check.id) {
                 (tracked.status, tracked.reason) = (Some(state.status), state.output.clone());
             }
@@ -148,8 +148,9 @@ impl Checks {
     pub(crate) fn sync_active(&mut self, is_active: impl Fn(&Check) -> bool) {
         for tracked in &mut self.0 {
             if !is_active(&tracked.check) {
-                *tracked = TrackedCheck { status: Some(CheckStatus::Critical), is_idle: true, ..TrackedCheck::new(tracked.check.clone()) };
-            } else if std::mem::take(&mut tracked.is_idle) {
+                *tracked =
+                    TrackedCheck { status: Some(CheckStatus::Critical), is_inactive: true, ..TrackedCheck::new(tracked.check.clone()) };
+            } else if std::mem::take(&mut tracked.is_inactive) {
                 tracked.status = Some(tracked.check.check.initial());
             }
         }
@@ -157,9 +158,9 @@ impl Checks {
 
     /// The states that are reported to the servers.
     pub(crate) fn states(&self) -> CheckStates {
-        let state = |w: &TrackedCheck| {
-            let (name, service) = (w.check.check.name.clone(), w.check.service.name.clone());
-            Some((w.check.id.clone(), CheckState { name, service, status: w.status?, output: w.reason.clone() }))
+        let state = |entry: &TrackedCheck| {
+            let (name, service) = (entry.check.check.name.clone(), entry.check.service.name.clone());
+            Some((entry.check.id.clone(), CheckState { name, service, status: entry.status?, output: entry.reason.clone() }))
         };
         self.0.iter().filter_map(state).collect()
     }
@@ -167,7 +168,7 @@ impl Checks {
     /// Records a result. `running_since` is when the checked tasks started. Returns the reason to restart them, if `check_restart`
     /// triggers.
     pub(crate) fn record(&mut self, id: &str, result: CheckResult, running_since: Option<Timestamp>) -> Option<String> {
-        let tracked = self.0.iter_mut().find(|w| w.check.id == id)?;
+        let tracked = self.0.iter_mut().find(|entry| entry.check.id == id)?;
         let at = result.at;
         tracked.apply_thresholds(&result);
         let min_status = |ignores_warnings| if ignores_warnings { CheckStatus::Warning } else { CheckStatus::Passing };
@@ -187,12 +188,12 @@ impl Checks {
 
     /// All checks with their results, in the order of the job.
     pub(crate) fn results(&self) -> impl Iterator<Item = (&Arc<Check>, Option<&CheckResult>)> {
-        self.0.iter().map(|w| (&w.check, w.last.as_ref()))
+        self.0.iter().map(|entry| (&entry.check, entry.last.as_ref()))
     }
 
     /// Describes the first check that is not passing.
     pub(crate) fn failing(&self) -> Option<String> {
-        let tracked = self.awaited().find(|w| w.passing_since.is_none())?;
+        let tracked = self.deployment_checks().find(|entry| entry.passing_since.is_none())?;
         let name = format!("check {:?} of service {:?}", tracked.check.check.name, tracked.check.service.name);
         Some(match &tracked.last {
             Some(last) => format!("{name} fails: {}", last.output),
@@ -201,17 +202,17 @@ impl Checks {
     }
 
     pub(crate) fn all_pass(&self) -> bool {
-        self.awaited().all(|w| w.passing_since.is_some())
+        self.deployment_checks().all(|entry| entry.passing_since.is_some())
     }
 
     /// The checks that deployments wait for.
-    fn awaited(&self) -> impl Iterator<Item = &TrackedCheck> {
-        self.0.iter().filter(|w| w.check.check.on_update != "ignore")
+    fn deployment_checks(&self) -> impl Iterator<Item = &TrackedCheck> {
+        self.0.iter().filter(|entry| entry.check.check.on_update != "ignore")
     }
 
     /// The time since which all of a task's checks have been passing, no earlier than `since`; `None` if one is not passing.
     pub(crate) fn passing_since_for(&self, task: &str, since: Timestamp) -> Option<Timestamp> {
-        let task_checks = self.0.iter().filter(|w| w.check.task.as_deref() == Some(task));
-        task_checks.map(|w| w.passing_since).try_fold(since, |all, one| Some(all.max(one?)))
+        let task_checks = self.0.iter().filter(|entry| entry.check.task.as_deref() == Some(task));
+        task_checks.map(|entry| entry.passing_since).try_fold(since, |all, one| Some(all.max(one?)))
     }
 }

@@ -67,8 +67,8 @@ fn sanitize(name: &str) -> String {
 
 /// The name under which Nomad exports a variable. Nomad sanitizes only names with these prefixes, and keeps their dots.
 fn nomad_name(name: &str) -> String {
-    const CLEANED: [&str; 5] = ["NOMAD_ADDR_", "NOMAD_IP_", "NOMAD_PORT_", "NOMAD_HOST_PORT_", "NOMAD_META_"];
-    if !CLEANED.iter().any(|prefix| name.starts_with(prefix)) {
+    const SANITIZED_PREFIXES: [&str; 5] = ["NOMAD_ADDR_", "NOMAD_IP_", "NOMAD_PORT_", "NOMAD_HOST_PORT_", "NOMAD_META_"];
+    if !SANITIZED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
         return name.replace(['=', '\0'], "_");
     }
     name.bytes().map(|b| if b.is_ascii_alphanumeric() || b == b'.' { char::from(b) } else { '_' }).collect()
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn host_mode_exports_to_but_maps_nothing() {
+    fn host_mode_exports_to_port_without_mapping_it() {
         let e = env("host");
         assert_eq!(e.vars()["NOMAD_ADDR_web_ui"], "10.0.0.1:20001");
         assert!(!e.vars().contains_key("NOMAD_ALLOC_ADDR_web_ui"));

@@ -71,7 +71,7 @@ pub(crate) fn service(args: &[Value]) -> FuncResult {
     }
     instances.retain(|instance| selector.matches(instance));
     instances.sort_by(|a, b| (&a.node_name, &a.id).cmp(&(&b.node_name, &b.id)));
-    Ok(Value::Array(instances.iter().map(describe).collect()))
+    Ok(Value::Array(instances.iter().map(instance_value).collect()))
 }
 
 /// `services`: the names of all services, with their tags.
@@ -93,7 +93,7 @@ fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
     map(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-fn describe(s: &ServiceRegistration) -> Value {
+fn instance_value(s: &ServiceRegistration) -> Value {
     let weights = s.effective_weights();
     let tagged = |(name, host, port)| (name, object([("Address", Value::from(host)), ("Port", Value::from(port))]));
     object([

@@ -2,7 +2,7 @@
 
 use crate::{
     bytes::escaped_byte,
-    items::{METADATA, unwrap},
+    items::{METADATA, unwrap_item},
     lookup::{expect_args, fail, map, string_arg},
     numbers::{as_integer, float},
 };
@@ -21,10 +21,10 @@ fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Valu
 }
 
 fn has_element(name: &str, args: &[Value], container: usize, needle: &Value) -> Result<bool, FuncError> {
-    match args.get(container).map(unwrap) {
+    match args.get(container).map(unwrap_item) {
         Some(Value::String(s)) => Ok(s.contains(&string_arg(name, std::slice::from_ref(needle), 0)?)),
-        Some(Value::Map(m) | Value::Object(m)) => Ok(m.values().any(|v| unwrap(v) == unwrap(needle))),
-        Some(Value::Array(items)) => Ok(items.iter().any(|v| unwrap(v) == unwrap(needle))),
+        Some(Value::Map(m) | Value::Object(m)) => Ok(m.values().any(|v| unwrap_item(v) == unwrap_item(needle))),
+        Some(Value::Array(items)) => Ok(items.iter().any(|v| unwrap_item(v) == unwrap_item(needle))),
         _ => Ok(false),
     }
 }
@@ -132,7 +132,7 @@ pub(crate) fn explode(args: &[Value]) -> FuncResult {
 
 /// Replaces variable items with their string values. Items are represented as objects, and would otherwise be merged as maps.
 fn without_items(value: &Value) -> Value {
-    match unwrap(value) {
+    match unwrap_item(value) {
         Value::Map(entries) | Value::Object(entries) => {
             map(entries.iter().map(|(key, value)| (key.clone(), without_items(value))).collect())
         }
@@ -213,7 +213,7 @@ fn merge(into: &mut HashMap<String, Value>, from: HashMap<String, Value>, overri
 }
 
 pub(crate) fn is_empty(value: &Value) -> bool {
-    match unwrap(value) {
+    match unwrap_item(value) {
         Value::NoValue | Value::Nil | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
@@ -225,7 +225,7 @@ pub(crate) fn is_empty(value: &Value) -> bool {
 
 fn to_json(value: &Value) -> Result<serde_json::Value, FuncError> {
     use serde_json::Value as Json;
-    Ok(match unwrap(value) {
+    Ok(match unwrap_item(value) {
         Value::NoValue | Value::Nil => Json::Null,
         Value::Bool(b) => Json::Bool(*b),
         Value::String(s) => Json::String(s.clone()),

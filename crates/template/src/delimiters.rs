@@ -12,7 +12,7 @@ pub(crate) fn normalise(source: &str, delimiters: &Delimiters) -> String {
     let mut out = String::with_capacity(source.len());
     let mut rest = source;
     while let Some((text, after)) = rest.split_once(left) {
-        out.push_str(&literal(text));
+        out.push_str(&escape_braces(text));
         let Some((action, tail)) = after.split_once(right) else {
             // An unclosed action: let the engine report it.
             out.push_str("{{");
@@ -24,10 +24,10 @@ pub(crate) fn normalise(source: &str, delimiters: &Delimiters) -> String {
         out.push_str("}}");
         rest = tail;
     }
-    out.push_str(&literal(rest));
+    out.push_str(&escape_braces(rest));
     out
 }
 
-fn literal(text: &str) -> String {
+fn escape_braces(text: &str) -> String {
     text.replace("{{", "{{ \"{{\" }}")
 }

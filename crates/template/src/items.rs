@@ -48,7 +48,7 @@ pub(crate) fn metadata(path: &str, variable: &VariableItems) -> Value {
     object(common_fields(path, variable).into_iter().chain([(METADATA, Value::Nil)]))
 }
 
-fn marked<'a>(value: &'a Value, mark: &str) -> Option<&'a Fields> {
+fn fields_if_marked<'a>(value: &'a Value, mark: &str) -> Option<&'a Fields> {
     match value {
         Value::Object(fields) if fields.contains_key(mark) => Some(fields),
         _ => None,
@@ -56,24 +56,24 @@ fn marked<'a>(value: &'a Value, mark: &str) -> Option<&'a Fields> {
 }
 
 /// Returns an item's value, or any other value unchanged.
-pub(crate) fn unwrap(value: &Value) -> &Value {
-    marked(value, ITEM).and_then(|item| item.get("Value")).unwrap_or(value)
+pub(crate) fn unwrap_item(value: &Value) -> &Value {
+    fields_if_marked(value, ITEM).and_then(|item| item.get("Value")).unwrap_or(value)
 }
 
 /// The string that an item or metadata prints as.
 pub(crate) fn as_printed(value: &Value) -> Option<&Value> {
-    marked(value, ITEM).and_then(|item| item.get("Value")).or_else(|| marked(value, METADATA)?.get("Path"))
+    fields_if_marked(value, ITEM).and_then(|item| item.get("Value")).or_else(|| fields_if_marked(value, METADATA)?.get("Path"))
 }
 
 /// Returns the item with the smallest key, if the map holds only items.
-fn any_item(entries: &Fields) -> Option<&Fields> {
-    let all_items = entries.values().all(|value| marked(value, ITEM).is_some());
-    marked(entries.iter().take_while(|_| all_items).min_by_key(|(key, _)| *key)?.1, ITEM)
+fn first_item(entries: &Fields) -> Option<&Fields> {
+    let all_items = entries.values().all(|value| fields_if_marked(value, ITEM).is_some());
+    fields_if_marked(entries.iter().take_while(|_| all_items).min_by_key(|(key, _)| *key)?.1, ITEM)
 }
 
 /// The value of a missing key in a map of items.
 pub(crate) fn zero_value(entries: &Fields) -> Option<Value> {
-    any_item(entries).map(|_| item("", "", ""))
+    first_item(entries).map(|_| item("", "", ""))
 }
 
 /// Evaluates `receiver.name` for a receiver of any type.
@@ -94,10 +94,10 @@ pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
 fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
     let list = |build: fn(Value, Value) -> Value| {
         let sorted: BTreeMap<_, _> = fields.iter().collect();
-        any_item(fields).map(|_| Value::Array(sorted.into_iter().map(|(key, item)| build(key.into(), plain(item))).collect()))
+        first_item(fields).map(|_| Value::Array(sorted.into_iter().map(|(key, item)| build(key.into(), plain(item))).collect()))
     };
     let parent = || {
-        let path = marked(receiver, ITEM).or_else(|| any_item(fields))?.get(ITEM)?.to_string();
+        let path = fields_if_marked(receiver, ITEM).or_else(|| first_item(fields))?.get(ITEM)?.to_string();
         previously_read_variable(&path).map(|variable| (path, variable))
     };
     match name {
@@ -105,7 +105,7 @@ fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
         "Keys" => list(|key, _| key),
         "Values" => list(|_, value| value),
         "Tuples" => list(|key, value| object([("K", key), ("V", value)])),
-        "ItemsMap" => any_item(fields).map(|_| map(fields.iter().map(|(key, item)| (key.clone(), plain(item))).collect())),
+        "ItemsMap" => first_item(fields).map(|_| map(fields.iter().map(|(key, item)| (key.clone(), plain(item))).collect())),
         "Metadata" => parent().map(|(path, variable)| metadata(&path, &variable)).or_else(|| match fields.get("Items")? {
             // The receiver is the result of `.Parent`, so look the method up on its items.
             items @ (Value::Map(entries) | Value::Object(entries)) => method(items, entries, name),

@@ -224,19 +224,19 @@ pub(crate) fn nomad_var_exists(args: &[Value]) -> FuncResult {
 
 /// `nomadVarList [PREFIX]`: the variables with this prefix that the task may list.
 pub(crate) fn nomad_var_list(args: &[Value]) -> FuncResult {
-    Ok(Value::Array(list("nomadVarList", args)?.1))
+    Ok(Value::Array(list_variables("nomadVarList", args)?.1))
 }
 
 /// Like `nomadVarList`, but rendering waits while the list is empty.
 pub(crate) fn nomad_var_list_safe(args: &[Value]) -> FuncResult {
-    let (dependency, found) = list("nomadVarListSafe", args)?;
+    let (dependency, found) = list_variables("nomadVarListSafe", args)?;
     if found.is_empty() {
         mark_missing(dependency);
     }
     Ok(Value::Array(found))
 }
 
-fn list(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncError> {
+fn list_variables(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncError> {
     expect_args_between(name, args, 0, 1)?;
     let dependency = Dependency::Variables(variable_name(name, args)?);
     let found = match lookup(dependency.clone()) {
@@ -266,7 +266,7 @@ pub(crate) fn nomad_service(args: &[Value]) -> FuncResult {
         _ => return Ok(Value::Array(Vec::new())),
     };
     let chosen = choice.map_or_else(|| instances.iter().collect(), |(count, key)| choose(&instances, count, &key));
-    Ok(Value::Array(chosen.into_iter().map(instance).collect()))
+    Ok(Value::Array(chosen.into_iter().map(instance_value).collect()))
 }
 
 /// Rendezvous hashing: the `count` instances with the highest hash of `key` and instance ID. Adding or removing an instance does not
@@ -284,7 +284,7 @@ pub(crate) fn tags(tags: &[String]) -> Value {
     Value::Array(sorted.into_iter().map(Value::from).collect())
 }
 
-fn instance(s: &ServiceRegistration) -> Value {
+fn instance_value(s: &ServiceRegistration) -> Value {
     let fields = [
         ("ID", Value::from(&s.id)),
         ("Name", Value::from(&s.service_name)),

@@ -103,7 +103,7 @@ fn argument_equal_to(result: Value, args: &[Value]) -> Value {
 /// `loop END` or `loop START END`: the integers from START (default zero) up to but excluding END.
 pub(crate) fn loop_range(args: &[Value]) -> FuncResult {
     expect_args_between("loop", args, 1, 2)?;
-    let bound = |index: usize| match args.get(index).map(crate::items::unwrap) {
+    let bound = |index: usize| match args.get(index).map(crate::items::unwrap_item) {
         Some(digits @ Value::String(_)) => integer_arg("loop", &[parse_int(std::slice::from_ref(digits))?], 0),
         _ => integer_arg("loop", args, index),
     };

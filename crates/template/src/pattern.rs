@@ -60,10 +60,10 @@ fn escape(rest: &mut &str) -> String {
         's' | 'S' => set(r"\t\n\f\r\x20"),
         'w' | 'W' => set("0-9A-Za-z_"),
         'b' | 'B' => format!("(?-u:\\{c})"),
-        'p' | 'P' if take(rest, "{^") => set(&format!("\\P{{{}", through_brace(rest))),
-        'p' | 'P' if rest.starts_with('{') => set(&format!("\\p{}", through_brace(rest))),
+        'p' | 'P' if take(rest, "{^") => set(&format!("\\P{{{}", take_through_brace(rest))),
+        'p' | 'P' if rest.starts_with('{') => set(&format!("\\p{}", take_through_brace(rest))),
         'p' | 'P' => set(&format!("\\p{}", take_while(rest, 1, |_| true))),
-        'x' | 'u' if rest.starts_with('{') => format!("\\{c}{}", through_brace(rest)),
+        'x' | 'u' if rest.starts_with('{') => format!("\\{c}{}", take_through_brace(rest)),
         'x' => format!("\\x{}", take_while(rest, 2, |_| true)),
         '0'..='7' if c == '0' || rest.starts_with(|c| is_octal(&c)) => {
             let digits = format!("{c}{}", take_while(rest, 2, is_octal));
@@ -74,7 +74,7 @@ fn escape(rest: &mut &str) -> String {
     }
 }
 
-fn through_brace(rest: &mut &str) -> String {
+fn take_through_brace(rest: &mut &str) -> String {
     let mut text = take_while(rest, usize::MAX, |c| *c != '}');
     text.extend(next(rest));
     text
@@ -83,11 +83,11 @@ fn through_brace(rest: &mut &str) -> String {
 /// Translates the character class after an opening bracket.
 fn class(rest: &mut &str, out: &mut String) {
     out.push_str(if take(rest, "^") { "[^" } else { "[" });
-    while let Some(low) = member(rest) {
+    while let Some(low) = class_member(rest) {
         out.push_str(&low);
         if !low.starts_with('[') && !rest.starts_with("-]") && take(rest, "-") {
             out.push('-');
-            out.extend(member(rest));
+            out.extend(class_member(rest));
         }
         if take(rest, "]") {
             return out.push(']');
@@ -95,7 +95,7 @@ fn class(rest: &mut &str, out: &mut String) {
     }
 }
 
-fn member(rest: &mut &str) -> Option<String> {
+fn class_member(rest: &mut &str) -> Option<String> {
     let mut ahead = *rest;
     if take(&mut ahead, "[:") {
         let name = take_while(&mut ahead, usize::MAX, |c| c.is_ascii_lowercase() || *c == '^');

@@ -24,13 +24,13 @@ pub(crate) struct Rewritten {
     blocks: Vec<usize>,
     /// Whether field accesses are rewritten to `_field`. It copies its receiver, so it is used only in templates that call `nomadVar*` or
     /// `splitToMap`, which return maps of items.
-    hooks_fields: bool,
+    rewrite_fields: bool,
 }
 
 impl Rewritten {
     pub(crate) fn new(source: &str) -> Result<Self, String> {
-        let hooks_fields = source.contains("nomadVar") || source.contains("splitToMap");
-        let mut out = Self { text: String::new(), source: source.to_owned(), origins: Vec::new(), blocks: Vec::new(), hooks_fields };
+        let rewrite_fields = source.contains("nomadVar") || source.contains("splitToMap");
+        let mut out = Self { text: String::new(), source: source.to_owned(), origins: Vec::new(), blocks: Vec::new(), rewrite_fields };
         let mut rest = source;
         while let Some(start) = rest.find("{{") {
             out.text += take(&mut rest, start);
@@ -102,29 +102,31 @@ impl Rewritten {
                 }
                 // Leave a field that is called with arguments unchanged, so that the engine rejects it.
                 let is_called = index == 0 && (is_piped || operands > 1);
-                self.token(token, self.hooks_fields && !is_called);
+                self.token(token, self.rewrite_fields && !is_called);
                 self.text += if is_tested { ")" } else { "" };
                 is_piped = token.text == "|";
             }
         }
     }
 
-    fn token(&mut self, token: &Token<'_>, hooks_fields: bool) {
+    fn token(&mut self, token: &Token<'_>, rewrite_fields: bool) {
         self.origins.push((self.text.len(), token.remaining));
-        let hooked = |chain: &str| hooks_fields && chain.split('.').all(is_name);
+        let should_rewrite = |chain: &str| rewrite_fields && chain.split('.').all(is_name);
         let text = match (&token.kind, token.text.split_once('.')) {
             (Kind::Group(inner, chain), _) => {
                 self.text.push('(');
                 self.pipeline(inner);
-                match chain.strip_prefix('.').filter(|chain| hooked(chain) && is_complete(inner)) {
+                match chain.strip_prefix('.').filter(|chain| should_rewrite(chain) && is_complete(inner)) {
                     Some(chain) => format!(" | _field \"{chain}\")"),
                     None => format!("){chain}"),
                 }
             }
             (Kind::Literal(value), _) => literal(token.text, value),
             _ if is_float(token.text) => format!("(_float {})", token.text),
-            (_, Some(("", chain))) if hooked(chain) => format!("(_field \"{chain}\" .)"),
-            (_, Some((variable, chain))) if variable.starts_with('$') && hooked(chain) => format!("(_field \"{chain}\" {variable})"),
+            (_, Some(("", chain))) if should_rewrite(chain) => format!("(_field \"{chain}\" .)"),
+            (_, Some((variable, chain))) if variable.starts_with('$') && should_rewrite(chain) => {
+                format!("(_field \"{chain}\" {variable})")
+            }
             _ => token.text.to_owned(),
         };
         self.text += &text;

@@ -183,7 +183,7 @@ fn entry(name: &str, args: &[Value]) -> Result<Option<Value>, FuncError> {
 }
 
 fn to_int(value: &Value) -> i64 {
-    match crate::items::unwrap(value) {
+    match crate::items::unwrap_item(value) {
         #[expect(clippy::cast_possible_truncation, reason = "truncates like Go, and saturates on overflow")]
         Value::Number(n) => n.as_i64().or_else(|| n.as_f64().map(|f| f as i64)).unwrap_or_default(),
         Value::String(s) => go_integer(s).unwrap_or_default(),

@@ -298,9 +298,9 @@ fn files_are_read() {
 }
 
 #[test]
-fn other_delimiters_leave_braces_alone() {
-    let style = RenderOptions { delimiters: Delimiters { left: "[[".to_owned(), right: "]]".to_owned() }, ..RenderOptions::default() };
-    let rendered = render("{{ x }} [[ env \"NAME\" ]] {{", &style, &values()).unwrap();
+fn custom_delimiters_leave_braces_literal() {
+    let options = RenderOptions { delimiters: Delimiters { left: "[[".to_owned(), right: "]]".to_owned() }, ..RenderOptions::default() };
+    let rendered = render("{{ x }} [[ env \"NAME\" ]] {{", &options, &values()).unwrap();
     assert_eq!(rendered.text.as_deref(), Some("{{ x }} floe {{"));
 }
 

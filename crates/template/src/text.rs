@@ -101,7 +101,7 @@ pub(crate) fn replace_all(args: &[Value]) -> FuncResult {
     Ok(Value::from(subject.replace(&old, &new)))
 }
 
-fn pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
+fn compile_pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
     let built = regex::RegexBuilder::new(&crate::pattern::translate(source)).size_limit(MAX_PATTERN_BYTES).build();
     built.or_else(|e| {
         let detail = if has_read_secrets() { String::new() } else { format!(": {e}") };
@@ -112,14 +112,15 @@ fn pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
 /// `regexMatch PATTERN TEXT`.
 pub(crate) fn regex_match(args: &[Value]) -> FuncResult {
     expect_args("regexMatch", args, 2)?;
-    Ok(Value::from(pattern("regexMatch", &string_arg("regexMatch", args, 0)?)?.is_match(&string_arg("regexMatch", args, 1)?)))
+    Ok(Value::from(compile_pattern("regexMatch", &string_arg("regexMatch", args, 0)?)?.is_match(&string_arg("regexMatch", args, 1)?)))
 }
 
 /// `regexReplaceAll PATTERN NEW TEXT`; `$1` in the new text is what the first group matched.
 pub(crate) fn regex_replace_all(args: &[Value]) -> FuncResult {
     const NAME: &str = "regexReplaceAll";
     expect_args(NAME, args, 3)?;
-    let (pattern, new, subject) = (pattern(NAME, &string_arg(NAME, args, 0)?)?, string_arg(NAME, args, 1)?, string_arg(NAME, args, 2)?);
+    let (pattern, new, subject) =
+        (compile_pattern(NAME, &string_arg(NAME, args, 0)?)?, string_arg(NAME, args, 1)?, string_arg(NAME, args, 2)?);
     let mut out = String::new();
     let mut end = 0;
     for found in pattern.captures_iter(&subject) {

@@ -148,8 +148,8 @@ pub(crate) fn pki_cert(args: &[Value]) -> FuncResult {
         // End each PEM block with a newline, so that blocks can be concatenated.
         for (_, pointer) in FIELDS {
             match response.pointer_mut(pointer) {
-                Some(Json::Array(chain)) => chain.iter_mut().for_each(end_line),
-                Some(pem) => end_line(pem),
+                Some(Json::Array(chain)) => chain.iter_mut().for_each(ensure_trailing_newline),
+                Some(pem) => ensure_trailing_newline(pem),
                 None => {}
             }
         }
@@ -157,7 +157,7 @@ pub(crate) fn pki_cert(args: &[Value]) -> FuncResult {
     }))
 }
 
-fn end_line(pem: &mut Json) {
+fn ensure_trailing_newline(pem: &mut Json) {
     if let Json::String(text) = pem
         && !text.ends_with('\n')
     {

@@ -64,8 +64,8 @@ fn parse(text: &str) -> anyhow::Result<AddressSpec> {
     if let Some((address, bits)) = text.split_once('/').filter(|_| !text.contains("{{")) {
         let (address, bits): (IpAddr, u32) =
             (address.parse().context("is not a CIDR network: write ADDRESS/BITS")?, bits.parse().context("is not a CIDR network")?);
-        if bits > width(address) {
-            bail!("is not a CIDR network: {address} has {} bits", width(address));
+        if bits > bit_width(address) {
+            bail!("is not a CIDR network: {address} has {} bits", bit_width(address));
         }
         return Ok(AddressSpec::Network { address, bits });
     }
@@ -82,7 +82,7 @@ fn parse(text: &str) -> anyhow::Result<AddressSpec> {
     bail!("is not an IP address, nor a network (10.0.0.0/16), nor {{{{ GetInterfaceIP \"NAME\" }}}}")
 }
 
-fn width(address: IpAddr) -> u32 {
+fn bit_width(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
@@ -120,11 +120,11 @@ fn find(spec: &AddressSpec, all: &[(String, IpAddr)]) -> Result<IpAddr, String> 
 }
 
 fn is_in_network(ip: IpAddr, network: IpAddr, bits: u32) -> bool {
-    let number = |ip: IpAddr| match ip {
+    let to_bits = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => u128::from(u32::from(ip)) << 96,
         IpAddr::V6(ip) => u128::from(ip),
     };
-    ip.is_ipv4() == network.is_ipv4() && (bits == 0 || (number(ip) ^ number(network)) >> (128 - bits) == 0)
+    ip.is_ipv4() == network.is_ipv4() && (bits == 0 || (to_bits(ip) ^ to_bits(network)) >> (128 - bits) == 0)
 }
 
 fn is_link_local(ip: IpAddr) -> bool {
@@ -145,7 +145,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn machine() -> Vec<(String, IpAddr)> {
+    fn test_interfaces() -> Vec<(String, IpAddr)> {
         [
             ("lo", "127.0.0.1"),
             ("eth0", "192.0.2.7"),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     fn resolve(text: &str) -> Result<String, String> {
-        find(&parse(text).map_err(|e| format!("{e:#}"))?, &machine()).map(|ip| ip.to_string())
+        find(&parse(text).map_err(|e| format!("{e:#}"))?, &test_interfaces()).map(|ip| ip.to_string())
     }
 
     #[test]
@@ -202,10 +202,10 @@ mod tests {
 
     #[test]
     fn only_the_local_machine_is_inspected() {
-        let at = |machine: Machine, text: &str| machine.address("bind_addr", text);
-        assert_eq!(at(Machine::Local, "127.0.0.0/8").unwrap().to_string(), "127.0.0.1");
-        assert_eq!(at(Machine::Other, "10.77.0.0/16").unwrap(), PLACEHOLDER_IP);
-        let error = format!("{:#}", at(Machine::Other, "nonsense").unwrap_err());
+        let resolve_on = |machine: Machine, text: &str| machine.address("bind_addr", text);
+        assert_eq!(resolve_on(Machine::Local, "127.0.0.0/8").unwrap().to_string(), "127.0.0.1");
+        assert_eq!(resolve_on(Machine::Other, "10.77.0.0/16").unwrap(), PLACEHOLDER_IP);
+        let error = format!("{:#}", resolve_on(Machine::Other, "nonsense").unwrap_err());
         assert!(error.starts_with("bind_addr \"nonsense\": is not an IP address"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ pub(super) const MAX_FILE_DIRS: usize = 64;
 /// Builds the client's artifact settings.
 pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings> {
     let default = ArtifactLimits::default();
-    let time = |name: &str, value: Option<Nanos>, default: Duration| match value {
+    let timeout = |name: &str, value: Option<Nanos>, default: Duration| match value {
         Some(value) if value <= Nanos::ZERO => bail!("client.artifact.{name} must be greater than zero"),
         value => Ok(value.map_or(default, |v| v.to_std())),
     };
@@ -25,9 +25,9 @@ pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings
             .with_context(|| format!("client.artifact.{name} {value:?} must be a size such as \"100GB\", or \"0\" for no limit")),
     };
     let limits = ArtifactLimits {
-        http_read_timeout: time("http_read_timeout", block.http_read_timeout, default.http_read_timeout)?,
-        s3_timeout: time("s3_timeout", block.s3_timeout, default.s3_timeout)?,
-        git_timeout: time("git_timeout", block.git_timeout, default.git_timeout)?,
+        http_read_timeout: timeout("http_read_timeout", block.http_read_timeout, default.http_read_timeout)?,
+        s3_timeout: timeout("s3_timeout", block.s3_timeout, default.s3_timeout)?,
+        git_timeout: timeout("git_timeout", block.git_timeout, default.git_timeout)?,
         http_max_size: size("http_max_size", &block.http_max_size, default.http_max_size)?,
         decompression_file_count_limit: match block.decompression_file_count_limit {
             Some(0) => u64::MAX,

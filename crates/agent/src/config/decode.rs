@@ -50,15 +50,15 @@ impl Findings {
             match wire::from_value::<ConfigFile>(document.clone()) {
                 Ok(decoded) if decoded.unknown.is_empty() => return Some(decoded.value),
                 _ if self.problems.len() >= MAX_PROBLEMS => break,
-                Ok(decoded) => decoded.unknown.iter().try_for_each(|unknown| self.unknown_key(&mut document, unknown))?,
-                Err(error) => self.wrong_type(&mut document, &error)?,
+                Ok(decoded) => decoded.unknown.iter().try_for_each(|unknown| self.handle_unknown_key(&mut document, unknown))?,
+                Err(error) => self.handle_type_error(&mut document, &error)?,
             }
         }
         self.problems.push("too many unknown keys or values of the wrong type; the rest was not checked".to_owned());
         None
     }
 
-    fn unknown_key(&mut self, document: &mut Value, unknown: &str) -> Option<()> {
+    fn handle_unknown_key(&mut self, document: &mut Value, unknown: &str) -> Option<()> {
         let key = unknown.split_once(" (did you").map_or(unknown, |(key, _)| key);
         let value = take(document, key);
         match (snapshot::inline_secret_error(unknown).or_else(|| stores::inline_secret_error(unknown)), &value) {
@@ -81,7 +81,7 @@ impl Findings {
         }
     }
 
-    fn wrong_type(&mut self, document: &mut Value, error: &WireError) -> Option<()> {
+    fn handle_type_error(&mut self, document: &mut Value, error: &WireError) -> Option<()> {
         let key = error.path.split('[').next().unwrap_or_default();
         if self.converted.insert(key.to_owned())
             && let Some(value) = get(document, key)

@@ -34,7 +34,7 @@ pub(super) fn error(mut problems: Vec<String>) -> anyhow::Error {
 /// Returns warnings about settings that are valid but ineffective.
 pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
     let file = &config.file;
-    let joins = || config.retry_join.iter().chain(&file.client.servers);
+    let join_addresses = || config.retry_join.iter().chain(&file.client.servers);
     let is_remote = |address: &String| !["127.", "localhost", "::1", "[::1]"].iter().any(|local| address.starts_with(local));
     [
         (
@@ -42,11 +42,11 @@ pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
             "ignoring vault and consul: only clients use them",
         ),
         (
-            config.rpc_port != 4648 && joins().any(|address| address.ends_with(":4648")),
+            config.rpc_port != 4648 && join_addresses().any(|address| address.ends_with(":4648")),
             "port 4648 is Nomad's gossip port; join servers on their RPC port, by default 4647",
         ),
         (
-            joins().any(|address| address.contains("provider=")),
+            join_addresses().any(|address| address.contains("provider=")),
             "cloud auto-join (provider=...) finds no servers; list their addresses or DNS names",
         ),
         (

@@ -10,10 +10,10 @@ const CONSUL_DNS_PORT: u16 = 8600;
 
 /// Builds the DNS server's settings; `None` if it is disabled.
 pub(super) fn configured(block: &DnsBlock, has_consul: bool) -> anyhow::Result<Option<DnsSettings>> {
-    let upstreams = block.upstreams.iter().map(|text| server("upstreams", text, DNS_PORT)).collect::<anyhow::Result<Vec<_>>>()?;
+    let upstreams = block.upstreams.iter().map(|text| parse_server("upstreams", text, DNS_PORT)).collect::<anyhow::Result<Vec<_>>>()?;
     let consul = match block.consul_address.as_str() {
         "" => has_consul.then_some(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), CONSUL_DNS_PORT)),
-        text => Some(server("consul_address", text, CONSUL_DNS_PORT)?),
+        text => Some(parse_server("consul_address", text, CONSUL_DNS_PORT)?),
     };
     let host_address = match block.host_address.as_str() {
         "" => None,
@@ -27,7 +27,7 @@ pub(super) fn configured(block: &DnsBlock, has_consul: bool) -> anyhow::Result<O
     Ok((block.enabled != Some(false)).then_some(DnsSettings { upstreams, consul, host_address, standby: false }))
 }
 
-fn server(key: &str, text: &str, port: u16) -> anyhow::Result<SocketAddr> {
+fn parse_server(key: &str, text: &str, port: u16) -> anyhow::Result<SocketAddr> {
     let parsed = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, port)));
     parsed.map_err(|_| anyhow!("client.dns.{key}: {text:?} is not an IP address; write it like 10.0.0.2 or 10.0.0.2:{port}"))
 }
@@ -38,7 +38,7 @@ mod tests {
     use super::super::tests::load;
 
     #[test]
-    fn addresses_get_default_ports_and_mistakes_name_the_key() {
+    fn addresses_get_default_ports_and_errors_name_the_key() {
         let dns = |block: &str| {
             let text = format!("data_dir = \"/a\"\nconsul {{}}\nclient {{\n enabled = true\n servers = [\"s\"]\n dns {{ {block} }}\n}}");
             load(&[("a.hcl", &text)], |_| {}).map(|config| config.dns).map_err(|e| format!("{e:#}"))

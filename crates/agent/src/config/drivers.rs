@@ -20,8 +20,8 @@ pub(super) fn configured(blocks: &BTreeMap<String, DriverBlock>) -> anyhow::Resu
 }
 
 fn parse_driver(name: &str, DriverBlock { socket }: &DriverBlock) -> anyhow::Result<ExternalDriver> {
-    let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
-    if name.is_empty() || name.len() > MAX_NAME_BYTES || !plain {
+    let has_valid_chars = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || !has_valid_chars {
         bail!("client.driver {name:?}: use a name of 1 to {MAX_NAME_BYTES} letters, digits, '_' and '-'");
     }
     if BUILTIN_DRIVERS.contains(&name) {
@@ -41,8 +41,8 @@ mod tests {
     fn new_built_in_names_cannot_clash_with_external_drivers() {
         let released = ["exec", "raw_exec", "nix", "java", "qemu", "wasm", "docker", "podman", "oci"];
         for name in BUILTIN_DRIVERS.iter().filter(|name| !released.contains(name)) {
-            let refusal = parse_driver(name, &DriverBlock { socket: "/a".to_owned() }).err().map(|error| error.to_string());
-            assert!(refusal.is_some_and(|text| text.contains("use a name of")), "{name} was a valid name for an external driver");
+            let rejection = parse_driver(name, &DriverBlock { socket: "/a".to_owned() }).err().map(|error| error.to_string());
+            assert!(rejection.is_some_and(|text| text.contains("use a name of")), "{name} was a valid name for an external driver");
         }
     }
 }

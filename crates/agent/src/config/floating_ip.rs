@@ -39,7 +39,7 @@ mod tests {
     const GUIDE: &str = include_str!("../../../../docs/guide/floating-ip.md");
 
     /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
-    fn example(from: &str, to: &str) -> Result<FloatingIpConfig, String> {
+    fn load_example(from: &str, to: &str) -> Result<FloatingIpConfig, String> {
         let block = &GUIDE[GUIDE.find("    floating_ip {").unwrap()..];
         let block = block[..block.find("\n    }\n").unwrap() + 7].replace("https://api.hetzner.cloud", "http://127.0.0.1:1");
         let text = format!("data_dir = \"/a\"\nserver {{\n enabled = true\n}}\n{}", block.replace(from, to));
@@ -48,14 +48,14 @@ mod tests {
 
     #[test]
     fn guide_example_loads_and_errors_name_the_key() {
-        assert_eq!(example("4711", "7").unwrap().servers, [("web-1".to_owned(), 7), ("web-2".to_owned(), 4712)].into());
+        assert_eq!(load_example("4711", "7").unwrap().servers, [("web-1".to_owned(), 7), ("web-2".to_owned(), 4712)].into());
         for (from, to, expected) in [
             ("= 42", "= 0", "floating_ip.id is missing"),
             ("203.0.113.80", "2001:db8::1", "is not an IPv4 address"),
             ("4711", "4712", "the same server ID"),
             ("127.0.0.1", "a.example", "floating_ip.hcloud: address"),
         ] {
-            let error = example(from, to).unwrap_err();
+            let error = load_example(from, to).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 const MAX_NAME_BYTES: usize = 128;
 /// Nomad address templates that select the default route's interface, with whitespace removed.
-const DEFAULT_ROUTE: [&str; 2] = [r#"{{GetDefaultInterfaces|attr"name"}}"#, r#"{{GetDefaultInterfaces|limit1|attr"name"}}"#];
+const DEFAULT_ROUTE_TEMPLATES: [&str; 2] = [r#"{{GetDefaultInterfaces|attr"name"}}"#, r#"{{GetDefaultInterfaces|limit1|attr"name"}}"#];
 
 pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<HostNetworks> {
     let entry = |(name, block): (&String, &HostNetworkBlock)| {
@@ -41,7 +41,7 @@ fn cidr(text: &str) -> anyhow::Result<Subnet<IpAddr>> {
 }
 
 fn interface(text: &str) -> anyhow::Result<HostInterface> {
-    if DEFAULT_ROUTE.contains(&text.split_whitespace().collect::<String>().as_str()) {
+    if DEFAULT_ROUTE_TEMPLATES.contains(&text.split_whitespace().collect::<String>().as_str()) {
         return Ok(HostInterface::DefaultRoute);
     }
     if text.contains("{{") {

@@ -46,9 +46,9 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         bail!("client.ingress.trusted_proxies: {range:?} must be an IP address, or a range such as 10.0.0.0/16");
     }
     // If the directory is also a host volume, Caddy runs as a job. That job requests the ports itself, so by default they are not reserved.
-    let is_a_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
+    let runs_as_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
     let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file, renew_interval, dns_provider, trusted_proxies };
-    Ok(Some(IngressSettings { directory: directory.into(), reserves_ports: reserve_ports.unwrap_or(!is_a_job), proxy }))
+    Ok(Some(IngressSettings { directory: directory.into(), reserves_ports: reserve_ports.unwrap_or(!runs_as_job), proxy }))
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     use super::super::tests::load;
 
     #[test]
-    fn mistakes_name_the_key() {
+    fn errors_name_the_key() {
         for (keys, message) in [
             ("ingress { email = \"a@b.test\" }", "client.ingress.directory"),
             ("ingress {\n directory = \"/a\"\n http_port = 443\n }", "two ports"),

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The environment variable that names a systemd unit's credentials directory.
-const CREDENTIALS: &str = "CREDENTIALS_DIRECTORY";
+const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 /// The providers in the order in which they are tried: local before remote.
 const KINDS: [&str; 4] = ["file", "credential", "age", "transit"];
 
@@ -57,7 +57,7 @@ pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyh
     if !blocks.is_empty() && !is_server {
         bail!("keyring is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
-    let credentials = std::env::var_os(CREDENTIALS).map(PathBuf::from);
+    let credentials = std::env::var_os(CREDENTIALS_DIRECTORY).map(PathBuf::from);
     let mut found = Vec::new();
     for kind in KINDS {
         let kind_blocks = blocks.get(kind).map(instances).unwrap_or_default();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_option() {
+    fn errors_name_the_option() {
         let error = |text: &str| format!("{:#}", keyring(text).unwrap_err());
         for (block, expected) in [
             ("keyring \"file\" {}", "keyring \"file\": path is missing"),

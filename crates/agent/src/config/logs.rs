@@ -15,7 +15,7 @@ const BATCH_BYTES: std::ops::RangeInclusive<usize> = 2 * MAX_LINE_BYTES..=16 << 
 /// Maximum time that a line waits for its batch to fill.
 const MAX_BATCH_WAIT: Nanos = Nanos::from_secs(60);
 /// journald's socket.
-const JOURNAL: &str = "/run/systemd/journal/socket";
+const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
 const FILE_KEYS: &[&str] = &["path", "max_files", "max_file_size"];
 const SERVER_KEYS: &[&str] = &["address", "headers", "token_file", "username", "password_file", "ca_cert", "batch_size", "batch_wait"];
@@ -37,7 +37,7 @@ pub(super) fn forwarders(blocks: &BTreeMap<String, LogForwardBlock>) -> anyhow::
 
 fn forwarder(block: &LogForwardBlock) -> anyhow::Result<LogForwarder> {
     let (keys, sink): (&[&str], _) = match block.kind.as_str() {
-        "journald" => (&[], Ok(LogSink::Journald { socket: JOURNAL.into() })),
+        "journald" => (&[], Ok(LogSink::Journald { socket: JOURNAL_SOCKET.into() })),
         "file" => (FILE_KEYS, file(block)),
         "loki" => (SERVER_KEYS, server(block, "/loki/api/v1/push").map(LogSink::Loki)),
         "otlp" => (SERVER_KEYS, server(block, "/v1/logs").map(LogSink::Otlp)),
@@ -132,8 +132,8 @@ fn url(address: &str, api_path: &str, has_secret: bool) -> anyhow::Result<String
     else {
         bail!("address {address:?} is invalid: {example}");
     };
-    let bare = host.rsplit_once(':').map_or(host, |(name, port)| if port.parse::<u16>().is_ok() { name } else { host });
-    let is_local = bare == "localhost" || bare.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let host_name = host.rsplit_once(':').map_or(host, |(name, port)| if port.parse::<u16>().is_ok() { name } else { host });
+    let is_local = host_name == "localhost" || host_name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     if has_secret && !address.starts_with("https://") && !is_local {
         bail!("address {address:?} is not encrypted: credentials would be sent in plaintext; use https://, or remove them");
     }
@@ -179,7 +179,7 @@ mod tests {
     fn each_type_has_its_keys() {
         assert!(client("").unwrap().is_empty());
         let journal = load_forwarder("type = \"journald\"\nlabels { site = \"a\" }").unwrap();
-        assert_eq!((journal.sink, journal.labels["site"].as_str()), (LogSink::Journald { socket: JOURNAL.into() }, "a"));
+        assert_eq!((journal.sink, journal.labels["site"].as_str()), (LogSink::Journald { socket: JOURNAL_SOCKET.into() }, "a"));
         let file = load_forwarder("type = \"file\"\npath = \"/x\"\nmax_files = 2").unwrap().sink;
         assert_eq!(file, LogSink::File { path: "/x".into(), max_files: 2, max_file_bytes: 100 << 20 });
         let LogSink::Loki(loki) = load_forwarder("type = \"loki\"\naddress = \"http://10.0.0.9:3100/\"").unwrap().sink else {
@@ -217,11 +217,15 @@ mod tests {
             let error = load_forwarder(text).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
         }
-        let many = |count: usize| (0..count).map(|i| format!("log_forward \"x{i}\" {{ type = \"journald\" }}\n")).collect::<String>();
-        assert!(client(&many(MAX_FORWARDERS)).is_ok() && client(&many(MAX_FORWARDERS + 1)).unwrap_err().contains("at most 8"));
+        let forwarder_blocks =
+            |count: usize| (0..count).map(|i| format!("log_forward \"x{i}\" {{ type = \"journald\" }}\n")).collect::<String>();
+        assert!(
+            client(&forwarder_blocks(MAX_FORWARDERS)).is_ok()
+                && client(&forwarder_blocks(MAX_FORWARDERS + 1)).unwrap_err().contains("at most 8")
+        );
         let labels = |count: usize| (0..count).map(|i| format!("l{i} = \"x\"\n")).collect::<String>();
-        let with = |count: usize| load_forwarder(&format!("type = \"journald\"\nlabels {{\n{}\n}}", labels(count)));
-        assert!(with(MAX_LABELS).is_ok() && with(MAX_LABELS + 1).unwrap_err().contains("at most 16"));
+        let with_labels = |count: usize| load_forwarder(&format!("type = \"journald\"\nlabels {{\n{}\n}}", labels(count)));
+        assert!(with_labels(MAX_LABELS).is_ok() && with_labels(MAX_LABELS + 1).unwrap_err().contains("at most 16"));
         assert!(client("log_forward \"a/b\" { type = \"journald\" }").unwrap_err().contains("1 to 64 letters"));
     }
 

@@ -25,9 +25,9 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("client.images.auth_config", &["plugin.docker.config.auth.config", "client.options.docker.auth.config"]),
     ("client.images.auth_helper", &["plugin.docker.config.auth.helper", "client.options.docker.auth.helper"]),
     ("client.images.gc_delay", &["plugin.docker.config.gc.image_delay", "client.options.docker.cleanup.image.delay"]),
-    ("client.advertise_ip", &[INTERFACE]),
+    ("client.advertise_ip", &[INTERFACE_KEY]),
 ];
-const INTERFACE: &str = "client.network_interface";
+const INTERFACE_KEY: &str = "client.network_interface";
 
 /// Pairs of a floe address list and a Nomad address list that is appended to it.
 const JOIN_LISTS: [(&str, &str); 3] = [
@@ -39,7 +39,7 @@ const JOIN_LISTS: [(&str, &str); 3] = [
 /// Rewrites the document's Nomad keys to floe's, and returns warnings.
 pub(super) fn translate(document: &mut Value) -> Vec<String> {
     let mut warnings = Vec::new();
-    if let Some(Value::String(name)) = get(document, INTERFACE).filter(|name| **name != "") {
+    if let Some(Value::String(name)) = get(document, INTERFACE_KEY).filter(|name| **name != "") {
         *name = if name.contains("{{") {
             name.replace("attr \"name\"", "attr \"address\"")
         } else {
@@ -53,9 +53,9 @@ pub(super) fn translate(document: &mut Value) -> Vec<String> {
             _ => {}
         }
     }
-    for (key, more) in JOIN_LISTS {
-        if let Some(more) = take(document, more) {
-            let lists = take(document, key).into_iter().chain([more]);
+    for (key, extra) in JOIN_LISTS {
+        if let Some(extra) = take(document, extra) {
+            let lists = take(document, key).into_iter().chain([extra]);
             set(document, key, lists.flat_map(|list| list.as_array().cloned().unwrap_or_else(|| vec![list])).collect());
         }
     }
@@ -63,10 +63,10 @@ pub(super) fn translate(document: &mut Value) -> Vec<String> {
         meta.values_mut().filter(|value| value.is_boolean() || value.is_number()).for_each(|value| *value = value.to_string().into());
     }
     if take(document, "consul.ssl").is_some_and(|ssl| is_true(&ssl)) {
-        let address = text(document, "consul.address").unwrap_or_else(|| "127.0.0.1:8500".to_owned());
+        let address = get_string(document, "consul.address").unwrap_or_else(|| "127.0.0.1:8500".to_owned());
         set(document, "consul.address", format!("https://{}", address.rsplit("://").next().unwrap_or_default()).into());
     }
-    warnings.extend(listeners(document));
+    warnings.extend(translate_listeners(document));
     warnings
 }
 
@@ -74,7 +74,7 @@ fn is_true(value: &Value) -> bool {
     *value == true || value == "true" || value == "1"
 }
 
-fn text(document: &mut Value, path: &str) -> Option<String> {
+fn get_string(document: &mut Value, path: &str) -> Option<String> {
     get(document, path)?.as_str().map(str::to_owned)
 }
 
@@ -84,10 +84,10 @@ fn is_loopback(address: &str) -> bool {
 
 /// Translates the listener and TLS settings, and returns a warning if the certificate is ignored. In Nomad, `bind_addr` and `tls` cover all
 /// ports. In floe, `bind_addr` applies only to RPC, and the certificate only to remote API callers.
-fn listeners(document: &mut Value) -> Option<String> {
+fn translate_listeners(document: &mut Value) -> Option<String> {
     let has_own_ca = get(document, "tls.ca_file").is_some();
     let serves_https = get(document, "tls.http").is_some_and(|http| is_true(http));
-    let http = text(document, "addresses.http").or_else(|| text(document, "bind_addr").filter(|_| has_own_ca && serves_https));
+    let http = get_string(document, "addresses.http").or_else(|| get_string(document, "bind_addr").filter(|_| has_own_ca && serves_https));
     // Drop loopback addresses, because the API always listens on loopback.
     let remote = http.map(|list| list.split(' ').filter(|address| !is_loopback(address)).collect::<Vec<_>>().join(" "));
     if let Some(remote) = &remote {

@@ -39,8 +39,10 @@ fn nomad_keys_take_effect() {
 
 #[test]
 fn truncated_file_is_rejected() {
-    for cut in (0..HCL1.len()).map(|end| &HCL1[..end]).filter(|cut| cut.matches('{').count() > cut.matches('}').count()) {
-        assert!(read(cut).is_err(), "{cut}");
+    for truncated in
+        (0..HCL1.len()).map(|end| &HCL1[..end]).filter(|truncated| truncated.matches('{').count() > truncated.matches('}').count())
+    {
+        assert!(read(truncated).is_err(), "{truncated}");
     }
     assert!(read(&"\"a\" {".repeat(10_000)).unwrap_err().contains("deeper"));
 }
@@ -55,8 +57,8 @@ fn json_may_wrap_blocks_in_lists_and_floes_own_key_wins() {
 
 #[test]
 fn nomad_certificate_is_used_only_for_remote_https() {
-    let api = |more: &str| {
-        read(&format!(r#"bind_addr = "10.0.0.1" tls {{ ca_file = "/ca" cert_file = "/c" key_file = "/k" }} {more}"#)).unwrap().api
+    let api = |extra: &str| {
+        read(&format!(r#"bind_addr = "10.0.0.1" tls {{ ca_file = "/ca" cert_file = "/c" key_file = "/k" }} {extra}"#)).unwrap().api
     };
     assert_eq!(api("tls { http = true }").unwrap().tls, ApiTls::Files { certificate: "/c".into(), key: "/k".into() });
     assert_eq!((api(""), api("tls { http = true } addresses { http = \"127.0.0.1\" }")), (None, None));

@@ -57,7 +57,7 @@ fn policy(name: &str, block: &PoolScalingBlock, has_hcloud: bool) -> anyhow::Res
     ensure!(matches!(block.kind.as_str(), "" | "cluster"), "type must be \"cluster\"; a group's policy belongs in its job");
     let max = block.max.context("max is missing: set the most machines that may exist at once")?;
     let policy = PoolPolicy::parse(name, (block.min.into(), max.into()), block.policy.clone()).map_err(|reason| anyhow!(reason))?;
-    if let Some(reason) = floe_control::autoscaler::schedule::problem(&policy.policy) {
+    if let Some(reason) = floe_control::autoscaler::schedule::validation_error(&policy.policy) {
         bail!("policy -> {reason}");
     }
     ensure!(has_hcloud || !matches!(policy.target, Target::Hcloud(_)), "target \"hcloud\" needs the block autoscaler.hcloud");
@@ -69,20 +69,20 @@ pub(super) fn warnings(policy: &PoolPolicy) -> Vec<String> {
     let Target::Hcloud(target) = &policy.target else { return Vec::new() };
     let group = (target.placement_group.is_some() && policy.max > MAX_PLACEMENT_GROUP_SERVERS)
         .then(|| format!("max is {}, but a placement group holds at most {MAX_PLACEMENT_GROUP_SERVERS} servers", policy.max));
-    let labels = target.labels.iter().filter(|(key, value)| !is_label(key, value)).map(|(key, value)| {
+    let labels = target.labels.iter().filter(|(key, value)| !is_valid_label(key, value)).map(|(key, value)| {
         format!("Hetzner refuses the label {key:?} = {value:?}, so no server can be created: use up to 63 letters, digits and inner - _ .")
     });
     group.into_iter().chain(labels).map(|reason| format!("autoscaler.scaling of node pool {:?}: {reason}", policy.pool)).collect()
 }
 
 /// Whether this is a valid Hetzner label. A key may have a prefix, as in `example.com/team`, and a value may be empty.
-fn is_label(key: &str, value: &str) -> bool {
-    let is_word = |text: &str, max_bytes: usize| {
+fn is_valid_label(key: &str, value: &str) -> bool {
+    let is_valid_part = |text: &str, max_bytes: usize| {
         let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
         is_plain && (1..=max_bytes).contains(&text.len()) && text.trim_matches(['-', '_', '.']) == text
     };
-    let is_key = key.split_once('/').map_or(is_word(key, 63), |(prefix, name)| is_word(prefix, 253) && is_word(name, 63));
-    is_key && (value.is_empty() || is_word(value, 63))
+    let is_key = key.split_once('/').map_or(is_valid_part(key, 63), |(prefix, name)| is_valid_part(prefix, 253) && is_valid_part(name, 63));
+    is_key && (value.is_empty() || is_valid_part(value, 63))
 }
 
 #[cfg(test)]
@@ -94,7 +94,7 @@ mod tests {
     const GUIDE: &str = include_str!("../../../../docs/guide/node-autoscaling.md");
 
     /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
-    fn example(from: &str, to: &str) -> Result<AutoscalerConfig, String> {
+    fn load_example(from: &str, to: &str) -> Result<AutoscalerConfig, String> {
         let block = &GUIDE[GUIDE.find("    autoscaler {").unwrap()..];
         let block = &block[..block.find("\n    }\n").unwrap() + 7];
         assert!(block.contains(from), "{from}");
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn warns_about_settings_that_hetzner_rejects() {
         let warnings = |max: usize, extra: &str| {
-            let policy = example("locations ", &format!("{extra}\nlocations ")).unwrap().pools.remove(0);
+            let policy = load_example("locations ", &format!("{extra}\nlocations ")).unwrap().pools.remove(0);
             super::warnings(&floe_model::scaling::PoolPolicy { max, ..policy }).join("\n")
         };
         assert_eq!(warnings(10, "placement_group = 1\nlabels = { \"example.com/team\" = \"a_1\", empty = \"\" }"), "");
@@ -119,9 +119,9 @@ mod tests {
 
     #[test]
     fn guide_example_loads_and_errors_name_the_key() {
-        let pools = example("max = 5", "max = 1000").unwrap().pools;
+        let pools = load_example("max = 5", "max = 1000").unwrap().pools;
         assert_eq!((pools[0].pool.as_str(), pools[0].max, pools[0].policy.checks.len()), ("workers", 1000, 1));
-        assert_eq!(example("max = 5", "max = 5\nenabled = false").unwrap().pools, []);
+        assert_eq!(load_example("max = 5", "max = 5\nenabled = false").unwrap().pools, []);
         let long_data = format!("{}{{{{join_token}}}}", "x".repeat(30 << 10));
         for (from, to, reason) in [
             ("max = 5", "", "max is missing"),
@@ -140,7 +140,7 @@ mod tests {
             ("https://api.hetzner.cloud/v1", "", "address is missing"),
             ("https://api.hetzner.cloud/v1", "http://a.example", "is not encrypted"),
         ] {
-            let error = example(from, to).unwrap_err();
+            let error = load_example(from, to).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
     }

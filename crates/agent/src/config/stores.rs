@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_option() {
+    fn errors_name_the_option() {
         for (text, expected) in [
             ("vault {}", "vault: address is missing"),
             ("vault { address = \"http://vault:8200\" }", "is not encrypted: secrets would be sent in plaintext"),

@@ -36,12 +36,12 @@ fn files_are_merged_in_order_and_flags_win() {
 #[test]
 fn dev_mode_is_temporary_without_a_data_dir() {
     assert_eq!(load(&[], |a| a.dev = true).unwrap().shutdown_mode, ShutdownMode::StopTasks);
-    let kept = load(&[], |a| {
+    let persistent = load(&[], |a| {
         a.dev = true;
         a.data_dir = Some("/x".into());
     })
     .unwrap();
-    assert_eq!(kept.shutdown_mode, ShutdownMode::KeepTasks);
+    assert_eq!(persistent.shutdown_mode, ShutdownMode::KeepTasks);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn image_settings_are_validated() {
     let file = dir.path().join("password");
     std::fs::write(&file, "secret\n").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-    let registry = |more: &str| format!("registry \"example.com\" {{\n username = \"me\"\n password_file = {file:?}\n{more}\n}}");
+    let registry = |extra: &str| format!("registry \"example.com\" {{\n username = \"me\"\n password_file = {file:?}\n{extra}\n}}");
     let found = load(&format!(
         "gc_delay = \"5m\"\nmax_mb = 7\nhost_paths = true\nprivileged = true\nsources = []\n{}",
         registry("insecure = true")
@@ -157,7 +157,7 @@ fn image_settings_are_validated() {
 }
 
 #[test]
-fn errors_name_the_mistake() {
+fn errors_describe_the_problem() {
     let error = |files: &[(&str, &str)]| format!("{:#}", load(files, |_| {}).unwrap_err());
     assert!(error(&[]).contains("neither server nor client is enabled"));
     assert!(error(&[("a.hcl", "server { enabled = true }")]).contains("data_dir is missing"));
@@ -202,19 +202,23 @@ fn invalid_settings_are_rejected() {
     assert!(error(&volumes(volumes::MAX_HOST_VOLUMES + 1)).contains("at most 1024"));
     let at_limit = format!("data_dir = \"/a\"\nserver {{ enabled = true }}\nclient {{\n{}\n}}", volumes(volumes::MAX_HOST_VOLUMES));
     assert_eq!(load(&[("a.hcl", &at_limit)], |_| {}).unwrap().host_volumes.len(), volumes::MAX_HOST_VOLUMES);
-    let top = |text: &str| {
+    let top_level_error = |text: &str| {
         let text = format!("data_dir = \"/a\"\nclient {{\n enabled = true\n servers = [\"a\"]\n}}\n{text}");
         format!("{:#}", load(&[("a.hcl", &text)], |_| {}).unwrap_err())
     };
-    assert!(top("server { num_schedulers = 0 }").contains("nothing would be scheduled"));
-    assert!(top("server { root_key_rotation_threshold = \"59m\" }").contains("too short: use at least 1h"));
-    assert!(top("server { root_key_gc_threshold = \"-1s\" }").contains("root_key_gc_threshold"));
-    assert!(top("server { raft_multiplier = 0 }").contains("use 1"));
-    assert!(top("server { raft_multiplier = 11 }").contains("up to 10"));
-    assert!(top("autopilot { last_contact_threshold = \"100ms\" }").contains("it must exceed the Raft heartbeat interval of 100ms"));
-    assert!(top("server { raft_multiplier = 5 }\nautopilot { last_contact_threshold = \"200ms\" }").contains("interval of 500ms"));
-    assert!(top("snapshot { retain = 3 }").contains("snapshot is for servers"));
-    let snapshot = |text: &str| top(&format!("server {{ enabled = true }}\nsnapshot {{\n{text}\n}}"));
+    assert!(top_level_error("server { num_schedulers = 0 }").contains("nothing would be scheduled"));
+    assert!(top_level_error("server { root_key_rotation_threshold = \"59m\" }").contains("too short: use at least 1h"));
+    assert!(top_level_error("server { root_key_gc_threshold = \"-1s\" }").contains("root_key_gc_threshold"));
+    assert!(top_level_error("server { raft_multiplier = 0 }").contains("use 1"));
+    assert!(top_level_error("server { raft_multiplier = 11 }").contains("up to 10"));
+    assert!(
+        top_level_error("autopilot { last_contact_threshold = \"100ms\" }").contains("it must exceed the Raft heartbeat interval of 100ms")
+    );
+    assert!(
+        top_level_error("server { raft_multiplier = 5 }\nautopilot { last_contact_threshold = \"200ms\" }").contains("interval of 500ms")
+    );
+    assert!(top_level_error("snapshot { retain = 3 }").contains("snapshot is for servers"));
+    let snapshot = |text: &str| top_level_error(&format!("server {{ enabled = true }}\nsnapshot {{\n{text}\n}}"));
     assert!(snapshot("retain = 3").contains("snapshot.local_storage.path is missing"));
     let local = |text: &str| snapshot(&format!("local_storage {{ path = \"/x\" }}\n{text}"));
     assert!(local("retain = 0").contains("nothing would be kept"));
@@ -311,8 +315,8 @@ fn example_lists_every_setting_with_its_default() {
         assert!(EXAMPLE.lines().any(|l| l.trim_start_matches(['#', ' ']).starts_with(&key)), "examples/agent.hcl does not have {key}");
     }
     load(&[("agent.hcl", EXAMPLE)], |_| {}).unwrap();
-    let setting = |l: &str| l.starts_with(|c: char| c.is_ascii_lowercase()) && (l.contains(" = ") || l.ends_with('{')) || l == "}";
-    let uncommented: Vec<&str> = EXAMPLE.lines().map(|l| l.trim_start_matches(['#', ' '])).filter(|l| setting(l)).collect();
+    let is_setting = |l: &str| l.starts_with(|c: char| c.is_ascii_lowercase()) && (l.contains(" = ") || l.ends_with('{')) || l == "}";
+    let uncommented: Vec<&str> = EXAMPLE.lines().map(|l| l.trim_start_matches(['#', ' '])).filter(|l| is_setting(l)).collect();
     let uncommented = load(&[("agent.hcl", &uncommented.join("\n").replace("\"the host's name\"", "\"\""))], |_| {}).unwrap();
     assert_eq!((uncommented.heartbeat(), uncommented.gc_thresholds()), (Timing::default(), Thresholds::default()));
     assert_eq!(uncommented.snapshots().map(|s| s.schedule), Some(Schedule::default()));

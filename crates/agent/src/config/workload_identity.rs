@@ -45,15 +45,15 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::super::{AgentConfig, tests::load};
 
-    fn server(keys: &str, vault: &str) -> Result<AgentConfig, String> {
+    fn load_server(keys: &str, vault: &str) -> Result<AgentConfig, String> {
         let text = format!("data_dir = \"/a\"\nserver {{\n enabled = true\n {keys}\n}}\nvault {{\n enabled = true\n {vault}\n}}");
         load(&[("a.hcl", &text)], |_| {}).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
-    fn a_nomad_servers_keys_are_used_without_a_warning() {
+    fn nomad_server_settings_apply_without_a_warning() {
         let vault = "default_identity {\n aud = [\"v\"]\n extra_claims {\n id = \"${job.id}\"\n }\n}";
-        let config = server("oidc_issuer = \"https://floe.test/eu\"", vault).unwrap();
+        let config = load_server("oidc_issuer = \"https://floe.test/eu\"", vault).unwrap();
         let identity = config.issuer.vault_identity.unwrap();
         assert_eq!(
             (identity.name.as_str(), identity.audience, identity.ttl.to_std().as_secs()),
@@ -65,13 +65,13 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_key() {
+    fn errors_name_the_key() {
         for (keys, vault, key) in [
             ("oidc_issuer = \"floe.test\"", "", "server.oidc_issuer"),
             ("", "default_identity { ttl = \"1s\" }", "vault.default_identity.ttl"),
             ("", "jwt_auth_backend_path = \"../sys\"", "vault.jwt_auth_backend_path"),
         ] {
-            assert!(server(keys, vault).err().unwrap().contains(key), "{key}");
+            assert!(load_server(keys, vault).err().unwrap().contains(key), "{key}");
         }
     }
 }

@@ -123,17 +123,17 @@ impl Bootstrapper<'_> {
         loop {
             let state = self.state.borrow().clone();
             let responses = futures::future::join_all(self.peers.iter().map(|peer| self.query(peer, state.id))).await;
-            let is_too_late = responses.iter().any(|response| matches!(response, Ok((_, Standing::Refused { .. }))));
-            if let Some(secret) = self.host_secret.take_if(|_| is_too_late) {
+            let was_refused = responses.iter().any(|response| matches!(response, Ok((_, Standing::Refused { .. }))));
+            if let Some(secret) = self.host_secret.take_if(|_| was_refused) {
                 return Ok(Outcome::Enroll(secret));
             }
             let mut tokens = BTreeMap::new();
-            let mut seen = BTreeMap::new();
+            let mut statuses = BTreeMap::new();
             for (address, response) in self.peers.iter().zip(responses) {
-                seen.insert(address.clone(), interpret(address, response, &mut tokens)?);
+                statuses.insert(address.clone(), peer_status(address, response, &mut tokens)?);
             }
-            match state.step(&seen) {
-                Step::Wait(obstacles) => self.reporter.report(&obstacles),
+            match state.step(&statuses) {
+                Step::Wait(reasons) => self.reporter.report(&reasons),
                 Step::Support(first) => {
                     self.file.edit(|record| record.supports = first.to_string())?;
                     self.state.send_modify(|state| state.supports = Some(first));
@@ -151,7 +151,7 @@ impl Bootstrapper<'_> {
 
     /// Queries a peer's bootstrap status.
     async fn query(&self, address: &str, own_id: AgentId) -> Result<(AgentId, Standing), String> {
-        let (question, message) = encrypt_request(&self.secret, own_id)?;
+        let (challenge, message) = encrypt_request(&self.secret, own_id)?;
         let request = hyper::Request::post(self.channels.uri(address, BOOTSTRAP)).body(Full::new(Bytes::from(message)));
         let request = request.map_err(|e| format!("invalid address: {e}"))?;
         let response = self.channels.call(address, request, TIMEOUT).await.map_err(|error| match error {
@@ -163,12 +163,12 @@ impl Bootstrapper<'_> {
         if !status.is_success() {
             return Err(String::from_utf8_lossy(&body).into_owned());
         }
-        decrypt_response(&self.secret, &question, &body)
+        decrypt_response(&self.secret, &challenge, &body)
     }
 }
 
 /// Converts a peer's response into a [`PeerStatus`], and stores any join token in `tokens`. A rejection is permanent, so it is an error.
-fn interpret(
+fn peer_status(
     address: &str,
     response: Result<(AgentId, Standing), String>,
     tokens: &mut BTreeMap<String, String>,
@@ -203,15 +203,15 @@ impl<'a> StatusReporter<'a> {
         Self { pending, last: String::new(), backoff: LOG_BACKOFF.0, next: Instant::now() }
     }
 
-    fn report(&mut self, obstacles: &[WaitReason<AgentId>]) {
-        let text = describe(obstacles);
+    fn report(&mut self, reasons: &[WaitReason<AgentId>]) {
+        let text = describe(reasons);
         if text != self.last {
             self.backoff = LOG_BACKOFF.0;
             self.pending.report(format!("this server has not joined a cluster yet: {text}"));
         } else if Instant::now() < self.next {
             return;
         }
-        let is_expected = obstacles.iter().all(|o| matches!(o, WaitReason::Unreachable { .. } | WaitReason::Imminent { .. }));
+        let is_expected = reasons.iter().all(|o| matches!(o, WaitReason::Unreachable { .. } | WaitReason::Imminent { .. }));
         if is_expected {
             tracing::info!("{text}");
         } else {
@@ -223,9 +223,9 @@ impl<'a> StatusReporter<'a> {
     }
 }
 
-fn describe(obstacles: &[WaitReason<AgentId>]) -> String {
-    let unreachable = obstacles.iter().filter(|o| matches!(o, WaitReason::Unreachable { .. })).count();
-    let list = obstacles.iter().map(WaitReason::to_string).collect::<Vec<_>>().join("; ");
+fn describe(reasons: &[WaitReason<AgentId>]) -> String {
+    let unreachable = reasons.iter().filter(|o| matches!(o, WaitReason::Unreachable { .. })).count();
+    let list = reasons.iter().map(WaitReason::to_string).collect::<Vec<_>>().join("; ");
     match unreachable {
         0 => format!("waiting: {list}"),
         1 => format!("waiting for 1 more server: {list}"),

@@ -34,21 +34,21 @@ pub(super) async fn join(
     let channels = Channels::with_config(unpinned_client_config(&Clock::new(now)));
     let mut logged = String::new();
     loop {
-        let mut obstacles = Vec::new();
+        let mut reasons = Vec::new();
         for server in &servers {
             match request_token(&channels, server, config, secret, key.id()).await {
                 Ok(Standing::Member { token }) => return join::join(config, &token, key, &[(*server).to_owned()], pending).await,
                 Ok(Standing::Refused { why: reason }) => bail!("server {server} rejected the join request: {reason}"),
-                Ok(Standing::Waiting { .. }) => obstacles.push(format!("{server}: it has not joined a cluster yet")),
-                Ok(Standing::NotNow { why: reason }) | Err(reason) => obstacles.push(format!("{server}: {reason}")),
+                Ok(Standing::Waiting { .. }) => reasons.push(format!("{server}: it has not joined a cluster yet")),
+                Ok(Standing::NotNow { why: reason }) | Err(reason) => reasons.push(format!("{server}: {reason}")),
             }
         }
-        let obstacles = obstacles.join("; ");
+        let reasons = reasons.join("; ");
         pending.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
-        if obstacles != logged {
-            tracing::warn!("not joined yet: {obstacles}");
-            pending.report(format!("this machine has not joined a cluster yet: {obstacles}"));
-            logged = obstacles;
+        if reasons != logged {
+            tracing::warn!("not joined yet: {reasons}");
+            pending.report(format!("this machine has not joined a cluster yet: {reasons}"));
+            logged = reasons;
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -127,7 +127,7 @@ async fn create(
             if config.server { " -server" } else { "" }
         ),
         None if config.server && config.retry_join.is_empty() => {
-            reset::refuse_bootstrap(file)?;
+            reset::check_bootstrap_allowed(file)?;
             Ok((create_cluster(config, &Keypair::generate())?, Vec::new()))
         }
         None if config.server => bail!(

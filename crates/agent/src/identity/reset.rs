@@ -18,12 +18,13 @@ pub fn identity_in(dir: &Path) -> Option<(String, Vec<Ca>)> {
 }
 
 /// Returns the CA keys from a backed-up identity in `data_dir` whose agent ID is one of `servers`.
-pub fn former_ca_keys(data: &Path, servers: &[String]) -> Option<Vec<Ca>> {
-    let backups = std::fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(BACKUP_PREFIX));
+pub fn former_ca_keys(data_dir: &Path, servers: &[String]) -> Option<Vec<Ca>> {
+    let backups =
+        std::fs::read_dir(data_dir).ok()?.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(BACKUP_PREFIX));
     backups.filter_map(|entry| identity_in(&entry.path())).find(|(id, _)| servers.contains(id)).map(|(_, keys)| keys)
 }
 
-pub(super) fn refuse_bootstrap(file: &IdentityFile) -> anyhow::Result<()> {
+pub(super) fn check_bootstrap_allowed(file: &IdentityFile) -> anyhow::Result<()> {
     if file.path().with_file_name(REJOIN_MARKER).exists() {
         bail!(
             "this server was reset and does not bootstrap a new cluster by itself. To rejoin, set join_token_file and server.retry_join. To restore a \

@@ -23,8 +23,8 @@ pub(super) struct Token {
 impl Token {
     pub(super) fn unexpected(&self, expected: &str) -> SpannedError {
         let found = match &self.kind {
-            Kind::Sign(order @ ("<" | "<=" | ">" | ">=")) => {
-                return SpannedError::new(self.span.0, format!("not supported: operator {order}"));
+            Kind::Sign(operator @ ("<" | "<=" | ">" | ">=")) => {
+                return SpannedError::new(self.span.0, format!("not supported: operator {operator}"));
             }
             Kind::Sign(sign) => format!("{sign:?}"),
             Kind::Word(word) => format!("{word:?}"),
@@ -98,7 +98,7 @@ fn quoted(rest: &str, offset: usize) -> Result<(Kind, usize), SpannedError> {
                 Some((_, 'n')) => '\n',
                 Some((_, 't')) => '\t',
                 Some((_, 'r')) => '\r',
-                Some((_, same @ ('\\' | '"'))) => same,
+                Some((_, escaped @ ('\\' | '"'))) => escaped,
                 _ => {
                     return Err(SpannedError::new(offset + i, "unknown escape; write \\\\ for a backslash, or put the text in backquotes"));
                 }

@@ -42,10 +42,10 @@ struct Parser<'t> {
 
 impl Parser<'_> {
     fn peek(&self) -> &Token {
-        self.ahead(0)
+        self.peek_nth(0)
     }
     /// Looks `n` tokens ahead. Past the end, returns the `End` token.
-    fn ahead(&self, n: usize) -> &Token {
+    fn peek_nth(&self, n: usize) -> &Token {
         self.tokens.get(self.next + n).or(self.tokens.last()).expect("invariant: the tokens end with one of kind End")
     }
     fn take(&mut self) -> Token {
@@ -103,7 +103,7 @@ impl Parser<'_> {
             Some("all") => Some(Quantifier::All),
             _ => None,
         };
-        match (quantifier, &self.ahead(1).kind) {
+        match (quantifier, &self.peek_nth(1).kind) {
             (Some(quantifier), Kind::Text(_)) => self.each(quantifier),
             (Some(quantifier), Kind::Word(w)) if !w.starts_with('.') && !OPERATORS.contains(&w.as_str()) => self.each(quantifier),
             _ => self.comparison(),
@@ -154,28 +154,32 @@ impl Parser<'_> {
             return Err(SpannedError::new(first.span.0, format!("more than {MAX_TERMS} comparisons")));
         }
         // `value in selector` can only be recognized by the token after the value.
-        let after = self.ahead(1);
-        if after.is_word("in") || (after.is_word("not") && self.ahead(2).is_word("in")) {
+        let after = self.peek_nth(1);
+        if after.is_word("in") || (after.is_word("not") && self.peek_nth(2).is_word("in")) {
             let value = self.value()?;
             let negated = self.eat_word("not");
             self.take();
             let selector = self.selector()?;
-            return Ok(matching(selector, Test::Contains(value), negated));
+            return Ok(match_expression(selector, Test::Contains(value), negated));
         }
         let selector = self.selector()?;
         let operator = self.take();
         let (negated, operator) = if operator.is_word("not") { (true, self.take()) } else { (false, operator) };
         match &operator.kind {
-            Kind::Sign("==") if !negated => Ok(matching(selector, Test::Equals(self.value()?), false)),
-            Kind::Sign("!=") if !negated => Ok(matching(selector, Test::Equals(self.value()?), true)),
-            Kind::Word(w) if w == "contains" => Ok(matching(selector, Test::Contains(self.value()?), negated)),
-            Kind::Word(w) if w == "matches" => Ok(matching(selector, Test::Matches(self.pattern()?), negated)),
+            Kind::Sign("==") if !negated => Ok(match_expression(selector, Test::Equals(self.value()?), false)),
+            Kind::Sign("!=") if !negated => Ok(match_expression(selector, Test::Equals(self.value()?), true)),
+            Kind::Word(w) if w == "contains" => Ok(match_expression(selector, Test::Contains(self.value()?), negated)),
+            Kind::Word(w) if w == "matches" => Ok(match_expression(selector, Test::Matches(self.pattern()?), negated)),
             Kind::Word(w) if w == "is" && !negated => {
                 let negated = self.eat_word("not");
                 if self.eat_word("nil") {
-                    return Ok(matching(selector, Test::IsNil, negated));
+                    return Ok(match_expression(selector, Test::IsNil, negated));
                 }
-                if self.eat_word("empty") { Ok(matching(selector, Test::IsEmpty, negated)) } else { Err(self.peek().unexpected("empty")) }
+                if self.eat_word("empty") {
+                    Ok(match_expression(selector, Test::IsEmpty, negated))
+                } else {
+                    Err(self.peek().unexpected("empty"))
+                }
             }
             _ if negated => Err(operator.unexpected("contains, matches or in")),
             _ => Err(operator.unexpected("an operator (==, !=, contains, matches, in, is empty)")),
@@ -255,8 +259,8 @@ impl Parser<'_> {
     /// Finds the innermost binding of `name`. Returns its depth and whether it is the quantifier's second name.
     fn find_binding(&self, name: &str) -> Option<(usize, bool)> {
         self.scope.iter().enumerate().rev().find_map(|(depth, [first, second])| {
-            let is = |named: &Option<String>| named.as_deref() == Some(name);
-            if is(first) { Some((depth, false)) } else { is(second).then_some((depth, true)) }
+            let has_name = |binding: &Option<String>| binding.as_deref() == Some(name);
+            if has_name(first) { Some((depth, false)) } else { has_name(second).then_some((depth, true)) }
         })
     }
 }
@@ -269,7 +273,7 @@ fn chain(first: Expression, mut rest: Vec<Expression>, combine: fn(Vec<Expressio
     combine(rest)
 }
 
-fn matching(selector: Selector, test: Test, negated: bool) -> Expression {
+fn match_expression(selector: Selector, test: Test, negated: bool) -> Expression {
     let positive = Expression::Match { selector, test };
     if negated { Expression::Not(Box::new(positive)) } else { positive }
 }

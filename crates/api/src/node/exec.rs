@@ -96,12 +96,12 @@ impl ExecOutput {
     }
 }
 
-fn to_base64<S: Serializer>(data: &Bytes, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(&STANDARD.encode(data))
+fn to_base64<S: Serializer>(data: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&STANDARD.encode(data))
 }
 
-fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-    let text = Option::<String>::deserialize(from)?.unwrap_or_default();
+fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
     STANDARD.decode(text).map(Bytes::from).map_err(de::Error::custom)
 }
 

@@ -1,7 +1,7 @@
 //! The macros that expand the route table.
 
 /// Expands to its second argument. The first argument only drives repetition, so the output appears once per path parameter.
-macro_rules! per {
+macro_rules! per_param {
     ($parameter:ident, $($output:tt)*) => { $($output)* };
 }
 
@@ -15,7 +15,7 @@ macro_rules! endpoint {
     ) => {
         $(#[doc = $doc])+
         #[derive(Clone, Debug)]
-        pub struct $name $(($(pub per!($parameter, String)),+))?;
+        pub struct $name $(($(pub per_param!($parameter, String)),+))?;
 
         impl $crate::route::Endpoint for $name {
             type Request = $request;
@@ -84,7 +84,7 @@ macro_rules! declare {
         /// A request's route, with its decoded path parameters.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Route {
-            $($(#[doc = $doc])+ $name $(($(per!($parameter, String)),+))?,)*
+            $($(#[doc = $doc])+ $name $(($(per_param!($parameter, String)),+))?,)*
             /// Read the files of an allocation.
             ClientFiles(FileAction, String),
         }
@@ -108,7 +108,7 @@ macro_rules! declare {
         }
 
         pub(super) static ENTRIES: &[(&RouteSpec, Constructor)] = &[
-            $(($name::SPEC, |_next| Route::$name $(($(per!($parameter, _next())),+))?),)*
+            $(($name::SPEC, |_next| Route::$name $(($(per_param!($parameter, _next())),+))?),)*
             $(($file::SPEC, |next| Route::ClientFiles(FileAction::$action, next())),)*
         ];
 

@@ -47,10 +47,10 @@ impl Pattern {
 
     /// Returns the path segments captured by each parameter, or `None` if the path does not match.
     fn capture<'p>(&self, mut path: &'p [&'p str]) -> Option<Vec<&'p [&'p str]>> {
-        let surplus = path.len().checked_sub(self.segments.len())?;
+        let extra_segments = path.len().checked_sub(self.segments.len())?;
         let mut parameters = Vec::new();
         for (segment, kind) in self.segments.iter().zip(&self.rank.1) {
-            let taken = path.split_off(..if *kind == Kind::Many { surplus + 1 } else { 1 })?;
+            let taken = path.split_off(..if *kind == Kind::Many { extra_segments + 1 } else { 1 })?;
             if *kind != Kind::Literal {
                 parameters.push(taken);
             } else if taken != [*segment] {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 pub struct NodeDetails(pub Node);
 
 impl Serialize for NodeDetails {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (node, resources) = (&self.0, &self.0.node_resources);
         let mut value = serde_json::to_value(node).map_err(serde::ser::Error::custom)?;
         let networks = resources.networks.iter().map(|network| {
@@ -27,6 +27,6 @@ impl Serialize for NodeDetails {
         }
         // Nodes authenticate with certificates. Nomad always sends this field empty.
         value.as_object_mut().map(|fields| fields.insert("SecretID".to_owned(), json!("")));
-        value.serialize(to)
+        value.serialize(serializer)
     }
 }

@@ -16,7 +16,7 @@ const STREAM_CLOSE_DELAY: &str = "8760h";
 /// A `.` or `..` segment of a decoded path. Some servers also end a segment at a backslash or a semicolon.
 const DOT_SEGMENT: &str = r"[/\\]\.\.?([/\\;]|$)";
 
-fn literal(text: &str) -> String {
+fn escape_braces(text: &str) -> String {
     text.replace('{', "\\{").replace('}', "\\}")
 }
 
@@ -29,7 +29,7 @@ pub(super) fn redirect_response(status: i64, location: &str) -> Value {
 }
 
 fn strip(prefix: &str) -> Value {
-    json!({ "handler": "rewrite", "strip_path_prefix": literal(prefix) })
+    json!({ "handler": "rewrite", "strip_path_prefix": escape_braces(prefix) })
 }
 
 pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
@@ -57,31 +57,32 @@ pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value
     steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
     let mut matcher = json!({ "host": [host] });
     if path != ROOT {
-        set(&mut matcher, "path", json!(["", "/*", ";*"].map(|rest| literal(path) + rest)));
+        set(&mut matcher, "path", json!(["", "/*", ";*"].map(|rest| escape_braces(path) + rest)));
     }
     json!({ "match": [matcher], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
 }
 
 fn header_changes(headers: &StringMap) -> Value {
     let (removed, kept): (Vec<_>, Vec<_>) = headers.iter().partition(|(_, value)| value.is_empty());
-    let values: Map<_, _> = kept.into_iter().map(|(name, value)| (literal(name), json!([literal(value)]))).collect();
-    json!({ "set": values, "delete": removed.into_iter().map(|(name, _)| literal(name)).collect::<Vec<_>>() })
+    let values: Map<_, _> = kept.into_iter().map(|(name, value)| (escape_braces(name), json!([escape_braces(value)]))).collect();
+    json!({ "set": values, "delete": removed.into_iter().map(|(name, _)| escape_braces(name)).collect::<Vec<_>>() })
 }
 
 /// Redirects the path and, unless `exact`, its subpaths. The remainder always follows a host and a slash, so a request cannot choose the
 /// host.
 fn redirect(Redirect { host: _, path, exact, to, status }: &Redirect) -> impl Iterator<Item = Value> {
-    let to = format!("{}{}", if to.starts_with('/') { "https://{http.request.hostport}" } else { "" }, literal(to));
-    let below = format!("{}/", path.trim_end_matches('/'));
-    let same = redirect_response(*status, &format!("{to}{{http.request.uri.prefixed_query}}"));
-    let rest = redirect_response(*status, &format!("{}/{{http.request.uri}}", to.trim_end_matches('/')));
-    let same = json!({ "match": [{ "path": [literal(path), literal(&below)] }], "handle": [same] });
-    let rest = json!({ "match": [{ "path": [format!("{}*", literal(&below))] }], "handle": [strip(&below), rest] });
-    [same].into_iter().chain((!exact).then_some(rest))
+    let to = format!("{}{}", if to.starts_with('/') { "https://{http.request.hostport}" } else { "" }, escape_braces(to));
+    let prefix = format!("{}/", path.trim_end_matches('/'));
+    let exact_rule = redirect_response(*status, &format!("{to}{{http.request.uri.prefixed_query}}"));
+    let subpath_rule = redirect_response(*status, &format!("{}/{{http.request.uri}}", to.trim_end_matches('/')));
+    let exact_rule = json!({ "match": [{ "path": [escape_braces(path), escape_braces(&prefix)] }], "handle": [exact_rule] });
+    let subpath_rule = json!({ "match": [{ "path": [format!("{}*", escape_braces(&prefix))] }], "handle": [strip(&prefix), subpath_rule] });
+    [exact_rule].into_iter().chain((!exact).then_some(subpath_rule))
 }
 
 fn basic_auth(realm: &str, users: &StringMap) -> Value {
-    let accounts: Vec<_> = users.iter().map(|(user, hash)| json!({ "username": literal(user), "password": literal(hash) })).collect();
+    let accounts: Vec<_> =
+        users.iter().map(|(user, hash)| json!({ "username": escape_braces(user), "password": escape_braces(hash) })).collect();
     let basic = json!({ "accounts": accounts, "realm": realm, "hash": { "algorithm": "bcrypt" }, "hash_cache": {} });
     json!({ "handler": "authentication", "providers": { "http_basic": basic } })
 }

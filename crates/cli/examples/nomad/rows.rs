@@ -2,7 +2,7 @@
 
 use crate::{
     nodes,
-    subject::{Api, Subject, hold, until},
+    subject::{AgentUnderTest, Api, open_requests, wait_until},
 };
 use serde_json::{Value, json};
 use std::{
@@ -11,13 +11,13 @@ use std::{
 };
 use tokio::{task::JoinSet, time::sleep};
 
-pub(crate) const ROWS: [&str; 7] = ["idle", "write", "read", "tasks", "nodes", "dispatch", "events"];
+pub(crate) const SCENARIOS: [&str; 7] = ["idle", "write", "read", "tasks", "nodes", "dispatch", "events"];
 const DISPATCH_CLIENTS: usize = 10;
 
 /// Runs one of [`SCENARIOS`], with counts and durations divided by `divisor`. Returns labelled results.
-pub(crate) async fn measure(row: &str, subject: Subject, divisor: u16) -> Vec<(String, f64)> {
-    let mut run = Run { subject, divisor, api: Api::new(), writes: 0, figures: Vec::new() };
-    match row {
+pub(crate) async fn measure(scenario: &str, subject: AgentUnderTest, divisor: u16) -> Vec<(String, f64)> {
+    let mut run = Run { subject, divisor, api: Api::new(), writes: 0, results: Vec::new() };
+    match scenario {
         "idle" => run.idle().await,
         "write" => run.write().await,
         "read" => run.read().await,
@@ -25,18 +25,18 @@ pub(crate) async fn measure(row: &str, subject: Subject, divisor: u16) -> Vec<(S
         "nodes" => run.nodes().await,
         "dispatch" => run.dispatch().await,
         "events" => run.events().await,
-        other => panic!("no row is called {other}"),
+        other => panic!("unknown scenario {other}"),
     }
-    run.figures
+    run.results
 }
 
 struct Run {
-    subject: Subject,
+    subject: AgentUnderTest,
     divisor: u16,
     api: Api,
     /// Counter that makes each write differ from the previous one.
     writes: u64,
-    figures: Vec<(String, f64)>,
+    results: Vec<(String, f64)>,
 }
 
 impl Run {
@@ -48,18 +48,18 @@ impl Run {
         Duration::from_secs(full) / u32::from(self.divisor)
     }
 
-    fn record(&mut self, label: impl Into<String>, figure: f64) {
-        self.figures.push((label.into(), figure));
+    fn record(&mut self, label: impl Into<String>, value: f64) {
+        self.results.push((label.into(), value));
     }
 
-    fn record_memory(&mut self, what: &str, unit: &str, [pss, anonymous]: [f64; 2]) {
-        self.record(format!("{what}, PSS ({unit})"), pss);
-        self.record(format!("{what}, anonymous ({unit})"), anonymous);
+    fn record_memory(&mut self, label: &str, unit: &str, [pss, anonymous]: [f64; 2]) {
+        self.record(format!("{label}, PSS ({unit})"), pss);
+        self.record(format!("{label}, anonymous ({unit})"), anonymous);
     }
 
-    fn record_growth(&mut self, what: &str, before: [f64; 2], count: usize) {
+    fn record_growth(&mut self, label: &str, before: [f64; 2], count: usize) {
         let after = self.subject.memory();
-        self.record_memory(what, "KiB", [0, 1].map(|kind| (after[kind] - before[kind]) * 1024.0 / count as f64));
+        self.record_memory(label, "KiB", [0, 1].map(|kind| (after[kind] - before[kind]) * 1024.0 / count as f64));
     }
 
     /// Repeats a request, then records and returns its mean latency.
@@ -94,11 +94,11 @@ impl Run {
             let path = format!("/v1/var/watched/{number}");
             paths.push(format!("{path}?wait=5m&index={}", self.api.json("PUT", &path, variable(0)).await["ModifyIndex"]));
         }
-        let alone = self.time_write("one client").await;
-        let mut queries = hold(paths).await;
+        let baseline = self.time_write("one client").await;
+        let mut queries = open_requests(paths).await;
         let watched = self.time_write(&format!("{count} unrelated blocking queries")).await;
         assert!(queries.try_join_next().is_none(), "a blocking query ended early");
-        self.record("  slowdown", watched / alone);
+        self.record("  slowdown", watched / baseline);
     }
 
     async fn read(&mut self) {
@@ -106,8 +106,8 @@ impl Run {
         for number in 0..count {
             self.api.call("PUT", "/v1/jobs", job(&format!("job-{number}"), 0, "true")).await;
         }
-        let is_settled = |evals: Value| evals.as_array().unwrap().iter().all(|eval| eval["Status"] != "pending");
-        until("the evaluations", async || is_settled(self.api.json("GET", "/v1/evaluations", Value::Null).await)).await;
+        let none_pending = |evals: Value| evals.as_array().unwrap().iter().all(|eval| eval["Status"] != "pending");
+        wait_until("the evaluations", async || none_pending(self.api.json("GET", "/v1/evaluations", Value::Null).await)).await;
         self.time("read a job", "GET", "/v1/job/job-0", |_| Value::Null).await;
         self.time(&format!("list {count} jobs"), "GET", "/v1/jobs", |_| Value::Null).await;
     }
@@ -120,7 +120,7 @@ impl Run {
             let job = job(&format!("task-{number}"), 1, &format!("date +%s%N > '{}'; exec sleep 300", file.display()));
             let submitted = UNIX_EPOCH.elapsed().unwrap();
             self.api.call("PUT", "/v1/jobs", job).await;
-            until("a task to start", async || started().is_some()).await;
+            wait_until("a task to start", async || started().is_some()).await;
             delays.push(started().unwrap() - submitted);
         }
         delays.sort_unstable();
@@ -131,9 +131,9 @@ impl Run {
         for number in 0..count {
             self.api.call("DELETE", &format!("/v1/job/task-{number}"), Value::Null).await;
         }
-        let has_ended = |alloc: &Value| alloc["ClientStatus"] == "complete" || alloc["ClientStatus"] == "failed";
-        let have_ended = |allocs: Value| allocs.as_array().unwrap().iter().all(has_ended);
-        until("the tasks to stop", async || have_ended(self.api.json("GET", "/v1/allocations", Value::Null).await)).await;
+        let is_terminal = |alloc: &Value| alloc["ClientStatus"] == "complete" || alloc["ClientStatus"] == "failed";
+        let all_terminal = |allocs: Value| allocs.as_array().unwrap().iter().all(is_terminal);
+        wait_until("the tasks to stop", async || all_terminal(self.api.json("GET", "/v1/allocations", Value::Null).await)).await;
         self.api.call("PUT", "/v1/client/gc", Value::Null).await;
     }
 
@@ -155,14 +155,14 @@ impl Run {
         parent["Job"]["ParameterizedJob"] = json!({ "Payload": "optional" });
         parent["Job"]["Datacenters"] = json!(["elsewhere"]);
         self.api.call("PUT", "/v1/jobs", parent).await;
-        let (before, each, start) = (self.subject.memory(), self.count(5000 / DISPATCH_CLIENTS), Instant::now());
+        let (before, per_client, start) = (self.subject.memory(), self.count(5000 / DISPATCH_CLIENTS), Instant::now());
         let client = async |_| {
             let mut api = Api::new();
-            for _ in 0..each {
+            for _ in 0..per_client {
                 api.call("PUT", "/v1/job/parent/dispatch", json!({ "JobID": "parent" })).await;
             }
         };
-        for count in [each * DISPATCH_CLIENTS, 2 * each * DISPATCH_CLIENTS] {
+        for count in [per_client * DISPATCH_CLIENTS, 2 * per_client * DISPATCH_CLIENTS] {
             futures::future::join_all((0..DISPATCH_CLIENTS).map(client)).await;
             self.record(format!("accept {count} dispatches, {DISPATCH_CLIENTS} clients (s)"), start.elapsed().as_secs_f64());
             self.record_growth("  memory per dispatch", before, count);
@@ -171,16 +171,16 @@ impl Run {
 
     async fn events(&mut self) {
         let (count, update) = (self.count(1000), |number| job("updated", 0, &format!("echo {number}")));
-        let alone = self.time_write("no event streams").await;
-        let job_alone = self.time("job write, no event streams", "PUT", "/v1/jobs", update).await;
+        let baseline = self.time_write("no event streams").await;
+        let job_baseline = self.time("job write, no event streams", "PUT", "/v1/jobs", update).await;
         let before = self.subject.memory();
-        let mut streams = hold(vec!["/v1/event/stream?topic=Job".to_owned(); count]).await;
+        let mut streams = open_requests(vec!["/v1/event/stream?topic=Job".to_owned(); count]).await;
         self.record_growth("memory per event stream", before, count);
         let unrelated = self.time_write(&format!("{count} unrelated event streams")).await;
-        self.record("  slowdown", unrelated / alone);
+        self.record("  slowdown", unrelated / baseline);
         assert!(streams.try_join_next().is_none(), "an event stream ended early");
         let delivered = self.time(&format!("job write, sent to {count} event streams"), "PUT", "/v1/jobs", update).await;
-        self.record("  slowdown", delivered / job_alone);
+        self.record("  slowdown", delivered / job_baseline);
         self.record("  streams closed by the server", std::iter::from_fn(|| streams.try_join_next()).count() as f64);
     }
 }

@@ -18,13 +18,13 @@ const TOKEN_FILE: &str = "/run/floe/tokens/4646";
 /// Timeout for every request and wait.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-pub(crate) struct Subject {
+pub(crate) struct AgentUnderTest {
     process: Process,
     dir: tempfile::TempDir,
     program: PathBuf,
 }
 
-impl Subject {
+impl AgentUnderTest {
     pub(crate) async fn start(program: &Path, is_nomad: bool) -> Self {
         let _absent = fs::remove_file(TOKEN_FILE);
         // Avoid /tmp, where fsync may be a no-op.
@@ -35,7 +35,7 @@ impl Subject {
         fs::write(&file, config.to_string()).unwrap();
         let args = ["CHECKPOINT_DISABLE=1", program.to_str().unwrap(), "agent", "-log-level", "error", "-config", file.to_str().unwrap()];
         let subject = Self { process: Process::start("env", args.map(str::to_owned).into()), dir, program: program.to_owned() };
-        until("the node to be ready", async || {
+        wait_until("the node to be ready", async || {
             let response = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
             response
                 .is_some_and(|response| serde_json::from_slice::<Value>(&response.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
@@ -46,9 +46,9 @@ impl Subject {
 
     /// The `/proc` directories of the agent and its per-task helpers, which run the same program in this network namespace.
     pub(crate) fn processes(&self) -> Vec<PathBuf> {
-        let own = fs::read_link("/proc/self/ns/net").ok();
+        let own_netns = fs::read_link("/proc/self/ns/net").ok();
         let is_ours = |dir: &PathBuf| {
-            fs::read_link(dir.join("ns/net")).ok() == own && fs::read_link(dir.join("exe")).is_ok_and(|exe| exe == self.program)
+            fs::read_link(dir.join("ns/net")).ok() == own_netns && fs::read_link(dir.join("exe")).is_ok_and(|exe| exe == self.program)
         };
         fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path()).filter(is_ours).collect()
     }
@@ -62,15 +62,15 @@ impl Subject {
     }
 
     pub(crate) fn cpu_time(&self) -> Duration {
-        let of = |dir: &PathBuf| {
+        let cpu_time_of = |dir: &PathBuf| {
             let pid = nix::unistd::Pid::from_raw(dir.file_name()?.to_str()?.parse().ok()?);
             nix::time::clock_getcpuclockid(pid).and_then(nix::time::clock_gettime).ok().map(Duration::from)
         };
-        self.processes().iter().filter_map(of).sum()
+        self.processes().iter().filter_map(cpu_time_of).sum()
     }
 }
 
-impl Drop for Subject {
+impl Drop for AgentUnderTest {
     /// Detaches the agent's mounts, so that its directory can be removed.
     fn drop(&mut self) {
         self.process.kill();
@@ -130,7 +130,7 @@ impl Api {
 }
 
 /// Sends each GET request on its own connection and discards the response in a background task, which exits when the response ends.
-pub(crate) async fn hold(paths: Vec<String>) -> JoinSet<()> {
+pub(crate) async fn open_requests(paths: Vec<String>) -> JoinSet<()> {
     let (token, mut readers) = (fs::read_to_string(TOKEN_FILE).unwrap_or_default(), JoinSet::new());
     for path in paths {
         let mut stream = TcpStream::connect(HTTP).await.unwrap();
@@ -142,7 +142,7 @@ pub(crate) async fn hold(paths: Vec<String>) -> JoinSet<()> {
     readers
 }
 
-pub(crate) async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
     while !is_done().await {
         assert!(start.elapsed() < DEADLINE, "timed out waiting for {what}");

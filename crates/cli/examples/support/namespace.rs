@@ -11,7 +11,7 @@ pub(crate) fn enter(args: &[String]) {
     if std::env::var_os(INNER).is_some() {
         return;
     }
-    assert!(floe().exists(), "{} is not there: run this by ./dev bench", floe().display());
+    assert!(floe().exists(), "{} does not exist: run this with ./dev bench", floe().display());
     let in_namespace = ["--net", "--mount", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"];
     let exe = std::env::current_exe().expect("this program has a path");
     let status = Command::new("unshare").args(in_namespace).arg(exe).args(args).env(INNER, "1").status();

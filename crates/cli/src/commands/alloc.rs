@@ -121,13 +121,19 @@ async fn ports(client: &ApiClient, alloc: &Allocation) {
     for port in ports {
         let to = if port.to > 0 { port.to.to_string() } else { "-".to_owned() };
         let network = floe_model::host_network::name_of(alloc, port).to_owned();
-        rows.push(vec![port.label.clone(), address(port), to, network, super::network_status::listens_on(alloc, node.as_ref(), port)]);
+        rows.push(vec![
+            port.label.clone(),
+            format_address(port),
+            to,
+            network,
+            super::network_status::listens_on(alloc, node.as_ref(), port),
+        ]);
     }
     output::title("Allocation Addresses");
     output::line(columns(&rows));
 }
 
-fn address(port: &PortMapping) -> String {
+fn format_address(port: &PortMapping) -> String {
     let ip = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
     if ip.contains(':') { format!("[{ip}]:{}", port.value) } else { format!("{ip}:{}", port.value) }
 }
@@ -139,7 +145,7 @@ fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
     let mut rows = vec![
         ("CPU", format!("{} MHz{}", resources.cpu.cpu_shares, cores(&resources.cpu.reserved_cores))),
         ("Memory", format!("{} MiB", resources.memory.memory_mb)),
-        ("Devices", devices(&resources.devices)),
+        ("Devices", format_devices(&resources.devices)),
         ("Restarts", state.restarts.to_string()),
         ("Started At", output::timestamp(state.started_at.0)),
     ];
@@ -169,7 +175,7 @@ fn cores(reserved: &[u16]) -> String {
     }
 }
 
-fn devices(resources: &[AllocatedDeviceResource]) -> String {
+fn format_devices(resources: &[AllocatedDeviceResource]) -> String {
     let describe = |d: &AllocatedDeviceResource| format!("{}/{}/{}: {}", d.vendor, d.device_type, d.name, d.device_ids.join(", "));
     resources.iter().map(describe).collect::<Vec<_>>().join("; ")
 }

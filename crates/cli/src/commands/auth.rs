@@ -42,7 +42,7 @@ pub(super) fn read_argument(argument: &str) -> anyhow::Result<String> {
     }
 }
 
-fn set(field: &mut String, flag: Option<&String>) {
+fn set_if_given(field: &mut String, flag: Option<&String>) {
     flag.into_iter().for_each(|value| field.clone_from(value));
 }
 
@@ -52,8 +52,8 @@ fn role_fields(role: &AclRole) -> Fields {
 }
 
 fn apply_role_flags(mut role: AclRole, flags: &RoleArgs) -> AclRole {
-    set(&mut role.name, flags.name.as_ref());
-    set(&mut role.description, flags.description.as_ref());
+    set_if_given(&mut role.name, flags.name.as_ref());
+    set_if_given(&mut role.description, flags.description.as_ref());
     role.policies.retain(|link| !flags.policies.contains(&link.name));
     role.policies.extend(flags.policies.iter().map(|name| PolicyLink { name: name.clone() }));
     role
@@ -91,12 +91,12 @@ pub(super) async fn role(client: &ApiClient, command: &RoleCommand) -> anyhow::R
 }
 
 fn method_fields(method: &AuthMethod) -> Fields {
-    let (config, unset) = (serde_json::json!(method.config), serde_json::json!(AuthMethodConfig::default()));
+    let (config, defaults) = (serde_json::json!(method.config), serde_json::json!(AuthMethodConfig::default()));
     let config: serde_json::Map<_, _> = config
         .as_object()
         .into_iter()
         .flatten()
-        .filter(|(key, value)| unset.get(key) != Some(value))
+        .filter(|(key, value)| defaults.get(key) != Some(value))
         .map(|(k, v)| (k.clone(), v.clone()))
         .collect();
     vec![
@@ -110,9 +110,9 @@ fn method_fields(method: &AuthMethod) -> Fields {
 }
 
 async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &MethodArgs) -> anyhow::Result<()> {
-    set(&mut method.kind, flags.kind.as_ref().map(|kind| kind.to_uppercase()).as_ref());
-    set(&mut method.token_locality, flags.token_locality.as_ref());
-    set(&mut method.token_name_format, flags.token_name_format.as_ref());
+    set_if_given(&mut method.kind, flags.kind.as_ref().map(|kind| kind.to_uppercase()).as_ref());
+    set_if_given(&mut method.token_locality, flags.token_locality.as_ref());
+    set_if_given(&mut method.token_name_format, flags.token_name_format.as_ref());
     method.max_token_ttl = flags.max_token_ttl.map_or(method.max_token_ttl, TextDuration);
     method.is_default = flags.default.unwrap_or(method.is_default);
     if let Some(config) = &flags.config {
@@ -162,13 +162,13 @@ fn rule_fields(rule: &BindingRule) -> Fields {
 }
 
 async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs) -> anyhow::Result<()> {
-    set(&mut rule.description, flags.description.as_ref());
-    set(&mut rule.selector, flags.selector.as_ref());
-    set(&mut rule.bind_type, flags.bind_type.as_ref());
+    set_if_given(&mut rule.description, flags.description.as_ref());
+    set_if_given(&mut rule.selector, flags.selector.as_ref());
+    set_if_given(&mut rule.bind_type, flags.bind_type.as_ref());
     if rule.bind_type == "management" {
         rule.bind_name.clear();
     }
-    set(&mut rule.bind_name, flags.bind_name.as_ref());
+    set_if_given(&mut rule.bind_name, flags.bind_name.as_ref());
     let rule = client.call(endpoint::CreateBindingRule, &[], &rule).await?.value;
     if rule.selector.is_empty() {
         output::warning("the rule has no selector, so it applies to everyone who can get a token from the provider");

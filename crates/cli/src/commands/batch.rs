@@ -15,7 +15,7 @@ use floe_model::{Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES}
 use std::{io::Read, path::Path, process::ExitCode};
 
 /// Exit code when the child job was created but did not start or succeed.
-const CHILD_FAILED: u8 = 2;
+const EXIT_CHILD_FAILED: u8 = 2;
 /// How many child jobs `job status` lists without `-verbose`.
 const SHOWN_CHILDREN: usize = 25;
 
@@ -71,7 +71,7 @@ async fn follow(client: &ApiClient, label: &str, response: &JobDispatchResponse,
         succeeded = wait_until_dead(client, id).await?;
         output::line(format!("Job {id:?} {}", if succeeded { "completed" } else { "did not complete" }));
     }
-    Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::from(CHILD_FAILED) })
+    Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::from(EXIT_CHILD_FAILED) })
 }
 
 /// Waits until the job is dead, including any reschedules. Returns whether it succeeded.
@@ -82,7 +82,7 @@ async fn wait_until_dead(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
         job = client.get_after(&format!("/v1/job/{}", escape(id)), &[], job.modify_index, Nanos::from_secs(20)).await?.value;
     }
     let allocs = client.job_allocations(id, 0, Nanos::ZERO).await?.value;
-    Ok(super::completion::has_succeeded(&job, &allocs))
+    Ok(super::batch_outcome::has_succeeded(&job, &allocs))
 }
 
 /// Describes how a periodic or parameterized job is launched.

@@ -23,7 +23,7 @@ const MESSAGE_KEY: &str = "message";
 /// Interval between polls of a drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-async fn find(client: &ApiClient, selector: &NodeSelector) -> anyhow::Result<Node> {
+async fn find_node(client: &ApiClient, selector: &NodeSelector) -> anyhow::Result<Node> {
     let id = match &selector.node {
         Some(name) => resolve::node(client, name).await?.id.to_string(),
         None => local_node_id(client).await?,
@@ -32,7 +32,7 @@ async fn find(client: &ApiClient, selector: &NodeSelector) -> anyhow::Result<Nod
 }
 
 pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) -> anyhow::Result<ExitCode> {
-    let node = find(client, &args.which).await?;
+    let node = find_node(client, &args.which).await?;
     let wanted = if args.enable { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
     let body = NodeEligibilityRequest { node_id: node.id.clone(), eligibility: wanted.to_string() };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/eligibility", node.id), &[], &body).await?.value;
@@ -41,7 +41,7 @@ pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) 
 }
 
 pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::Result<ExitCode> {
-    let node = find(client, &args.which).await?;
+    let node = find_node(client, &args.which).await?;
     if args.monitor {
         if !node.drain {
             output::line(format!("Node {} ({}) is not draining", node.name, node.id));

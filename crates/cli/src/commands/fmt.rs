@@ -47,7 +47,7 @@ fn collect(directory: &Path, recursive: bool, files: &mut Vec<PathBuf>) -> io::R
 /// Formats one file as `args` request. Returns whether the formatted text differs from the original.
 fn format(path: &Path, args: &FmtArgs) -> anyhow::Result<bool> {
     let (name, is_stdin) = (path.strip_prefix(".").unwrap_or(path).to_string_lossy(), path == Path::new("-"));
-    let text = if is_stdin { source::read_stdin_source()? } else { source::file(path)? };
+    let text = if is_stdin { source::read_stdin_source()? } else { source::read_file(path)? };
     let formatted = floe_jobspec::format_hcl(&text, &name).map_err(|error| anyhow!("{error}"))?;
     let differs = formatted != text;
     if !args.check && (is_stdin || !(args.write || args.list)) {

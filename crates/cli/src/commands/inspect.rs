@@ -14,7 +14,7 @@ use std::{
 };
 
 /// The exit code that monitoring systems treat as critical.
-const CRITICAL: u8 = 2;
+const EXIT_CRITICAL: u8 = 2;
 
 pub(super) async fn agent_info(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     let agent = client.agent_self().await?;
@@ -45,10 +45,10 @@ async fn verify(client: &ApiClient, args: &CheckArgs) -> anyhow::Result<()> {
 }
 
 pub(super) async fn check(client: &ApiClient, args: &CheckArgs) -> anyhow::Result<ExitCode> {
-    Ok(verify(client, args).await.inspect_err(output::error).map_or(ExitCode::from(CRITICAL), |()| ExitCode::SUCCESS))
+    Ok(verify(client, args).await.inspect_err(output::error).map_or(ExitCode::from(EXIT_CRITICAL), |()| ExitCode::SUCCESS))
 }
 
-async fn print(client: &ApiClient, method: Method, target: &str, body: Vec<u8>) -> anyhow::Result<ExitCode> {
+async fn print_response(client: &ApiClient, method: Method, target: &str, body: Vec<u8>) -> anyhow::Result<ExitCode> {
     let mut chunks = client.raw(method, target, body).await?;
     while let Some(chunk) = chunks.next().await {
         output::raw(&chunk?);
@@ -58,12 +58,12 @@ async fn print(client: &ApiClient, method: Method, target: &str, body: Vec<u8>) 
 
 pub(super) async fn monitor(client: &ApiClient, args: &MonitorArgs) -> anyhow::Result<ExitCode> {
     let target = format!("/v1/agent/monitor?plain=true&log_level={}&log_json={}", escape(&args.log_level), args.json);
-    print(client, Method::Get, &target, Vec::new()).await
+    print_response(client, Method::Get, &target, Vec::new()).await
 }
 
 pub(super) async fn metrics(client: &ApiClient, args: &MetricsArgs) -> anyhow::Result<ExitCode> {
     let query = if args.format == "prometheus" { "format=prometheus".to_owned() } else { format!("pretty={}", args.pretty) };
-    print(client, Method::Get, &format!("/v1/metrics?{query}"), Vec::new()).await
+    print_response(client, Method::Get, &format!("/v1/metrics?{query}"), Vec::new()).await
 }
 
 /// Standard input, if it is a pipe or a file.
@@ -87,7 +87,7 @@ pub(super) async fn api(client: &ApiClient, args: &ApiArgs) -> anyhow::Result<Ex
     let method = method.unwrap_or(if body.is_empty() { Method::Get } else { Method::Put });
     let separator = if args.path.contains('?') { '&' } else { '?' };
     let filter = args.filter.as_ref().map(|filter| format!("{separator}filter={}", escape(filter))).unwrap_or_default();
-    print(client, method, &format!("{}{filter}", args.path), body).await
+    print_response(client, method, &format!("{}{filter}", args.path), body).await
 }
 
 pub(super) async fn autopilot_config(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {

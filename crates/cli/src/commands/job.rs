@@ -1,7 +1,7 @@
 //! `floe job ...`.
 
 use super::{
-    block_on, client, completion, monitor,
+    batch_outcome, block_on, client, monitor,
     monitor::{Monitor, Outcome},
     reasons, resolve, source,
 };
@@ -103,7 +103,7 @@ fn block_on_request<T>(request: impl Future<Output = Result<T, ApiError>>) -> Re
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .expect("invariant: a runtime of one thread starts no thread that could fail")
+        .expect("invariant: building a current-thread runtime spawns no threads, so it cannot fail")
         .block_on(request)
 }
 
@@ -209,11 +209,11 @@ fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
     let mut rows =
         vec![header_row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
     for (group, s) in &summary.summary {
-        let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && completion::is_interrupted(a))).sum();
+        let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && batch_outcome::is_interrupted(a))).sum();
         let counts = [s.queued, s.starting, s.running, s.failed, (s.complete - interrupted).max(0), s.lost, s.unknown, interrupted];
         rows.push(std::iter::once(group.clone()).chain(counts.iter().map(i64::to_string)).collect());
     }
-    if !allocs.iter().any(completion::is_interrupted) {
+    if !allocs.iter().any(batch_outcome::is_interrupted) {
         rows.iter_mut().for_each(|cells| _ = cells.pop());
     }
     output::line(columns(&rows));
@@ -276,7 +276,7 @@ pub(super) fn show_allocations(mut allocs: Vec<AllocationListStub>, verbose: boo
             a.task_group.clone(),
             format!("{}{}", a.job_version, if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" }),
             a.desired_status.to_string(),
-            output::status(if completion::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
+            output::status(if batch_outcome::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
             output::ago(a.create_time, now),
             output::ago(a.modify_time, now),
         ]);

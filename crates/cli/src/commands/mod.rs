@@ -4,9 +4,9 @@ mod acl;
 mod alloc;
 mod auth;
 mod batch;
+mod batch_outcome;
 mod ca;
 mod cluster;
-mod completion;
 mod doctor;
 mod drain;
 mod events;
@@ -165,7 +165,9 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
         OperatorCommand::Raft { command: RaftCommand::ListPeers { json } } => block_on(operator::list_peers(&client(global)?, json)),
         OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => block_on(operator::remove_peer(&client(global)?, &args)),
         OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => block_on(operator::add_peer(&client(global)?, &args)),
-        OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => block_on(operator::transfer(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => {
+            block_on(operator::transfer_leadership(&client(global)?, &args))
+        }
         OperatorCommand::Scheduler(command) => block_on(scheduler_config::command(&client(global)?, &command)),
         OperatorCommand::Api(args) => block_on(inspect::api(&client(global)?, &args)),
         OperatorCommand::Metrics(args) => block_on(inspect::metrics(&client(global)?, &args)),

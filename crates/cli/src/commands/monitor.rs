@@ -1,6 +1,6 @@
 //! Monitors a job submission: its evaluation, allocations and deployment.
 
-use super::completion;
+use super::batch_outcome;
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, types::AllocationListStub};
 use floe_model::{
@@ -43,7 +43,7 @@ impl<'a> Monitor<'a> {
     pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Outcome> {
         let job = self.client.job(&self.job).await?;
         let mut eval = self.wait_for_eval(eval_id).await?;
-        let since = eval.create_index;
+        let submit_index = eval.create_index;
         // If the evaluation was canceled, follow its successor: the leader cancels an evaluation when a newer one for the same job will do
         // its work.
         while eval.status == EvalStatus::Canceled {
@@ -73,7 +73,7 @@ impl<'a> Monitor<'a> {
             self.progress.println(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
         super::unreachable::warn_for_job(self.client, &self.job).await?;
-        let alloc_outcome = self.follow_allocs(&job, since, &eval).await?;
+        let alloc_outcome = self.follow_allocs(&job, submit_index, &eval).await?;
         Ok(if outcome == Outcome::Success { alloc_outcome } else { outcome })
     }
 
@@ -91,7 +91,7 @@ impl<'a> Monitor<'a> {
 
     /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails.
     /// `submit_index` is the Raft index of the submission.
-    async fn follow_allocs(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Outcome> {
+    async fn follow_allocs(&mut self, job: &Job, submit_index: u64, eval: &Evaluation) -> anyhow::Result<Outcome> {
         let mut index = 0;
         loop {
             let has_next_batch = self.has_next_batch(job).await?;
@@ -99,11 +99,11 @@ impl<'a> Monitor<'a> {
             index = response.index;
             let (current, others): (Vec<_>, Vec<_>) =
                 response.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
-            for alloc in current.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
-                self.print_updates(alloc, since);
+            for alloc in current.iter().filter(|a| a.create_index >= submit_index || a.eval_id == eval.id) {
+                self.print_updates(alloc, submit_index);
             }
             // Ignore a deployment that had already succeeded before this submission.
-            let is_earlier = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
+            let is_earlier = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < submit_index;
             let is_current = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
             let mut deployment = self.client.job_deployment(&self.job).await?;
             // If the latest deployment is for a newer version, look for this version's failed one: a rollback starts its own deployment as
@@ -116,7 +116,7 @@ impl<'a> Monitor<'a> {
             if deployment.is_none() && self.is_superseded(job).await? {
                 return Ok(Outcome::Failure);
             }
-            match self.verdict(&current, deployment.as_ref()) {
+            match self.final_outcome(&current, deployment.as_ref()) {
                 Some(Outcome::Success) if deployment.is_none() && has_next_batch => {}
                 Some(Outcome::Success) if deployment.is_none() => return Ok(self.summarize(&current, &others)),
                 Some(outcome) => return Ok(outcome),
@@ -168,7 +168,7 @@ impl<'a> Monitor<'a> {
         if outdated > 0 && current.is_empty() { Outcome::Failure } else { Outcome::Success }
     }
 
-    fn verdict(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Outcome> {
+    fn final_outcome(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Outcome> {
         if let Some(deployment) = deployment.filter(|d| !d.is_active()) {
             let id = self.id(deployment.id.as_str());
             return Some(if deployment.status == DeploymentStatus::Successful {
@@ -192,9 +192,9 @@ impl<'a> Monitor<'a> {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
             return Some(Outcome::Failure);
         }
-        for alloc in completion::last_attempts(wanted.iter().map(|alloc| **alloc)) {
+        for alloc in batch_outcome::last_attempts(wanted.iter().map(|alloc| **alloc)) {
             let is_lost = alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Lost;
-            if let Some(reason) = completion::unfinished_reason(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {
+            if let Some(reason) = batch_outcome::unfinished_reason(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {
                 self.progress.failed(&format!("allocation {} did not finish: {reason}", self.id(alloc.id.as_str())));
                 return Some(Outcome::Failure);
             }
@@ -204,7 +204,7 @@ impl<'a> Monitor<'a> {
     }
 
     /// Prints an allocation's new events: placement, setup, task starts, failures and check results.
-    fn print_updates(&mut self, alloc: &AllocationListStub, since: u64) {
+    fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) {
         let id = self.id(alloc.id.as_str());
         let printed = self.printed.entry(alloc.id.to_string()).or_default();
         let mut updates = Vec::new();
@@ -236,7 +236,7 @@ impl<'a> Monitor<'a> {
             }
         }
         // Report an in-place update without the allocation's existing events, which belong to an earlier submission.
-        if is_new && alloc.create_index < since {
+        if is_new && alloc.create_index < submit_index {
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
         for (key, check) in &alloc.checks {

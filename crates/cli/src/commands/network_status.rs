@@ -44,16 +44,16 @@ pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMap
     let is_mapped = mapped_protocols(alloc).iter().any(|(mapped, protocols)| mapped.label == port.label && !protocols.is_empty());
     match node.map(|node| host_network::mapped_address(alloc, node, port)) {
         _ if alloc.client_status.is_terminal() => "-".to_owned(),
-        _ if is_private(alloc, port) => "only declared upstreams (connect)".to_owned(),
+        _ if is_connect_only(alloc, port) => "only declared upstreams (connect)".to_owned(),
         _ if !is_mapped => "chosen by the task (host mode)".to_owned(),
         _ if is_direct(alloc) => "the allocation's address (CNI)".to_owned(),
         None => "unknown (cannot read the node)".to_owned(),
         Some(None) => format!("0.0.0.0:{} (all addresses)", port.value),
-        Some(Some(ip)) => socket(ip, port.value),
+        Some(Some(ip)) => host_port(ip, port.value),
     }
 }
 
-fn is_private(alloc: &Allocation, port: &PortMapping) -> bool {
+fn is_connect_only(alloc: &Allocation, port: &PortMapping) -> bool {
     u16::try_from(port.inner_port()).is_ok_and(|inside| private_ports(alloc).contains(&inside))
 }
 
@@ -65,7 +65,7 @@ fn is_direct(alloc: &Allocation) -> bool {
         .is_some_and(|status| status.cni_interfaces.iter().any(|i| i.name == status.interface_name && !i.maps_ports))
 }
 
-fn socket(ip: &str, port: i64) -> String {
+fn host_port(ip: &str, port: i64) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
@@ -88,10 +88,10 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
     let mut rows = vec![["Label", "Protocol", "Path"].map(output::bold).to_vec()];
     for (port, protocols) in mapped_protocols(alloc) {
         if protocols.is_empty() {
-            let path = if is_private(alloc, port) {
+            let path = if is_connect_only(alloc, port) {
                 format!("declared upstreams -> agent -> 127.0.0.1:{}", port.inner_port())
             } else {
-                format!("{} (bound by the task on the node)", socket(&port.host_ip, port.value))
+                format!("{} (bound by the task on the node)", host_port(&port.host_ip, port.value))
             };
             rows.push(vec![port.label.clone(), "-".to_owned(), path]);
             continue;
@@ -107,14 +107,14 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
 /// Describes the path that traffic takes to one address of the allocation. Returns `None` if the port is not published in that address
 /// family.
 fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &str) -> Option<String> {
-    let target = socket(inside, port.inner_port());
+    let target = host_port(inside, port.inner_port());
     if is_direct(alloc) {
         return Some(format!("{target} (direct; the network has no portmap plugin)"));
     }
     let is_ipv6 = inside.contains(':');
     let outside = node.map_or(Some(port.host_ip.as_str()), |node| host_network::mapped_address(alloc, node, port));
     let outside = outside.unwrap_or(if is_ipv6 { "::" } else { "0.0.0.0" });
-    (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", socket(outside, port.value)))
+    (outside.contains(':') == is_ipv6).then(|| format!("{} -> DNAT -> {target}", host_port(outside, port.value)))
 }
 
 /// Current and upcoming problems of an ingress node, each with its fix.

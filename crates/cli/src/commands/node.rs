@@ -123,7 +123,7 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
     for n in &nodes {
         let class = if n.node_class.is_empty() { "<none>".to_owned() } else { n.node_class.clone() };
         let eligibility = output::status(n.scheduling_eligibility.as_str());
-        let status = health(n.status, &n.status_description);
+        let status = format_status(n.status, &n.status_description);
         rows.push(vec![
             output::id(n.id.as_str(), args.verbose),
             n.node_pool.clone(),
@@ -139,7 +139,7 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
 }
 
 /// Formats the node's status. A ready node that reports a problem, and so gets no placements, is shown as unhealthy with the reason.
-fn health(status: floe_model::NodeStatus, problem: &str) -> String {
+fn format_status(status: floe_model::NodeStatus, problem: &str) -> String {
     if status == floe_model::NodeStatus::Ready && !problem.is_empty() {
         format!("{} ({problem})", output::status("unhealthy"))
     } else {
@@ -163,7 +163,7 @@ fn show_header(node: &Node, verbose: bool) {
         ("Address", node.http_addr.clone()),
         ("Eligibility", output::status(node.scheduling_eligibility.as_str())),
         ("Drain", drain(node)),
-        ("Status", health(node.status, &node.status_description)),
+        ("Status", format_status(node.status, &node.status_description)),
         ("Drivers", drivers.join(", ")),
     ];
     if let Some(version) = node.attributes.get(nixos::VERSION) {

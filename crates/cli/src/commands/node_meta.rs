@@ -24,12 +24,12 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
                 meta.insert(key.to_owned(), Some(value.to_owned()));
             }
             meta.extend(unset.iter().map(|key| (key.clone(), None)));
-            let request = NodeMetadataRequest { node_id: find(client, node_id.as_deref()).await?, meta };
+            let request = NodeMetadataRequest { node_id: resolve_node_id(client, node_id.as_deref()).await?, meta };
             let metadata: NodeMetadata = client.put(PATH, &[], &request).await?.value;
             show(&metadata);
         }
         NodeMetaCommand::Read { node_id, json } => {
-            let id = find(client, node_id.as_deref()).await?;
+            let id = resolve_node_id(client, node_id.as_deref()).await?;
             let metadata: NodeMetadata = client.get(PATH, &[("node_id", id.to_string())]).await?.value;
             if *json { output::json(&metadata)? } else { show(&metadata) }
         }
@@ -38,7 +38,7 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
 }
 
 /// Resolves the node ID. An empty ID selects the node of the queried agent.
-async fn find(client: &ApiClient, name: Option<&str>) -> anyhow::Result<NodeId> {
+async fn resolve_node_id(client: &ApiClient, name: Option<&str>) -> anyhow::Result<NodeId> {
     Ok(match name {
         Some(name) => resolve::node(client, name).await?.id,
         None => NodeId::default(),

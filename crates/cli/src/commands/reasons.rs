@@ -19,7 +19,7 @@ pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
 
 /// Returns a (task, restarts, reason) row for each of an allocation's problems.
 fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
-    if let Some(reason) = super::completion::unfinished_reason(alloc) {
+    if let Some(reason) = super::batch_outcome::unfinished_reason(alloc) {
         return vec![["-".to_owned(), "-".to_owned(), reason]];
     }
     let has_failed = matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Lost);

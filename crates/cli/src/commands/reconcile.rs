@@ -15,7 +15,7 @@ use floe_api::{
 };
 use floe_model::{
     JobId, Nanos,
-    declared::{ExistingJob, Leftovers, Owner, Step, owner_of, plan_steps},
+    declared::{ExistingJob, Owner, PrunePolicy, Step, owner_of, plan_steps},
     ids::DEFAULT_NAMESPACE,
 };
 use std::{
@@ -65,9 +65,9 @@ impl Outcome {
 
 /// Outcome counts across all jobs, for the summary line and the exit code.
 #[derive(Default)]
-struct Tally(BTreeMap<Outcome, usize>);
+struct OutcomeCounts(BTreeMap<Outcome, usize>);
 
-impl Tally {
+impl OutcomeCounts {
     fn record(&mut self, outcome: Outcome, label: &str, detail: &str) {
         *self.0.entry(outcome).or_default() += 1;
         let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
@@ -121,41 +121,45 @@ pub(super) fn command(global: &Global, args: &JobReconcileArgs) -> ExitCode {
 
 pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
     let owner = Owner::new(&args.owner)?;
-    let mut tally = Tally::default();
-    let chosen = client.namespace().filter(|name| *name != "*");
-    let mut namespaces = read(&args.folder, &owner, chosen.unwrap_or(DEFAULT_NAMESPACE), &mut tally)?;
-    let is_complete = !tally.has_errors();
+    let mut counts = OutcomeCounts::default();
+    let selected_namespace = client.namespace().filter(|name| *name != "*");
+    let mut namespaces = read(&args.folder, &owner, selected_namespace.unwrap_or(DEFAULT_NAMESPACE), &mut counts)?;
+    let is_complete = !counts.has_errors();
     wait_for_leader(&client, args.wait).await?;
     for file in &args.node_pool_file {
-        tally.record_sync(file, super::tenancy::sync_pools(&client, file, args.dry_run).await);
+        counts.record_sync(file, super::tenancy::sync_pools(&client, file, args.dry_run).await);
     }
     for file in &args.namespace_file {
-        tally.record_sync(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
+        counts.record_sync(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
     }
     // Also visit every namespace in which the owner has jobs: one whose last file was removed still has jobs to prune.
-    let query = [("meta", "true".to_owned()), ("namespace", chosen.unwrap_or("*").to_owned())];
-    let present: Vec<JobListStub> = client.get("/v1/jobs", &query).await?.value;
-    for job in present.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
+    let query = [("meta", "true".to_owned()), ("namespace", selected_namespace.unwrap_or("*").to_owned())];
+    let existing: Vec<JobListStub> = client.get("/v1/jobs", &query).await?.value;
+    for job in existing.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
         namespaces.entry(job.namespace.to_string()).or_default();
     }
     for (namespace, declared) in namespaces {
-        let run =
-            Run { client: client.in_namespace(&namespace), owner: owner.clone(), declared: DeclaredJobs { is_complete, ..declared }, args };
+        let run = Reconciler {
+            client: client.in_namespace(&namespace),
+            owner: owner.clone(),
+            declared: DeclaredJobs { is_complete, ..declared },
+            args,
+        };
         match run.steps().await {
             Ok(steps) => {
                 for step in steps {
-                    run.step(step, &mut tally).await;
+                    run.step(step, &mut counts).await;
                 }
             }
-            Err(error) => tally.record(Outcome::Failed, &format!("namespace {namespace}"), &error.to_string()),
+            Err(error) => counts.record(Outcome::Failed, &format!("namespace {namespace}"), &error.to_string()),
         }
     }
-    output::line(format!("{}{}", if args.dry_run { "dry run: " } else { "" }, tally.summary()));
-    Ok(tally.exit_code(args.dry_run))
+    output::line(format!("{}{}", if args.dry_run { "dry run: " } else { "" }, counts.summary()));
+    Ok(counts.exit_code(args.dry_run))
 }
 
 /// Reads all job files, grouped by namespace. An invalid file is reported and does not stop the others from being read.
-fn read(path: &Path, owner: &Owner, default_namespace: &str, tally: &mut Tally) -> anyhow::Result<BTreeMap<String, DeclaredJobs>> {
+fn read(path: &Path, owner: &Owner, default_namespace: &str, counts: &mut OutcomeCounts) -> anyhow::Result<BTreeMap<String, DeclaredJobs>> {
     let mut namespaces: BTreeMap<String, DeclaredJobs> = BTreeMap::new();
     for file in job_files(path)? {
         let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
@@ -174,7 +178,7 @@ fn read(path: &Path, owner: &Owner, default_namespace: &str, tally: &mut Tally) 
                 declared.jobs.insert(id, (both_files.unwrap_or(name), source));
             }
             Err(error) => {
-                tally.record(Outcome::Failed, &name, &format!("{error:#}"));
+                counts.record(Outcome::Failed, &name, &format!("{error:#}"));
             }
         }
     }
@@ -228,18 +232,18 @@ impl From<ApiError> for StepError {
     }
 }
 
-struct Run<'a> {
+struct Reconciler<'a> {
     client: ApiClient,
     owner: Owner,
     declared: DeclaredJobs,
     args: &'a JobReconcileArgs,
 }
 
-impl Run<'_> {
+impl Reconciler<'_> {
     /// Plans the steps from the current cluster state.
     async fn steps(&self) -> Result<Vec<Step>, ApiError> {
         let stubs: Vec<JobListStub> = self.client.get("/v1/jobs", &[("meta", "true".to_owned())]).await?.value;
-        let present: Vec<ExistingJob> = stubs
+        let existing: Vec<ExistingJob> = stubs
             .into_iter()
             // Skip child jobs, which their parents manage.
             .filter(|job| job.parent_id.is_empty())
@@ -251,18 +255,18 @@ impl Run<'_> {
             })
             .collect();
         // Prune only if every file was read: an unreadable file may declare any job.
-        let leftovers = if self.args.prune && self.declared.is_complete { Leftovers::Prune } else { Leftovers::Keep };
-        Ok(plan_steps(&self.owner, &self.declared.order, &present, leftovers))
+        let prune_policy = if self.args.prune && self.declared.is_complete { PrunePolicy::Prune } else { PrunePolicy::Keep };
+        Ok(plan_steps(&self.owner, &self.declared.order, &existing, prune_policy))
     }
 
     /// Applies a step, replanning it after a concurrent modification.
-    async fn step(&self, mut step: Step, tally: &mut Tally) {
+    async fn step(&self, mut step: Step, counts: &mut OutcomeCounts) {
         let id = step.id().clone();
         let label = self.declared.jobs.get(&id).map_or_else(|| id.to_string(), |(file, _)| format!("{id} ({file})"));
         let mut attempts = 1;
         loop {
             let reason = match self.try_step(&step).await {
-                Ok((outcome, detail)) => return tally.record(outcome, &label, &detail),
+                Ok((outcome, detail)) => return counts.record(outcome, &label, &detail),
                 Err(StepError::Conflict(_)) if attempts < MAX_ATTEMPTS => match self.steps().await {
                     Ok(all) => {
                         all.into_iter().find(|s| *s.id() == id).map(|next| step = next).ok_or("it was stopped externally".to_owned())
@@ -272,7 +276,7 @@ impl Run<'_> {
                 Err(StepError::Conflict(reason) | StepError::Failed(reason)) => Err(reason),
             };
             if let Err(reason) = reason {
-                return tally.record(Outcome::Failed, &label, &reason);
+                return counts.record(Outcome::Failed, &label, &reason);
             }
             attempts += 1;
         }
@@ -305,7 +309,7 @@ impl Run<'_> {
             output::line(diff::job(found, false));
         } else {
             let submission = Some(source.submission.clone());
-            self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..checked_request(index) }).await?;
+            self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) }).await?;
         }
         Ok(if index == 0 { Outcome::Created } else { Outcome::Changed })
     }
@@ -319,7 +323,7 @@ impl Run<'_> {
         }
         job.stop = true;
         if !self.args.dry_run {
-            self.register(JobRegisterRequest { job: Some(job), ..checked_request(index) }).await?;
+            self.register(JobRegisterRequest { job: Some(job), ..request_with_index_check(index) }).await?;
         }
         Ok(Outcome::Pruned)
     }
@@ -330,7 +334,7 @@ impl Run<'_> {
 }
 
 /// A register request that is rejected unless the job's modify index is `index`.
-fn checked_request(index: u64) -> JobRegisterRequest {
+fn request_with_index_check(index: u64) -> JobRegisterRequest {
     JobRegisterRequest { enforce_index: true, job_modify_index: index, ..JobRegisterRequest::default() }
 }
 
@@ -356,11 +360,11 @@ mod tests {
 
     #[test]
     fn summary_and_exit_code_reflect_outcomes() {
-        let tally = |outcome: &[Outcome]| Tally(outcome.iter().map(|c| (*c, 1)).collect());
-        let code = |outcome: &[Outcome], dry_run| format!("{:?}", tally(outcome).exit_code(dry_run));
+        let counts = |outcome: &[Outcome]| OutcomeCounts(outcome.iter().map(|c| (*c, 1)).collect());
+        let code = |outcome: &[Outcome], dry_run| format!("{:?}", counts(outcome).exit_code(dry_run));
         let expected = |code: u8| format!("{:?}", ExitCode::from(code));
-        assert_eq!(tally(&[Outcome::Kept, Outcome::Created]).summary(), "1 created, 1 kept");
-        assert_eq!(tally(&[]).summary(), "no jobs are declared, and none is owned");
+        assert_eq!(counts(&[Outcome::Kept, Outcome::Created]).summary(), "1 created, 1 kept");
+        assert_eq!(counts(&[]).summary(), "no jobs are declared, and none is owned");
         for no_changes in [&[][..], &[Outcome::Unchanged], &[Outcome::Kept]] {
             assert_eq!((code(no_changes, false), code(no_changes, true)), (expected(0), expected(0)));
         }

@@ -110,8 +110,8 @@ mod tests {
         assert_eq!(unique_node_id("c1", &all).unwrap(), "c1bb", "an exact name wins over two ID prefixes");
         assert_eq!(unique_node_id("db01", &all).unwrap(), "db01", "a full ID wins over a name");
         assert_eq!(unique_node_id("c1a", &all).unwrap(), "c1aa");
-        let twins = unique_node_id("twin", &all).unwrap_err().to_string();
-        assert!(twins.contains("the name of 2 nodes") && twins.contains("db01") && twins.contains("db02"), "{twins}");
+        let duplicates = unique_node_id("twin", &all).unwrap_err().to_string();
+        assert!(duplicates.contains("the name of 2 nodes") && duplicates.contains("db01") && duplicates.contains("db02"), "{duplicates}");
         let ambiguous = unique_node_id("db0", &all).unwrap_err().to_string();
         assert!(ambiguous.contains("matches 2 nodes") && ambiguous.contains("db01") && ambiguous.contains("db02"), "{ambiguous}");
         assert_eq!(unique_node_id("x", &all).unwrap_err().to_string(), "no node with id \"x\" found");

@@ -22,7 +22,7 @@ pub(super) struct Source {
 /// Reads and parses a job file.
 pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
     let name = args.file.to_string_lossy().into_owned();
-    let text = if name == "-" { read_stdin_source()? } else { file(&args.file)? };
+    let text = if name == "-" { read_stdin_source()? } else { read_file(&args.file)? };
     let format = match () {
         () if args.json => Format::Json,
         () if name == "-" => Format::sniff(&text),
@@ -50,7 +50,7 @@ pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
     Ok(Source { job: parsed.job, submission })
 }
 
-pub(super) fn file(path: &Path) -> anyhow::Result<String> {
+pub(super) fn read_file(path: &Path) -> anyhow::Result<String> {
     read_text(path, MAX_SOURCE_BYTES).with_context(|| format!("read file {}", path.display()))
 }
 

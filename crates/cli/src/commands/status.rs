@@ -8,7 +8,7 @@ use floe_api::{ApiClient, ApiError, route::endpoint::Search, search::SearchReque
 use std::process::ExitCode;
 
 /// Maps each context (object type) of the search API to the CLI command that shows such objects.
-const GROUPS: &[(&str, &str)] = &[
+const CONTEXT_COMMANDS: &[(&str, &str)] = &[
     ("allocs", "alloc"),
     ("nodes", "node"),
     ("evals", "eval"),
@@ -52,7 +52,8 @@ async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Option<(&'stat
     if matches.get("jobs").is_some_and(|jobs| !jobs.is_empty()) {
         return Ok(None);
     }
-    let found = GROUPS.iter().flat_map(|(context, group)| matches.get(*context).into_iter().flatten().map(|id| (*group, id.clone())));
+    let found =
+        CONTEXT_COMMANDS.iter().flat_map(|(context, group)| matches.get(*context).into_iter().flatten().map(|id| (*group, id.clone())));
     let mut found: Vec<_> = found.collect();
     if found.iter().any(|(_, id)| id == prefix) {
         found.retain(|(_, id)| id == prefix);

@@ -45,7 +45,7 @@ pub(super) async fn namespace(client: &ApiClient, command: &NamespaceCommand) ->
     match command {
         NamespaceCommand::Apply { input, description, json } => {
             let is_file = input == "-" || input.contains(['.', '/']) || *json;
-            let specs = if is_file { read_namespaces(Path::new(input), *json)? } else { vec![stored_or_new(client, input).await?] };
+            let specs = if is_file { read_namespaces(Path::new(input), *json)? } else { vec![namespace_or_default(client, input).await?] };
             for mut spec in specs {
                 spec.description = description.clone().unwrap_or(spec.description);
                 client.put_namespace(&spec).await?;
@@ -90,18 +90,18 @@ pub(super) async fn pool(client: &ApiClient, command: &PoolCommand) -> anyhow::R
         PoolCommand::Jobs(args) => {
             let row =
                 |j: JobListStub| [j.id.to_string(), j.namespace.to_string(), j.job_type.to_string(), output::status(j.status.as_str())];
-            list(client, &members(client, args, "jobs").await?, &args.list, ["ID", "Namespace", "Type", "Status"], row).await?;
+            list(client, &members_path(client, args, "jobs").await?, &args.list, ["ID", "Namespace", "Type", "Status"], row).await?;
         }
         PoolCommand::Nodes(args) => {
             let row = |n: NodeListStub| [output::id(n.id.as_str(), false), n.datacenter, n.name, output::status(n.status.as_str())];
-            list(client, &members(client, args, "nodes").await?, &args.list, ["ID", "DC", "Name", "Status"], row).await?;
+            list(client, &members_path(client, args, "nodes").await?, &args.list, ["ID", "DC", "Name", "Status"], row).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the existing namespace `name`, or a default specification with that name.
-pub(super) async fn stored_or_new(client: &ApiClient, name: &str) -> anyhow::Result<NamespaceSpec> {
+pub(super) async fn namespace_or_default(client: &ApiClient, name: &str) -> anyhow::Result<NamespaceSpec> {
     let all: Vec<NamespaceSpec> = client.get(NAMESPACES, &[]).await?.value;
     Ok(all.into_iter().find(|n| n.name == name).unwrap_or_else(|| NamespaceSpec { name: name.into(), ..NamespaceSpec::default() }))
 }
@@ -152,7 +152,7 @@ fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>
 /// Reads a specification in HCL, JSON or Nix. JSON with a top-level `Name` key is decoded as an API object instead.
 fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>) -> Result<Vec<T>, ParseErrors>) -> anyhow::Result<Vec<T>> {
     let name = path.to_string_lossy();
-    let text = if name == "-" { source::read_stdin_source()? } else { source::file(path)? };
+    let text = if name == "-" { source::read_stdin_source()? } else { source::read_file(path)? };
     let text = text.as_str();
     if serde_json::from_str::<Value>(text).is_ok_and(|value| value.get("Name").is_some()) {
         let decoded = floe_model::tenancy::decode(text.as_bytes()).map_err(|error| anyhow!("{name}: {error}"))?;
@@ -192,7 +192,7 @@ async fn find_pool(client: &ApiClient, prefix: &str) -> anyhow::Result<NodePool>
     found.into_iter().find(|pool| pool.name == name).context("node pool not found")
 }
 
-async fn members(client: &ApiClient, args: &MembersArgs, kind: &str) -> anyhow::Result<String> {
+async fn members_path(client: &ApiClient, args: &MembersArgs, kind: &str) -> anyhow::Result<String> {
     Ok(format!("/v1/node/pool/{}/{kind}", escape(&find_pool(client, &args.name).await?.name)))
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
     let secret = if args.authenticate { one_time_token(&client).await? } else { None };
     // Put the token in the URL fragment: browsers do not send it, so it reaches no proxy log.
     let url = format!("{}/ui/{page}{}", client.address(), secret.map(|secret| format!("#ott={secret}")).unwrap_or_default());
-    if !args.show_url && open(&url) {
+    if !args.show_url && open_browser(&url) {
         output::note("Opening the web UI in your browser. If nothing happens, visit:");
     }
     output::line(url);
@@ -56,7 +56,7 @@ async fn one_time_token(client: &ApiClient) -> anyhow::Result<Option<String>> {
 }
 
 /// Starts `$BROWSER`, or the desktop's default browser if there is a display.
-fn open(url: &str) -> bool {
+fn open_browser(url: &str) -> bool {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = || variable("WAYLAND_DISPLAY").or_else(|| variable("DISPLAY")).map(|_| "xdg-open".into());
     let Some(program) = variable("BROWSER").or_else(desktop) else { return false };

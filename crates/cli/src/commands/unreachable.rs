@@ -12,7 +12,7 @@ const MAX_LISTED: usize = 5;
 pub(super) async fn warn_for_job(client: &ApiClient, job: &str) -> Result<(), ApiError> {
     match client.job_allocations(job, 0, Nanos::ZERO).await {
         Ok(allocs) => warn(client, &allocs.value).await,
-        Err(error) if is_hidden(&error) => Ok(()),
+        Err(error) if is_denied_or_missing(&error) => Ok(()),
         Err(error) => Err(error),
     }
 }
@@ -26,12 +26,13 @@ pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> R
     let stranded: Vec<_> = allocs.iter().filter(is_stranded).collect();
     let Some(first) = stranded.first() else { return Ok(()) };
     let claims = match client.volume_claims(Rows::default(), &[("job_id", first.job_id.as_str())]).await {
-        Err(error) if is_hidden(&error) => Vec::new(),
+        Err(error) if is_denied_or_missing(&error) => Vec::new(),
         claims => claims?,
     };
     for alloc in stranded.iter().take(MAX_LISTED) {
-        let own = claims.iter().filter(|claim| claim.alloc_id == alloc.id);
-        let deletions: String = own.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
+        let alloc_claims = claims.iter().filter(|claim| claim.alloc_id == alloc.id);
+        let deletions: String =
+            alloc_claims.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
         let data = if deletions.is_empty() { "" } else { " without its data" };
         output::warning(&format!(
             "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop {}`",
@@ -46,6 +47,6 @@ pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> R
     Ok(())
 }
 
-fn is_hidden(error: &ApiError) -> bool {
+fn is_denied_or_missing(error: &ApiError) -> bool {
     matches!(error, ApiError::Refused { status: 403 | 404, .. })
 }

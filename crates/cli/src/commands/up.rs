@@ -47,13 +47,13 @@ fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     config.network.table = BRIDGE.to_owned();
     config.network.subnet = SUBNET.parse().context("the subnet of floe up")?;
     config.network.netns_dir = "/run/floe/up/netns".into();
-    config.http_port = free_or_any(config.http_port);
-    config.rpc_port = free_or_any(config.rpc_port);
+    config.http_port = port_if_free(config.http_port);
+    config.rpc_port = port_if_free(config.rpc_port);
     Ok(config)
 }
 
 /// Returns `port` if it is free, or else 0 for any port, so that an agent running as a service keeps its ports.
-fn free_or_any(port: u16) -> u16 {
+fn port_if_free(port: u16) -> u16 {
     TcpListener::bind(("127.0.0.1", port)).map_or(0, |_| port)
 }
 
@@ -63,7 +63,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     let mut interrupts = Interrupts::listen()?;
     let agent = Agent::start(&config, &Lifecycle::default()).await?;
     let result = tokio::select! {
-        result = serve(args, &agent, project, config.ingress_port(), &mut progress) => result,
+        result = run_jobs(args, &agent, project, config.ingress_port(), &mut progress) => result,
         () = interrupts.next() => Ok(ExitCode::SUCCESS),
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
@@ -75,7 +75,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
 }
 
 /// Runs the jobs in order, each once the previous one is healthy, and then waits.
-async fn serve(
+async fn run_jobs(
     args: &UpArgs,
     agent: &Agent,
     project: Project,
@@ -120,7 +120,7 @@ async fn serve(
 /// Writes the variables, and creates the volumes that the data directory does not have yet.
 async fn provision(client: &ApiClient, project: &Project, progress: &mut Progress) -> anyhow::Result<()> {
     for (_, job) in project.jobs.iter().filter(|(_, job)| job.namespace != floe_model::ids::DEFAULT_NAMESPACE) {
-        client.put_namespace(&super::tenancy::stored_or_new(client, job.namespace.as_str()).await?).await?;
+        client.put_namespace(&super::tenancy::namespace_or_default(client, job.namespace.as_str()).await?).await?;
     }
     for variable in &project.variables {
         client.put_variable(variable, None).await.with_context(|| format!("write variable {:?}", variable.path))?;
@@ -175,13 +175,13 @@ async fn wait_until_finished(client: &ApiClient, job: &str, job_type: JobType) -
     loop {
         let response = client.job_allocations(job, index, QUERY_WAIT).await?;
         if monitor::is_finished(job_type, &response.value) {
-            let has_succeeded = |a: &&_| super::completion::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
-            if !super::completion::last_attempts(&response.value).iter().all(has_succeeded) {
+            let has_succeeded = |a: &&_| super::batch_outcome::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
+            if !super::batch_outcome::last_attempts(&response.value).iter().all(has_succeeded) {
                 return Ok(ExitCode::from(2));
             }
             // Succeed only once the whole job is dead: groups that depend on the finished ones may not have started yet.
             let job = client.job(job).await?;
-            if job.status == floe_model::JobStatus::Dead && super::completion::has_succeeded(&job, &response.value) {
+            if job.status == floe_model::JobStatus::Dead && super::batch_outcome::has_succeeded(&job, &response.value) {
                 return Ok(ExitCode::SUCCESS);
             }
         }

@@ -11,12 +11,12 @@ use floe_model::Allocation;
 pub(super) async fn show_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<()> {
     let usage = client.alloc_usage(alloc.id.as_str()).await?;
     output::title("Resource Usage");
-    output::line(tasks(alloc, &usage));
+    output::line(format_tasks(alloc, &usage));
     show_devices(&usage.resource_usage.devices);
     Ok(())
 }
 
-fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
+fn format_tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
     if usage.tasks.is_empty() {
         return "No running tasks".to_owned();
     }
@@ -41,7 +41,7 @@ fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
 pub(super) async fn show_node(client: &ApiClient, node: &str) -> anyhow::Result<()> {
     let usage = client.host_usage(node).await?;
     output::title("Host Resource Usage");
-    output::line(host(&usage));
+    output::line(format_host(&usage));
     show_devices(&usage.devices);
     if !usage.log_forwarders.is_empty() {
         output::title("Log Forwarders");
@@ -54,11 +54,11 @@ pub(super) async fn show_node(client: &ApiClient, node: &str) -> anyhow::Result<
 fn show_devices(groups: &[DeviceGroupStats]) {
     if !groups.is_empty() {
         output::title("Devices");
-        output::line(device_rows(groups));
+        output::line(format_devices(groups));
     }
 }
 
-fn device_rows(groups: &[DeviceGroupStats]) -> String {
+fn format_devices(groups: &[DeviceGroupStats]) -> String {
     let mut rows = vec![["Device", "ID", "Figure", "Value"].map(output::bold).to_vec()];
     for group in groups {
         for (id, device) in &group.instance_stats {
@@ -77,7 +77,7 @@ fn value(stat: &StatValue) -> String {
     format!("{text}{total} {}", stat.unit).trim_end().to_owned()
 }
 
-fn host(usage: &HostStats) -> String {
+fn format_host(usage: &HostStats) -> String {
     let amount = |used: u64, all: u64| format!("{} of {}", output::bytes(used), output::bytes(all));
     let mut rows = vec![
         ("CPU", format!("{:.0} MHz", usage.cpu_ticks_consumed)),
@@ -154,8 +154,8 @@ mod tests {
         let used =
             TaskResourceUsage { resource_usage: ResourceUsage { memory, cpu, pid_count: 2, ..Default::default() }, ..Default::default() };
         let usage = AllocResourceUsage { tasks: [("t".to_owned(), used)].into(), ..AllocResourceUsage::default() };
-        let text = tasks(&Allocation::default(), &usage);
+        let text = format_tasks(&Allocation::default(), &usage);
         assert!(text.contains("250/0 MHz (12.5 %)") && text.contains("3.0 MiB/0 MiB"), "{text}");
-        assert_eq!(tasks(&Allocation::default(), &AllocResourceUsage::default()), "No running tasks");
+        assert_eq!(format_tasks(&Allocation::default(), &AllocResourceUsage::default()), "No running tasks");
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     output::{self, columns},
 };
 use anyhow::{Context, anyhow, bail};
-pub(super) use file::specification;
+pub(super) use file::read_spec;
 use floe_api::{
     ApiClient, ApiError, Rows,
     types::{Variable, VariableMetadata},
@@ -78,7 +78,7 @@ fn request(args: &VarPutArgs) -> anyhow::Result<Variable> {
     let mut argv = std::iter::once(&args.target).chain(&args.items).peekable();
     let path = argv.next_if(|arg| !is_spec(arg)).cloned();
     let mut request = match argv.next_if(|arg| is_spec(arg)) {
-        Some(arg) => specification(arg)?,
+        Some(arg) => read_spec(arg)?,
         None => Variable::default(),
     };
     for arg in argv {

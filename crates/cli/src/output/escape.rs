@@ -11,7 +11,7 @@ use std::{
 
 /// The prefix of floe's own colour codes: the start of an ANSI escape sequence, followed by a random number. The result is still a valid
 /// sequence, so code that measures or strips colours needs no special case.
-static MARK: LazyLock<String> = LazyLock::new(|| format!("\u{1b}[{};", RandomState::new().hash_one(0)));
+static MARKER: LazyLock<String> = LazyLock::new(|| format!("\u{1b}[{};", RandomState::new().hash_one(0)));
 
 /// A text colour or weight, identified by its ANSI SGR code. Formatting with `{}` starts the style, and `{:#}` resets it.
 #[derive(Clone, Copy)]
@@ -19,7 +19,7 @@ pub(super) struct Style(pub(super) u8);
 
 impl fmt::Display for Style {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}m", *MARK, if f.alternate() { 0 } else { self.0 })
+        write!(f, "{}{}m", *MARKER, if f.alternate() { 0 } else { self.0 })
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn one_line(text: &str) -> String {
         part.chars().for_each(|c| push_escaped(&mut out, c));
         out
     };
-    text.split(MARK.as_str()).map(escape).collect::<Vec<_>>().join(&MARK)
+    text.split(MARKER.as_str()).map(escape).collect::<Vec<_>>().join(&MARKER)
 }
 
 /// Escapes text for printing: only floe's colours, line breaks and tabs take effect.
@@ -63,7 +63,7 @@ pub(crate) fn for_terminal(text: &str) -> String {
         }
         out
     };
-    text.split(MARK.as_str()).map(escape).collect::<Vec<_>>().join("\u{1b}[")
+    text.split(MARKER.as_str()).map(escape).collect::<Vec<_>>().join("\u{1b}[")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Generates docs/reference/agent.md. Keys and types come from the `wire!` declarations of the agent configuration. Defaults and
 //! descriptions come from agent_keys.txt, which must cover exactly the same keys.
 
-use super::{in_repository, sources};
+use super::{repo_path, sources};
 use std::collections::BTreeMap;
 
 /// The label of each kind of `keyring` block, and the struct that it is decoded into.
@@ -16,8 +16,8 @@ struct Page {
     text: String,
 }
 
-fn type_name(rust: &str) -> Option<&'static str> {
-    Some(match rust {
+fn type_name(rust_type: &str) -> Option<&'static str> {
+    Some(match rust_type {
         "String" => "string",
         "bool" => "bool",
         "u8" | "u16" | "u32" | "u64" | "i64" | "usize" => "number",
@@ -30,8 +30,8 @@ fn type_name(rust: &str) -> Option<&'static str> {
     })
 }
 
-fn inside<'a>(rust: &'a str, wrapper: &str) -> Option<&'a str> {
-    rust.strip_prefix(wrapper)?.strip_suffix('>')
+fn unwrap_generic<'a>(rust_type: &'a str, wrapper: &str) -> Option<&'a str> {
+    rust_type.strip_prefix(wrapper)?.strip_suffix('>')
 }
 
 impl Page {
@@ -41,8 +41,8 @@ impl Page {
         let (_, body) = self.source.split_once(&format!("struct {name} {{")).unwrap_or_else(|| panic!("unknown configuration type {name}"));
         let lines = body.lines().map(str::trim).take_while(|line| *line != "}");
         let field = |(key, rest): (&str, &str)| {
-            let rust = rest.split_once(": ").unwrap().1.trim_end_matches(',');
-            (key.to_owned(), inside(rust, "Option<").unwrap_or(rust).to_owned())
+            let rust_type = rest.split_once(": ").unwrap().1.trim_end_matches(',');
+            (key.to_owned(), unwrap_generic(rust_type, "Option<").unwrap_or(rust_type).to_owned())
         };
         lines.filter_map(|line| line.strip_prefix('"')?.split_once('"')).map(field).collect()
     }
@@ -61,39 +61,39 @@ impl Page {
     }
 
     fn keys(&mut self, prefix: &str, name: &str) {
-        let (values, blocks): (Vec<_>, Vec<_>) = self.fields(name).into_iter().partition(|(_, rust)| type_name(rust).is_some());
+        let (values, blocks): (Vec<_>, Vec<_>) = self.fields(name).into_iter().partition(|(_, rust_type)| type_name(rust_type).is_some());
         if !values.is_empty() {
             self.text += "\n| Key | Type | Default | Description |\n|---|---|---|---|\n";
         }
-        for (key, rust) in values {
+        for (key, rust_type) in values {
             let (default, description) = self.describe(&format!("{prefix}{key}"));
-            self.text += &format!("| `{prefix}{key}` | {} | {default} | {description} |\n", type_name(&rust).unwrap());
+            self.text += &format!("| `{prefix}{key}` | {} | {default} | {description} |\n", type_name(&rust_type).unwrap());
         }
-        for (key, rust) in blocks {
-            match inside(&rust, "BTreeMap<String, ") {
+        for (key, rust_type) in blocks {
+            match unwrap_generic(&rust_type, "BTreeMap<String, ") {
                 _ if key == "keyring" => KEYRING_BLOCKS.iter().for_each(|(kind, name)| self.block(&format!("keyring.{kind}"), name)),
                 Some(labelled) => self.block(&format!("{prefix}{key}.NAME"), labelled),
-                None => self.block(&format!("{prefix}{key}"), &rust),
+                None => self.block(&format!("{prefix}{key}"), &rust_type),
             }
         }
     }
 }
 
 /// Formats one key list from modules/keys.json as Markdown. Another test checks that file against the code.
-fn listed(name: &str) -> String {
-    let lists: BTreeMap<String, Vec<String>> = serde_json::from_slice(&std::fs::read(in_repository("modules/keys.json")).unwrap()).unwrap();
+fn key_list(name: &str) -> String {
+    let lists: BTreeMap<String, Vec<String>> = serde_json::from_slice(&std::fs::read(repo_path("modules/keys.json")).unwrap()).unwrap();
     lists.get(name).unwrap().iter().map(|key| format!("- `{key}`\n")).collect()
 }
 
 #[test]
 fn page_is_current() {
-    let table: &'static str = std::fs::read_to_string(in_repository("crates/cli/src/reference/agent_keys.txt")).unwrap().leak();
+    let table: &'static str = std::fs::read_to_string(repo_path("crates/cli/src/reference/agent_keys.txt")).unwrap().leak();
     let entry = |line: &'static str| match line.split('|').map(str::trim).collect::<Vec<_>>().as_slice() {
         [key, default, description] if !description.is_empty() => (*key, (*default, *description)),
         _ => panic!("expected KEY | DEFAULT | DESCRIPTION: {line}"),
     };
     let mut page = Page {
-        source: sources(&in_repository("crates/agent/src/config")).concat(),
+        source: sources(&repo_path("crates/agent/src/config")).concat(),
         descriptions: table.lines().filter(|line| !line.is_empty()).map(entry).collect(),
         undescribed: Vec::new(),
         text: include_str!("agent_intro.md").to_owned(),
@@ -102,10 +102,10 @@ fn page_is_current() {
     assert!(page.undescribed.is_empty(), "describe these keys in agent_keys.txt: {:?}", page.undescribed);
     assert!(page.descriptions.is_empty(), "agent_keys.txt describes keys that do not exist: {:?}", page.descriptions.keys());
     page.text += "\n## Reloading\n\n`floe config reload` or SIGHUP applies these keys and blocks. All others need a restart.\n\n";
-    page.text += &listed("reloadable");
+    page.text += &key_list("reloadable");
     page.text += "\n## Unsupported Nomad keys\n\nThe agent rejects these keys with \"not supported yet\".\n\n";
-    page.text += &listed("notYet");
+    page.text += &key_list("notYet");
     page.text += "\n## Ignored Nomad keys\n\nThese keys give a warning, unless they are [translated](../guide/from-nomad.md#agent-configuration).\n\n";
-    page.text += &listed("ignored");
+    page.text += &key_list("ignored");
     super::assert_page_is_current("agent", &page.text);
 }

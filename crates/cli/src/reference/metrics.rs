@@ -1,7 +1,7 @@
 //! Generates docs/reference/metrics.md by scanning the source files that build metric samples, where each metric name is followed by its
 //! help text.
 
-use super::{in_repository, sources};
+use super::{repo_path, sources};
 use std::collections::BTreeMap;
 
 const INTRO: &str = "# Prometheus metrics
@@ -48,7 +48,7 @@ fn metrics_in(source: &str) -> impl Iterator<Item = (&str, &str)> {
 fn page_is_current() {
     let mut text = INTRO.to_owned();
     for (title, dir) in [("Server", "crates/server/src"), ("Client", "crates/client/src")] {
-        let files = sources(&in_repository(dir));
+        let files = sources(&repo_path(dir));
         let metrics: BTreeMap<_, _> = files.iter().filter(|file| file.contains("Sample {")).flat_map(|file| metrics_in(file)).collect();
         text += &format!("\n## {title} metrics\n\n| Metric | Description |\n|---|---|\n");
         text.extend(metrics.iter().map(|(name, help)| format!("| `{name}` | {help} |\n")));

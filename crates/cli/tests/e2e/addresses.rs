@@ -31,7 +31,7 @@ fn member_ids(server: &Agent) -> BTreeMap<String, String> {
 }
 
 /// Assigns a stopped server a new IP address, effective at its next start.
-fn renumber(server: &Agent, host: &mut Host) {
+fn change_address(server: &Agent, host: &mut Host) {
     let old = server.rpc();
     host.renumber();
     server.reconfigure(|c| c["bind_addr"] = json!(host.ip()));
@@ -68,7 +68,7 @@ fn cluster_survives_rolling_address_changes() {
                 thread::sleep(2 * HEARTBEAT);
             }
             assert!(server.terminate().success());
-            renumber(server, &mut hosts[n]);
+            change_address(server, &mut hosts[n]);
             write_retrying(&servers[(n + 1) % 3], &format!("without-{}", server.name()));
             server.start();
             wait_addresses(&servers);
@@ -79,8 +79,8 @@ fn cluster_survives_rolling_address_changes() {
             assert_eq!(job_ids(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
         }
         // By now, none of the server addresses that the client knew when it joined is valid.
-        let grown = servers[2].api().run(&web("web").copies(2));
-        assert!(grown.iter().any(|a| a["ID"] == alloc.as_str()), "the node was never marked down");
+        let scaled_up = servers[2].api().run(&web("web").copies(2));
+        assert!(scaled_up.iter().any(|a| a["ID"] == alloc.as_str()), "the node was never marked down");
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
     });
 }
@@ -102,7 +102,7 @@ fn servers_rejoin_by_host_name_after_all_addresses_change() {
         write_retrying(&servers[0], "before");
         let before = member_ids(&servers[0]);
         servers.iter().for_each(|s| assert!(s.terminate().success()));
-        servers.iter().zip(&mut hosts).for_each(|(server, host)| renumber(server, host));
+        servers.iter().zip(&mut hosts).for_each(|(server, host)| change_address(server, host));
         write_hosts_file(world, &servers, &hosts);
         servers.iter().for_each(|s| s.launch());
         servers.iter().for_each(|s| s.wait_ready());

@@ -85,7 +85,7 @@ fn artifacts_are_available_when_the_task_starts() {
         let alloc = agent.api().run_one(&job);
         let output = agent.api().wait_output(&alloc, "t", "greeting");
         assert!(output.starts_with("hello\nt renders\n{{ env"), "{output}");
-        assert!(output.contains(" 65534 "), "it belongs to the task's user: {output}");
+        assert!(output.contains(" 65534 "), "the file belongs to the task's user: {output}");
         let event_types = events(&agent.api().alloc(&alloc), "t");
         assert_eq!(event_types, ["Received", "Task Setup", "Downloading Artifacts", "Started"]);
         let authorizations: Vec<String> = server.requests("/page.tmpl").into_iter().filter_map(|r| r.authorization).collect();
@@ -183,11 +183,11 @@ fn download_follows_restart_policy_and_stops_with_alloc_or_agent() {
         );
         assert_eq!(download_processes(world), 1);
         agent.kill();
-        eventually("the download ended with its agent", || (download_processes(world) == 0).then_some(()));
+        eventually("the download process exits with the agent", || (download_processes(world) == 0).then_some(()));
         agent.start();
         eventually("the restarted agent retries", || (server.requests("/late").len() == 3).then_some(()));
         agent.api().stop(&job);
-        eventually("the download ended with its allocation", || (download_processes(world) == 0).then_some(()));
+        eventually("the download process exits when the allocation stops", || (download_processes(world) == 0).then_some(()));
         let again = job.set(|j| j["ID"] = json!("again"));
         let alloc = agent.api().run_one(&again);
         assert_eq!(agent.api().wait_output(&alloc, "t", "late"), "late");
@@ -217,12 +217,12 @@ fn update_keeps_old_alloc_until_artifacts_are_fetched() {
         assert!(agent.try_task_pid(&old, "t").is_some());
         let new = submit_until(&job("two"), "\"Started\"");
         assert_eq!(agent.api().wait_output(&new, "t", "two"), "two");
-        for ended in [&old, &mistyped] {
-            agent.api().wait_status(ended, "complete");
+        for stopped in [&old, &mistyped] {
+            agent.api().wait_status(stopped, "complete");
         }
         let steps = events(&agent.api().alloc(&new), "t");
         assert_eq!(steps, ["Received", "Downloading Artifacts", "Fetched", "Task Setup", "Started"]);
-        assert_eq!(server.requests("/two").len(), 1, "it was not fetched twice");
+        assert_eq!(server.requests("/two").len(), 1, "the artifact was fetched only once");
         assert_eq!(fs::read_dir(agent.data().join("alloc/.fetched")).unwrap().count(), 0);
     });
 }

@@ -143,8 +143,8 @@ fn restore_rolls_back_a_running_cluster() {
             Path::new(&format!("/proc/{pid}")).exists().then_some(())
         });
         eventually("the job added by mistake is gone", || {
-            let own = client.api().get("/v1/allocations");
-            own.as_array()?.iter().all(|a| a["JobID"] != "mistake").then_some(())
+            let client_allocs = client.api().get("/v1/allocations");
+            client_allocs.as_array()?.iter().all(|a| a["JobID"] != "mistake").then_some(())
         });
         assert_eq!(client.task_pid(&kept, "t"), pid, "the unchanged job keeps running");
         eventually("all servers have the same digest", || {
@@ -190,9 +190,10 @@ fn periodic_snapshots_continue_after_leader_failover() {
         fs::write(dir.join("night-somebody-elses.snap"), "mine").unwrap();
         let first = leader(&servers, &servers[0]).clone();
         write(&first, "job");
-        let own = |dir: &Path| snapshot_files(dir).into_iter().filter(|p| !path_str(p).contains("somebody")).collect::<Vec<_>>();
-        let early = eventually("three snapshots exist", || own(dir.as_path()).get(2).cloned());
-        eventually("old snapshots are pruned", || (!early.exists() && own(&dir).len() <= 4).then_some(()));
+        let saved_snapshots =
+            |dir: &Path| snapshot_files(dir).into_iter().filter(|p| !path_str(p).contains("somebody")).collect::<Vec<_>>();
+        let early = eventually("three snapshots exist", || saved_snapshots(dir.as_path()).get(2).cloned());
+        eventually("old snapshots are pruned", || (!early.exists() && saved_snapshots(&dir).len() <= 4).then_some(()));
         for (server, is_leader) in servers.iter().map(|s| (s, s.name() == first.name())) {
             assert_eq!(metric(server, "floe_snapshot_made_total").unwrap() > 0.0, is_leader, "only the leader takes snapshots");
             assert_eq!(metric(server, "floe_snapshot_age_seconds").is_some(), is_leader);
@@ -204,7 +205,7 @@ fn periodic_snapshots_continue_after_leader_failover() {
         eventually("writes resume", || write(survivor, "later").then_some(()));
         let next = leader(&servers, survivor);
         eventually("the new leader takes snapshots", || metric(next, "floe_snapshot_made_total").filter(|n| *n >= 2.0));
-        let newest = own(&dir).pop().unwrap();
+        let newest = saved_snapshots(&dir).pop().unwrap();
         let copy = world.dir().join("newest.snap");
         fs::copy(&newest, &copy).unwrap();
         assert_eq!(fs::metadata(&newest).unwrap().permissions().mode() & 0o777, 0o600);
@@ -253,9 +254,9 @@ fn s3_and_local_snapshots_continue_after_leader_failover() {
         let servers = three_servers_with(world, set);
         let first = leader(&servers, &servers[0]).clone();
         write(&first, "job");
-        let own = || stored_objects(&store).into_iter().filter(|(key, _)| key.ends_with(".snap")).collect::<Vec<_>>();
-        let early = eventually("three snapshots exist", || own().get(2).cloned());
-        eventually("old snapshots are pruned", || (!own().contains(&early) && own().len() <= 4).then_some(()));
+        let saved_snapshots = || stored_objects(&store).into_iter().filter(|(key, _)| key.ends_with(".snap")).collect::<Vec<_>>();
+        let early = eventually("three snapshots exist", || saved_snapshots().get(2).cloned());
+        eventually("old snapshots are pruned", || (!saved_snapshots().contains(&early) && saved_snapshots().len() <= 4).then_some(()));
         for server in &servers {
             let is_leader = server.name() == first.name();
             assert_eq!(
@@ -279,7 +280,7 @@ fn s3_and_local_snapshots_continue_after_leader_failover() {
         for target in ["aws_storage", "local_storage"] {
             eventually("the new leader takes snapshots", || target_metric(next, target, "floe_snapshot_made_total").filter(|n| *n >= 2.0));
         }
-        let (key, bytes) = own().pop().unwrap();
+        let (key, bytes) = saved_snapshots().pop().unwrap();
         assert!(key.starts_with("floe/prod/floe-"), "{key}");
         let copy = world.file("newest.snap", bytes);
         world.floe(&["operator", "snapshot", "verify", path_str(&copy)]).ok();

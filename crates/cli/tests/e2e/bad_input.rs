@@ -90,7 +90,7 @@ fn unsupported_fields_are_rejected_by_name() {
 }
 
 #[test]
-fn hostile_job_files_are_bounded() {
+fn job_parser_enforces_resource_and_path_limits() {
     world(|world| {
         let started = std::time::Instant::now();
         let big = format!("job \"x\" {{ name = \"{}\" }}", "x".repeat(5 << 20));

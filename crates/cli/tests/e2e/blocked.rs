@@ -33,7 +33,7 @@ fn blocked_job_is_placed_when_another_stops() {
         assert!(status.contains("Placement Failure") && status.contains("Dimension \"memory\" exhausted on 1 node"), "{status}");
         assert_eq!(agent.api().get("/v1/jobs?prefix=second")[0]["Status"], "pending");
         agent.api().stop(&first);
-        agent.api().wait("the second runs", &second.path("/allocations"), |all| {
+        agent.api().wait("the second job runs", &second.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
         agent
@@ -58,12 +58,12 @@ fn blocked_job_is_placed_after_completion_or_scale_down() {
                 (all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running").count() == n).then_some(())
             });
         };
-        wait_running(2, "both run");
+        wait_running(2, "both allocations run");
         let third = with_memory("third", 90);
         assert_ne!(agent.api().evaluate(&third)["BlockedEval"], "");
         agent.api().submit(&waiting.clone().copies(1));
-        wait_running(1, "one is left");
-        agent.api().wait("the third runs", &third.path("/allocations"), |all| {
+        wait_running(1, "one allocation is left");
+        agent.api().wait("the third job runs", &third.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
     });
@@ -80,7 +80,7 @@ fn blocked_job_survives_restart_and_is_placed_later() {
         agent.start();
         assert!(agent.api().allocs(&second).is_empty());
         agent.api().stop(&first);
-        agent.api().wait("the second runs", &second.path("/allocations"), |all| {
+        agent.api().wait("the second job runs", &second.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
     });

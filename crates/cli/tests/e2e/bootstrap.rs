@@ -171,7 +171,7 @@ fn bootstrap_survives_repeated_kills() {
 }
 
 #[test]
-fn bootstrap_obstacles_are_reported() {
+fn reasons_for_a_stalled_bootstrap_are_reported() {
     world(|world| {
         let servers = initial_servers(world, 3);
         servers[0].launch();

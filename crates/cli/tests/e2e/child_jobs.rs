@@ -45,14 +45,16 @@ fn declared_jobs_launch_in_their_namespace_and_are_pruned() {
         assert_eq!(run(&format!("alloc logs -namespace * {}", id(alloc))).ok().trim(), "payload hidden");
         run("job dispatch -namespace apps -wait -meta code=3 worker ~/payload").fails(2, &[]);
 
-        agent.api().wait("a launch ends", "/v1/job/cron/summary?namespace=apps", |s| (s["Children"]["Dead"] != 0).then_some(()));
+        agent
+            .api()
+            .wait("a periodic child job finishes", "/v1/job/cron/summary?namespace=apps", |s| (s["Children"]["Dead"] != 0).then_some(()));
         run("job periodic force -namespace apps -wait cron").ok();
         assert!(run("job status -namespace * cr").ok().contains("cron/periodic-"));
         files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
         assert!(run(reconcile).ok().contains("2 pruned"));
         agent
             .api()
-            .wait("all are dead", "/v1/jobs?namespace=*", |jobs| jobs.as_array()?.iter().all(|j| j["Status"] == "dead").then_some(()));
+            .wait("all jobs are dead", "/v1/jobs?namespace=*", |jobs| jobs.as_array()?.iter().all(|j| j["Status"] == "dead").then_some(()));
         run("namespace delete apps").fails(1, &["variable"]);
     });
 }
@@ -70,6 +72,8 @@ fn a_preempted_service_returns_when_the_port_is_free() {
         let winner = api.run_one(&high);
         assert_eq!(api.wait_status(&victim, "complete")["PreemptedByAllocation"], winner);
         api.stop(&high);
-        api.wait("low runs", "/v1/job/low/allocations", |all| all.as_array()?.iter().any(|a| a["ClientStatus"] == "running").then_some(()));
+        api.wait("the low-priority job runs again", "/v1/job/low/allocations", |all| {
+            all.as_array()?.iter().any(|a| a["ClientStatus"] == "running").then_some(())
+        });
     });
 }

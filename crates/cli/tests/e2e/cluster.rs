@@ -42,7 +42,7 @@ pub(crate) fn members(server: &Agent) -> Option<Vec<Value>> {
 
 /// Waits until the members are exactly `names` and all of them are voters.
 pub(crate) fn wait_voters(server: &Agent, names: &[&str]) {
-    eventually(&format!("{names:?} vote"), || {
+    eventually(&format!("{names:?} are the voters"), || {
         let mut voters: Vec<String> =
             members(server)?.iter().map(|m| if m["Voter"] == true { text(&m["Node"]).to_owned() } else { "-".to_owned() }).collect();
         voters.sort();
@@ -69,7 +69,7 @@ pub(crate) fn write(server: &Agent, id: &str) -> bool {
 
 /// Retries [`write`] until it is acknowledged, because a busy machine can lose its leader at any time.
 pub(crate) fn write_retrying(server: &Agent, id: &str) {
-    eventually("a write", || write(server, id).then_some(()));
+    eventually("a write is acknowledged", || write(server, id).then_some(()));
 }
 
 pub(crate) fn job_ids(server: &Agent) -> Vec<String> {
@@ -145,9 +145,9 @@ fn join_token_admits_one_machine() {
         let first = fast_autopilot(world.agent("s1").server_only()).start();
         let second = fast_autopilot(world.agent("s2")).joins(&first).start();
         wait_voters(&first, &["s1", "s2"]);
-        let thief =
+        let token_reuser =
             fast_autopilot(world.agent("thief")).joins(&first).set(|c| c["join_token_file"] = json!(world.dir().join("s2.token"))).build();
-        let out = run(thief.base_command()).fails(1, &["rejected the join request", "already used", "floe server token"]);
+        let out = run(token_reuser.base_command()).fails(1, &["rejected the join request", "already used", "floe server token"]);
         assert!(!out.contains("panicked"));
         let as_client = world.agent("c").client_of(&first).set(|c| {
             c["client"]["enabled"] = json!(false);
@@ -174,8 +174,8 @@ fn client_fails_over_to_another_server() {
         servers[0].kill();
         eventually("the client finds another server", || via_client.try_get("/v1/jobs").map(drop));
         eventually("the other servers accept writes", || write(&servers[1], "other").then_some(()));
-        let grown = web("web").copies(3);
-        servers[2].api().run(&grown);
+        let scaled_up = web("web").copies(3);
+        servers[2].api().run(&scaled_up);
         let node = &servers[2].api().get("/v1/nodes")[0];
         assert_eq!(node["Status"], "ready", "{node:#}");
         servers[0].start();
@@ -366,7 +366,7 @@ fn restarting_a_removed_server_does_not_evict_members() {
         for server in &servers {
             assert!(write(server, &format!("by-{}", server.name())), "{}", server.log());
         }
-        assert!(members(&fourth).is_none(), "a server that was removed does not know who the members are");
+        assert!(members(&fourth).is_none(), "a removed server cannot list the members");
         fourth.kill();
     });
 }
@@ -374,8 +374,8 @@ fn restarting_a_removed_server_does_not_evict_members() {
 #[test]
 fn missing_join_token_does_not_bootstrap_a_cluster() {
     world(|world| {
-        let lost = world.agent("s1").set(|c| c["join_token_file"] = json!("/nonexistent")).build();
-        run(lost.base_command()).fails(1, &["join token file /nonexistent is missing or empty", "floe server token -server"]);
+        let agent = world.agent("s1").set(|c| c["join_token_file"] = json!("/nonexistent")).build();
+        run(agent.base_command()).fails(1, &["join token file /nonexistent is missing or empty", "floe server token -server"]);
     });
 }
 
@@ -404,10 +404,10 @@ fn server_removed_by_autopilot_rejoins_automatically() {
 fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
     world(|world| {
         let servers = three_servers(world);
-        let lost = world.agent("x1").client_of(&servers[0]).start();
+        let revoked = world.agent("x1").client_of(&servers[0]).start();
         let node = text(&servers[0].api().get("/v1/nodes")[0]["ID"]).to_owned();
         let old = servers[0].api().run_one(&web("web"));
-        let pid = lost.task_pid(&old, "t");
+        let pid = revoked.task_pid(&old, "t");
         world.agent("x2").client_of(&servers[1]).start();
         let api = format!("http://{}", servers[2].http());
         let revoke = |node: &str| world.floe(&["node", "revoke", "-address", &api, node]);
@@ -426,11 +426,11 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         }
         // Every server rejects the revoked client's requests.
         let refused = |target: &str| {
-            lost.reconfigure(|c| c["client"]["servers"] = json!([target]));
-            lost.terminate();
-            lost.launch();
+            revoked.reconfigure(|c| c["client"]["servers"] = json!([target]));
+            revoked.terminate();
+            revoked.launch();
             eventually(&format!("{target} rejects the client"), || {
-                let response = Request::get("/v1/jobs").send(lost.http()).ok()?;
+                let response = Request::get("/v1/jobs").send(revoked.http()).ok()?;
                 (response.status() == 403).then(|| response.text())
             })
         };
@@ -439,25 +439,25 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         }
         assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task keeps running, because no server can stop it");
         // Once stopped and wiped, the machine can join as a new node.
-        lost.terminate();
+        revoked.terminate();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
         eventually("the task exits", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
         // Simulate a reboot.
         world.unmount_all();
-        fs::remove_dir_all(lost.data()).unwrap();
+        fs::remove_dir_all(revoked.data()).unwrap();
         let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
         world.file("x1.token", text(&token["Token"]));
-        lost.reconfigure(|c| c["client"]["servers"] = json!([servers[0].rpc()]));
-        lost.start();
+        revoked.reconfigure(|c| c["client"]["servers"] = json!([servers[0].rpc()]));
+        revoked.start();
         let nodes = servers[0].api().get("/v1/nodes").as_array().unwrap().clone();
         assert_eq!(nodes.len(), 3);
         // A node name takes precedence over an ID prefix.
         let other = text(&nodes.iter().find(|n| n["Name"] == "x2").unwrap()["ID"]).to_owned();
-        let namesake = &other[..4];
-        world.agent(namesake).client_of(&servers[0]).start();
-        let output = revoke(namesake).ok();
+        let prefix_name = &other[..4];
+        world.agent(prefix_name).client_of(&servers[0]).start();
+        let output = revoke(prefix_name).ok();
         let nodes = servers[0].api().get("/v1/nodes");
-        let named = nodes.as_array().unwrap().iter().find(|n| n["Name"] == namesake).unwrap().clone();
+        let named = nodes.as_array().unwrap().iter().find(|n| n["Name"] == prefix_name).unwrap().clone();
         assert!(output.contains(text(&named["ID"])) && !output.contains(&other), "{output}");
     });
 }

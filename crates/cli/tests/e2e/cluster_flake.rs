@@ -25,10 +25,10 @@ fn read(world: &World, path: &str) -> String {
     fs::read_to_string(world.dir().join(path)).unwrap()
 }
 
-fn names(dir: &Path) -> Vec<String> {
-    let mut names: Vec<String> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    names.sort();
-    names
+fn file_names(dir: &Path) -> Vec<String> {
+    let mut file_names: Vec<String> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    file_names.sort();
+    file_names
 }
 
 #[test]
@@ -44,15 +44,15 @@ fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
         for template in ["default", "hetzner"] {
             init(world, &[template, "-template", template]).ok();
             assert_eq!(
-                names(&world.dir().join(template)),
-                names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../templates").join(template))
+                file_names(&world.dir().join(template)),
+                file_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../templates").join(template))
             );
             assert!(cluster(world, &["check", template]).ok().contains(&format!("cluster {template}")));
             assert!(read(world, &format!("{template}/flake.nix")).contains(r#"floe.url = "git+file:///src/floe";"#));
         }
         assert!(read(world, "default/hosts.nix").contains(r#""ssh-ed25519 AAAAC3Nza me \"\${x}\"@home""#));
         let secrets = world.dir().join(".floe-secrets/default");
-        assert_eq!(names(&secrets), ["bootstrap-secret", "keyring-key", "one.host-secret", "three.host-secret", "two.host-secret"]);
+        assert_eq!(file_names(&secrets), ["bootstrap-secret", "keyring-key", "one.host-secret", "three.host-secret", "two.host-secret"]);
         assert_eq!(
             [&secrets, &secrets.join("keyring-key")].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777),
             [0o700, 0o600]
@@ -63,11 +63,11 @@ fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
 }
 
 #[test]
-fn a_secret_in_the_flake_stops_everything_before_nix_or_ssh_run() {
+fn apply_rejects_a_plaintext_secret_before_running_nix_or_ssh() {
     world(|world| {
         world.file(".ssh/id_ed25519.pub", KEY);
         init(world, &["site"]).ok();
-        let refuses = |args: &[&str], message: &str| {
+        let assert_apply_fails = |args: &[&str], message: &str| {
             let mut command = world.command(&[&["cluster", "apply", "site"], args].concat());
             command.current_dir(world.dir()).env("HOME", world.dir()).env("PATH", "/nonexistent");
             run(command).fails(1, &[message]);
@@ -75,14 +75,14 @@ fn a_secret_in_the_flake_stops_everything_before_nix_or_ssh_run() {
         for name in ["keyring-key", "bootstrap-secret", "one.host-secret"] {
             let copy =
                 world.file("site/notes/x.nix", format!("{{ a = \"{}\"; }}", read(world, &format!(".floe-secrets/site/{name}")).trim()));
-            refuses(&[], "notes/x.nix contains an unencrypted secret");
+            assert_apply_fails(&[], "notes/x.nix contains an unencrypted secret");
             fs::remove_file(copy).unwrap();
         }
-        refuses(&["-secrets-dir", "site/secrets"], "is inside the flake");
-        refuses(&["-skip", "four"], "-skip four: the inventory has no such host");
-        refuses(&["-timeout", "5s"], "-timeout must be longer than -min-healthy-time");
+        assert_apply_fails(&["-secrets-dir", "site/secrets"], "is inside the flake");
+        assert_apply_fails(&["-skip", "four"], "-skip four: the inventory has no such host");
+        assert_apply_fails(&["-timeout", "5s"], "-timeout must be longer than -min-healthy-time");
         world.file("site/hosts.nix", include_str!("../../../../templates/default/hosts.nix"));
-        refuses(&[], "would lock you out");
+        assert_apply_fails(&[], "would lock you out");
     });
 }
 
@@ -104,7 +104,7 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         cluster(world, &["secrets", "site"]).ok();
         let decrypt =
             |host: &str, file: &str| run(world.program("age", &["-d", "-i", &key(host), &key(&format!("site/secrets/{file}.age"))]));
-        assert_eq!(names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
+        assert_eq!(file_names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
         assert_eq!(decrypt("s", "s/keyring-key").ok(), read(world, ".floe-secrets/site/keyring-key"));
         decrypt("w", "s/keyring-key").fails(1, &["no identity matched"]);
         let first = decrypt("w", "w/host-secret").ok();
@@ -118,14 +118,14 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         world.file(".floe-secrets/site/hcloud-token", "a-token");
         cluster(world, &["secrets", "site"]).ok();
         assert_eq!(decrypt("s", "s/hcloud-token").ok(), "a-token");
-        assert_eq!(names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
+        assert_eq!(file_names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
         fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();
         cluster(world, &["secrets", "site"]).fails(1, &["bootstrap-secret, which does not exist"]);
     });
 }
 
 #[test]
-fn older_jobs_do_not_replace_newer_ones_and_doctor_names_what_is_missing() {
+fn older_jobs_do_not_replace_newer_ones_and_doctor_reports_problems() {
     world(|world| {
         let key = world.dir().join("kek");
         world.floe(&["server", "keyring-key", "-out", key.to_str().unwrap()]).ok();

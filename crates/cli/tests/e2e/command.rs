@@ -127,12 +127,12 @@ impl Output {
     }
 
     /// Waits until `is_done` returns true for the output so far, or the stream ends.
-    fn wait_for(&self, is_enough: impl Fn(&[u8]) -> bool) -> String {
+    fn wait_for(&self, is_done: impl Fn(&[u8]) -> bool) -> String {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut text = self.text.lock().unwrap();
         loop {
             let so_far = || String::from_utf8_lossy(&text.0).into_owned();
-            if text.1 || is_enough(&text.0) {
+            if text.1 || is_done(&text.0) {
                 return so_far();
             }
             let remaining = deadline.saturating_duration_since(Instant::now());

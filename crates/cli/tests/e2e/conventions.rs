@@ -64,7 +64,8 @@ fn publishing_a_port_puts_the_container_on_the_bridge() {
         // Docker publishes ports in a host-mode group too.
         let on_host = job.set(|j| j["ID"] = json!("on-host")).network("host").static_port("http", 8081, 80);
         agent.api().run_one(&on_host);
-        let page = crate::world::eventually("the page", || Request::new("GET", "/hello").send(([127, 0, 0, 1], 8081).into()).ok());
+        let page =
+            crate::world::eventually("the page is served", || Request::new("GET", "/hello").send(([127, 0, 0, 1], 8081).into()).ok());
         assert_eq!(page.text(), "hello from app\n");
     });
 }

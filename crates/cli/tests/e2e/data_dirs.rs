@@ -93,10 +93,10 @@ fn server_only_summary(world: &World, agent: &Agent) -> Value {
 
 /// Exercises many features, then archives the data directory, the key-encryption key and the state summary.
 fn create_fixture(world: &World) -> PathBuf {
-    let parts = world.dir().join("parts");
-    fs::create_dir(&parts).unwrap();
+    let fixture_dir = world.dir().join("parts");
+    fs::create_dir(&fixture_dir).unwrap();
     let key = kek(world, "parts/a.kek");
-    let agent = agent_without_gc(world, "a", &key).set(|c| c["data_dir"] = json!(parts.join("data"))).start();
+    let agent = agent_without_gc(world, "a", &key).set(|c| c["data_dir"] = json!(fixture_dir.join("data"))).start();
     let other = fast_autopilot(world.agent("b")).joins(&agent).set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
     wait_voters(&agent, &["a", "b"]);
     wait_keys_settled(&agent);
@@ -129,9 +129,9 @@ fn create_fixture(world: &World) -> PathBuf {
     // Simulate a power-off: no task keeps running.
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
     eventually("the task exits", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
-    fs::write(parts.join("told.json"), format!("{:#}", server_only_summary(world, &agent))).unwrap();
+    fs::write(fixture_dir.join("told.json"), format!("{:#}", server_only_summary(world, &agent))).unwrap();
     let archive = world.dir().join("folder.tar.gz");
-    let tar = world.program("tar", &["--sparse", "-czf", archive.to_str().unwrap(), "-C", parts.to_str().unwrap(), "."]);
+    let tar = world.program("tar", &["--sparse", "-czf", archive.to_str().unwrap(), "-C", fixture_dir.to_str().unwrap(), "."]);
     run(tar).ok();
     agent.start();
     archive
@@ -139,11 +139,11 @@ fn create_fixture(world: &World) -> PathBuf {
 
 /// Unpacks a fixture. Returns an unstarted agent on its data directory and the expected state summary.
 fn unpack(world: &World, archive: &Path) -> (Arc<Agent>, Value) {
-    let parts = world.dir().join("unpacked");
-    fs::create_dir(&parts).unwrap();
-    run(world.program("tar", &["-xzf", archive.to_str().unwrap(), "-C", parts.to_str().unwrap()])).ok();
-    let summary = serde_json::from_slice(&fs::read(parts.join("told.json")).unwrap()).unwrap();
-    (agent_without_gc(world, "a", &parts.join("a.kek")).set(|c| c["data_dir"] = json!(parts.join("data"))).build(), summary)
+    let fixture_dir = world.dir().join("unpacked");
+    fs::create_dir(&fixture_dir).unwrap();
+    run(world.program("tar", &["-xzf", archive.to_str().unwrap(), "-C", fixture_dir.to_str().unwrap()])).ok();
+    let summary = serde_json::from_slice(&fs::read(fixture_dir.join("told.json")).unwrap()).unwrap();
+    (agent_without_gc(world, "a", &fixture_dir.join("a.kek")).set(|c| c["data_dir"] = json!(fixture_dir.join("data"))).build(), summary)
 }
 
 /// Checks that this build reads the whole fixture and keeps operating on it.

@@ -129,12 +129,12 @@ fn configuration_files_are_merged() {
 #[test]
 fn up_avoids_ports_in_use() {
     world_with_defaults(|world| {
-        let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, 4646)).unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 4646)).unwrap();
         let example = format!("{}/../../examples/hello.nix", env!("CARGO_MANIFEST_DIR"));
         let running = Running::start(world.command(&["up", &example, "--once"]));
         assert!(running.wait().success(), "{}", running.stdout());
         assert!(!running.stdout().contains("http://127.0.0.1:4646,"), "{}", running.stdout());
-        drop(holder);
+        drop(listener);
     });
 }
 
@@ -158,7 +158,7 @@ fn up_does_not_disturb_a_running_agent() {
 #[test]
 fn up_reports_a_failing_job_and_cleans_up() {
     world_with_defaults(|world| {
-        let holder = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).unwrap();
         let file = |job: &crate::job::Job| world.file("job.json", json!({ "Job": job.json() }).to_string());
         let short_deadlines = |job: crate::job::Job| {
             job.set(|j| {
@@ -173,7 +173,7 @@ fn up_reports_a_failing_job_and_cleans_up() {
         assert_eq!(running.wait().code(), Some(2), "{}", running.stdout());
         assert!(running.stdout().contains("8080"), "{}", running.stdout());
         world.assert_no_leaks();
-        drop(holder);
+        drop(listener);
         let too_big = web("big").task(|t| t["Resources"]["MemoryMB"] = json!(100_000_000));
         let running = Running::start(world.command(&["up", file(&too_big).to_str().unwrap(), "--once"]));
         running.wait_for("memory");
@@ -206,7 +206,7 @@ fn job_is_read_from_stdin_with_variables() {
         assert!(code == Some(1) && printed.contains("count"), "{printed}");
         let (code, printed) = piped(&["-var", "count=2", "-var-file", file.to_str().unwrap()]);
         assert_eq!(code, Some(0), "{printed}");
-        let allocs = agent.api().wait("both run", "/v1/job/piped/allocations", |all| {
+        let allocs = agent.api().wait("both allocations run", "/v1/job/piped/allocations", |all| {
             let all = all.as_array()?;
             (all.len() == 2 && all.iter().all(|a| a["ClientStatus"] == "running")).then(|| all.clone())
         });

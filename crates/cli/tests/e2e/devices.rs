@@ -109,12 +109,12 @@ fn devices_are_exclusive_and_extra_tasks_wait() {
         assert_eq!(eval["FailedTGAllocs"]["g"]["DimensionExhausted"]["device acme/gpu"], 1, "{eval:#}");
         let status = world.floe(&["job", "status", "third"]).ok();
         assert!(status.contains("Dimension \"device acme/gpu\" exhausted on 1 node"), "{status}");
-        let both = with_device(service("both", "exec sleep 10000"), &json!({ "Name": "gpu", "Count": 3 }));
-        let eval = agent.api().evaluate(&both);
+        let too_many = with_device(service("both", "exec sleep 10000"), &json!({ "Name": "gpu", "Count": 3 }));
+        let eval = agent.api().evaluate(&too_many);
         assert_eq!(eval["FailedTGAllocs"]["g"]["ConstraintFiltered"]["missing 3 of device \"gpu\""], 1, "{eval:#}");
 
         agent.api().delete("/v1/job/pair");
-        let alloc = agent.api().wait("the third runs", &third.path("/allocations"), |all| {
+        let alloc = agent.api().wait("the third job runs", &third.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
         agent.api().wait_output(&alloc, "t", "hooked");

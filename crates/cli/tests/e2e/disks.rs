@@ -14,12 +14,12 @@ fn exceeding_the_disk_size_fails_the_allocation() {
     world(|world| {
         let agent = world.start_agent("n1");
         // Logs have their own limits and do not count towards the group's 10 MiB disk, so this task stays within its size.
-        let chatty = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
+        let within_script = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
                      head -c 4000000 /dev/zero | tr '\\0' y >&2; head -c 9000000 /dev/urandom > /local/data; echo; echo written; exec sleep 10000";
-        let within = agent.api().run_one(&service("within", chatty));
+        let within = agent.api().run_one(&service("within", within_script));
         agent.api().wait_output(&within, "t", "written");
-        let greedy = "echo up; head -c 40000000 /dev/zero > /alloc/data/large; exec sleep 10000";
-        let above = agent.api().run_one(&service("above", greedy));
+        let above_script = "echo up; head -c 40000000 /dev/zero > /alloc/data/large; exec sleep 10000";
+        let above = agent.api().run_one(&service("above", above_script));
         let failed = agent.api().wait_status(&above, "failed");
         let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
         assert!(message.contains("and its ephemeral_disk has 10 MiB: raise its size, or let the tasks write less"), "{message}");
@@ -246,7 +246,7 @@ fn data_survives_gc_and_an_update_that_the_node_missed() {
         server.api().evaluate(&version("3"));
         left.start();
         let running = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["JobVersion"] == 2).map(id);
-        let third = server.api().wait("the third runs", &version("3").path("/allocations"), running);
+        let third = server.api().wait("the third version runs", &version("3").path("/allocations"), running);
         assert!(left.api().wait_output(&third, "t", "wrote").starts_with("1\nlast\n"));
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(left.task_pid(&third, "t")), nix::sys::signal::Signal::SIGKILL).unwrap();
         server.api().wait_status(&third, "failed");

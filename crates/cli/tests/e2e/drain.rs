@@ -62,7 +62,7 @@ fn node_is_decommissioned_as_in_the_guide() {
 }
 
 #[test]
-fn only_node_keeps_its_tasks_until_the_drain_deadline() {
+fn single_node_keeps_its_tasks_until_the_drain_deadline() {
     world(|world| {
         let agent = world.start_agent("n1");
         let api = agent.api();

@@ -6,7 +6,7 @@ use crate::{
     cluster::{leader, three_servers_with, wait_voters},
     http::Request,
     job::{Job, service},
-    load::Load,
+    load::WriteLoad,
     world::{eventually, world},
 };
 use serde_json::json;
@@ -38,9 +38,9 @@ const MIN_KILL_DURATION: Duration = Duration::from_secs(60);
 /// The highest acknowledged revision of each job, by job ID. The revision is a counter in the job's `Meta.edition`.
 type Acknowledged = Mutex<BTreeMap<String, u64>>;
 
-fn job(number: usize, edition: u64) -> Job {
+fn job(number: usize, revision: u64) -> Job {
     let count = usize::from(number.is_multiple_of(TASK_INTERVAL));
-    service(&format!("j{number}"), "exec sleep 10000").copies(count).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }))
+    service(&format!("j{number}"), "exec sleep 10000").copies(count).set(|j| j["Meta"] = json!({ "edition": revision.to_string() }))
 }
 
 /// Registers new jobs, alternating with in-place updates of earlier jobs.
@@ -51,14 +51,14 @@ fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: 
         sent.push(number);
         let earlier = sent[sent.len() / 2];
         for number in [number, earlier] {
-            let edition = acknowledged.lock().unwrap().get(&format!("j{number}")).map_or(0, |e| e + 1);
-            let job = job(number, edition);
+            let revision = acknowledged.lock().unwrap().get(&format!("j{number}")).map_or(0, |e| e + 1);
+            let job = job(number, revision);
             let body = json!({ "Job": job.json() }).to_string();
             match Request::new("POST", "/v1/jobs").body(body).send(agent.http()) {
                 Ok(response) if response.status() == 200 => {
                     let mut acknowledged = acknowledged.lock().unwrap();
                     let highest = acknowledged.entry(job.id().to_owned()).or_default();
-                    *highest = edition.max(*highest);
+                    *highest = revision.max(*highest);
                 }
                 Ok(response) => assert!(response.status() >= 500, "{}: {}", response.status(), response.text()),
                 // Interrupted by the kill: the write may or may not have been applied.
@@ -92,10 +92,10 @@ fn random_kills_lose_no_acknowledged_write() {
             });
             agent.start();
             let stored: BTreeMap<String, u64> =
-                agent.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(id_and_edition).collect();
-            for (id, edition) in acknowledged.lock().unwrap().iter() {
+                agent.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(id_and_revision).collect();
+            for (id, revision) in acknowledged.lock().unwrap().iter() {
                 let found = stored.get(id);
-                assert!(found.is_some_and(|f| f >= edition), "round {round}: job {id} was acknowledged with {edition}, found {found:?}");
+                assert!(found.is_some_and(|f| f >= revision), "round {round}: job {id} was acknowledged with {revision}, found {found:?}");
             }
         }
         let acknowledged = acknowledged.into_inner().unwrap();
@@ -104,14 +104,14 @@ fn random_kills_lose_no_acknowledged_write() {
     });
 }
 
-fn id_and_edition(job: &serde_json::Value) -> (String, u64) {
+fn id_and_revision(job: &serde_json::Value) -> (String, u64) {
     (id(job), text(&job["Meta"]["edition"]).parse().unwrap_or_else(|_| panic!("no edition in {job}")))
 }
 
 /// Checks that each job with a task has exactly one running allocation, and that no other task is running.
 fn assert_each_task_runs_once(agent: &Agent) {
     let api = agent.api();
-    let wanted = api
+    let expected = api
         .get("/v1/jobs")
         .as_array()
         .unwrap()
@@ -127,13 +127,13 @@ fn assert_each_task_runs_once(agent: &Agent) {
         let allocs = api.get("/v1/allocations");
         allocs.as_array().unwrap().iter().filter(|a| a["ClientStatus"] == "running").map(|a| format!("{}.t", id(a))).collect()
     };
-    let settled = || running().len() == wanted && running() == shims();
+    let settled = || running().len() == expected && running() == shims();
     let result = catch_unwind(AssertUnwindSafe(|| eventually("one task and one shim for each job", || settled().then_some(()))));
     if result.is_err() {
         for mismatch in shims().symmetric_difference(&running()) {
             eprintln!("{mismatch}: {:#}", api.alloc(mismatch.trim_end_matches(".t")));
         }
-        panic!("{wanted} jobs want a task, {} run, and {} have a shim", running().len(), shims().len());
+        panic!("{expected} jobs need a task, but {} allocations are running and {} have a shim", running().len(), shims().len());
     }
 }
 
@@ -142,7 +142,7 @@ fn repeated_leader_kills_lose_no_acknowledged_write() {
     world(|world| {
         // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
         let servers = three_servers_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
-        let load = Load::default();
+        let load = WriteLoad::default();
         servers.iter().for_each(|server| load.add(server));
         let (started, mut kills) = (Instant::now(), 0);
         load.during(|| {
@@ -158,7 +158,7 @@ fn repeated_leader_kills_lose_no_acknowledged_write() {
                 }
                 victim.launch();
             }
-            load.wait_acked_by_all("at last");
+            load.wait_acked_by_all("after the last kill");
         });
         eprintln!("the leader was killed {kills} times in {:?}", started.elapsed());
         for server in &servers {

@@ -159,7 +159,7 @@ fn change_rolls_through_a_group_and_stops_at_the_first_failure() {
 
 /// The servers still consider the failed allocation healthy, so the client must keep the other allocations waiting after it restarts.
 #[test]
-fn unhealthy_alloc_blocks_the_others_across_an_agent_crash() {
+fn unhealthy_alloc_blocks_template_rollout_across_an_agent_crash() {
     world(|world| {
         let agent = agent_with_keyring(world, "n1");
         put_var(&agent, "nomad/jobs/s", "one");
@@ -168,7 +168,7 @@ fn unhealthy_alloc_blocks_the_others_across_an_agent_crash() {
         let allocs: Vec<String> = agent.api().run(&job.copies(3).restarts(1, 300_000)).iter().map(id).collect();
         put_var(&agent, "nomad/jobs/s", "bad");
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
-        let others = eventually("two wait for the one that failed", || {
+        let others = eventually("two allocations wait for the failed one", || {
             let others: Vec<String> = all().iter().filter(|a| wait_count(a) == 1).map(id).collect();
             // Wait for the third allocation to restart: until then, any of the three may be the one that applies the value.
             (others.len() == 2 && all().iter().any(|a| a["TaskStates"]["t"]["Restarts"] != 0)).then_some(others)
@@ -192,14 +192,14 @@ fn assert_waiting_after_agent_crash(agent: &Agent, others: &[String]) {
     agent.start();
     for other in others {
         agent.api().wait_alloc(other, "waits again", |a| {
-            assert_eq!(a["TaskStates"]["t"]["Restarts"], 0, "it applied the bad value too: {a:#}");
+            assert_eq!(a["TaskStates"]["t"]["Restarts"], 0, "a second allocation applied the bad value: {a:#}");
             wait_count(a) == 2
         });
     }
 }
 
 #[test]
-fn change_slot_survives_an_agent_crash_while_the_task_runs() {
+fn template_rollout_limit_survives_an_agent_crash_while_the_task_runs() {
     world(|world| {
         let agent = agent_with_keyring(world, "n1");
         put_var(&agent, "nomad/jobs/s", "one");
@@ -212,7 +212,7 @@ fn change_slot_survives_an_agent_crash_while_the_task_runs() {
             agent.api().wait_alloc(alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
         }
         put_var(&agent, "nomad/jobs/s", "bad");
-        let other = eventually("one waits", || allocs.iter().find(|alloc| wait_count(&agent.api().alloc(alloc)) == 1).cloned());
+        let other = eventually("one allocation waits", || allocs.iter().find(|alloc| wait_count(&agent.api().alloc(alloc)) == 1).cloned());
         let first = allocs.iter().find(|alloc| **alloc != other).unwrap();
         agent.api().wait_output(first, "t", "begin:bad");
         agent.api().wait_alloc(first, "runs", |a| a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running");
@@ -337,17 +337,17 @@ fn service_instances_are_rendered_as_they_change() {
         let job = live_template(job, "{{ len (nomadService 1 (env \"NOMAD_ALLOC_ID\") \"web\") }}", "local/one", |_| {});
         let alloc = agent.api().run_one(&job);
         wait_file(&agent, &alloc, "upstreams", "");
-        let served = web("w").copies(2).with_service("web", &["blue"]);
-        let instances = agent.api().run(&served);
+        let backend = web("w").copies(2).with_service("web", &["blue"]);
+        let instances = agent.api().run(&backend);
         let path = local_path(&agent, &alloc, "upstreams");
-        eventually("both are written", || {
+        eventually("both instances are rendered", || {
             let content = fs::read_to_string(&path).ok()?;
             let all = instances.iter().all(|i| content.contains(text(&i["ID"])));
             (all && content.lines().count() == 2 && content.lines().all(|l| l.ends_with(" blue") && l.contains(':'))).then_some(())
         });
         wait_file(&agent, &alloc, "names", "web ");
         wait_file(&agent, &alloc, "one", "1");
-        agent.api().stop(&served);
+        agent.api().stop(&backend);
         wait_file(&agent, &alloc, "upstreams", "");
         wait_file(&agent, &alloc, "names", "");
         assert_eq!(restarts(&agent, &alloc), 0);
@@ -486,7 +486,7 @@ fn example_runs_as_in_the_guide() {
             let page = fetch(HOST, port(&full, "http"))?;
             (page.contains(args) && page.contains("store at ")).then_some(page)
         };
-        eventually("the page shows both", || page_with("hello"));
+        eventually("the page shows the greeting and the store address", || page_with("hello"));
         let restarts = agent.api().alloc(&page)["TaskStates"]["web"]["Restarts"].clone();
         set("good day").ok();
         eventually("the page is updated", || page_with("good day"));

@@ -31,7 +31,7 @@ pub(crate) fn floe(world: &World, agent: &Agent, arguments: &[&str]) -> crate::c
 }
 
 #[test]
-fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
+fn files_are_readable_through_any_server_and_confined_to_the_allocation() {
     world(|world| {
         let (server, clients) = cluster(world);
         let script = "mkdir /local/www; echo page >/local/www/index.html; echo key >/secrets/key; mkfifo /local/pipe; ln -s /etc/passwd /local/out; \
@@ -116,7 +116,7 @@ fn gc_endpoint_removes_terminal_allocation_dirs() {
         assert_eq!(gc(&server).status(), 200);
         assert!(!dir.exists());
         floe(world, &server, &["alloc", "fs", &alloc]).fails(1, &["no such file"]);
-        assert_eq!(gc(&server).status(), 200, "there is nothing left to do");
+        assert_eq!(gc(&server).status(), 200, "collecting again is a no-op");
         // The allocation stays terminal and collected after an agent restart.
         owner.kill();
         owner.start();

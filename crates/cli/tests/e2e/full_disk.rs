@@ -170,7 +170,7 @@ fn full_disk_marks_the_node_unhealthy_and_reruns_no_task() {
 }
 
 #[test]
-fn a_default_disk_grows_until_space_is_low_and_then_the_largest_excess_is_stopped() {
+fn default_disk_size_is_enforced_only_on_low_space_and_largest_first() {
     world(|world| {
         let disk = SmallDisk::with_options(world, "n1.data/alloc", "size=720m");
         let agent = world.start_agent("n1");
@@ -192,7 +192,7 @@ fn a_default_disk_grows_until_space_is_low_and_then_the_largest_excess_is_stoppe
         let failed = agent.api().wait_status(&large, "failed");
         let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
         assert!(message.starts_with("The node's disk is nearly full") && message.contains(" MiB and reserves 300 MiB"), "{message}");
-        eventually("its space is freed", || (!disk.0.join(&large).exists()).then_some(()));
+        eventually("the failed allocation's space is freed", || (!disk.0.join(&large).exists()).then_some(()));
         assert_eq!(agent.api().alloc(&small)["ClientDescription"], "Tasks are running");
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());

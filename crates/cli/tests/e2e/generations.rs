@@ -44,7 +44,7 @@ fn generation_and_reboot_follow_the_profile() {
 }
 
 #[test]
-fn a_node_reports_a_switch_without_a_restart() {
+fn node_reports_a_nixos_switch_without_a_restart() {
     world(|world| {
         [("old", "k1"), ("new", "k2")].iter().for_each(|(name, kernel)| system(world.dir(), name, kernel));
         ["/run/booted-system", "/run/current-system"].iter().for_each(|path| link(world.dir().join("old"), Path::new(path)));

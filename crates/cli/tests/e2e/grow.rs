@@ -6,7 +6,7 @@ use crate::{
     cluster::{fast_autopilot, leader, members, wait_voters},
     command::Outcome,
     job::web,
-    load::Load,
+    load::WriteLoad,
     world::{World, eventually, world},
 };
 use serde_json::json;
@@ -39,7 +39,7 @@ fn assert_warning(world: &World, server: &Agent, expected: &str) {
 }
 
 /// Adds one server, and waits until it is a voter and all servers accept writes.
-fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, warning: Option<&str>) {
+fn add_server(world: &World, servers: &mut Vec<Arc<Agent>>, load: &WriteLoad, warning: Option<&str>) {
     let name = format!("s{}", servers.len() + 1);
     // Any member can create the token, so use the newest.
     let new = join(world, &name, servers.last().unwrap());
@@ -58,7 +58,7 @@ fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, warning: Opti
 }
 
 /// Removes the leader through one of the remaining servers. Returns the command's standard error.
-fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load) -> String {
+fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &WriteLoad) -> String {
     let old = leader(servers, servers.last().unwrap()).clone();
     servers.retain(|s| s.name() != old.name());
     let peer = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == old.name()).unwrap();
@@ -69,7 +69,7 @@ fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load) -> S
     wait_voters(&servers[0], &names);
     eventually("the server logs its removal", || old.log().contains("this server was removed from the cluster").then_some(()));
     load.remove(&old);
-    load.wait_acked_by_all(&format!("with {} servers, after {} led and was removed", servers.len(), old.name()));
+    load.wait_acked_by_all(&format!("with {} servers, after the leader {} was removed", servers.len(), old.name()));
     assert!(old.terminate().success());
     fs::remove_dir_all(old.data()).unwrap();
     load.check_so_far(&servers[0]);
@@ -83,17 +83,17 @@ fn scaling_from_one_to_five_and_back_loses_nothing() {
         let client = world.agent("c").client_of(&first).start();
         let alloc = first.api().run_one(&web("web"));
         let pid = client.task_pid(&alloc, "t");
-        let load = Load::default();
+        let load = WriteLoad::default();
         load.add(&first);
         let mut servers = vec![first];
         load.during(|| {
-            load.wait_acked_by_all("alone");
-            grow(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
-            grow(world, &mut servers, &load, None);
-            grow(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
-            grow(world, &mut servers, &load, None);
+            load.wait_acked_by_all("with one server");
+            add_server(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
+            add_server(world, &mut servers, &load, None);
+            add_server(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
+            add_server(world, &mut servers, &load, None);
             // Under load, a server may briefly be reported unhealthy.
-            eventually("two of five may fail", || {
+            eventually("the failure tolerance is 2", || {
                 let health = operator(world, &servers[4], &["operator", "autopilot", "health"]);
                 health.stdout.contains("Failure tolerance: 2").then_some(())
             });
@@ -106,8 +106,8 @@ fn scaling_from_one_to_five_and_back_loses_nothing() {
         load.check(last);
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
         // The client has switched to the last server, which did not exist when the client joined.
-        let grown: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
-        assert!(grown.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
+        let alloc_ids: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
+        assert!(alloc_ids.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
         last.kill();
         last.start();
         load.check(last);

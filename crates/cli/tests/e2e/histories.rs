@@ -95,11 +95,11 @@ impl Client<'_> {
                 1 => RegisterInput::Swap { expected: self.seen.get(&key).copied().unwrap_or_default().value, new },
                 _ => RegisterInput::Read,
             };
-            self.operate(api, &key, input);
+            self.execute(api, &key, input);
         }
     }
 
-    fn operate(&mut self, api: Api, key: &str, input: Input) {
+    fn execute(&mut self, api: Api, key: &str, input: Input) {
         let call = self.history.lock().unwrap().call(self.number, (key.to_owned(), input.clone()));
         let outcome = match &input {
             RegisterInput::Read => self.read(api, key),
@@ -254,9 +254,9 @@ enum Fault {
     IsolateLeader,
     IsolateFollower,
     /// The leader can send but not receive.
-    DeafLeader,
+    DropLeaderInbound,
     /// The leader can receive but not send.
-    MuteLeader,
+    DropLeaderOutbound,
     /// The leader and one follower cannot reach each other. The third server reaches both.
     Bridge,
     KillAll,
@@ -266,10 +266,10 @@ const FAULTS: [Fault; 10] = [
     Fault::IsolateLeader,
     Fault::KillLeader,
     Fault::PauseLeader,
-    Fault::DeafLeader,
+    Fault::DropLeaderInbound,
     Fault::Bridge,
     Fault::KillFollower,
-    Fault::MuteLeader,
+    Fault::DropLeaderOutbound,
     Fault::IsolateFollower,
     Fault::PauseFollower,
     Fault::KillAll,
@@ -304,11 +304,11 @@ fn inject(fault: Fault, servers: &[Arc<Agent>], hosts: &[Host]) {
         Fault::IsolateLeader => partition(&links(leader_index)),
         Fault::IsolateFollower => partition(&links(follower)),
         Fault::Bridge => partition(&[(hosts[leader_index], hosts[follower])]),
-        Fault::DeafLeader => {
+        Fault::DropLeaderInbound => {
             hosts[leader_index].drop_from(&[hosts[follower], hosts[third]]);
             thread::sleep(FAULT_DURATION);
         }
-        Fault::MuteLeader => {
+        Fault::DropLeaderOutbound => {
             [follower, third].iter().for_each(|n| hosts[*n].drop_from(&[hosts[leader_index]]));
             thread::sleep(FAULT_DURATION);
         }
@@ -327,7 +327,7 @@ fn faults(seed: u64) -> Vec<Fault> {
 fn run_history(world: &World, seed: u64) -> (usize, usize) {
     let (servers, hosts) = start_servers(world);
     let (history, next, stop) = (SharedHistory::default(), AtomicU64::new(0), AtomicBool::new(false));
-    let answered = || history.lock().unwrap().completed();
+    let completed = || history.lock().unwrap().completed();
     let mut counts = Vec::new();
     thread::scope(|scope| {
         for number in 0..CLIENTS {
@@ -339,21 +339,21 @@ fn run_history(world: &World, seed: u64) -> (usize, usize) {
         let _stop = StopOnDrop(&stop);
         for fault in faults(seed) {
             inject(fault, &servers, &hosts);
-            let before = answered();
-            eventually(&format!("the cluster recovers after {fault:?}"), || (answered() > before + OPS_AFTER_FAULT).then_some(()));
-            counts.push((fault, answered()));
+            let before = completed();
+            eventually(&format!("the cluster recovers after {fault:?}"), || (completed() > before + OPS_AFTER_FAULT).then_some(()));
+            counts.push((fault, completed()));
         }
-        eventually("enough operations have completed", || (answered() >= MIN_OPERATIONS).then_some(()));
+        eventually("enough operations have completed", || (completed() >= MIN_OPERATIONS).then_some(()));
     });
     let history = history.into_inner().unwrap();
-    let (all, answered) = (history.operations().len(), history.completed());
-    eprintln!("seed {seed}: {all} operations, {answered} answered: {counts:?}");
+    let (all, completed) = (history.operations().len(), history.completed());
+    eprintln!("seed {seed}: {all} operations, {completed} completed: {counts:?}");
     if !passes_fast_check(&history)
         && let Err(error) = check_each(&Register::default(), &history, DEFAULT_STEPS)
     {
         panic!("seed {seed}: {error}");
     }
-    (all, answered)
+    (all, completed)
 }
 
 /// The value that an operation writes. Values are unique.
@@ -415,8 +415,8 @@ fn passes_fast_check(history: &History<(String, Input), Output>) -> bool {
 #[test]
 fn observed_writes_count_as_completed_and_unobserved_are_dropped() {
     let unknown = |called, input| Operation { client: 0, input, called, completion: Completion::Unknown };
-    let answered = |called, at, input, output| Operation { client: 1, input, called, completion: Completion::Returned { at, output } };
-    let read = |called, at, value| answered(called, at, RegisterInput::Read, RegisterOutput::Read(value));
+    let completed = |called, at, input, output| Operation { client: 1, input, called, completion: Completion::Returned { at, output } };
+    let read = |called, at, value| completed(called, at, RegisterInput::Read, RegisterOutput::Read(value));
     let swap = RegisterInput::Swap { expected: Some(1), new: Some(3) };
     let all = vec![
         unknown(1, RegisterInput::Write(Some(1))),
@@ -455,13 +455,13 @@ fn histories_are_linearizable_under_all_faults() {
         // The panic message is already printed, so continue with the other seeds.
         match catch_unwind(AssertUnwindSafe(|| world(|world| found = Some(run_history(world, seed))))) {
             Ok(()) => {
-                let (all, answered) = found.unwrap();
-                totals = (totals.0 + all, totals.1 + answered);
+                let (all, completed) = found.unwrap();
+                totals = (totals.0 + all, totals.1 + completed);
             }
             Err(_) => failed.push(seed),
         }
     }
-    let (seconds, (all, answered)) = (started.elapsed().as_secs(), totals);
-    eprintln!("{count} histories from seed {first} in {seconds} s: {all} operations, {answered} answered; failed: {failed:?}");
+    let (seconds, (all, completed)) = (started.elapsed().as_secs(), totals);
+    eprintln!("{count} histories from seed {first} in {seconds} s: {all} operations, {completed} completed; failed: {failed:?}");
     assert!(count > 0 && failed.is_empty(), "failed seeds out of {count} histories: {failed:?}");
 }

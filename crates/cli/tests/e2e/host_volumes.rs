@@ -175,9 +175,9 @@ fn registered_directory_is_kept_when_its_volume_is_deleted() {
         world.floe(&["volume", "register", &spec(&shared.join("none"))]).fails(1, &["does not exist: create the directory"]);
         let volume = world.floe(&["volume", "register", "-json", &spec(&volume_dir)]).json();
         assert_eq!((volume["State"].as_str(), volume["CapacityBytes"].as_u64()), (Some("ready"), Some(5 << 30)));
-        let user = agent.api().run_one(&with_volume(batch("reads", "touch /data/x && echo done"), &json!({})));
-        agent.api().wait_output(&user, "t", "done");
-        agent.api().wait_status(&user, "complete");
+        let alloc = agent.api().run_one(&with_volume(batch("reads", "touch /data/x && echo done"), &json!({})));
+        agent.api().wait_output(&alloc, "t", "done");
+        agent.api().wait_status(&alloc, "complete");
         world.floe(&["volume", "delete", "data"]).ok();
         assert!(volume_dir.join("x").exists());
     });

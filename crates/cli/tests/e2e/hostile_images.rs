@@ -26,7 +26,7 @@ const PAX_HEADER: u8 = b'x';
 
 /// Each class has a description, layer entries, an image configuration, the task's script, and the expected output (or error, if the image
 /// is rejected). `HOST` stands for a world-writable host directory that contains the file `secret`.
-const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
+const ESCAPE_CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
     ("path traversal", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "escapes the image through '..'"),
     ("absolute path", &[(FILE, "HOST/secret", "changed")], "{}", "cat HOST/secret", "changed"),
     ("write through an absolute symlink", &[(SYMLINK, "out", "HOST"), (FILE, "out/secret", "changed")], "{}", "cat /out/secret", "changed"),
@@ -119,7 +119,7 @@ fn known_image_escapes_are_contained() {
         world.file("host/secret", "secret");
         let host = dir.to_str().unwrap();
         let (agent, registry, base) = (world.start_agent("n1"), Registry::start(), image(world, "base"));
-        let jobs = CLASSES.iter().enumerate().map(|(number, (_, entries, config, script, _))| {
+        let jobs = ESCAPE_CLASSES.iter().enumerate().map(|(number, (_, entries, config, script, _))| {
             let mut image = base.clone();
             image.layers.push(layer(entries, host));
             image.run.as_object_mut().unwrap().extend(serde_json::from_str::<serde_json::Map<String, Value>>(config).unwrap());
@@ -130,7 +130,7 @@ fn known_image_escapes_are_contained() {
             agent.api().submit(&job);
             job
         });
-        for (job, (class, .., expected)) in jobs.collect::<Vec<_>>().iter().zip(CLASSES) {
+        for (job, (class, .., expected)) in jobs.collect::<Vec<_>>().iter().zip(ESCAPE_CLASSES) {
             let output = outcome(&agent, job);
             assert!(output.contains(expected), "{class}: {expected:?} is not in {output:?}");
             let host_files: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();

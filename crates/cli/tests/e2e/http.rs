@@ -72,7 +72,7 @@ impl Request {
         let chunked = head.header("transfer-encoding").is_some_and(|t| t.eq_ignore_ascii_case("chunked"));
         let framing = match (chunked, length) {
             _ if self.method == "HEAD" || head.status == 204 => Framing::Remaining(0),
-            (true, _) => Framing::Chunked { left: 0, ended: false },
+            (true, _) => Framing::Chunked { remaining: 0, finished: false },
             (false, Some(length)) => Framing::Remaining(length),
             (false, None) => Framing::Remaining(u64::MAX),
         };
@@ -149,7 +149,7 @@ impl Response {
 
 enum Framing {
     Remaining(u64),
-    Chunked { left: u64, ended: bool },
+    Chunked { remaining: u64, finished: bool },
 }
 
 /// A streaming response body.
@@ -173,13 +173,13 @@ impl Body {
 
 impl Read for Body {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if let Framing::Chunked { left: 0, ended: false } = self.framing {
-            let left = self.next_chunk()?;
-            self.framing = Framing::Chunked { left, ended: left == 0 };
+        if let Framing::Chunked { remaining: 0, finished: false } = self.framing {
+            let remaining = self.next_chunk()?;
+            self.framing = Framing::Chunked { remaining, finished: remaining == 0 };
         }
-        let (Framing::Remaining(left) | Framing::Chunked { left, .. }) = &mut self.framing;
-        let read = self.reader.by_ref().take(*left).read(buf)?;
-        *left -= read as u64;
+        let (Framing::Remaining(remaining) | Framing::Chunked { remaining, .. }) = &mut self.framing;
+        let read = self.reader.by_ref().take(*remaining).read(buf)?;
+        *remaining -= read as u64;
         Ok(read)
     }
 }

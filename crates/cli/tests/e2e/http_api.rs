@@ -146,7 +146,7 @@ fn garbage_input_closes_only_its_own_connection() {
 }
 
 #[test]
-fn reads_carry_headers_and_empty_lists_are_lists() {
+fn reads_carry_headers_and_empty_lists_are_json_arrays() {
     world(|world| {
         let agent = world.start_agent("n1");
         let api = agent.api();

@@ -39,8 +39,8 @@ printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nX-Powered-By: sh\r\n\r\nfrom %s\
 "#;
 
 /// A job that runs [`ECHO`] as a service named `id`, with `fields` merged into the service. Its responses start with `from LABEL`.
-fn echo(id: &str, signature: &str, fields: Value) -> Job {
-    let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {signature}")).template(ECHO, "local/echo");
+fn echo(id: &str, label: &str, fields: Value) -> Job {
+    let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {label}")).template(ECHO, "local/echo");
     let job = job.network("bridge").dynamic_port("http", 8080).with_service(id, &[]);
     job.group(|g| g["Services"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone()))
 }
@@ -76,12 +76,12 @@ impl<'a> IngressNode<'a> {
         Self { world, host, api: server.unwrap_or(&agent).api(), agent, directory }
     }
 
-    fn caddy(&self) -> Running {
-        self.caddy_from("caddy")
+    fn start_caddy(&self) -> Running {
+        self.start_caddy_with("caddy")
     }
 
     /// Starts Caddy, and waits until the agent has configured it.
-    fn caddy_from(&self, program: &str) -> Running {
+    fn start_caddy_with(&self, program: &str) -> Running {
         let config = self.world.file("caddy.json", json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } }).to_string());
         let mut command = self.world.program(program, &["run", "--resume", "--config", config.to_str().unwrap()]);
         command.current_dir(&self.directory).envs([("XDG_CONFIG_HOME", &self.directory), ("XDG_DATA_HOME", &self.directory)]);

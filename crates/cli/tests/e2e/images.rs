@@ -331,7 +331,7 @@ fn tasks_share_one_pull_and_writable_layers_are_removed() {
             .task(|t| t["Config"]["args"] = json!(["touch /written; cat /etc/hello; exec sleep 10000"]));
         agent.api().submit(&job);
         gate.wait_for_waiter();
-        agent.api().wait("both wait for the image", &job.path("/allocations"), |all| {
+        agent.api().wait("both allocations wait for the image", &job.path("/allocations"), |all| {
             let all = all.as_array()?;
             let is_pulling = |a: &&Value| events(a, "t").contains(&"Driver".to_owned());
             (all.iter().filter(is_pulling).count() == 2).then_some(())
@@ -480,7 +480,7 @@ fn concurrent_exits_do_not_race_on_the_image_record() {
         let job = job("many", &registry.name("app:v1")).copies(8);
         agent.api().run(&job);
         agent.api().stop(&job);
-        eventually("the image has no users", || {
+        eventually("the image has no leases", || {
             fs::read_dir(agent.data().join("client/images/users")).unwrap().next().is_none().then_some(())
         });
         assert!(!agent.log().contains("failed to record an image's last use"));

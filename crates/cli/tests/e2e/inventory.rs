@@ -130,7 +130,7 @@ fn evaluation_falls_back_to_nix() {
 }
 
 #[test]
-fn plan_without_a_cluster_is_for_a_first_start_and_warns() {
+fn plan_without_a_cluster_assumes_a_first_start_and_warns() {
     world(|world| {
         let out = offline(world, &["plan", "hosts/trio.nix"]);
         assert!(out.stderr.contains("no agent is reachable at http://127.0.0.1:4646: this plan is for a NEW cluster"), "{out:#?}");

@@ -42,7 +42,7 @@ fn a_container_has_no_privileges() {
             assert!(!printed.contains(token), "{token}: {printed}");
         }
         let processes = printed.lines().find_map(|l| l.parse::<u32>().ok()).unwrap();
-        assert!(processes < 8, "it sees {processes} processes: {printed}");
+        assert!(processes < 8, "the container sees {processes} processes: {printed}");
     });
 }
 
@@ -167,7 +167,7 @@ fn task_environment_has_ports_and_addresses() {
         ] {
             assert_eq!(env.get(name), Some(&value), "{name} in {printed}");
         }
-        assert!(printed.lines().any(|l| l.starts_with(alloc_ip)), "{alloc_ip} is not in its hosts file: {printed}");
+        assert!(printed.lines().any(|l| l.starts_with(alloc_ip)), "{alloc_ip} is not in the task's hosts file: {printed}");
     });
 }
 

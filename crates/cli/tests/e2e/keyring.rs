@@ -71,11 +71,11 @@ fn keys_are_rotated_prepublished_and_removed() {
         let file = kek(world, "a.kek");
         let servers = three_servers_with(world, |c| c["keyring"] = json!({ "file": { "path": file } }));
         let first = id(&wait_keys_settled(&servers[0]));
-        servers.iter().for_each(|server| assert_eq!(id(&wait_keys_settled(server)), first, "all have the same key"));
+        servers.iter().for_each(|server| assert_eq!(id(&wait_keys_settled(server)), first, "all servers have the same key"));
         keyring(world, &servers[0], &["remove", &first]).fails(1, &["is active: rotate first"]);
         let output = keyring(world, &servers[1], &["rotate", "-verbose"]).ok();
         assert!(output.contains("active") && output.contains("file:") | output.contains("key:"), "{output}");
-        eventually("the first one is inactive", || (key_state(&servers[2], &first)? == "inactive").then_some(()));
+        eventually("the first key is inactive", || (key_state(&servers[2], &first)? == "inactive").then_some(()));
         keyring(world, &servers[2], &["remove", &first]).fails(1, &["encrypted with root key", "-full"]);
         keyring(world, &servers[2], &["rotate", "-prepublish", "1h"]).ok();
         keyring(world, &servers[2], &["rotate", "-full"]).ok();

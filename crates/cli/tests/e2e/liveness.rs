@@ -70,7 +70,7 @@ impl Task {
         assert!(self.is_alive() && self.client.task_pid(&self.alloc, "t") == self.pid, "{}", self.job.id());
     }
 
-    fn assert_never_missed(&self, server: &Agent) {
+    fn assert_no_missed_heartbeat(&self, server: &Agent) {
         let events = wait_node(server, self.client.name(), "ready")["Events"].to_string();
         assert!(events.contains("Node registered") && !events.contains("heartbeat missed"), "{}: {events}", self.client.name());
         self.assert_still_running(server, 1);
@@ -90,7 +90,7 @@ fn a_stalled_server_declares_no_node_down() {
         let task = Task::run(&server, &client, sleeper("app"));
         stall(&[&server], 6);
         server.api().run_one(&sleeper("later"));
-        task.assert_never_missed(&server);
+        task.assert_no_missed_heartbeat(&server);
     });
 }
 
@@ -109,8 +109,8 @@ fn a_stopped_agent_gets_a_restart_grace_unless_its_machine_shuts_down() {
         assert_eq!(server.api().get("/v1/service/web")[0]["AllocID"], task.alloc.as_str());
         assert_eq!(wait_node(&server, "c1", "ready")["Restarting"], true);
         client.start();
-        eventually("the grace ends", || wait_node(&server, "c1", "ready")["Restarting"].is_null().then_some(()));
-        task.assert_never_missed(&server);
+        eventually("the restart grace period ends", || wait_node(&server, "c1", "ready")["Restarting"].is_null().then_some(()));
+        task.assert_no_missed_heartbeat(&server);
 
         fs::write(state, "stopping").unwrap();
         assert!(client.terminate().success());
@@ -145,7 +145,7 @@ fn lost_allocations_without_a_replacement_keep_their_pids() {
 }
 
 #[test]
-fn a_partition_follows_disconnect_and_spares_a_host_volume() {
+fn partition_follows_the_disconnect_block_and_keeps_host_volume_tasks() {
     world(|world| {
         let hosts = [world.host(), world.host(), world.host()];
         let server = world.agent("s").server_only().on(hosts[0]).set(short_heartbeats).start();

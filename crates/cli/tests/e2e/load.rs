@@ -26,11 +26,11 @@ use std::{
 /// Number of concurrent writers.
 const WRITERS: usize = 4;
 /// Number of jobs that each writer cycles through.
-const SLOTS: usize = 12;
+const JOBS_PER_WRITER: usize = 12;
 /// Number of additional acknowledged writes that count as progress.
 const PROGRESS_WRITES: usize = 4;
 /// Delay after each write, to keep the load moderate.
-const PAUSE: Duration = Duration::from_millis(10);
+const WRITE_DELAY: Duration = Duration::from_millis(10);
 
 /// The expected state of a job.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,7 +51,7 @@ enum Outcome {
 
 /// The writers' target servers and the record of their writes.
 #[derive(Default)]
-pub(crate) struct Load {
+pub(crate) struct WriteLoad {
     servers: Mutex<Vec<(String, Api)>>,
     expected: Mutex<BTreeMap<String, Expected>>,
     /// Number of acknowledged writes by server name.
@@ -71,7 +71,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-impl Load {
+impl WriteLoad {
     /// Adds a target server.
     pub(crate) fn add(&self, server: &Agent) {
         self.servers.lock().unwrap().push((server.name().to_owned(), server.api()));
@@ -82,7 +82,7 @@ impl Load {
         self.servers.lock().unwrap().retain(|(name, _)| name != server.name());
     }
 
-    /// Runs `scenario` while the writers are active, then prints statistics. Use [`Load::check`] to verify the writes.
+    /// Runs `scenario` while the writers are active, then prints statistics. Use [`WriteLoad::check`] to verify the writes.
     pub(crate) fn during(&self, scenario: impl FnOnce()) {
         thread::scope(|scope| {
             for writer in 0..WRITERS {
@@ -123,47 +123,52 @@ impl Load {
     /// Asserts that `server` has every write acknowledged so far. The writers may still be running.
     pub(crate) fn check_so_far(&self, server: &Agent) {
         let expected = self.expected.lock().unwrap().clone();
-        let found = editions(server);
-        for (job, (edition, index)) in expected.iter().filter_map(|(job, expected)| Some((job, expected.acknowledged?))) {
-            let is_present = found.get(job).is_some_and(|(e, i)| *e >= edition && *i >= index);
-            assert!(is_present, "{}: edition {edition} of job {job} was written at {index}, but found {:?}", server.name(), found.get(job));
+        let found = revisions(server);
+        for (job, (revision, index)) in expected.iter().filter_map(|(job, expected)| Some((job, expected.acknowledged?))) {
+            let is_present = found.get(job).is_some_and(|(e, i)| *e >= revision && *i >= index);
+            assert!(
+                is_present,
+                "{}: revision {revision} of job {job} was written at {index}, but found {:?}",
+                server.name(),
+                found.get(job)
+            );
         }
     }
 
     /// Asserts that each job on `server` matches its acknowledged or in-doubt write. The writers must have stopped.
     pub(crate) fn check(&self, server: &Agent) {
-        let found = editions(server);
+        let found = revisions(server);
         let expected = self.expected.lock().unwrap();
-        assert!(expected.len() >= SLOTS, "too few writes for a test: {} jobs", expected.len());
+        assert!(expected.len() >= JOBS_PER_WRITER, "too few writes for a test: {} jobs", expected.len());
         for (job, expected) in expected.iter() {
             let found = found.get(job).copied();
-            let next = expected.acknowledged.map_or(0, |(edition, _)| edition) + 1;
-            let is_next = expected.in_doubt && found.is_some_and(|(edition, _)| edition == next);
+            let next = expected.acknowledged.map_or(0, |(revision, _)| revision) + 1;
+            let is_next = expected.in_doubt && found.is_some_and(|(revision, _)| revision == next);
             let name = server.name();
             assert!(
                 found == expected.acknowledged || is_next,
-                "{name}: job {job} is {found:?} (edition, index), but expected {expected:?}"
+                "{name}: job {job} is {found:?} (revision, index), but expected {expected:?}"
             );
         }
     }
 
     fn write(&self, writer: usize) {
-        let mut generations = [0; SLOTS];
+        let mut generations = [0; JOBS_PER_WRITER];
         for step in (writer..).take_while(|_| !self.stop.load(Ordering::Relaxed)) {
-            let slot = step % SLOTS;
+            let slot = step % JOBS_PER_WRITER;
             let Some((name, api)) = self.server(step) else {
-                thread::sleep(PAUSE);
+                thread::sleep(WRITE_DELAY);
                 continue;
             };
             let job = format!("w{writer}-{slot}-{}", generations[slot]);
             let expected = self.expected.lock().unwrap().get(&job).copied().unwrap_or_default();
-            let edition = expected.acknowledged.map_or(0, |(edition, _)| edition) + 1;
-            let expected = match send(api, &job, edition) {
+            let revision = expected.acknowledged.map_or(0, |(revision, _)| revision) + 1;
+            let expected = match send(api, &job, revision) {
                 Ok(Outcome::Committed(index)) => {
                     *self.acked.lock().unwrap().entry(name).or_default() += 1;
-                    Expected { acknowledged: Some((edition, index)), in_doubt: false }
+                    Expected { acknowledged: Some((revision, index)), in_doubt: false }
                 }
-                Ok(Outcome::Refused) => self.record_refusal(&format!("{name} does not listen"), expected),
+                Ok(Outcome::Refused) => self.record_refusal(&format!("{name} is not listening"), expected),
                 Ok(Outcome::Unknown) => {
                     generations[slot] += 1;
                     Expected { in_doubt: true, ..expected }
@@ -171,7 +176,7 @@ impl Load {
                 Err(refused) => self.record_refusal(&format!("{name}: {refused}"), expected),
             };
             self.expected.lock().unwrap().insert(job, expected);
-            thread::sleep(PAUSE);
+            thread::sleep(WRITE_DELAY);
         }
     }
 
@@ -190,19 +195,19 @@ impl Load {
 }
 
 /// The revisions of all jobs, and the indexes at which they were written.
-fn editions(server: &Agent) -> BTreeMap<String, (u64, u64)> {
-    server.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(|job| (id(job), edition(job))).collect()
+fn revisions(server: &Agent) -> BTreeMap<String, (u64, u64)> {
+    server.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(|job| (id(job), revision(job))).collect()
 }
 
 /// The revision of a job, and the index of its last change.
-fn edition(job: &Value) -> (u64, u64) {
-    let edition = text(&job["Meta"]["edition"]).parse().unwrap_or_default();
-    (edition, job["JobModifyIndex"].as_u64().unwrap())
+fn revision(job: &Value) -> (u64, u64) {
+    let revision = text(&job["Meta"]["edition"]).parse().unwrap_or_default();
+    (revision, job["JobModifyIndex"].as_u64().unwrap())
 }
 
 /// Registers a revision of a job without allocations. An error is the server's rejection message.
-fn send(api: Api, job: &str, edition: u64) -> Result<Outcome, String> {
-    let job = service(job, "true").copies(0).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }));
+fn send(api: Api, job: &str, revision: u64) -> Result<Outcome, String> {
+    let job = service(job, "true").copies(0).set(|j| j["Meta"] = json!({ "edition": revision.to_string() }));
     let response = match api.try_send(&Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())) {
         Ok(response) => response,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(Outcome::Refused),

@@ -233,15 +233,17 @@ fn symlinked_log_dir_exposes_no_other_logs() {
             linker["Config"]["args"][1] = json!(script);
             g["Tasks"].as_array_mut().unwrap().push(linker);
         });
-        let thief = agent.api().run_one(&job);
-        let dir = agent.data().join(format!("alloc/{thief}/alloc"));
-        eventually("the link was tried", || fs::read_to_string(dir.join("data/done")).ok().filter(|done| !done.is_empty()));
-        assert!(dir.join("logs").is_symlink(), "a task that cannot do this proves nothing");
-        assert_eq!(agent.api().logs(&thief, "t", "stdout"), "");
+        let attacker = agent.api().run_one(&job);
+        let dir = agent.data().join(format!("alloc/{attacker}/alloc"));
+        eventually("the task has tried to create the symlink", || {
+            fs::read_to_string(dir.join("data/done")).ok().filter(|done| !done.is_empty())
+        });
+        assert!(dir.join("logs").is_symlink(), "the test needs the task to replace the log directory");
+        assert_eq!(agent.api().logs(&attacker, "t", "stdout"), "");
         let last = agent.api().run_one(&batch("last", "echo last"));
         agent.api().wait_output(&last, "t", "last");
         eventually("a later line has arrived", || loki.lines().iter().any(|(_, line)| line == "last").then_some(()));
-        let thief_lines: Vec<_> = loki.lines().into_iter().filter(|(labels, _)| labels["job"] == "thief").collect();
-        assert!(thief_lines.is_empty(), "{thief_lines:?}");
+        let attacker_lines: Vec<_> = loki.lines().into_iter().filter(|(labels, _)| labels["job"] == "thief").collect();
+        assert!(attacker_lines.is_empty(), "{attacker_lines:?}");
     });
 }

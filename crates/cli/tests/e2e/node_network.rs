@@ -28,7 +28,7 @@ fn job_run(world: &World, job: &Job) -> command::Outcome {
 }
 
 #[test]
-fn the_bridges_mtu_follows_the_link_unless_it_is_set() {
+fn bridge_mtu_follows_the_uplink_unless_configured() {
     crate::world::world(|world| {
         shell(world, "ip link set up0 mtu 1450");
         let agent = world.start_agent("n1");

@@ -47,7 +47,7 @@ fn reachable_server(world: &World, config: impl FnOnce(&Cloud) -> Value) -> (Arc
 }
 
 /// Builds a job whose allocations each need more than half of a machine's memory.
-fn big(id: &str, count: usize) -> Job {
+fn large_job(id: &str, count: usize) -> Job {
     service(id, "exec sleep 1000").copies(count).set(|j| j["NodePool"] = json!("workers")).task(|t| t["Resources"]["MemoryMB"] = json!(600))
 }
 
@@ -72,7 +72,7 @@ fn running(server: &Agent, job: &Job) -> usize {
 }
 
 #[test]
-fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
+fn blocked_jobs_create_machines_and_idle_machines_without_volumes_are_deleted() {
     world(|world| {
         let (server, cloud) = reachable_server(world, |cloud| autoscaler(world, cloud, (0, 5), json!({ "labels": { "cluster": "a" } })));
         let until = |what: &str, is_done: &dyn Fn() -> bool| {
@@ -85,7 +85,7 @@ fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
         cloud.project().add("database", json!({}));
         cloud.project().add("of-another-cluster", json!({ "floe-pool": "workers", "floe-machine": "workers-1", "cluster": "b" }));
         cloud.project().add("by-hand", json!({ "floe-pool": "workers", "floe-machine": "workers-2" }));
-        let (api, job) = (server.api(), big("big", 2));
+        let (api, job) = (server.api(), large_job("big", 2));
         api.submit(&job);
         until("both allocations run", &|| running(&server, &job) == 2);
         assert_eq!(cloud.project().requests.len(), 2, "{:#}", pool(&server));
@@ -165,9 +165,9 @@ fn unsuitable_types_are_skipped_and_a_server_that_does_not_start_is_deleted() {
 fn a_dry_run_records_its_decision_and_creates_nothing() {
     world(|world| {
         let (server, cloud) = reachable_server(world, |cloud| autoscaler(world, cloud, (0, 5), json!({ "dry-run": "true" })));
-        server.api().submit(&big("big", 2));
+        server.api().submit(&large_job("big", 2));
         wait_event(&server, "dry run: would create 1 machine: check \"needed\" measured 1");
-        assert_eq!((cloud.project().arrivals.len(), machines(&server)), (0, 0));
+        assert_eq!((cloud.project().create_times.len(), machines(&server)), (0, 0));
     });
 }
 
@@ -178,15 +178,15 @@ fn a_script_creates_and_deletes_machines() {
                       create) [ -e ../failed ] || { touch ../failed; cat >&2; echo ' no quota' >&2; exit 3; }; cat >../new && mv ../new \"$4\" ;;\nesac\n";
         let target = json!({ "exec": { "command": private_file(world, "target", script), "args": [world.dir()] } });
         let (server, _) = reachable_server(world, |_| json!({ "scaling": scaling(0, 1, target) }));
-        let job = big("big", 1);
+        let job = large_job("big", 1);
         server.api().submit(&job);
         let failure = wait_event(&server, "no quota");
         assert!(text(&failure["Message"]).contains("exit status: 3") && text(&failure["Message"]).contains("\"***\""), "{failure}");
-        let order = eventually("a machine is created", || fs::read_dir(world.dir().join("workers")).ok()?.next()).unwrap().path();
-        let machine = cloud::boot(world, "m1", &serde_json::from_slice(&fs::read(&order).unwrap()).unwrap());
+        let machine_file = eventually("a machine is created", || fs::read_dir(world.dir().join("workers")).ok()?.next()).unwrap().path();
+        let machine = cloud::boot(world, "m1", &serde_json::from_slice(&fs::read(&machine_file).unwrap()).unwrap());
         eventually("the job runs", || (running(&server, &job) == 1).then_some(()));
         server.api().stop(&job);
-        eventually("the machine is deleted", || (!order.exists()).then_some(()));
+        eventually("the machine is deleted", || (!machine_file.exists()).then_some(()));
         machine.terminate();
     });
 }
@@ -197,7 +197,7 @@ mod slow {
     use std::{thread, time::Duration, time::Instant};
 
     #[test]
-    fn max_holds_when_the_leader_dies_during_a_create_request() {
+    fn max_is_respected_when_the_leader_dies_during_a_create_request() {
         world(|world| {
             let cloud = Cloud::start();
             let mut config = autoscaler(world, &cloud, (0, 2), json!({}));
@@ -216,7 +216,7 @@ mod slow {
             wait_event(survivor, "at its max of 2 machines");
             cloud.project().servers.insert(1, late);
             wait_event(survivor, "found server 1");
-            assert_eq!((cloud.project().arrivals.len(), machines(survivor)), (2, 2));
+            assert_eq!((cloud.project().create_times.len(), machines(survivor)), (2, 2));
         });
     }
 
@@ -230,7 +230,7 @@ mod slow {
             });
             let api = server.api();
             let spread = json!([{ "Attribute": "${node.unique.name}", "Weight": 100 }]);
-            let job = big("small", 2).set(|j| j["Spreads"] = spread).task(|t| t["Resources"]["MemoryMB"] = json!(32));
+            let job = large_job("small", 2).set(|j| j["Spreads"] = spread).task(|t| t["Resources"]["MemoryMB"] = json!(32));
             eventually("two machines join", || {
                 cloud.run_machines(world);
                 (api.get("/v1/nodes").as_array()?.iter().filter(|node| node["Status"] == "ready").count() == 2).then_some(())
@@ -255,7 +255,7 @@ mod slow {
     }
 
     #[test]
-    fn rate_limits_and_sold_out_types_are_retried_with_growing_pauses() {
+    fn rate_limits_and_sold_out_types_are_retried_with_backoff() {
         world(|world| {
             let cloud = Cloud::start();
             cloud.project().faults = vec![Fault::RateLimit; 2];
@@ -266,7 +266,7 @@ mod slow {
             wait_event(&server, "status 429");
             wait_event(&server, "created server 1");
             let project = cloud.project();
-            let [.., before, last] = project.arrivals.as_slice() else { panic!("too few requests") };
+            let [.., before, last] = project.create_times.as_slice() else { panic!("too few requests") };
             assert!(*last - *before >= Duration::from_secs(4) && project.peak_servers == 1);
         });
     }
@@ -286,8 +286,8 @@ mod slow {
                 // Vary the submission time relative to the leader's periodic tick.
                 thread::sleep(Duration::from_millis(500 + 50 * round));
                 let submitted = Instant::now();
-                server.api().submit(&big("big", 1));
-                let requested = eventually("a create request", || cloud.project().arrivals.first().copied());
+                server.api().submit(&large_job("big", 1));
+                let requested = eventually("a create request", || cloud.project().create_times.first().copied());
                 eprintln!("from submission to the create request: {:?}", requested - submitted);
             });
         }

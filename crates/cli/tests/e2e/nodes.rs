@@ -54,7 +54,7 @@ fn dead_node_allocs_are_replaced_and_stale_tasks_stop_on_return() {
         let stale_pids: Vec<i32> = stale.iter().map(|a| victim.task_pid(&id(a), "t")).collect();
         victim.kill();
         wait_node(&server, victim.name(), "down");
-        let moved = server.api().wait("three run on the other node", &job.path("/allocations"), |all| {
+        let moved = server.api().wait("three allocations run on the surviving node", &job.path("/allocations"), |all| {
             let running = all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running" && a["NodeName"] == survivor.name());
             Some(running.cloned().collect::<Vec<_>>()).filter(|r| r.len() == 3)
         });
@@ -109,7 +109,7 @@ fn node_that_dies_with_the_leader_is_detected_promptly() {
         let server = servers.iter().find(|s| s.is_running()).unwrap();
         wait_node(server, victim.name(), "down");
         let detected = died.elapsed();
-        server.api().wait("its work runs on the other node", &job.path("/allocations"), |all| {
+        server.api().wait("a replacement runs on the surviving node", &job.path("/allocations"), |all| {
             let is_new = |a: &&Value| a["NodeName"] == survivor.name() && a["ClientStatus"] == "running" && id(a) != kept;
             all.as_array()?.iter().find(is_new).map(drop)
         });
@@ -117,7 +117,7 @@ fn node_that_dies_with_the_leader_is_detected_promptly() {
         eprintln!("marked down after {detected:?}, and its work ran elsewhere after {moved:?}");
         // Leave time for an election and a task start on a busy machine.
         let bound = 3 * Duration::from_nanos(FAILOVER_TTL.0.try_into().unwrap());
-        assert!(moved < bound, "its work ran elsewhere only after {moved:?}");
+        assert!(moved < bound, "the replacement started only after {moved:?}");
         assert_eq!(server.api().alloc(&lost)["ClientStatus"], "lost");
         // The new leader had no heartbeat from the surviving node either, and did not mark it down.
         wait_node(server, survivor.name(), "ready");
@@ -130,12 +130,12 @@ fn node_that_dies_with_the_leader_is_detected_promptly() {
 }
 
 #[test]
-fn a_system_job_follows_the_nodes() {
+fn system_job_follows_node_failure_and_recovery() {
     world(|world| {
         let (server, clients) = cluster(world);
         let job = service("sys", "exec sleep 10000").kind("system");
         let running = |names: &[&str]| {
-            server.api().wait(&format!("it runs on {names:?}"), &job.path("/allocations"), |all| {
+            server.api().wait(&format!("the job runs on {names:?}"), &job.path("/allocations"), |all| {
                 let running = all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run");
                 let mut found: Vec<&str> = running.map(|a| text(&a["NodeName"])).collect();
                 found.sort_unstable();

@@ -36,7 +36,7 @@ const JOB: &str = r#"job "shop" {
 "#;
 
 #[test]
-fn both_default_service_names_resolve_and_a_stored_job_keeps_its_own() {
+fn both_default_service_names_resolve_and_existing_jobs_keep_their_name() {
     world(|world| {
         let agent = world
             .agent("n1")
@@ -65,7 +65,7 @@ fn both_default_service_names_resolve_and_a_stored_job_keeps_its_own() {
 }
 
 #[test]
-fn examples_and_inspected_jobs_are_valid_and_fmt_restores_the_layout() {
+fn examples_and_inspected_jobs_are_valid_and_fmt_restores_formatting() {
     world(|world| {
         let agent = world.start_agent("n1");
         let zeros =

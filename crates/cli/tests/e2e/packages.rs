@@ -47,7 +47,7 @@ const PACKAGES: &str = r#"
 /// Debian's Nix, and a binary cache that holds the only copy of the test packages.
 pub(crate) struct Nix<'w> {
     pub(crate) world: &'w World,
-    programs: PathBuf,
+    install_dir: PathBuf,
     /// Store path of the `greet` package.
     pub(crate) greet: String,
     key: String,
@@ -64,13 +64,13 @@ pub(crate) fn with_nix(test: impl FnOnce(&Nix<'_>) + Send) {
 impl<'w> Nix<'w> {
     fn new(world: &'w World, dir: &Path) -> Self {
         // Bind-mount Nix, because only root can access its original location.
-        let (programs, store) = (world.dir().join("programs"), world.dir().join("nix"));
-        create_public_dir(&programs);
+        let (install_dir, store) = (world.dir().join("programs"), world.dir().join("nix"));
+        create_public_dir(&install_dir);
         create_public_dir(&store);
-        for (source, target) in [(dir, programs.as_path()), (store.as_path(), Path::new(NIX))] {
+        for (source, target) in [(dir, install_dir.as_path()), (store.as_path(), Path::new(NIX))] {
             mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
         }
-        let mut nix = Self { world, programs, greet: String::new(), key: String::new() };
+        let mut nix = Self { world, install_dir, greet: String::new(), key: String::new() };
         let secret = world.file("key", nix.run("nix", &["key", "generate-secret", "--key-name", "test"]));
         nix.key = nix.run("sh", &["-c", &format!("nix key convert-secret-to-public < {}", secret.display())]);
         let derivation = nix.run("nix-instantiate", &["-E", &format!("({PACKAGES}) builtins.currentSystem")]);
@@ -86,7 +86,7 @@ impl<'w> Nix<'w> {
 
     fn env(&self, extra_config: &str) -> Vec<(&'static str, String)> {
         let settings = format!("build-hook =\nsubstituters = file://{}/cache\n{extra_config}\n", self.world.dir().display());
-        let path = format!("{}/bin:{}", self.programs.display(), std::env::var("PATH").unwrap());
+        let path = format!("{}/bin:{}", self.install_dir.display(), std::env::var("PATH").unwrap());
         let at = |name: &str| format!("{NIX}/{name}");
         vec![
             ("PATH", path),
@@ -126,7 +126,7 @@ impl<'w> Nix<'w> {
 
 impl Drop for Nix<'_> {
     fn drop(&mut self) {
-        for target in [self.programs.as_path(), Path::new(NIX)] {
+        for target in [self.install_dir.as_path(), Path::new(NIX)] {
             let _ = umount2(target, MntFlags::MNT_DETACH);
         }
     }
@@ -136,7 +136,7 @@ fn job(id: &str, packages: &[&str], command: &str, args: &[&str]) -> Job {
     service(id, "").driver("nix").task(|t| t["Config"] = json!({ "packages": packages, "command": command, "args": args }))
 }
 
-fn failure(agent: &Agent, job: &Job) -> String {
+fn driver_failure(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
     let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned();
     let alloc = agent.api().wait("the allocation fails", &job.path("/allocations"), failed);
@@ -210,14 +210,14 @@ fn fetch_failures_are_reported() {
     with_nix(|nix| {
         let world = nix.world;
         let agent = world.agent("n1").env(&nix.env("")).start();
-        let failure_of = |id: &str, package: &str| failure(&agent, &job(id, &[package], "greet", &[]));
+        let failure_of = |id: &str, package: &str| driver_failure(&agent, &job(id, &[package], "greet", &[]));
         let unsigned = failure_of("unsigned", &nix.greet);
         assert!(unsigned.contains(&format!("{} is not signed by a key that this node trusts", nix.greet)), "{unsigned}");
         let missing = failure_of("missing", &nix.greet.replace("greet", "other"));
         assert!(missing.contains("-other-1.0 is neither on this node nor in any of its binary caches"), "{missing}");
         let inside = failure_of("inside", &format!("{}/bin", nix.greet));
         assert!(inside.contains("is not a store path on this node: use a top-level path such as /srv/store/"), "{inside}");
-        let nothing = failure(&agent, &job("nothing", &[], "greet", &[]));
+        let nothing = driver_failure(&agent, &job("nothing", &[], "greet", &[]));
         assert!(nothing.contains("no package is specified"), "{nothing}");
         // Without Nix, the node does not offer the driver and reports why.
         let other = world.start_agent("n2");
@@ -254,7 +254,7 @@ fn flake_is_evaluated_unprivileged_and_once_per_allocation() {
         let private = world.dir().join("closed");
         fs::DirBuilder::new().mode(0o700).create(&private).unwrap();
         fs::copy(world.dir().join("flake/flake.nix"), private.join("flake.nix")).unwrap();
-        let private = failure(&agent, &self::job("closed", &[&format!("path:{}#greet", private.display())], "greet", &[]));
+        let private = driver_failure(&agent, &self::job("closed", &[&format!("path:{}#greet", private.display())], "greet", &[]));
         assert!(private.contains("Permission denied"), "{private}");
         assert_eq!(fs::read_dir(world.tmp()).unwrap().flatten().filter(|e| e.file_name().to_string_lossy().contains("nix")).count(), 0);
     });
@@ -332,7 +332,7 @@ fn package_is_fetched_from_another_node() {
         // Locally built paths are unsigned.
         let expression = format!("({}) builtins.currentSystem", PACKAGES.replace("hello from nix", "built here"));
         let built = nix.run("nix-store", &["--realise", &nix.run("nix-instantiate", &["-E", &expression])]);
-        let refused = failure(&first, &on_second("built", &built));
+        let refused = driver_failure(&first, &on_second("built", &built));
         assert!(refused.contains("is not signed by a key that this node trusts"), "{refused}");
         second.terminate();
         second.reconfigure(|c| c["client"]["nix"] = json!({ "trust_nodes": true }));

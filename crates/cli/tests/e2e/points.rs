@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, fs, os::unix::process::ExitStatusExt, path::Pat
 const MIN_POINTS: usize = 56;
 
 /// Returns the names of all crash points.
-fn points() -> BTreeSet<String> {
+fn crash_points() -> BTreeSet<String> {
     fn scan(dir: &Path, found: &mut BTreeSet<String>) {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
@@ -102,7 +102,7 @@ struct CrashingAgent<'w> {
 
 impl<'w> CrashingAgent<'w> {
     fn new(world: &'w World, agent: AgentBuilder<'w>, is_selected: impl Fn(&str) -> bool) -> Self {
-        Self { world, agent: agent.build(), points: points().into_iter().filter(|point| is_selected(point)).collect() }
+        Self { world, agent: agent.build(), points: crash_points().into_iter().filter(|point| is_selected(point)).collect() }
     }
 
     fn launch(&self) {
@@ -112,13 +112,15 @@ impl<'w> CrashingAgent<'w> {
 
     /// Runs a scenario to completion, during which the agent crashes at least once. Then stops the agent and checks for leaks.
     fn run_scenario(&mut self, scenario: impl FnOnce(&mut Self)) {
-        let (before, points) = (self.world.footprint(), self.points.len());
+        let (before, points_before) = (self.world.footprint(), self.points.len());
         eprintln!("next scenario run");
         self.launch();
         scenario(self);
         // The scenario's last step may still be in progress.
-        self.until("the agent crashes at least once", |crasher| (crasher.points.len() < points).then_some(()));
-        self.until("the agent is ready", |crasher| crasher.agent.api().try_get("/v1/agent/health").filter(|h| h["client"]["ok"] == true));
+        self.retry_until("the agent crashes at least once", |crasher| (crasher.points.len() < points_before).then_some(()));
+        self.retry_until("the agent is ready", |crasher| {
+            crasher.agent.api().try_get("/v1/agent/health").filter(|h| h["client"]["ok"] == true)
+        });
         let status = self.agent.terminate();
         if !status.success() {
             self.record_crash(status);
@@ -135,8 +137,8 @@ impl<'w> CrashingAgent<'w> {
     }
 
     /// Retries `attempt` until it succeeds, restarting the agent whenever it has crashed.
-    fn until<T>(&mut self, what: &str, mut attempt: impl FnMut(&Self) -> Option<T>) -> T {
-        eventually(&format!("{what}; the next point is {:?}", self.points.last()), || {
+    fn retry_until<T>(&mut self, what: &str, mut attempt: impl FnMut(&Self) -> Option<T>) -> T {
+        eventually(&format!("{what}; the next crash point is {:?}", self.points.last()), || {
             if let Some(status) = self.agent.exit_status() {
                 self.record_crash(status);
                 self.launch();
@@ -150,33 +152,36 @@ impl<'w> CrashingAgent<'w> {
     }
 
     fn send(&mut self, what: &str, request: impl Fn() -> Request) {
-        self.until(what, |crasher| crasher.agent.api().try_send(&request()).ok().filter(|response| response.status() == 200).map(drop));
+        self.retry_until(what, |crasher| {
+            crasher.agent.api().try_send(&request()).ok().filter(|response| response.status() == 200).map(drop)
+        });
     }
 }
 
 /// Runs a job's full lifecycle, from submission to garbage collection.
 fn run_job(crasher: &mut CrashingAgent<'_>, job: &Job) {
     crasher.send("the job is accepted", || Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
-    let alloc = crasher.until("the task runs", |crasher| {
+    let alloc = crasher.retry_until("the task runs", |crasher| {
         let allocs = crasher.get(&job.path("/allocations"))?;
         let [alloc] = allocs.as_array()?.as_slice() else { return None };
         (alloc["TaskStates"]["t"]["State"] == "running").then(|| id(alloc))
     });
     crasher.send("the stop request is accepted", || Request::new("DELETE", &job.path("")));
     let path = format!("/v1/allocation/{alloc}");
-    let ended = crasher.until("the allocation is terminal", |crasher| crasher.get(&path).filter(|a| a["ClientStatus"] != "running"));
-    assert_eq!(text(&ended["ClientStatus"]), "complete", "{ended:#}");
+    let finished =
+        crasher.retry_until("the allocation is terminal", |crasher| crasher.get(&path).filter(|a| a["ClientStatus"] != "running"));
+    assert_eq!(text(&finished["ClientStatus"]), "complete", "{finished:#}");
     let dir = crasher.agent.data().join("alloc").join(&alloc);
-    crasher.until("all shims have exited", |crasher| shims(&crasher.agent).is_empty().then_some(()));
-    assert_eq!(fs::read_to_string(dir.join("alloc/data/lives")).unwrap(), "packages\nimage\nafter\n", "{ended:#}");
+    crasher.retry_until("all shims have exited", |crasher| shims(&crasher.agent).is_empty().then_some(()));
+    assert_eq!(fs::read_to_string(dir.join("alloc/data/lives")).unwrap(), "packages\nimage\nafter\n", "{finished:#}");
     crasher.send("garbage collection is triggered", || Request::new("PUT", "/v1/system/gc"));
-    crasher.until("the allocation directory is removed", |_| (!dir.exists()).then_some(()));
-    crasher.until("the allocation is purged", |crasher| crasher.get("/v1/allocations").filter(|all| *all == json!([])));
+    crasher.retry_until("the allocation directory is removed", |_| (!dir.exists()).then_some(()));
+    crasher.retry_until("the allocation is purged", |crasher| crasher.get("/v1/allocations").filter(|all| *all == json!([])));
 }
 
 /// Creates and deletes a host volume.
 fn create_and_delete_volume(crasher: &mut CrashingAgent<'_>) {
-    let volume = crasher.until("the volume is created", |crasher| {
+    let volume = crasher.retry_until("the volume is created", |crasher| {
         // An interrupted create may or may not have taken effect, so retry it with the same ID.
         let pending_id = crasher.get("/v1/volumes?type=host")?.get(0).map(id).unwrap_or_default();
         let body = json!({ "Volume": { "ID": pending_id, "Name": "made", "PluginID": "mkdir" } });
@@ -186,7 +191,7 @@ fn create_and_delete_volume(crasher: &mut CrashingAgent<'_>) {
     });
     let path = crasher.agent.data().join("host_volumes").join(&volume);
     assert!(path.is_dir());
-    crasher.until("the volume is removed", |crasher| {
+    crasher.retry_until("the volume is removed", |crasher| {
         let request = Request::new("DELETE", &format!("/v1/volume/host/{volume}"));
         let response = crasher.agent.api().try_send(&request).ok()?;
         [200, 404].contains(&response.status()).then_some(())

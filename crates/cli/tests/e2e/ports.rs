@@ -83,13 +83,13 @@ fn published_port_is_reachable_from_everywhere() {
         let (host_port, alloc_ip) = (port(&full, "echo"), address(&full));
         assert!((20_000..=32_000).contains(&host_port));
         assert!(world.outside(|| echoes(HOST, host_port)), "from the outside");
-        assert!(echoes(HOST, host_port), "from the host, by its address");
-        assert!(echoes(Ipv4Addr::LOCALHOST, host_port), "from the host, by 127.0.0.1");
-        assert!(echoes(alloc_ip, 7000), "from the host, by the allocation's address");
-        assert!(in_alloc(&agent, &neighbour, || echoes(HOST, host_port)), "from another allocation, by the host's address");
+        assert!(echoes(HOST, host_port), "from the host, via its address");
+        assert!(echoes(Ipv4Addr::LOCALHOST, host_port), "from the host, via 127.0.0.1");
+        assert!(echoes(alloc_ip, 7000), "from the host, via the allocation's address");
+        assert!(in_alloc(&agent, &neighbour, || echoes(HOST, host_port)), "from another allocation, via the host's address");
         assert!(in_alloc(&agent, &neighbour, || echoes(alloc_ip, 7000)), "from another allocation, directly");
-        assert!(in_alloc(&agent, &alloc, || echoes(HOST, host_port)), "from itself, by the host's address");
-        assert!(in_alloc(&agent, &alloc, || echoes(Ipv4Addr::LOCALHOST, 7000)), "from itself, by 127.0.0.1");
+        assert!(in_alloc(&agent, &alloc, || echoes(HOST, host_port)), "from the same allocation, via the host's address");
+        assert!(in_alloc(&agent, &alloc, || echoes(Ipv4Addr::LOCALHOST, 7000)), "from the same allocation, via 127.0.0.1");
         assert!(in_alloc(&agent, &neighbour, || tcp_echo((OUTSIDE, 1).into())).is_none());
         agent.api().stop(&job);
         assert!(!world.outside(|| echoes(HOST, host_port)), "the stopped allocation still responds");
@@ -112,7 +112,7 @@ fn outbound_traffic_uses_the_host_address() {
 }
 
 #[test]
-fn host_mode_is_the_hosts_network_and_none_is_no_network() {
+fn host_mode_uses_the_host_network_and_none_mode_is_isolated() {
     world(|world| {
         let agent = world.start_agent("n1");
         let host = echo("host").network("host").dynamic_port("echo", 0);
@@ -182,9 +182,9 @@ fn many_dynamic_ports_are_all_different() {
         let mut ports = Vec::new();
         for alloc in &allocs {
             let full = agent.api().alloc(&id(alloc));
-            let own: Vec<u16> = ["http", "second", "third"].iter().map(|l| port(&full, l)).collect();
-            assert_eq!(wait_page(HOST, own[0]).trim(), id(alloc));
-            ports.extend(own);
+            let alloc_ports: Vec<u16> = ["http", "second", "third"].iter().map(|l| port(&full, l)).collect();
+            assert_eq!(wait_page(HOST, alloc_ports[0]).trim(), id(alloc));
+            ports.extend(alloc_ports);
         }
         assert!(ports.iter().all(|p| (20_000..=32_000).contains(p)), "{ports:?}");
         ports.sort_unstable();

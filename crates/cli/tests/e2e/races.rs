@@ -20,7 +20,7 @@ fn job_stopped_right_after_submission_leaks_nothing() {
             agent.api().submit(job);
             agent.api().delete(&job.path(if job.id() < "w5" { "" } else { "?purge=true" }));
         }
-        agent.api().wait("nothing runs", "/v1/allocations", |all| {
+        agent.api().wait("all allocations are terminal", "/v1/allocations", |all| {
             all.as_array()?.iter().all(|a| ["complete", "failed", "lost"].contains(&text(&a["ClientStatus"]))).then_some(())
         });
     });
@@ -35,9 +35,9 @@ fn only_the_newest_of_many_versions_keeps_running() {
         for n in 0..12 {
             agent.api().submit(&version(n));
         }
-        let last = agent.api().wait("the last version runs alone", &job.path("/allocations"), |all| {
-            let left: Vec<_> = all.as_array()?.iter().filter(|a| !["complete", "failed"].contains(&text(&a["ClientStatus"]))).collect();
-            (left.len() == 1 && left[0]["JobVersion"] == 11 && left[0]["ClientStatus"] == "running").then(|| id(left[0]))
+        let last = agent.api().wait("only the last version is running", &job.path("/allocations"), |all| {
+            let live: Vec<_> = all.as_array()?.iter().filter(|a| !["complete", "failed"].contains(&text(&a["ClientStatus"]))).collect();
+            (live.len() == 1 && live[0]["JobVersion"] == 11 && live[0]["ClientStatus"] == "running").then(|| id(live[0]))
         });
         let full = agent.api().alloc(&last);
         assert_eq!(full["Job"]["TaskGroups"][0]["Tasks"][0]["Env"]["edition"], "11");
@@ -101,7 +101,7 @@ fn many_clients_submit_at_once() {
             clients.into_iter().for_each(|c| c.join().unwrap());
             api.get("/v1/job/shared")["Version"].as_u64().unwrap()
         });
-        assert_eq!(version, 159, "each of 160 changes is a version");
+        assert_eq!(version, 159, "each of the 160 changes creates a version");
         assert_eq!(api.get("/v1/jobs").as_array().unwrap().len(), 161);
     });
 }

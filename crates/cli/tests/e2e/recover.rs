@@ -25,7 +25,7 @@ fn last_entry(output: &str) -> (u64, u64) {
 }
 
 #[test]
-fn one_of_three_recovers_keeps_its_tasks_and_grows_again() {
+fn one_of_three_servers_recovers_keeps_tasks_and_accepts_new_servers() {
     world(|world| {
         let servers = three_servers(world);
         let client = world.agent("c").client_of(&servers[0]).start();
@@ -39,7 +39,7 @@ fn one_of_three_recovers_keeps_its_tasks_and_grows_again() {
         servers[0].kill();
         let output = recover(world, &servers[0], &[]);
         for expected in ["Nothing was changed", "-confirm", "Last entry", "s2", "s3", &servers[1].rpc()] {
-            assert!(output.contains(expected), "{expected} is not in: {output}");
+            assert!(output.contains(expected), "{expected} is missing from: {output}");
         }
         assert_eq!(recover(world, &servers[0], &[]), output, "a run without -confirm changes nothing");
         assert!(recover(world, &servers[0], &["-confirm"]).contains("cluster of its own now"));

@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     api::{Api, event, events, text},
     job::{Job, batch, service, web},
-    traffic::{Hammer, wait_page},
+    traffic::{LoadGenerator, wait_page},
     world::{HOST, World, eventually, world},
 };
 use serde_json::Value;
@@ -12,24 +12,24 @@ use serde_json::json;
 use std::{net::SocketAddr, path::Path};
 
 /// A running web allocation that must not be disturbed.
-pub(crate) struct Served {
+pub(crate) struct RunningWebAlloc {
     alloc: String,
     pid: i32,
     address: String,
     port: u16,
 }
 
-pub(crate) fn start_serving(agent: &Agent, job: &Job) -> Served {
+pub(crate) fn start_serving(agent: &Agent, job: &Job) -> RunningWebAlloc {
     let alloc = agent.api().run_one(job);
     let full = agent.api().wait_alloc(&alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
-    let served = Served {
+    let running = RunningWebAlloc {
         pid: agent.task_pid(&alloc, "t"),
         address: text(&full["NetworkStatus"]["Address"]).to_owned(),
         port: port(&full, "http"),
         alloc,
     };
-    assert_eq!(wait_page(HOST, served.port).trim(), served.alloc);
-    served
+    assert_eq!(wait_page(HOST, running.port).trim(), running.alloc);
+    running
 }
 
 /// Returns the host port with the given label.
@@ -44,29 +44,29 @@ fn is_running(pid: i32) -> bool {
 }
 
 /// Asserts that the task has the same PID and address, was never restarted, and still responds.
-pub(crate) fn assert_untouched(agent: &Agent, served: &Served) {
-    let alloc = agent.api().wait_status(&served.alloc, "running");
-    assert_eq!(agent.task_pid(&served.alloc, "t"), served.pid);
-    assert!(is_running(served.pid));
-    assert_eq!(text(&alloc["NetworkStatus"]["Address"]), served.address);
+pub(crate) fn assert_untouched(agent: &Agent, running: &RunningWebAlloc) {
+    let alloc = agent.api().wait_status(&running.alloc, "running");
+    assert_eq!(agent.task_pid(&running.alloc, "t"), running.pid);
+    assert!(is_running(running.pid));
+    assert_eq!(text(&alloc["NetworkStatus"]["Address"]), running.address);
     assert_eq!((&alloc["TaskStates"]["t"]["Restarts"], &alloc["DesiredStatus"]), (&0.into(), &"run".into()));
     assert_eq!(events(&alloc, "t").iter().filter(|e| *e == "Started").count(), 1);
     assert_eq!(alloc["DeploymentStatus"]["Healthy"], true);
-    assert_eq!(wait_page(HOST, served.port).trim(), served.alloc);
+    assert_eq!(wait_page(HOST, running.port).trim(), running.alloc);
 }
 
 fn assert_keeps_serving(stop: impl Fn(&Agent) + Send + Sync) {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").with_service("web", &["a"]);
-        let served = start_serving(&agent, &job);
-        let hammer = Hammer::start(SocketAddr::new(HOST.into(), served.port));
+        let running = start_serving(&agent, &job);
+        let load = LoadGenerator::start(SocketAddr::new(HOST.into(), running.port));
         for _ in 0..3 {
             stop(&agent);
             agent.start();
-            assert_untouched(&agent, &served);
+            assert_untouched(&agent, &running);
         }
-        let responses = hammer.stop();
+        let responses = load.stop();
         assert!(responses > 50, "only {responses} requests were sent");
         let instances = agent.api().get("/v1/service/web");
         assert_eq!(instances.as_array().map(Vec::len), Some(1), "{instances}");

@@ -7,7 +7,7 @@ use crate::{
     cluster::{leader, members, three_servers_from, wait_voters},
     job::web,
     keyring::kek,
-    load::Load,
+    load::WriteLoad,
     world::{eventually, world},
 };
 use serde_json::json;
@@ -31,7 +31,7 @@ fn servers_are_restarted_in_turn_under_load() {
         let on_early = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "early" }]);
         let early_alloc = servers[0].api().run_one(&web("early").set(|j| j["Constraints"] = on_early));
         let early_pid = early.task_pid(&early_alloc, "t");
-        let load = Load::default();
+        let load = WriteLoad::default();
         servers.iter().for_each(|server| load.add(server));
         load.during(|| {
             load.wait_acked_by_all("before");

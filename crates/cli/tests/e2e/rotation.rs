@@ -91,7 +91,7 @@ fn ca_rotates_without_disrupting_writes_or_tasks() {
             stop.store(true, Ordering::Relaxed);
             load.join().unwrap()
         });
-        assert!(failed.is_empty() && written > 10, "of {written} writes failed: {failed:#?}");
+        assert!(failed.is_empty() && written > 10, "failures among {written} writes: {failed:#?}");
         assert_eq!(host.task_pid(&alloc, "t"), pid, "the task was not restarted");
         for agent in servers.iter().chain(&clients) {
             assert!(agent.terminate().success());

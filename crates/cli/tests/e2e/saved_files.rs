@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 
 const BOM: &str = "\u{feff}";
 
-fn path(world: &World, name: &str, content: impl AsRef<[u8]>) -> String {
+fn write_file(world: &World, name: &str, content: impl AsRef<[u8]>) -> String {
     world.file(name, content).to_str().unwrap().to_owned()
 }
 
 /// Parses a job file without an agent.
 fn parse(world: &World, name: &str, source: &str, flags: &[&str]) -> Outcome {
-    world.floe(&[&["job", "run", "-output"], flags, &[&path(world, name, source)]].concat())
+    world.floe(&[&["job", "run", "-output"], flags, &[&write_file(world, name, source)]].concat())
 }
 
 fn env(outcome: Outcome) -> Value {
@@ -31,22 +31,22 @@ fn nix_job(pattern: &str, task: &str) -> String {
 }
 
 #[test]
-fn byte_order_marks_and_upper_case_extensions_give_the_clean_result() {
+fn byte_order_marks_and_upper_case_extensions_are_accepted() {
     world(|world| {
         let job = hcl_job("variable \"v\" {}", "env {\n V = var.v\n F = file(\"word.txt\")\n}");
-        path(world, "word.txt", format!("{BOM}word"));
+        write_file(world, "word.txt", format!("{BOM}word"));
         for (name, text) in [("a.vars", "v = \"2\""), ("prod.JSON", r#"{"v": "2"}"#)] {
-            let variables = path(world, name, format!("{BOM}{text}"));
+            let variables = write_file(world, name, format!("{BOM}{text}"));
             assert_eq!(env(parse(world, "J.HCL", &format!("{BOM}{job}"), &["-var-file", &variables])), json!({"V": "2", "F": "word"}));
         }
-        path(world, "shared.nix", format!("{BOM}\"shared\""));
+        write_file(world, "shared.nix", format!("{BOM}\"shared\""));
         assert_eq!(env(parse(world, "j.nix", &nix_job("", "env.A = import ./shared.nix;"), &[])), json!({"A": "shared"}));
 
-        let hosts = path(world, "hosts.nix", format!("{BOM}{{ cluster.name = \"home\"; hosts = {{ }}; }}"));
+        let hosts = write_file(world, "hosts.nix", format!("{BOM}{{ cluster.name = \"home\"; hosts = {{ }}; }}"));
         let checked = world.floe(&["cluster", "check", &hosts]);
         assert!(checked.code == Some(1) && format!("{checked:?}").contains("byte order mark"), "{checked:#?}");
         let utf16: Vec<u8> = format!("{BOM}{job}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        world.floe(&["job", "run", "-output", &path(world, "wide.hcl", utf16)]).fails(1, &["UTF-16: save it as UTF-8"]);
+        world.floe(&["job", "run", "-output", &write_file(world, "wide.hcl", utf16)]).fails(1, &["UTF-16: save it as UTF-8"]);
     });
 }
 
@@ -83,8 +83,8 @@ fn long_integers_keep_their_digits() {
 fn nix_variables_take_the_type_of_their_default_and_typos_are_refused() {
     world(|world| {
         let job = nix_job("{ debug ? false, n ? 1, m ? n * 2, tag ? \"v1\", ... }:", "env.V = builtins.toJSON [ debug n m tag ];");
-        let given = ["-var", "debug=true", "-var", "n=3", "-var", "m=4", "-var", "tag=5"];
-        assert_eq!(env(parse(world, "j.nix", &job, &given)), json!({"V": r#"[true,3,4,"5"]"#}));
+        let var_flags = ["-var", "debug=true", "-var", "n=3", "-var", "m=4", "-var", "tag=5"];
+        assert_eq!(env(parse(world, "j.nix", &job, &var_flags)), json!({"V": r#"[true,3,4,"5"]"#}));
         parse(world, "j.nix", &job, &["-var", "debug=yes"]).fails(1, &["variable debug: expected true or false"]);
         parse(world, "j.nix", &job, &["-var", "n=1x"]).fails(1, &["variable n: expected a number"]);
         parse(world, "j.nix", &job, &["-var", "tga=v2"]).fails(1, &["no variable tga"]);
@@ -109,14 +109,14 @@ fn var_put_reads_common_files_and_does_not_print_the_values() {
             ("flat.json", r#"{"DB_PASSWORD": "hunter2", "port": 5432}"#),
             ("app.nv.hcl", "path = \"app\"\nitems {\n DB_PASSWORD = \"hunter2\"\n port = 5432\n}\n"),
         ] {
-            let printed = var(&["put", "app", &format!("@{}", path(world, name, format!("{BOM}{text}")))]).ok();
+            let printed = var(&["put", "app", &format!("@{}", write_file(world, name, format!("{BOM}{text}")))]).ok();
             assert!(printed.contains("DB_PASSWORD") && !printed.contains("hunter2"), "{printed}");
             assert_eq!(var(&["get", "-out", "json", "app"]).json()["Items"], json!({"DB_PASSWORD": "hunter2", "port": "5432"}), "{name}");
         }
-        var(&["put", "app", &format!("@{}", path(world, ".env", "KEY=\"first\nsecond==\"\n"))]).fails(1, &["line 1", "KEY=@FILE"]);
-        var(&["put", "app", &format!("@{}", path(world, "v.json", r#"{"version": 1.10}"#))]).fails(1, &["\"version\" in quotes"]);
-        var(&["put", "app", &format!("@{}", path(world, ".env", "A=1\rB=2\r"))]).fails(1, &["CR alone"]);
-        let echoed = var(&["put", "-out", "json", "app", &format!("password=@{}", path(world, "password", "hunter2\n"))]);
+        var(&["put", "app", &format!("@{}", write_file(world, ".env", "KEY=\"first\nsecond==\"\n"))]).fails(1, &["line 1", "KEY=@FILE"]);
+        var(&["put", "app", &format!("@{}", write_file(world, "v.json", r#"{"version": 1.10}"#))]).fails(1, &["\"version\" in quotes"]);
+        var(&["put", "app", &format!("@{}", write_file(world, ".env", "A=1\rB=2\r"))]).fails(1, &["CR alone"]);
+        let echoed = var(&["put", "-out", "json", "app", &format!("password=@{}", write_file(world, "password", "hunter2\n"))]);
         assert!(echoed.stderr.contains("ends with the newline"), "{echoed:#?}");
         assert_eq!(echoed.json()["Items"]["password"], "hunter2\n");
     });

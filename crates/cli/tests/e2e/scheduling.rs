@@ -37,6 +37,6 @@ fn running(agent: &Agent, job: &Job, count: usize) -> Vec<Value> {
 
 /// Makes the job's deployment fail at the first unhealthy allocation. The minimum healthy time keeps a task that exits immediately from
 /// counting as healthy.
-fn failing_fast(job: Job) -> Job {
+fn fail_fast(job: Job) -> Job {
     job.set(|j| (j["Update"]["ProgressDeadline"], j["Update"]["MinHealthyTime"]) = (json!(0), json!(seconds(2))))
 }

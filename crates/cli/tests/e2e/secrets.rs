@@ -86,7 +86,7 @@ fn secrets_are_rendered_again_after_a_reboot() {
             let output = agent.api().logs(&alloc, "t", "stdout");
             (output.matches("up\n").count() == 2).then_some(output)
         });
-        assert_eq!(output, "the key\nconf\nup\nthe key\nchanged\nup\n", "the task's own change stays");
+        assert_eq!(output, "the key\nconf\nup\nthe key\nchanged\nup\n", "the task's own change is preserved");
     });
 }
 

@@ -27,12 +27,12 @@ fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
 }
 
 /// Runs a floe command and returns its stdout and stderr, whatever the exit code.
-fn printed(world: &World, arguments: &[&str]) -> String {
+fn combined_output(world: &World, arguments: &[&str]) -> String {
     let outcome = world.floe(arguments);
     outcome.stdout + &outcome.stderr
 }
 
-fn assert_has(text: &str, parts: &[&str]) {
+fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in:\n{text}");
     }

@@ -20,12 +20,12 @@ use std::{
 };
 
 /// An agent started with `NOTIFY_SOCKET`, and the socket that receives its notifications.
-struct Supervised {
+struct SupervisedAgent {
     agent: Child,
     socket: UnixDatagram,
 }
 
-impl Supervised {
+impl SupervisedAgent {
     fn start(world: &World, agent: &Agent) -> Self {
         // Unix socket paths are limited in length, so the socket is not in the world's directory.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
@@ -67,7 +67,7 @@ impl Supervised {
     }
 }
 
-impl Drop for Supervised {
+impl Drop for SupervisedAgent {
     fn drop(&mut self) {
         let _ = self.agent.kill();
         let _ = self.agent.wait();
@@ -85,7 +85,7 @@ fn is_ready(message: &str) -> bool {
 fn notifies_ready_watchdog_and_stopping() {
     world(|world| {
         let agent = world.agent("s").server_only().build();
-        let mut supervised = Supervised::start(world, &agent);
+        let mut supervised = SupervisedAgent::start(world, &agent);
         let ready = supervised.wait_for("ready", is_ready);
         assert!(ready.contains("STATUS=server at http://127.0.0.1:"), "{ready}");
         // No polling: an agent that has reported ready must already respond.
@@ -105,7 +105,7 @@ fn agent_waiting_to_bootstrap_reports_ready_with_its_status() {
             c["server"]["bootstrap_secret_file"] = json!(secret);
             c["server"]["retry_join"] = json!([format!("127.0.0.1:{}", c["ports"]["rpc"]), "127.0.0.1:1"]);
         });
-        let mut supervised = Supervised::start(world, &waiting.build());
+        let mut supervised = SupervisedAgent::start(world, &waiting.build());
         assert!(supervised.wait_for("ready", is_ready).contains("waiting to bootstrap a cluster of 2 servers"));
         supervised.stop();
     });
@@ -117,7 +117,7 @@ fn agent_waiting_to_join_reports_ready_with_its_status() {
         let server = world.agent("s").server_only().start();
         let client = world.agent("c").client_of(&server).build();
         server.terminate();
-        let mut supervised = Supervised::start(world, &client);
+        let mut supervised = SupervisedAgent::start(world, &client);
         assert!(supervised.wait_for("ready", is_ready).contains("waiting to join the cluster through 127.0.0.1:"));
         supervised.stop();
     });
@@ -127,7 +127,7 @@ fn agent_waiting_to_join_reports_ready_with_its_status() {
 fn notifies_reloads_and_their_result() {
     world(|world| {
         let agent = world.agent("s").server_only().build();
-        let mut supervised = Supervised::start(world, &agent);
+        let mut supervised = SupervisedAgent::start(world, &agent);
         supervised.wait_for("ready", is_ready);
         let hangup = |agent: &Child| kill(Pid::from_raw(i32::try_from(agent.id()).unwrap()), Signal::SIGHUP).unwrap();
         agent.reconfigure(|c| c["region"] = json!("elsewhere"));
@@ -148,7 +148,7 @@ fn waiting_agent_joins_after_its_configuration_is_fixed() {
     world(|world| {
         let first = world.agent("s").server_only().start();
         let agent = world.agent("t").joins(&first).set(|c| c["server"]["retry_join"] = json!(["127.0.0.1:1"])).build();
-        let mut supervised = Supervised::start(world, &agent);
+        let mut supervised = SupervisedAgent::start(world, &agent);
         assert!(supervised.wait_for("ready", is_ready).contains("waiting to join the cluster through 127.0.0.1:1"));
         let reload = || world.floe(&["config", "reload", "-address", &format!("http://{}", agent.http())]);
         agent.reconfigure(|c| c["server"]["retry_join"] = json!([[1]]));

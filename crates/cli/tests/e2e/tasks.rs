@@ -44,17 +44,17 @@ fn a_failed_allocation_is_replaced_after_its_delay() {
             g["ReschedulePolicy"] = json!({ "Attempts": 1, "Interval": seconds(600), "Delay": seconds(5), "DelayFunction": "constant", "Unlimited": false });
         });
         agent.api().submit(&job);
-        let two = agent.api().wait("the second failed, too", &job.path("/allocations"), |all| {
+        let both = agent.api().wait("the replacement also fails", &job.path("/allocations"), |all| {
             let all = all.as_array()?;
             (all.len() == 2 && all.iter().all(|a| a["ClientStatus"] == "failed")).then(|| all.clone())
         });
-        let (second, first) = if two[0]["NextAllocation"] == "" { (&two[0], &two[1]) } else { (&two[1], &two[0]) };
+        let (second, first) = if both[0]["NextAllocation"] == "" { (&both[0], &both[1]) } else { (&both[1], &both[0]) };
         let (first, second) = (agent.api().alloc(&id(first)), agent.api().alloc(&id(second)));
         assert_eq!((&second["PreviousAllocation"], &first["NextAllocation"]), (&first["ID"], &second["ID"]));
         let tracked = &second["RescheduleTracker"]["Events"][0];
         assert_eq!(tracked["PrevAllocID"], first["ID"]);
         let waited = second["CreateTime"].as_i64().unwrap() - terminated_event(&first)["Time"].as_i64().unwrap();
-        assert!((5_000..9_000).contains(&(waited / 1_000_000)), "it was replaced after {waited} ns");
+        assert!((5_000..9_000).contains(&(waited / 1_000_000)), "the allocation was replaced after {waited} ns");
         // The single reschedule attempt is used up.
         agent.api().wait("all evaluations are complete", &job.path("/evaluations"), |evals| {
             evals.as_array()?.iter().all(|e| e["Status"] == "complete").then_some(())
@@ -125,7 +125,9 @@ fn stop_can_skip_the_shutdown_delay_even_after_it_has_started() {
         let full = agent.api().wait_status(&first, "complete");
         assert!(events(&full, "t").contains(&"Skipping shutdown delay".to_owned()), "{full:#}");
         world.floe(&["job", "stop", "-detach", "second"]).ok();
-        agent.api().wait_alloc(&second, "waits", |a| events(a, "t").contains(&"Waiting for shutdown delay".to_owned()));
+        agent
+            .api()
+            .wait_alloc(&second, "waits for the shutdown delay", |a| events(a, "t").contains(&"Waiting for shutdown delay".to_owned()));
         world.floe(&["job", "stop", "-no-shutdown-delay", "second"]).ok();
         assert!(events(&agent.api().wait_status(&second, "complete"), "t").contains(&"Skipping shutdown delay".to_owned()));
         // The first job's replacement allocation also has the delay. Skip it, so that teardown does not wait.
@@ -145,7 +147,7 @@ fn task_that_ignores_signals_is_killed_after_the_kill_timeout() {
         agent.api().wait_output(&alloc, "t", "up");
         let start = Instant::now();
         agent.api().stop(&job);
-        assert!((Duration::from_secs(1)..WAIT_TIMEOUT / 4).contains(&start.elapsed()), "it took {:?}", start.elapsed());
+        assert!((Duration::from_secs(1)..WAIT_TIMEOUT / 4).contains(&start.elapsed()), "the stop took {:?}", start.elapsed());
         let full = agent.api().alloc(&alloc);
         assert_eq!(event(&full, "t", "Killing")["KillTimeout"], seconds(1));
         assert_eq!(terminated_event(&full)["Signal"], 9);
@@ -156,7 +158,7 @@ fn task_that_ignores_signals_is_killed_after_the_kill_timeout() {
 }
 
 #[test]
-fn a_fork_bomb_is_bounded_and_ends_with_its_job() {
+fn fork_bomb_is_limited_and_killed_when_the_job_stops() {
     world(|world| {
         let layout = world.dir().join("layout");
         images::image(world, "bomb").write_layout(&layout, "v1");
@@ -172,7 +174,7 @@ fn a_fork_bomb_is_bounded_and_ends_with_its_job() {
         assert_untouched(&agent, &neighbour);
         let start = Instant::now();
         agent.api().stop(&job);
-        assert!(start.elapsed() < WAIT_TIMEOUT / 4, "it took {:?}", start.elapsed());
+        assert!(start.elapsed() < WAIT_TIMEOUT / 4, "the stop took {:?}", start.elapsed());
         assert_untouched(&agent, &neighbour);
     });
 }
@@ -221,7 +223,7 @@ fn system_and_sysbatch_jobs_run_once_per_node() {
         agent.api().wait("the allocation fails", &failing.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
         });
-        agent.api().wait("the batch is dead", &sysbatch.path(""), |j| (j["Status"] == "dead").then_some(()));
+        agent.api().wait("the sysbatch job is dead", &sysbatch.path(""), |j| (j["Status"] == "dead").then_some(()));
         assert_eq!(agent.api().get(&system.path(""))["Status"], "running");
         assert_eq!(agent.api().alloc(&alloc)["Name"], "sys.g[0]");
     });

@@ -49,13 +49,13 @@ fn render_error_fails_the_task_with_a_clear_message() {
 
 /// Runs a task whose `attack` script creates symlinks in its template's destination path, then restarts. The second render must not write
 /// to the symlinks' target.
-fn assert_no_symlink_escape(driver: &str, trap: &str) {
+fn assert_no_symlink_escape(driver: &str, attack: &str) {
     world(|world| {
         let agent = world.start_agent("n1");
         let victim = world.dir().join("victim");
         std::fs::create_dir(&victim).unwrap();
         std::fs::set_permissions(&victim, std::fs::Permissions::from_mode(0o777)).unwrap();
-        let script = format!("cd $NOMAD_TASK_DIR; {}; echo trapped; exit 1", trap.replace("VICTIM", victim.to_str().unwrap()));
+        let script = format!("cd $NOMAD_TASK_DIR; {}; echo trapped; exit 1", attack.replace("VICTIM", victim.to_str().unwrap()));
         let job = service("s", &script).driver(driver).restarts(1, 1).template("hello\n", "local/sub/file");
         agent.api().submit(&job);
         let failed = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
@@ -95,7 +95,7 @@ fn log_files_that_became_links_are_not_followed() {
         let job = service("s", &script).driver("raw_exec");
         let alloc = agent.api().run_one(&job);
         let done = agent.data().join(format!("alloc/{alloc}/alloc/data/done"));
-        crate::world::eventually("the trap is set", || done.exists().then_some(()));
+        crate::world::eventually("the log file is replaced by a symlink", || done.exists().then_some(()));
         let output = agent.api().logs(&alloc, "t", "stdout");
         assert!(!output.contains("do not show"), "{output}");
     });

@@ -27,12 +27,12 @@ pub(crate) fn wait_page(ip: impl Into<IpAddr>, port: u16) -> String {
 }
 
 /// Sends back-to-back requests from the `outside` network namespace, which simulates another machine.
-pub(crate) struct Hammer {
+pub(crate) struct LoadGenerator {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,
 }
 
-impl Hammer {
+impl LoadGenerator {
     /// Starts sending requests to `to`, which must already be serving.
     pub(crate) fn start(to: SocketAddr) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
@@ -48,7 +48,7 @@ impl Hammer {
             }
             (served, failed)
         };
-        Hammer { stop, thread: thread::spawn(move || World::in_netns(&PathBuf::from("/run/netns/outside"), client)) }
+        LoadGenerator { stop, thread: thread::spawn(move || World::in_netns(&PathBuf::from("/run/netns/outside"), client)) }
     }
 
     /// Stops the client, asserts that every request succeeded, and returns the request count.

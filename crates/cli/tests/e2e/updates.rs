@@ -72,7 +72,7 @@ fn tag_change_updates_in_place() {
             let all = instances.as_array()?;
             (all.len() == 2 && all.iter().all(|i| i["Tags"] == json!(["new", "shiny"]))).then_some(())
         });
-        let allocs = agent.api().wait("both have the new version", &job.path("/allocations"), |all| {
+        let allocs = agent.api().wait("both allocations have the new version", &job.path("/allocations"), |all| {
             let all = all.as_array()?;
             all.iter().all(|a| a["JobVersion"] == 1).then(|| all.clone())
         });

@@ -25,22 +25,22 @@ use std::{
 const TOKEN: &str = "hvs.the-token-of-this-node";
 
 /// A stub of Vault (a KV engine at `secret`, a database engine at `database`) and Consul, on one address.
-struct Stores {
+struct StubStores {
     service: StubServer,
-    shared: Arc<Shared>,
+    shared: Arc<StubState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct StubState {
     /// Stored values by API path.
     values: Mutex<BTreeMap<String, Value>>,
     requests: Mutex<Vec<String>>,
     is_unavailable: AtomicBool,
 }
 
-impl Stores {
+impl StubStores {
     fn start() -> Self {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(StubState::default());
         let state = shared.clone();
         let service = StubServer::start(move |path, head| {
             let response = state.respond(path, head.contains(TOKEN));
@@ -74,7 +74,7 @@ impl Stores {
     }
 }
 
-impl Shared {
+impl StubState {
     fn respond(&self, path: &str, has_token: bool) -> (u16, String) {
         if self.is_unavailable.load(Ordering::Relaxed) {
             return (503, json!({ "errors": ["Vault is sealed"] }).to_string());
@@ -114,7 +114,7 @@ fn restart_on_change(job: Job, source: &str) -> Job {
 #[test]
 fn template_awaits_and_tracks_a_secret_and_survives_a_vault_outage() {
     world(|world| {
-        let stores = Stores::start();
+        let stores = StubStores::start();
         let agent = stores.agent(world, "n1").start();
         let job = restart_on_change(service("s", READER), &secret_template("secret/data/default/s"));
         let alloc = place(&agent, &job);
@@ -147,7 +147,7 @@ fn template_awaits_and_tracks_a_secret_and_survives_a_vault_outage() {
 #[test]
 fn job_cannot_read_foreign_or_leased_secrets() {
     world(|world| {
-        let stores = Stores::start();
+        let stores = StubStores::start();
         stores.put_secret("default/other", "hunter2");
         let allowed_paths = json!(["secret/data/{{namespace}}/{{job}}", "database/creds"]);
         let agent = stores.agent(world, "n1").set(|c| c["vault"]["paths"] = allowed_paths).start();
@@ -179,7 +179,7 @@ fn job_that_reads_vault_is_placed_on_nodes_with_vault() {
         let job = service("s", READER).template(&secret_template("secret/data/default/s"), "local/conf");
         let eval = agent.api().evaluate(&job);
         assert_eq!(eval["FailedTGAllocs"]["g"]["ConstraintFiltered"]["${attr.vault.configured} = true"], 1, "{eval:#}");
-        let stores = Stores::start();
+        let stores = StubStores::start();
         stores.put_secret("default/s", "one");
         stores.agent(world, "n2").client_of(&agent).start();
         let running = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").cloned();
@@ -191,7 +191,7 @@ fn job_that_reads_vault_is_placed_on_nodes_with_vault() {
 #[test]
 fn vault_example_works_as_documented() {
     world(|world| {
-        let stores = Stores::start();
+        let stores = StubStores::start();
         stores.put_key("default/shop/greeting", "hello");
         stores.put_secret("default/shop", "hunter2");
         let agent = stores.agent(world, "n1").start();

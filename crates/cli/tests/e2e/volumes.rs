@@ -33,7 +33,7 @@ fn with_volume(job: Job, request: &Value, mount: &Value) -> Job {
     job.group(|g| g["Volumes"] = json!({ "v": request })).task(|t| t["VolumeMounts"] = json!([mount]))
 }
 
-fn mounting(job: Job, source: &str) -> Job {
+fn mount_at_data(job: Job, source: &str) -> Job {
     with_volume(job, &json!({ "Type": "host", "Source": source }), &json!({ "Volume": "v", "Destination": "/data" }))
 }
 
@@ -55,14 +55,14 @@ fn data_persists_between_tasks_and_read_only_is_enforced() {
         };
         assert_eq!(line("shown "), ["shown", "read-only", read_only_dir.to_str().unwrap()], "{status}");
 
-        let writes = agent.api().run_one(&mounting(batch("writes", "echo kept > /data/file && echo done"), "data"));
+        let writes = agent.api().run_one(&mount_at_data(batch("writes", "echo kept > /data/file && echo done"), "data"));
         agent.api().wait_output(&writes, "t", "done");
         assert_eq!(
             (fs::read_to_string(data.join("file")).unwrap().as_str(), fs::metadata(data.join("file")).unwrap().uid()),
             ("kept\n", 65_534)
         );
         // User IDs on disk match those inside the task, even for a task that runs as root.
-        let root = mounting(batch("root", "cat /data/file; echo more > /data/of-root; stat -c %u /data/of-root"), "data")
+        let root = mount_at_data(batch("root", "cat /data/file; echo more > /data/of-root; stat -c %u /data/of-root"), "data")
             .task(|t| t["User"] = json!("root"));
         let reads = agent.api().run_one(&root);
         assert_eq!(agent.api().wait_output(&reads, "t", "0"), "kept\n0\n");
@@ -75,14 +75,14 @@ fn data_persists_between_tasks_and_read_only_is_enforced() {
         let reader = agent.api().run_one(&read_only_job);
         assert_eq!(agent.api().wait_output(&reader, "t", "refused"), "hello\nrefused\n");
         // The node does not offer this volume with write access.
-        let eval = agent.api().evaluate(&mounting(batch("wants", "true"), "shown"));
+        let eval = agent.api().evaluate(&mount_at_data(batch("wants", "true"), "shown"));
         let filtered = &eval["FailedTGAllocs"]["g"]["ConstraintFiltered"];
         assert_eq!(filtered["missing host volume \"shown\" with write access"], 1, "{eval:#}");
     });
 }
 
 #[test]
-fn late_volume_is_offered_and_removed_volume_is_reported() {
+fn volume_created_late_is_detected_and_removed_volume_is_reported() {
     world(|world| {
         let late = world.dir().join("late");
         let agent = agent_with(world, &json!({ "late": { "path": late }, "own": { "path": world.dir().join("n1") } }));
@@ -90,7 +90,7 @@ fn late_volume_is_offered_and_removed_volume_is_reported() {
         assert!(problems.contains("late: ") && problems.contains("does not exist: create the directory"), "{problems}");
         let status = world.floe(&["node", "status", "-self"]).ok();
         assert!(status.contains("Missing: late: "), "{status}");
-        let job = mounting(service("late", "echo here > /data/file; echo began; exec sleep 10000"), "late").restarts(100, 200);
+        let job = mount_at_data(service("late", "echo here > /data/file; echo began; exec sleep 10000"), "late").restarts(100, 200);
         let eval = agent.api().evaluate(&job);
         assert_eq!(eval["FailedTGAllocs"]["g"]["ConstraintFiltered"]["missing host volume \"late\""], 1, "{eval:#}");
         let job_status = world.floe(&["job", "status", "late"]).ok();
@@ -104,7 +104,7 @@ fn late_volume_is_offered_and_removed_volume_is_reported() {
         // The directory disappears while the task runs. The running task keeps its mount, but a restart fails until the directory is back.
         fs::rename(&late, world.dir().join("away")).unwrap();
         world.floe(&["alloc", "restart", &alloc]).ok();
-        let failed = agent.api().wait_alloc(&alloc, "the start failed", |a| {
+        let failed = agent.api().wait_alloc(&alloc, "fails to start", |a| {
             a["TaskStates"]["t"]["Events"].as_array().is_some_and(|e| e.iter().any(|e| e["Type"] == "Driver Failure"))
         });
         let message = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();

@@ -32,7 +32,7 @@ fn with_check(job: Job) -> Job {
 
 fn wait_passing(api: &Api, job: &Job) -> SocketAddr {
     let passing = |all: &Value| Some(all[0].clone()).filter(|service| service["Status"] == "passing");
-    let found = api.wait("its check passes", &format!("/v1/service/{}", job.id()), passing);
+    let found = api.wait("the service's check passes", &format!("/v1/service/{}", job.id()), passing);
     SocketAddr::new(text(&found["Address"]).parse().unwrap(), u16::try_from(found["Port"].as_u64().unwrap()).unwrap())
 }
 
@@ -48,16 +48,16 @@ fn components_and_spin_applications_listen_on_their_port() {
         let _programs = Stubs::new(world, &[("wasmtime", STUB), ("spin", STUB)]);
         let path = format!("{STUB_DIR}:{}", std::env::var("PATH").unwrap());
         let api = world.agent("n1").env(&[("PATH", path)]).start().api();
-        let served = |job: Job| {
+        let run_and_fetch = |job: Job| {
             let job = with_check(job);
             api.run_one(&job);
             let address = wait_passing(&api, &job);
             (wait_page(address.ip(), address.port()), address)
         };
         let component = json!({ "module": "local/app.wat", "http_port": "web-ui" });
-        let (page, _) = served(job("bridged", "wasm", component.clone(), "bridge").template("(component)", "local/app.wat"));
+        let (page, _) = run_and_fetch(job("bridged", "wasm", component.clone(), "bridge").template("(component)", "local/app.wat"));
         assert!(page.starts_with("serve --addr 0.0.0.0:8080 -S cli=y -W max-memory-size=") && page.ends_with(" local/app.wat\n"), "{page}");
-        let (page, address) = served(job("spin", "wasm.spin", json!({ "app": "local/spin.toml", "http_port": "web-ui" }), "host"));
+        let (page, address) = run_and_fetch(job("spin", "wasm.spin", json!({ "app": "local/spin.toml", "http_port": "web-ui" }), "host"));
         assert!(page.starts_with("up --from local/spin.toml ") && page.ends_with(&format!(" --listen {address}\n")), "{page}");
 
         let failure = |job: Job| event(&wait_failure(&api, &job), "t", "Driver Failure")["DisplayMessage"].to_string();

@@ -29,7 +29,7 @@ fn with_token(job: Job) -> Job {
 }
 
 /// Starts a server, and a client that runs the tasks.
-fn pair(world: &World, has_acls: bool) -> (Arc<Agent>, Arc<Agent>) {
+fn server_and_client(world: &World, has_acls: bool) -> (Arc<Agent>, Arc<Agent>) {
     let acl = |c: &mut Value| c["acl"] = json!({ "enabled": has_acls });
     let server = signing_agent(world, "s1").server_only().set(acl).set(|c| c["server"]["oidc_issuer"] = json!("https://floe.test")).start();
     let node = world.agent("n1").client_of(&server).set(acl).start();
@@ -40,9 +40,9 @@ fn pair(world: &World, has_acls: bool) -> (Arc<Agent>, Arc<Agent>) {
 }
 
 #[test]
-fn a_task_uses_the_api_on_its_socket_also_after_an_agent_restart() {
+fn task_api_socket_works_before_and_after_an_agent_restart() {
     world(|world| {
-        let (server, node) = pair(world, true);
+        let (server, node) = server_and_client(world, true);
         let script = format!(
             "{API}; echo $NOMAD_UNIX_ADDR; api /v1/status/leader; api /v1/status/leader wrong; api /v1/var/shared/db $NOMAD_TOKEN; \
              api /v1/var/nomad/jobs/s $(cat /secrets/nomad_token); echo done; \
@@ -76,7 +76,7 @@ fn a_task_uses_the_api_on_its_socket_also_after_an_agent_restart() {
 #[test]
 fn with_acls_off_templates_read_any_variable_and_the_socket_still_needs_a_token() {
     world(|world| {
-        let (server, _node) = pair(world, false);
+        let (server, _node) = server_and_client(world, false);
         let script = format!(
             "{API}; cat /local/out; api /v1/jobs; api /v1/jobs a.b.c; api /v1/var/shared/db $NOMAD_TOKEN; echo done; exec sleep 10000"
         );

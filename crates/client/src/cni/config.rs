@@ -44,7 +44,7 @@ pub(crate) struct Networks(pub(crate) BTreeMap<String, Result<CniNetwork, String
 
 impl CniSettings {
     /// Reads the configuration directory. If two files define the same network, the first by name wins. Blocks.
-    pub(crate) fn scan(&self, bridge: &[Subnet<IpAddr>]) -> Networks {
+    pub(crate) fn scan(&self, bridge_subnets: &[Subnet<IpAddr>]) -> Networks {
         let mut files: Vec<_> = fs::read_dir(&self.config_dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
         files.retain(|path| {
             path.extension().is_some_and(|ext| ["conflist", "conf", "json"].iter().any(|known| ext.eq_ignore_ascii_case(known)))
@@ -53,7 +53,7 @@ impl CniSettings {
         let (mut all, mut parsed) = (BTreeMap::new(), BTreeMap::new());
         for path in files.iter().rev() {
             match read(path) {
-                Ok(network) => parsed.insert(network.name.clone(), self.check(&network, bridge).map(|()| network)),
+                Ok(network) => parsed.insert(network.name.clone(), self.check(&network, bridge_subnets).map(|()| network)),
                 Err(reason) => {
                     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
                     let name = stem.trim_start_matches(|c: char| c.is_ascii_digit() || c == '-');
@@ -73,7 +73,7 @@ impl CniSettings {
         found.ok_or_else(|| format!("plugin {name:?} is not in client.cni_path {}", self.path))
     }
 
-    fn check(&self, network: &CniNetwork, bridge: &[Subnet<IpAddr>]) -> Result<(), String> {
+    fn check(&self, network: &CniNetwork, bridge_subnets: &[Subnet<IpAddr>]) -> Result<(), String> {
         if network.plugins.is_empty() || ["0.1.", "0.2."].iter().any(|old| network.cni_version.starts_with(old)) {
             return Err("it needs at least one plugin and cniVersion 0.3.0 or later".to_owned());
         }
@@ -84,8 +84,8 @@ impl CniSettings {
             let ranges = ipam.get("ranges").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_array).flatten();
             let subnets = ranges.filter_map(|range| range.get("subnet")).chain(ipam.get("subnet"));
             for subnet in subnets.filter_map(|text| text.as_str()?.parse::<Subnet<IpAddr>>().ok()) {
-                if let Some(own) = bridge.iter().find(|own| own.overlaps(subnet)) {
-                    return Err(format!("its subnet {subnet} overlaps with the bridge subnet {own}"));
+                if let Some(bridge_subnet) = bridge_subnets.iter().find(|bridge_subnet| bridge_subnet.overlaps(subnet)) {
+                    return Err(format!("its subnet {subnet} overlaps with the bridge subnet {bridge_subnet}"));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use super::config::{CniNetwork, CniSettings, MAX_BYTES};
 use floe_model::{
     StringMap, TaskGroup,
-    container::{blocks, strings},
+    container::{blocks, config_strings},
     container_network::cni_network_of,
     network::{CniInterface, DnsConfig},
 };
@@ -38,7 +38,7 @@ impl CniAttachment {
     ) -> Result<Self, String> {
         let task_settings = |keys: &[&str]| -> Vec<String> {
             let tasks = group.tasks.iter().filter(|task| cni_network_of(group, task) == Some(network.name.as_str()));
-            tasks.flat_map(|task| keys.iter().flat_map(move |key| strings(task, key))).map(|text| env.interpolate(text)).collect()
+            tasks.flat_map(|task| keys.iter().flat_map(move |key| config_strings(task, key))).map(|text| env.interpolate(text)).collect()
         };
         let blocks = group.networks.iter().filter(|block| block.mode.strip_prefix("cni/") == Some(network.name.as_str()));
         let mut args: StringMap =
@@ -47,23 +47,23 @@ impl CniAttachment {
             args.insert(name.to_owned(), env.lookup(name).unwrap_or_default().replace([';', '='], "_"));
         }
         args.insert("IgnoreUnknown".to_owned(), "true".to_owned());
-        let mut runtime = Map::new();
+        let mut runtime_config = Map::new();
         if let Some(mac) = task_settings(&["mac_address", "static_mac"]).pop() {
-            runtime.insert("mac".to_owned(), json!(mac));
+            runtime_config.insert("mac".to_owned(), json!(mac));
             args.insert("MAC".to_owned(), mac);
         }
         if let Some((key, _)) = args.iter().find(|(_, value)| value.contains(';')) {
             return Err(format!("argument {key} contains ';', which separates arguments"));
         }
-        runtime.insert("ips".to_owned(), json!(task_settings(&["ipv4_address", "ipv6_address", "static_ips"])));
-        runtime.insert("aliases".to_owned(), json!({ network.name.as_str(): task_settings(&["network_aliases"]) }));
+        runtime_config.insert("ips".to_owned(), json!(task_settings(&["ipv4_address", "ipv6_address", "static_ips"])));
+        runtime_config.insert("aliases".to_owned(), json!({ network.name.as_str(): task_settings(&["network_aliases"]) }));
         let mapping = |port: &PortMap| {
             let host = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
             json!({ "hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol, "hostIP": host })
         };
-        runtime.insert("portMappings".to_owned(), ports.iter().map(mapping).collect());
-        runtime.retain(|_, value| *value != json!([]));
-        Ok(Self { name: format!("eth{index}"), netns, network, args, runtime, result: Value::Null })
+        runtime_config.insert("portMappings".to_owned(), ports.iter().map(mapping).collect());
+        runtime_config.retain(|_, value| *value != json!([]));
+        Ok(Self { name: format!("eth{index}"), netns, network, args, runtime: runtime_config, result: Value::Null })
     }
 
     /// Runs `ADD` for each plugin, and checks that fixed addresses were honoured.
@@ -76,8 +76,9 @@ impl CniAttachment {
         if let Some(ip) = requested.find(|ip| !ip.parse().is_ok_and(|ip| self.addresses().contains(&ip))) {
             return Err(format!("its IPAM plugin did not assign {ip}; use one that takes fixed addresses, such as host-local"));
         }
-        let has_mac =
-            |mac: &str| self.list("/interfaces").filter_map(|i| i.get("mac")?.as_str()).any(|found| found.eq_ignore_ascii_case(mac));
+        let has_mac = |mac: &str| {
+            self.result_array("/interfaces").filter_map(|i| i.get("mac")?.as_str()).any(|found| found.eq_ignore_ascii_case(mac))
+        };
         match self.runtime.get("mac").and_then(Value::as_str).filter(|mac| !has_mac(mac)) {
             Some(mac) => Err(format!("no plugin set the MAC address {mac}; add the tuning plugin to the network")),
             None => Ok(()),
@@ -99,9 +100,9 @@ impl CniAttachment {
         input.insert("cniVersion".to_owned(), json!(self.network.cni_version));
         // Pass fixed addresses to every plugin with IPAM, even if it does not declare the `ips` capability: configurations that replace
         // Docker networks rarely declare it.
-        let runtime =
+        let runtime_config =
             self.runtime.clone().into_iter().filter(|(name, _)| declares(plugin, name) || (name == "ips" && plugin.contains_key("ipam")));
-        input.insert("runtimeConfig".to_owned(), Value::Object(runtime.collect()));
+        input.insert("runtimeConfig".to_owned(), Value::Object(runtime_config.collect()));
         if !self.result.is_null() {
             input.insert("prevResult".to_owned(), self.result.clone());
         }
@@ -129,16 +130,16 @@ impl CniAttachment {
         Err(failed(error.get("msg").and_then(Value::as_str).unwrap_or(finished.stderr.trim())))
     }
 
-    fn list(&self, pointer: &str) -> impl Iterator<Item = &Value> {
+    fn result_array(&self, pointer: &str) -> impl Iterator<Item = &Value> {
         self.result.pointer(pointer).into_iter().flat_map(blocks)
     }
 
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        self.list("/ips").filter_map(|ip| ip.get("address")?.as_str()?.split('/').next()?.parse().ok()).collect()
+        self.result_array("/ips").filter_map(|ip| ip.get("address")?.as_str()?.split('/').next()?.parse().ok()).collect()
     }
 
     pub(crate) fn dns(&self) -> Option<DnsConfig> {
-        let strings_at = |pointer| self.list(pointer).filter_map(Value::as_str).map(str::to_owned).collect();
+        let strings_at = |pointer| self.result_array(pointer).filter_map(Value::as_str).map(str::to_owned).collect();
         let dns =
             DnsConfig { servers: strings_at("/dns/nameservers"), searches: strings_at("/dns/search"), options: strings_at("/dns/options") };
         Some(dns).filter(|dns| *dns != DnsConfig::default())

@@ -135,7 +135,7 @@ impl Nvidia {
         id: &str,
         operation: impl FnOnce(&Nvml, &nvml_wrapper::Device<'_>) -> Result<T, NvmlError>,
     ) -> Option<Result<T, String>> {
-        let index = indexes(id);
+        let index = parse_indexes(id);
         if index.is_none() && !["GPU-", "MIG-"].iter().any(|kind| id.starts_with(kind)) {
             return None;
         }
@@ -161,7 +161,7 @@ impl Nvidia {
 }
 
 /// Parses the GPU index and MIG index from a device name in nvidia-ctk's `index` (`0`, `0:1`) or `type-index` (`gpu0`, `mig0:1`) format.
-fn indexes(name: &str) -> Option<(u32, Option<u32>)> {
+fn parse_indexes(name: &str) -> Option<(u32, Option<u32>)> {
     match name.split_once(':') {
         Some((gpu, mig)) => Some((gpu.strip_prefix("mig").unwrap_or(gpu).parse().ok()?, Some(mig.parse().ok()?))),
         None => Some((name.strip_prefix("gpu").unwrap_or(name).parse().ok()?, None)),
@@ -178,10 +178,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_every_index_strategy_are_parsed() {
-        assert_eq!(["2", "gpu2"].map(indexes), [Some((2, None)); 2]);
-        assert_eq!(["0:1", "mig0:1"].map(indexes), [Some((0, Some(1))); 2]);
-        assert_eq!(["all", "gpu", "0:", "GPU-11"].map(indexes), [None; 4]);
+    fn both_index_name_formats_are_parsed() {
+        assert_eq!(["2", "gpu2"].map(parse_indexes), [Some((2, None)); 2]);
+        assert_eq!(["0:1", "mig0:1"].map(parse_indexes), [Some((0, Some(1))); 2]);
+        assert_eq!(["all", "gpu", "0:", "GPU-11"].map(parse_indexes), [None; 4]);
     }
 
     #[test]

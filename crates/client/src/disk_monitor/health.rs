@@ -7,22 +7,22 @@ use floe_storage::disk::Space;
 use std::sync::Arc;
 
 /// How many consecutive checks must pass before the node is healthy again, so that it does not flap.
-const GOOD_CHECKS: u32 = 3;
+const HEALTHY_THRESHOLD: u32 = 3;
 
 /// Runs until it is cancelled.
 pub(crate) async fn report_health(host: Arc<Host>, db: Db) {
-    let mut good_checks = GOOD_CHECKS;
+    let mut passed_checks = HEALTHY_THRESHOLD;
     loop {
         raise_capacity(&host);
         let problem = check(&host, &db).await;
-        good_checks = if problem.is_some() { 0 } else { good_checks.saturating_add(1) };
+        passed_checks = if problem.is_some() { 0 } else { passed_checks.saturating_add(1) };
         let has_changed = host.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
         match problem {
             Some(problem) if has_changed => {
                 tracing::warn!("this node is unhealthy and takes no new allocations: {problem}");
                 host.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
             }
-            None if has_changed && good_checks >= GOOD_CHECKS => {
+            None if has_changed && passed_checks >= HEALTHY_THRESHOLD => {
                 tracing::info!("the disk has recovered; this node takes new allocations again");
                 host.node.send_modify(|node| _ = Arc::make_mut(node).attributes.remove(STORAGE_PROBLEM));
             }

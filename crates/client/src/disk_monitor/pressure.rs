@@ -13,18 +13,18 @@ const COOLDOWN_FACTOR: u32 = 9;
 
 /// Tracks the allocations that were evicted and have not terminated yet.
 #[derive(Debug, Default)]
-pub(super) struct Pressure {
+pub(super) struct Evictor {
     stopping: BTreeSet<AllocId>,
     stopped_at: Option<Instant>,
     cooldown_until: Option<Instant>,
 }
 
-impl Pressure {
+impl Evictor {
     /// If free space is low, evicts the allocation that is furthest over its reservation.
     ///
     /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be
     /// freed.
-    pub(super) async fn relieve(&mut self, host: &Host, mut live: Vec<Entry>) {
+    pub(super) async fn evict_if_needed(&mut self, host: &Host, mut live: Vec<Entry>) {
         let is_low = || Space::of(host.paths.allocs()).is_low();
         let started = Instant::now();
         self.stopping.retain(|id| live.iter().any(|entry| entry.alloc.id == *id));
@@ -34,7 +34,7 @@ impl Pressure {
         }
         live.retain(|entry| !self.stopping.contains(&entry.alloc.id));
         let measured = measure_allocs(&host.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
-        let worst = furthest_over(measured.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
+        let worst = largest_excess(measured.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
         let Some((alloc, usage)) = worst.filter(|_| is_low()) else {
             self.cooldown_until = Some(Instant::now() + started.elapsed() * COOLDOWN_FACTOR);
             return;
@@ -54,7 +54,7 @@ impl Pressure {
 }
 
 /// Picks the candidate whose usage exceeds its reserved bytes by the most. Usage that cannot be measured counts as the largest.
-fn furthest_over<T>(candidates: impl Iterator<Item = (T, Usage, u64)>) -> Option<T> {
+fn largest_excess<T>(candidates: impl Iterator<Item = (T, Usage, u64)>) -> Option<T> {
     let over = candidates.map(|(candidate, usage, reserved)| match usage {
         Usage::Bytes(bytes) => (candidate, bytes.saturating_sub(reserved)),
         Usage::Unmeasurable => (candidate, u64::MAX),
@@ -67,14 +67,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_excess_is_chosen_and_not_the_largest_user() {
+    fn picks_largest_excess_not_largest_usage() {
         let all = [
             ("within", Usage::Bytes(900), 900),
             ("far", Usage::Bytes(400), 300),
             ("near", Usage::Bytes(810), 800),
             ("deep", Usage::Unmeasurable, 1),
         ];
-        let chosen = [1, 3, 4].map(|count| furthest_over(all.into_iter().take(count)));
+        let chosen = [1, 3, 4].map(|count| largest_excess(all.into_iter().take(count)));
         assert_eq!(chosen, [None, Some("far"), Some("deep")]);
     }
 }

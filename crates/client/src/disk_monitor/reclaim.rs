@@ -1,7 +1,7 @@
 //! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
 //! Otherwise the directories stay until the servers garbage-collect the allocation.
 
-use super::{POLL_INTERVAL, pressure::Pressure};
+use super::{POLL_INTERVAL, pressure::Evictor};
 use crate::{
     gc::Collector,
     host::Host,
@@ -19,14 +19,14 @@ const GC_INTERVAL: Duration = Duration::from_secs(10);
 /// Reclaims space periodically until the agent stops.
 pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationToken) {
     let Collector { host, registry, .. } = &*collector;
-    let (mut pressure, mut collected_at) = (Pressure::default(), Instant::now());
+    let (mut evictor, mut collected_at) = (Evictor::default(), Instant::now());
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let space = Space::of(host.paths.allocs());
         if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= GC_INTERVAL {
             let live = registry.read().values().filter(|entry| !entry.runner.is_finished()).cloned().collect();
             collect(&collector, &stop).await;
             collected_at = Instant::now();
-            stop.run_until_cancelled(pressure.relieve(host, live)).await;
+            stop.run_until_cancelled(evictor.evict_if_needed(host, live)).await;
         }
     }
 }

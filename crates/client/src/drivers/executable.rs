@@ -62,11 +62,11 @@ pub(super) fn is_visible(path: &Path) -> bool {
 ///
 /// # Errors
 /// If tasks cannot see it. The message has its path, and says where to install `name` instead.
-pub(super) fn require_visible(executable: Executable, what: &str) -> Result<Executable, String> {
+pub(super) fn require_visible(executable: Executable, name: &str) -> Result<Executable, String> {
     if is_visible(&executable.host) {
         return Ok(executable);
     }
-    Err(format!("{} is not visible to tasks: install {what} in /usr", executable.host.display()))
+    Err(format!("{} is not visible to tasks: install {name} in /usr", executable.host.display()))
 }
 
 /// Runs a short-lived command and returns its stdout followed by its stderr, or a description of the failure.

@@ -144,27 +144,27 @@ async fn scan(external: &[ExternalDriver], known: &Fingerprint) -> Fingerprint {
         probe(known.0.get(wasm::NAME), wasm::find, wasm::VERSION_ARG, wasm::attributes),
         probe(known.0.get(spin::NAME), spin::find, spin::VERSION_ARG, spin::attributes),
     );
-    let programs = [(java::NAME, java), (qemu::NAME, qemu), (wasm::NAME, wasm), (spin::NAME, spin)];
-    Fingerprint(external.into_iter().chain(programs.map(|(name, status)| (name.to_owned(), status))).collect())
+    let executables = [(java::NAME, java), (qemu::NAME, qemu), (wasm::NAME, wasm), (spin::NAME, spin)];
+    Fingerprint(external.into_iter().chain(executables.map(|(name, status)| (name.to_owned(), status))).collect())
 }
 
 /// Queries an executable's version, unless the result for this exact file is already known.
-async fn probe(known: Option<&DriverStatus>, find: FindFn, version: &str, parse: fn(&str) -> Option<StringMap>) -> DriverStatus {
+async fn probe(known: Option<&DriverStatus>, find: FindFn, version_arg: &str, parse: fn(&str) -> Option<StringMap>) -> DriverStatus {
     let executable = match tokio::task::spawn_blocking(find).await {
         Ok(Ok(executable)) => executable,
         Ok(Err(problem)) => return DriverStatus::unavailable(problem),
         Err(error) => return DriverStatus::unavailable(error.to_string()),
     };
-    if let Some(same) = known.filter(|status| status.executable.as_ref() == Some(&executable)) {
-        return same.clone();
+    if let Some(cached) = known.filter(|status| status.executable.as_ref() == Some(&executable)) {
+        return cached.clone();
     }
     let path = executable.host.display().to_string();
     let mut command = Command::new(&executable.host);
-    command.arg(version);
+    command.arg(version_arg);
     match executable::output(command, VERSION_TIMEOUT).await {
         Ok(output) => match parse(&output) {
             Some(attributes) => DriverStatus { problem: None, attributes, executable: Some(executable) },
-            None => DriverStatus::unavailable(format!("{path} {version} printed {output:?} instead of a version")),
+            None => DriverStatus::unavailable(format!("{path} {version_arg} printed {output:?} instead of a version")),
         },
         Err(reason) => DriverStatus::unavailable(format!("{path} does not work: {reason}")),
     }
@@ -193,12 +193,13 @@ mod tests {
 
     #[test]
     fn losing_wasmtime_keeps_the_attributes_of_spin() {
-        let found =
+        let status =
             |problem: Option<&str>| DriverStatus { problem: problem.map(str::to_owned), attributes: StringMap::new(), executable: None };
-        let with = |problem| Fingerprint([(wasm::NAME.to_owned(), found(problem)), (spin::NAME.to_owned(), found(None))].into());
+        let with_wasm_problem =
+            |problem| Fingerprint([(wasm::NAME.to_owned(), status(problem)), (spin::NAME.to_owned(), status(None))].into());
         let mut node = Node::default();
-        with(None).write_into(&Fingerprint::default(), &mut node, Timestamp(1));
-        with(Some("gone")).write_into(&with(None), &mut node, Timestamp(2));
+        with_wasm_problem(None).write_into(&Fingerprint::default(), &mut node, Timestamp(1));
+        with_wasm_problem(Some("gone")).write_into(&with_wasm_problem(None), &mut node, Timestamp(2));
         assert_eq!(node.attributes.keys().collect::<Vec<_>>(), ["driver.wasm.spin"]);
     }
 

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_must_be_those_of_the_group() {
+    fn port_map_requires_a_group_port() {
         let error = args_for(json!({ "image_path": "x", "port_map": [{ "ssh": 22 }] })).unwrap_err();
         assert_eq!(error, "config: port_map: the group's network has no port \"ssh\"");
     }

@@ -32,7 +32,7 @@ const LOAD_ERRORS: [&str; 15] = [
 ];
 
 /// Adds the reason to the exit of a WebAssembly task that could not load. Other exits are returned unchanged.
-pub(crate) async fn explain(mut exit: Exit, alloc: &Allocation, task: &str, paths: AllocPaths) -> Exit {
+pub(crate) async fn add_load_error(mut exit: Exit, alloc: &Allocation, task: &str, paths: AllocPaths) -> Exit {
     let driver = group_of(alloc).and_then(|group| group.task(task)).map(|task| task.driver.as_str());
     if exit.code == 1 && exit.error.is_none() && matches!(driver, Some(wasm::NAME | spin::NAME)) {
         let task = task.to_owned();

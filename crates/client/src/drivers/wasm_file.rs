@@ -15,14 +15,14 @@ const MAX_SECTIONS: usize = 10_000;
 ///
 /// # Errors
 /// If wasmtime could not run the module or, with `serves_http`, serve it.
-pub(super) fn check(spec: &TaskSpec, module: &str, serves: bool) -> Result<(), String> {
+pub(super) fn check(spec: &TaskSpec, module: &str, serves_http: bool) -> Result<(), String> {
     let Some((root, path)) = locate(spec, &Path::new("/").join(module)) else { return Ok(()) };
     // The task controls the path: do not follow symlinks or block on a FIFO.
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
     let how = how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
     let problem = match File::open(root).and_then(|root| Ok(File::from(openat2(&root, &path, how)?))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some("does not exist: check the artifact's destination"),
-        Ok(file) if file.metadata().is_ok_and(|found| found.is_file()) => problem(file, serves).ok().flatten(),
+        Ok(file) if file.metadata().is_ok_and(|found| found.is_file()) => problem(file, serves_http).ok().flatten(),
         _ => None,
     };
     problem.map_or(Ok(()), |problem| Err(format!("module {module:?} {problem}")))
@@ -39,12 +39,14 @@ fn locate(spec: &TaskSpec, task_path: &Path) -> Option<(PathBuf, PathBuf)> {
     mounts.find_map(|(host, inside)| Some((host.clone(), task_path.strip_prefix(inside).ok()?.to_owned())))
 }
 
-fn problem(mut file: impl Read + Seek, serves: bool) -> io::Result<Option<&'static str>> {
+fn problem(mut file: impl Read + Seek, serves_http: bool) -> io::Result<Option<&'static str>> {
     let mut head = Vec::new();
     file.by_ref().take(8).read_to_end(&mut head)?;
     Ok(match head.as_slice() {
         [] => Some("is empty"),
-        b"\0asm\x01\0\0\0" if serves => Some("is a core module, but http_port needs a wasi:http component: build it for wasm32-wasip2"),
+        b"\0asm\x01\0\0\0" if serves_http => {
+            Some("is a core module, but http_port needs a wasi:http component: build it for wasm32-wasip2")
+        }
         [0, b'a', b's', b'm', ..] => (head.len() < 8 || !is_complete(&mut file)?).then_some("is truncated or corrupt"),
         // Accept precompiled modules and the text format without further checks.
         [0x7f, b'E', b'L', b'F', ..] => None,
@@ -77,7 +79,7 @@ mod tests {
 
     #[test]
     fn common_mistakes_are_reported() {
-        let problem = |bytes: &[u8], serves| problem(io::Cursor::new(bytes), serves).unwrap().unwrap_or("valid");
+        let problem = |bytes: &[u8], serves_http| problem(io::Cursor::new(bytes), serves_http).unwrap().unwrap_or("valid");
         let component = [b"\0asm\x0d\0\x01\0\0\x81\x01".as_slice(), &[0; 129]].concat();
         assert_eq!(problem(&component, true), "valid");
         for cut in (4..component.len()).filter(|cut| *cut != 8) {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Keeps the attributes of `node` current until the future is dropped. Returns at once on other operating systems.
-pub(crate) async fn follow(node: watch::Sender<Arc<Node>>) {
+pub(crate) async fn monitor(node: watch::Sender<Arc<Node>>) {
     if !node.borrow().attributes.contains_key(nixos::SYSTEM) {
         return;
     }

@@ -73,7 +73,7 @@ pub(crate) async fn read(
         let Some((mut cursor, runner, permit)) = state else { return Ok(None) };
         loop {
             // Check before reading, so that data written just before the runner finished is still read.
-            let ended = runner.is_finished();
+            let is_finished = runner.is_finished();
             let (returned, outcome) = blocking(move || {
                 let outcome = if follow { cursor.follow() } else { cursor.read() };
                 outcome.map(|outcome| (cursor, outcome))
@@ -83,7 +83,7 @@ pub(crate) async fn read(
             match outcome {
                 ReadOutcome::Chunk(chunk) if chunk.event == Some(FileEvent::Deleted) => return Ok(Some((chunk, None))),
                 ReadOutcome::Chunk(chunk) => return Ok(Some((chunk, Some((cursor, runner, permit))))),
-                ReadOutcome::Eof if follow && !ended => tokio::time::sleep(POLL_INTERVAL).await,
+                ReadOutcome::Eof if follow && !is_finished => tokio::time::sleep(POLL_INTERVAL).await,
                 ReadOutcome::Eof | ReadOutcome::LimitReached => return Ok(None),
             }
         }

@@ -162,11 +162,11 @@ fn request(follow: bool) -> FileRead {
 }
 
 #[tokio::test]
-async fn a_follower_ends_with_the_allocation_or_the_file() {
+async fn follow_stops_when_the_allocation_finishes_or_the_file_is_deleted() {
     let dir = alloc_dir();
     let root = dir.path().join("a");
-    let ended = RunnerHandle::already_finished();
-    let chunks: Vec<_> = read(ReadLimiter::default(), root.clone(), ended, request(true)).await.unwrap().collect().await;
+    let finished = RunnerHandle::already_finished();
+    let chunks: Vec<_> = read(ReadLimiter::default(), root.clone(), finished, request(true)).await.unwrap().collect().await;
     assert_eq!(chunks.len(), 1);
     let (_events, runner) = RunnerHandle::for_tests();
     let mut chunks = read(ReadLimiter::default(), root.clone(), runner, request(true)).await.unwrap();

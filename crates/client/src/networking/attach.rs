@@ -46,8 +46,9 @@ async fn connect(host: &Host, network: &Network, alloc: &Allocation, mode: Netwo
     let private: Vec<u16> = floe_model::service::connect::private_ports(alloc).into_iter().collect();
     if !private.is_empty() {
         let netns = attachment.netns.clone();
-        let closed =
-            tokio::task::spawn_blocking(move || floe_network::inside::close_ports(&netns, &private)).await.map_err(|e| e.to_string())?;
+        let closed = tokio::task::spawn_blocking(move || floe_network::alloc_netns::close_ports(&netns, &private))
+            .await
+            .map_err(|e| e.to_string())?;
         closed.map_err(|e| format!("cannot close the ports of connect services: {}", floe_errors::chain(&e)))?;
     }
     attachment.cni = cni::attach(host, alloc, &attachment).await?.map(Box::new);

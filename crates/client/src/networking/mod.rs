@@ -11,7 +11,7 @@ pub(crate) use attach::{attach, detach, status, zone};
 
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{config::ClientConfig, host::Host, host_networks::Resolved, interfaces::default_interface, registry::Registry};
+use crate::{config::ClientConfig, host::Host, host_networks::ResolvedNetworks, interfaces::default_interface, registry::Registry};
 use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
 use floe_network::{AttachRequest, Network};
 use std::{sync::Arc, time::Duration};
@@ -45,8 +45,8 @@ pub(crate) async fn monitor(host: Arc<Host>, registry: Registry, service_problem
 }
 
 async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<String>) {
-    let (mut resolved, mut interfaces) = (Resolved::new(), Vec::new());
-    let mut republish_until = 0;
+    let (mut resolved, mut interfaces) = (ResolvedNetworks::new(), Vec::new());
+    let mut update_ports_until = 0;
     for check in 0.. {
         if check % CHECKS_PER_ADDRESS_SCAN == 0
             && let Some((found, default)) = scan(host.clone()).await
@@ -54,7 +54,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
             if found != resolved {
                 set_host_networks(host, &found);
                 // Update the port maps in the next check too, to catch allocations that are being attached with the old address right now.
-                (resolved, republish_until) = (found, check + 1);
+                (resolved, update_ports_until) = (found, check + 1);
             }
             interfaces = uplinks(&host.node(), default);
             refresh_cni(host).await;
@@ -62,11 +62,11 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
         if let Some(network) = &host.network {
             let mut problems = maintain(network, &interfaces).await;
             problems.extend(service_problem.clone());
-            if check <= republish_until
-                && let Err(problem) = republish(network, registry, &host.node()).await
+            if check <= update_ports_until
+                && let Err(problem) = update_port_maps(network, registry, &host.node()).await
             {
                 problems.push(problem);
-                republish_until = check + 1;
+                update_ports_until = check + 1;
             }
             let problems = problems.join("\n");
             if host.node().attributes.get(NETWORK_PROBLEMS).map_or("", String::as_str) != problems {
@@ -78,7 +78,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
 }
 
 /// Resolves the host networks and finds the default route's interface.
-async fn scan(host: Arc<Host>) -> Option<(Resolved, Option<String>)> {
+async fn scan(host: Arc<Host>) -> Option<(ResolvedNetworks, Option<String>)> {
     let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), default_interface());
     tokio::task::spawn_blocking(read).await.ok()
 }
@@ -100,13 +100,13 @@ async fn maintain(network: &Network, uplinks: &[String]) -> Vec<String> {
 }
 
 /// Moves the port maps of all allocations to the node's current addresses. Returns the first failure.
-async fn republish(network: &Network, registry: &Registry, node: &Node) -> Result<(), String> {
+async fn update_port_maps(network: &Network, registry: &Registry, node: &Node) -> Result<(), String> {
     let mut outcome = Ok(());
     for attachment in network.attachments().await.map_err(|e| floe_errors::chain(&e))?.into_iter().filter(|a| !a.ports.is_empty()) {
         let Some(entry) = registry.get(&attachment.id.as_str().into()) else { continue };
         let moved = match port_maps(&entry.alloc, node) {
             Ok(ports) if ports == attachment.ports => continue,
-            Ok(ports) => network.republish(AttachRequest { id: attachment.id, ports }).await.map_err(|e| floe_errors::chain(&e)),
+            Ok(ports) => network.update_port_mappings(AttachRequest { id: attachment.id, ports }).await.map_err(|e| floe_errors::chain(&e)),
             Err(reason) => Err(reason),
         };
         outcome = outcome.and(moved.map_err(|reason| format!("allocation {} keeps its previous port maps: {reason}", entry.alloc.id)));
@@ -114,7 +114,7 @@ async fn republish(network: &Network, registry: &Registry, node: &Node) -> Resul
     outcome
 }
 
-fn set_host_networks(host: &Host, found: &Resolved) {
+fn set_host_networks(host: &Host, found: &ResolvedNetworks) {
     for (info, _) in found.iter().filter(|(_, address)| address.is_none()) {
         tracing::warn!(name = info.name, "no address matches this host network; jobs that use it are not placed on this node");
     }

@@ -30,7 +30,7 @@ pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientCon
         return stored;
     }
     let address = match config.host_networks.named.get(DEFAULT_HOST_NETWORK) {
-        Some(default) => default.find(&interfaces::interfaces(), &config.network.bridge).cloned(),
+        Some(default) => default.find(&interfaces::ipv4_addresses(), &config.network.bridge).cloned(),
         None => Some(interfaces::address(config.advertise_ip)),
     };
     let ip = address.and_then(|address| address.ip.parse().ok()).unwrap_or(Ipv4Addr::LOCALHOST);
@@ -47,7 +47,7 @@ mod tests {
     use floe_model::network::PortMapping;
 
     #[test]
-    fn a_port_is_mapped_for_both_protocols_and_never_falls_back_to_all_addresses() {
+    fn maps_both_protocols_and_never_falls_back_to_wildcard() {
         let maps = |to, node: &Node| {
             let mut alloc = Allocation::default();
             alloc.allocated_resources.shared.ports = vec![PortMapping { value: 20_000, to, ..PortMapping::default() }];

@@ -57,7 +57,7 @@ impl NodeApi for Client {
         let entry = self.inner.registry.get(&request.alloc);
         Box::pin(async move {
             match entry {
-                Some(entry) => entry.runner.act(request).await,
+                Some(entry) => entry.runner.restart_or_signal(request).await,
                 None => Err(ActError::UnknownAlloc(request.alloc)),
             }
         })
@@ -98,7 +98,7 @@ impl NodeApi for Client {
 
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
         let entry = self.inner.registry.get(&request.alloc);
-        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.collector.explain(entry)) {
+        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.collector.missing_dir_reason(entry)) {
             return Box::pin(ready(Err(LogError::Collected(reason))));
         }
         let paths = self.inner.components.host.paths.alloc(&request.alloc);
@@ -204,7 +204,7 @@ impl Client {
     /// The runner and the directory of an allocation on this node.
     fn alloc_dir(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
-        if let Some(reason) = self.inner.collector.explain(&entry) {
+        if let Some(reason) = self.inner.collector.missing_dir_reason(&entry) {
             return Err(NodeError::NotFound(format!("no such file or directory: {reason}")));
         }
         Ok((entry.runner, self.inner.components.host.paths.alloc(id).root))

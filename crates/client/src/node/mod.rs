@@ -70,7 +70,7 @@ struct Inner {
     metadata: Metadata,
     nvidia: Nvidia,
     registered: watch::Sender<bool>,
-    stops: mpsc::Sender<StopAll>,
+    stop_requests: mpsc::Sender<StopAll>,
     /// Stops the allocation table, the allocation watcher and the monitors.
     stop: CancellationToken,
     /// Stops the heartbeat loop and the reporter, which shut down last.
@@ -132,9 +132,9 @@ impl Client {
 
     /// Stops all tasks, shuts down the client, and removes the bridge, the nftables table and all network namespaces.
     pub async fn shut_down(&self, reason: &str) {
-        let (done, ended) = oneshot::channel();
-        if self.inner.stops.send(StopAll { reason: reason.to_owned(), done }).await.is_ok() {
-            let _ = ended.await;
+        let (done, stopped) = oneshot::channel();
+        if self.inner.stop_requests.send(StopAll { reason: reason.to_owned(), done }).await.is_ok() {
+            let _ = stopped.await;
         }
         self.inner.stop.cancel();
         self.inner.tasks.close();
@@ -179,7 +179,7 @@ impl Client {
     async fn flush_logs(&self) {
         let all: Vec<AllocId> = self.inner.registry.read().keys().cloned().collect();
         let forwarders = &self.inner.collector.forwarders;
-        forwarders.finish(&all, FLUSH_TIMEOUT).await;
+        forwarders.wait_until_sent(&all, FLUSH_TIMEOUT).await;
         forwarders.stop().await;
     }
 

@@ -84,22 +84,22 @@ pub(super) async fn reap_orphans(paths: &NodePaths, saved: &SavedState) {
         saved.allocs.iter().filter(|a| !saved.is_terminal(a)).flat_map(|a| task_names(a).into_iter().map(|t| shim_id(&a.id, &t))).collect();
     let (root, prefetched) = (paths.shims().to_owned(), paths.prefetched());
     let reaped = tokio::task::spawn_blocking(move || {
-        let reaped = floe_runtime::reap_leftovers(&root, &known);
+        let reaped = floe_runtime::destroy_unknown_tasks(&root, &known);
         // Remove prefetched artifacts, because only the previous agent knew what they were.
         drop(std::fs::remove_dir_all(prefetched));
         reaped
     });
     let reaped = reaped.await;
     match reaped {
-        Ok(Ok(left)) => {
-            for id in &left.destroyed {
+        Ok(Ok(leftovers)) => {
+            for id in &leftovers.destroyed {
                 if saved.allocs.iter().any(|a| id.starts_with(a.id.as_str())) {
                     tracing::debug!(task = %id, "removed the records of a finished task");
                 } else {
                     tracing::warn!(task = %id, "stopped an orphaned task");
                 }
             }
-            for (id, error) in &left.failed {
+            for (id, error) in &leftovers.failed {
                 tracing::error!(task = %id, %error, "failed to stop an orphaned task");
             }
         }
@@ -116,20 +116,20 @@ pub(super) async fn open_images(
     live_tasks: BTreeSet<String>,
 ) -> Result<Images, String> {
     let terminal = saved.allocs.iter().filter(|a| saved.is_terminal(a));
-    let ended: Vec<(AllocId, Vec<String>)> = terminal.map(|a| (a.id.clone(), task_names(a))).collect();
+    let terminal_tasks: Vec<(AllocId, Vec<String>)> = terminal.map(|a| (a.id.clone(), task_names(a))).collect();
     let (paths, settings) = (paths.clone(), config.images.pulls.clone());
     let opened = tokio::task::spawn_blocking(move || {
         if let Some(problem) = floe_runtime::image_preflight() {
             return Err(format!("{}: {}", problem.what, problem.how_to_fix));
         }
-        for (alloc, tasks) in &ended {
+        for (alloc, tasks) in &terminal_tasks {
             remove_scratch(&paths, alloc, tasks);
         }
         let mut settings = settings;
         settings.sources.push(paths.staged_archives());
         drop(std::fs::remove_dir_all(paths.staged_archives()));
         let images = Images::open(paths.images(), settings).map_err(|e| floe_errors::chain(&e))?;
-        images.retain_users(|user| live_tasks.contains(user));
+        images.retain_leases(|holder| live_tasks.contains(holder));
         Ok(images)
     });
     let images = opened.await.map_err(|e| e.to_string()).flatten();
@@ -149,8 +149,8 @@ pub(super) async fn open_network(config: &ClientConfig, saved: &SavedState) -> (
             if let Err(error) = network.set_zones(saved.allocs.iter().map(crate::networking::zone).collect()).await {
                 tracing::error!(error = %floe_errors::chain(&error), "failed to isolate namespaces on the bridge");
             }
-            let broken = report.broken.iter().map(|b| b.id.clone()).collect();
-            (Some(network), None, broken)
+            let lost_networks = report.broken.iter().map(|b| b.id.clone()).collect();
+            (Some(network), None, lost_networks)
         }
         Err(error) => {
             let reason = floe_errors::chain(&error);
@@ -161,7 +161,7 @@ pub(super) async fn open_network(config: &ClientConfig, saved: &SavedState) -> (
 }
 
 /// Resumes every allocation in the database.
-pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry, mut saved: SavedState, broken: &BTreeSet<String>) {
+pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry, mut saved: SavedState, lost_networks: &BTreeSet<String>) {
     for alloc in std::mem::take(&mut saved.allocs) {
         let alloc = Arc::new(alloc);
         let is_terminal = saved.is_terminal(&alloc);
@@ -174,8 +174,8 @@ pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry
             RunnerHandle::already_finished()
         } else {
             let handles = saved.handles.remove(&alloc.id).unwrap_or_default();
-            let lost_network = broken.contains(alloc.id.as_str());
-            let mut found = RecoveredAlloc {
+            let lost_network = lost_networks.contains(alloc.id.as_str());
+            let mut state = RecoveredAlloc {
                 recovered: BTreeMap::new(),
                 running: BTreeMap::new(),
                 attachment: saved.networks.remove(&alloc.id).filter(|_| !lost_network),
@@ -189,15 +189,15 @@ pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry
                 let recovered = match attached {
                     Attached::Running(process) => {
                         tracing::info!(alloc = %alloc.id, %task, "reattached to a running task");
-                        found.running.insert(task.clone(), Arc::new(process));
+                        state.running.insert(task.clone(), Arc::new(process));
                         Recovered::Running
                     }
                     Attached::Exited(status) => Recovered::Exited(to_exit(&status)),
                     Attached::Lost { reason } => Recovered::Lost(reason),
                 };
-                found.recovered.insert(task, recovered);
+                state.recovered.insert(task, recovered);
             }
-            Runner::resume(components.clone(), alloc.clone(), found).await
+            Runner::resume(components.clone(), alloc.clone(), state).await
         };
         registry.insert(Entry { alloc, runner });
     }

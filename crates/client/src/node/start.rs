@@ -42,7 +42,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// How often unused images are garbage-collected.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(30);
 /// How many updates of the desired allocations are buffered for the allocation table before the stream is paused.
-const FRAME_CAPACITY: usize = 8;
+const DESIRED_UPDATES_CAPACITY: usize = 8;
 
 /// The fingerprints taken at startup, which the monitors compare with.
 struct Fingerprints {
@@ -64,11 +64,11 @@ impl Client {
         }
         let paths = NodePaths::new(data_dir.path());
         let (db, mut saved) = open_state(&config, &paths, data_dir).await?;
-        let (network, bridge_error, broken) = restore::open_network(&config, &saved).await;
+        let (network, bridge_error, lost_networks) = restore::open_network(&config, &saved).await;
         let packages = Packages::open(paths.packages().to_owned(), saved.live_tasks(), config.peer_cache_url());
         let (images, packages) = tokio::join!(restore::open_images(&config, &paths, &saved, saved.live_tasks()), packages);
 
-        let found = fingerprint::HostChecks {
+        let checks = fingerprint::HostChecks {
             problems: &problems,
             bridge_error: bridge_error.as_deref(),
             images_error: images.as_ref().err().map(String::as_str),
@@ -76,7 +76,7 @@ impl Client {
             data_dir: data_dir.path(),
             now: clock::now(),
         };
-        let mut node = fingerprint::node(&config, &saved.identity.node_id, &found);
+        let mut node = fingerprint::node(&config, &saved.identity.node_id, &checks);
         networking::fingerprint(&config, network.as_ref(), bridge_error.as_deref(), &mut node).await;
         let link = Link::new(config.servers.clone(), node.id.clone());
         let live = saved.allocs.iter().filter(|alloc| !saved.is_terminal(alloc)).collect();
@@ -107,11 +107,11 @@ impl Client {
             dirs_lock: Arc::default(),
         });
         let registry = Registry::default();
-        restore::resume_all(&components, &registry, saved, &broken).await;
+        restore::resume_all(&components, &registry, saved, &lost_networks).await;
         // Tasks with reserved cores may have exited since the previous agent stopped.
         tokio::task::spawn_blocking(move || processes.cores.rebalance());
 
-        let (stops, stop_requests) = mpsc::channel(1);
+        let (stop_tx, stop_requests) = mpsc::channel(1);
         let inner = Inner {
             collector: Arc::new(collector(&components, &registry)),
             components,
@@ -120,7 +120,7 @@ impl Client {
             metadata,
             nvidia,
             registered: watch::Sender::new(false),
-            stops,
+            stop_requests: stop_tx,
             stop: CancellationToken::new(),
             stop_link: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -150,7 +150,7 @@ impl Inner {
         let Inner { components, tasks, stop, .. } = self;
         let Host { config, paths, node, .. } = &*components.host;
         tasks.spawn(drivers::monitor((config.external_drivers.clone(), paths.shims().to_owned()), drivers, node.clone(), stop.clone()));
-        self.spawn(fingerprint::nixos::follow(node.clone()));
+        self.spawn(fingerprint::nixos::monitor(node.clone()));
         tasks.spawn(volumes::monitor(
             components.host_volumes.subscribe(),
             self.provisioner.dirs.clone(),
@@ -164,7 +164,7 @@ impl Inner {
     }
 
     /// Spawns the tasks for heartbeats, status reports and template data, and the allocation table with its stream of desired allocations.
-    fn spawn_server_sync(&self, stops: mpsc::Receiver<StopAll>) {
+    fn spawn_server_sync(&self, stop_requests: mpsc::Receiver<StopAll>) {
         let Inner { components, registry, registered, tasks, stop, link_tasks, stop_link, .. } = self;
         let Components { host, link, reporter, values, .. } = &**components;
         // Until the first heartbeat succeeds, count the node as disconnected since now.
@@ -178,18 +178,28 @@ impl Inner {
         for (store, settings) in host.config.stores.clone() {
             tasks.spawn(values.clone().poll_store(store, settings, stop.clone()));
         }
-        let ((received, frames), known) = (mpsc::channel(FRAME_CAPACITY), watch::Sender::new(registry.indexes()));
-        tasks.spawn(link.clone().watch_desired(received, known.subscribe(), registered.subscribe(), stop.clone()));
+        let ((desired_tx, desired_updates), known_indexes) =
+            (mpsc::channel(DESIRED_UPDATES_CAPACITY), watch::Sender::new(registry.indexes()));
+        tasks.spawn(link.clone().watch_desired(desired_tx, known_indexes.subscribe(), registered.subscribe(), stop.clone()));
         let (components, collector, registry) = (components.clone(), self.collector.clone(), registry.clone());
-        let table = AllocTable { components, collector, registry, frames, stops, known, lease_expiry, disconnected: BTreeSet::new() };
+        let table = AllocTable {
+            components,
+            collector,
+            registry,
+            desired_updates,
+            stop_requests,
+            known_indexes,
+            lease_expiry,
+            disconnected: BTreeSet::new(),
+        };
         tasks.spawn(table.run(stop.clone()));
     }
 
     fn spawn_networking(&self, services: floe_services::Background) {
         let Inner { components, registry, tasks, stop, .. } = self;
         tasks.spawn(networking::monitor(components.host.clone(), registry.clone(), services.problem.clone(), stop.clone()));
-        let (failures, received) = mpsc::channel(1);
-        self.spawn(report_registration_failures(received, registry.clone()));
+        let (failures, failures_rx) = mpsc::channel(1);
+        self.spawn(report_registration_failures(failures_rx, registry.clone()));
         services.start(&components.host.node, self.registered.subscribe(), failures, (tasks, stop));
     }
 
@@ -197,7 +207,9 @@ impl Inner {
     fn spawn_collectors(&self) {
         let Inner { components, tasks, stop, .. } = self;
         let (csi, registry) = (components.csi.clone(), self.registry.clone());
-        self.spawn(async move { csi.release_ended(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await });
+        self.spawn(
+            async move { csi.release_terminated(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await },
+        );
         tasks.spawn(disk_monitor::enforce_limits(components.host.clone(), self.registry.clone(), stop.clone()));
         tasks.spawn(disk_monitor::reclaim_space(self.collector.clone(), stop.clone()));
         if let Ok(images) = &components.images {

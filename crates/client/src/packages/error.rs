@@ -48,10 +48,10 @@ pub(crate) enum PackageError {
     #[error("they need more than {0} store paths: leave some out, or run them in tasks of their own")]
     TooManyPaths(usize),
     /// A local I/O error.
-    #[error("{what}")]
+    #[error("{operation}")]
     Io {
         /// The operation that failed.
-        what: String,
+        operation: String,
         /// The cause.
         source: io::Error,
     },

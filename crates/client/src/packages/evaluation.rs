@@ -24,7 +24,7 @@ impl Evaluation {
         let home = home(task_dir);
         blocking(move || {
             let created = fs::DirBuilder::new().mode(0o700).create(&home).and_then(|()| chown(&home, Some(NOBODY), Some(NOBODY)));
-            created.map_err(|source| PackageError::Io { what: format!("make {}", home.display()), source })?;
+            created.map_err(|source| PackageError::Io { operation: format!("make {}", home.display()), source })?;
             Ok(Self { home })
         })
         .await

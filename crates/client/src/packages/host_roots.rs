@@ -24,7 +24,7 @@ impl Packages {
             let paths: BTreeSet<PathBuf> = host_paths.iter().filter_map(|path| store_path(&store, path)).collect();
             if !paths.is_empty() {
                 let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-                created.map_err(|source| PackageError::Io { what: format!("create {}", dir.display()), source })?;
+                created.map_err(|source| PackageError::Io { operation: format!("create {}", dir.display()), source })?;
             }
             Ok(paths)
         })
@@ -35,7 +35,7 @@ impl Packages {
         let mut command = Command::new(self.bin_dir.join("nix-store"));
         command.args(["--option", "substitute", "false", "--realise", "--add-root"]).arg(root).args(paths);
         let added = tokio::time::timeout(TIMEOUT, run_nix(command, |_| {})).await;
-        added.map_err(|elapsed| PackageError::Io { what: "run nix-store".to_owned(), source: elapsed.into() })?.map(drop)
+        added.map_err(|elapsed| PackageError::Io { operation: "run nix-store".to_owned(), source: elapsed.into() })?.map(drop)
     }
 }
 

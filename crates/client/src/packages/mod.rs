@@ -64,10 +64,10 @@ pub(crate) struct Packages {
     /// The URL of the binary cache that serves the other nodes' stores.
     peer_cache: String,
     cache: Arc<Cache>,
-    evaluations: Semaphore,
-    archives: Arc<Semaphore>,
+    evaluation_permits: Semaphore,
+    archive_permits: Arc<Semaphore>,
     /// Limits concurrent store path lookups.
-    lookups: Semaphore,
+    lookup_permits: Semaphore,
 }
 
 /// The packages that a task requests.
@@ -126,10 +126,10 @@ impl Packages {
         match output.split('"').collect::<Vec<_>>().as_slice() {
             [_, version, _, store, _] => {
                 let (version, store) = ((*version).to_owned(), (*store).to_owned());
-                let (evaluations, archives) =
+                let (evaluation_permits, archive_permits) =
                     (Semaphore::new(MAX_CONCURRENT_EVALS), Arc::new(Semaphore::new(serve::MAX_CONCURRENT_ARCHIVES)));
-                let lookups = Semaphore::new(serve::MAX_CONCURRENT_LOOKUPS);
-                Ok(Self { bin_dir, version, store, dir, peer_cache, cache, evaluations, archives, lookups })
+                let lookup_permits = Semaphore::new(serve::MAX_CONCURRENT_LOOKUPS);
+                Ok(Self { bin_dir, version, store, dir, peer_cache, cache, evaluation_permits, archive_permits, lookup_permits })
             }
             _ => Err(format!("this node's nix returned {output:?} instead of its store directory")),
         }
@@ -161,7 +161,7 @@ impl Packages {
         blocking(move || {
             remove_task_dir(&owned_dir);
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned_dir);
-            created.map_err(|source| PackageError::Io { what: format!("make {}", owned_dir.display()), source })
+            created.map_err(|source| PackageError::Io { operation: format!("make {}", owned_dir.display()), source })
         })
         .await?;
         let mut packages = Vec::new();
@@ -190,7 +190,7 @@ impl Packages {
         let request = request.clone();
         blocking(move || {
             assemble(&dir, &packages, &request, requisites)
-                .map_err(|source| PackageError::Io { what: format!("assemble the packages in {}", dir.display()), source })
+                .map_err(|source| PackageError::Io { operation: format!("assemble the packages in {}", dir.display()), source })
         })
         .await
     }
@@ -199,10 +199,11 @@ impl Packages {
     /// `nobody`. The daemon builds whatever no cache has.
     async fn evaluate(&self, package: &str, request: &PackageRequest, report: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
         // The semaphore is never closed.
-        let _permit = self.evaluations.acquire().await;
+        let _permit = self.evaluation_permits.acquire().await;
         let cache = self.cache.clone();
         let cache =
-            blocking(move || cache.get().map_err(|source| PackageError::Io { what: "create the flake cache".to_owned(), source })).await?;
+            blocking(move || cache.get().map_err(|source| PackageError::Io { operation: "create the flake cache".to_owned(), source }))
+                .await?;
         let evaluation = Evaluation::start(&self.dir.join(&request.owner)).await?;
         let mut build = evaluation.command(&self.bin_dir.join("nix"));
         build.env("XDG_CACHE_HOME", &cache.path);
@@ -221,7 +222,7 @@ impl Packages {
             cache.evaluated().insert(submission);
         }
         tokio::task::spawn_blocking(move || drop(cache));
-        outputs(&built?).map_err(|error| PackageError::Io { what: "parse the output of nix build".to_owned(), source: error.into() })
+        outputs(&built?).map_err(|error| PackageError::Io { operation: "parse the output of nix build".to_owned(), source: error.into() })
     }
 }
 
@@ -245,7 +246,7 @@ fn outputs(json: &str) -> serde_json::Result<Vec<String>> {
 async fn run_nix(command: Command, report: impl Fn(&str)) -> Result<String, PackageError> {
     let name = command.as_std().get_program().display().to_string();
     let finished = subprocess::run(command, RUN_OPTIONS, report).await;
-    let finished = finished.map_err(|source| PackageError::Io { what: format!("run {name}"), source })?;
+    let finished = finished.map_err(|source| PackageError::Io { operation: format!("run {name}"), source })?;
     match finished.stdout {
         None => Err(PackageError::TooManyPaths(floe_runtime::MAX_STORE_PATHS)),
         Some(output) if finished.success => Ok(output),
@@ -260,7 +261,7 @@ fn lines(text: &str) -> impl Iterator<Item = String> {
 /// Runs blocking disk I/O off the async worker threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, PackageError> + Send + 'static) -> Result<T, PackageError> {
     let result = tokio::task::spawn_blocking(work).await;
-    result.unwrap_or_else(|e| Err(PackageError::Io { what: "prepare packages".to_owned(), source: io::Error::other(e) }))
+    result.unwrap_or_else(|e| Err(PackageError::Io { operation: "prepare packages".to_owned(), source: io::Error::other(e) }))
 }
 
 /// Locates the directory with the Nix executables.

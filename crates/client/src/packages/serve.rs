@@ -32,7 +32,7 @@ impl Packages {
         let (store, hash) = (PathBuf::from(&self.store), hash.clone());
         let missing = NodeError::NotFound(format!("{} has no path {hash}", self.store));
         // The permit is held until Nix has responded. Wait for it, because a rejection would suggest that the path is not here.
-        let _permit = self.lookups.acquire().await.map_err(store_error)?;
+        let _permit = self.lookup_permits.acquire().await.map_err(store_error)?;
         let found = tokio::task::spawn_blocking(move || find(&store, &hash)).await;
         let path = found.map_err(store_error)?.map_err(store_error)?.ok_or(missing)?;
         match file {
@@ -58,7 +58,7 @@ impl Packages {
     }
 
     fn archive(&self, path: &Path) -> Result<Chunks, NodeError> {
-        let permit = self.archives.clone().try_acquire_owned();
+        let permit = self.archive_permits.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| NodeError::Busy(format!("{MAX_CONCURRENT_ARCHIVES} paths of this store are being read already")))?;
         let mut dump = Command::new(self.bin_dir.join("nix-store"));

@@ -104,10 +104,10 @@ async fn slow_fetch_times_out() {
         store: String::new(),
         dir: store.0.path().join("nix"),
         peer_cache: String::new(),
-        archives: Arc::new(Semaphore::new(1)),
-        lookups: Semaphore::new(1),
+        archive_permits: Arc::new(Semaphore::new(1)),
+        lookup_permits: Semaphore::new(1),
         cache: Arc::new(Cache::open(store.0.path())),
-        evaluations: Semaphore::new(1),
+        evaluation_permits: Semaphore::new(1),
     };
     let request = PackageRequest { timeout: Duration::from_millis(50), ..request(&["/nix/store/x".to_owned()]) };
     let error = nix.prepare(&request, &watch::channel(None).0).await.unwrap_err();

@@ -17,7 +17,7 @@ impl Runner {
         let is_disruptive = matches!(&event, TemplateEvent::Changed { restart, scripts, .. } if *restart || scripts.iter().any(may_fail));
         match event {
             TemplateEvent::Message(message) => self.dispatch(Input::Template { task, message }),
-            TemplateEvent::Token(message) => self.dispatch(Input::Token { task, message }),
+            TemplateEvent::TokenError(message) => self.dispatch(Input::Token { task, message }),
 
             TemplateEvent::Changed { restart: true, reads_services: true, reason, .. } => {
                 self.dispatch(Input::RestartImmediately { task, reason })
@@ -27,7 +27,7 @@ impl Runner {
                 self.send_change_signals(&task, &signals, &reason);
                 self.run_scripts(&task, scripts, done);
             }
-            TemplateEvent::SlotUnused => self.hold_slot(),
+            TemplateEvent::SlotUnused => self.hold_rolling_slot(),
             TemplateEvent::FirstRender(scripts, done) => self.run_scripts(&task, scripts, done),
             TemplateEvent::ScriptFinished(ScriptOutcome { message, failed: None }) => {
                 self.dispatch(Input::ScriptSucceeded { task, message })
@@ -38,7 +38,7 @@ impl Runner {
         }
         // Start reporting health only now, so that the reported health reflects the change.
         if is_disruptive {
-            self.hold_slot();
+            self.hold_rolling_slot();
         }
     }
 

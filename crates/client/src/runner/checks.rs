@@ -66,16 +66,16 @@ impl Runner {
     /// The latest results, for the API.
     pub(super) fn check_results(&self) -> AllocChecks {
         let states = self.machine.check_states();
-        let describe = |(check, last): (&Arc<Check>, Option<&CheckResult>)| {
-            let status = last.map_or("pending", |last| if last.status == CheckStatus::Passing { "success" } else { "failure" });
+        let describe = |(check, latest): (&Arc<Check>, Option<&CheckResult>)| {
+            let status = latest.map_or("pending", |latest| if latest.status == CheckStatus::Passing { "success" } else { "failure" });
             AllocCheck {
                 id: check.id.clone(),
                 mode: if check.check.on_update == "ignore" { "readiness" } else { "healthiness" }.to_owned(),
                 status: status.to_owned(),
                 health: states.get(&check.id).map(|state| state.status),
-                status_code: last.map_or(0, |last| last.status_code),
-                output: last.map(|last| last.output.clone()).unwrap_or_default(),
-                timestamp: last.map_or(0, |last| last.at.0 / Nanos::from_secs(1).0),
+                status_code: latest.map_or(0, |latest| latest.status_code),
+                output: latest.map(|latest| latest.output.clone()).unwrap_or_default(),
+                timestamp: latest.map_or(0, |latest| latest.at.0 / Nanos::from_secs(1).0),
                 group: self.alloc.name.clone(),
                 task: check.task.clone().unwrap_or_default(),
                 service: check.service.name.clone(),
@@ -119,7 +119,7 @@ async fn run_probe(check: Arc<Check>, target: Result<Target, String>, events: mp
     let [interval, timeout] = [check.check.interval, check.check.timeout].map(|span| span.max(MIN_DURATION).to_std());
     let mut probe = Probe::new(check.clone(), target, timeout);
     loop {
-        send(&events, Event::Checked(check.id.clone(), probe.run().await)).await;
+        send(&events, Event::CheckCompleted(check.id.clone(), probe.run().await)).await;
         tokio::time::sleep(interval).await;
     }
 }

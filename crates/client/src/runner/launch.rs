@@ -91,7 +91,7 @@ impl Runner {
                 exit = process::wait(process) => exit,
                 never = supervisors.then(|_| pending()) => never,
             };
-            let exit = wasm_error::explain(exit, &alloc, &task, paths).await;
+            let exit = wasm_error::add_load_error(exit, &alloc, &task, paths).await;
             send(&events, Event::Exited(task, exit)).await;
         });
     }
@@ -179,7 +179,7 @@ impl Launcher {
                 tokio::spawn(permit.cancel.run_until_cancelled_owned(join_all(background)));
             }
             Launched::Exited(at, exit) => {
-                let exit = wasm_error::explain(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;
+                let exit = wasm_error::add_load_error(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;
                 send(&events, Event::ExitedEarly(task, at, exit)).await;
             }
         }

@@ -31,7 +31,7 @@ use checks::Probes;
 use floe_model::{
     Allocation, Timestamp,
     alloc::{AllocNetworkStatus, AllocUpdate},
-    endpoint::readdressed,
+    endpoint::with_current_addresses,
 };
 use floe_network::Attachment;
 use floe_node::{clock, crash, jitter};
@@ -48,7 +48,7 @@ pub(crate) struct Runner {
     steps: Steps,
     mailbox: Mailbox,
     /// When the state machine next needs a tick.
-    wake: Option<Timestamp>,
+    wake_at: Option<Timestamp>,
     preparing: Option<prepare::Preparing>,
     attachment: Option<Attachment>,
     tasks: tasks::Tasks,
@@ -73,12 +73,12 @@ impl Runner {
     fn build(components: Arc<Components>, alloc: Arc<Allocation>, machine: AllocMachine, steps: Steps) -> (Self, RunnerHandle) {
         let (handle, mailbox) = RunnerHandle::new();
         let runner = Runner {
-            alloc: readdressed(&alloc, &components.host.node()).map_or(alloc, Arc::new),
+            alloc: with_current_addresses(&alloc, &components.host.node()).map_or(alloc, Arc::new),
             components,
             machine,
             steps,
             mailbox,
-            wake: None,
+            wake_at: None,
             preparing: None,
             attachment: None,
             tasks: tasks::Tasks::default(),
@@ -123,7 +123,7 @@ impl Runner {
         // Resume reporting health for the rolling change slot: an interrupted change may have stopped the tasks, while the servers still
         // consider the allocation healthy.
         if had_slot || runner.tasks.running.is_empty() {
-            runner.hold_slot();
+            runner.hold_rolling_slot();
         }
         tokio::spawn(runner.run(actions, Predecessors::default()));
         handle
@@ -138,13 +138,13 @@ impl Runner {
             self.prepare(predecessors);
         }
         while !self.machine.is_finished() {
-            let wake = futures::future::OptionFuture::from(self.wake.map(|at| tokio::time::sleep_until(clock::instant(at))));
+            let timer = futures::future::OptionFuture::from(self.wake_at.map(|at| tokio::time::sleep_until(clock::instant(at))));
             tokio::select! {
                 // The runner holds a sender itself, so the channel never closes.
                 Some(event) = self.mailbox.inbox.recv() => self.handle_event(event),
                 Ok(()) = node.changed() => self.node_changed(),
-                Some(()) = wake => {
-                    self.wake = None;
+                Some(()) = timer => {
+                    self.wake_at = None;
                     self.dispatch(Input::Tick);
                 }
             }
@@ -156,7 +156,7 @@ impl Runner {
 
     /// Updates services and checks after a change to the node's addresses, attributes or metadata.
     fn node_changed(&mut self) {
-        if let Some(moved) = readdressed(&self.alloc, &self.components.host.node()) {
+        if let Some(moved) = with_current_addresses(&self.alloc, &self.components.host.node()) {
             self.alloc = Arc::new(moved);
             self.probes = Probes::default();
         }
@@ -169,7 +169,7 @@ impl Runner {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Updated(alloc) => {
-                let alloc = readdressed(&alloc, &self.components.host.node()).map_or(alloc, Arc::new);
+                let alloc = with_current_addresses(&alloc, &self.components.host.node()).map_or(alloc, Arc::new);
                 self.steps.iter().for_each(|step| step.update(&self.alloc, &alloc));
                 self.alloc = alloc.clone();
                 // Do not persist the update during preparation, because a persisted allocation counts as prepared. If preparation persists
@@ -205,14 +205,14 @@ impl Runner {
                 messages.into_iter().for_each(|message| self.dispatch(Input::SetupMessage(message)));
                 self.attachment = attachment;
                 crash::point("start: prepared");
-                self.prepared(Input::Prepared);
+                self.finish_preparation(Input::Prepared);
             }
             Event::RegistrationFailed(message) => self.dispatch(Input::RegistrationFailed(message)),
             Event::SetupMessage(message) => self.dispatch(Input::SetupMessage(message)),
             Event::DriverMessage(task, message) => self.dispatch(Input::DriverMessage { task, message }),
             Event::Templates(task, event) => self.handle_template_event(task, event),
             Event::PrepareFailed(error) => {
-                self.prepared(Input::PrepareFailed(error));
+                self.finish_preparation(Input::PrepareFailed(error));
                 // Persist the failed allocation: its replacement follows the chain of previous allocations to find the sticky disk's data.
                 self.components.db.write_deferred(vec![Change::Allocation(self.alloc.clone())]);
             }
@@ -231,19 +231,19 @@ impl Runner {
             Event::Downloading(task) => self.dispatch(Input::Downloading { task }),
             Event::DownloadFailed { task, error, fatal } => self.dispatch(Input::DownloadFailed { task, error, fatal }),
             Event::Exited(task, exit) => {
-                self.tasks.exited(&task);
+                self.tasks.record_exit(&task);
                 self.stopping.delays.remove(&task);
                 self.components.processes.release(&self.alloc.id, &task);
                 crash::point("stop: the end is heard");
                 self.dispatch(Input::Exited { task, exit });
                 crash::point("stop: the end is told");
             }
-            Event::Checked(check, result) => self.handle_check_result(check, result),
+            Event::CheckCompleted(check, result) => self.handle_check_result(check, result),
             Event::GetChecks(reply) => drop(reply.send(self.check_results())),
-            Event::Act(request, reply) => self.handle_request(request, reply),
+            Event::RestartOrSignal(request, reply) => self.handle_request(request, reply),
             // The caller may have stopped waiting.
             Event::GetProcesses(reply) => drop(reply.send(self.tasks.running.clone())),
-            Event::Cleaned => {
+            Event::CleanedUp => {
                 crash::point("stop: tidied up");
                 self.dispatch(Input::Cleaned);
             }
@@ -271,12 +271,12 @@ impl Runner {
 
                 Action::CleanUp => self.clean_up(),
                 Action::Report => {}
-                Action::WakeAt(at) => self.wake = Some(self.wake.map_or(at, |w| w.min(at))),
+                Action::WakeAt(at) => self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at))),
             }
         }
     }
 
-    fn hold_slot(&mut self) {
+    fn hold_rolling_slot(&mut self) {
         self.rolling_slot.hold(&self.alloc, &self.components.link, &self.components.db);
     }
 

@@ -57,7 +57,7 @@ impl Runner {
     }
 
     /// Handles the result of preparation.
-    pub(super) fn prepared(&mut self, result: Input) {
+    pub(super) fn finish_preparation(&mut self, result: Input) {
         let is_cleanup_due = self.preparing.take().is_some_and(|preparing| preparing.is_cleanup_due);
         self.dispatch(result);
         if is_cleanup_due {
@@ -84,7 +84,7 @@ impl Runner {
                 tracing::error!(alloc = %cleanup.alloc, %error, "failed to write the client state");
             }
             crash::point("stop: that is remembered");
-            send(&events, Event::Cleaned).await;
+            send(&events, Event::CleanedUp).await;
         });
     }
 }

@@ -103,7 +103,7 @@ mod tests {
     use floe_model::service::ServiceCheck;
 
     #[test]
-    fn reports_are_bounded_and_hold_no_check_fields() {
+    fn reported_values_are_bounded_and_exclude_check_fields() {
         let mut env = TaskEnv::default();
         env.extend([("A", "a"), ("TOKEN", "secret"), ("BIG", "far more than the budget")].map(|(k, v)| (k.to_owned(), v.to_owned())));
         let check = |name: &str, value: &str| ServiceCheck {

@@ -27,11 +27,11 @@ use tokio_util::sync::CancellationToken;
 /// How long the signal waits for the stop to be persisted.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long open connections may delay the signal. Pooled connections never close by themselves.
-const MAX_DRAIN: Duration = Duration::from_secs(2);
-const DRAIN_POLL: Duration = Duration::from_millis(50);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Resolves when a task may be signalled, with the time that it waited.
-type Delay = Shared<BoxFuture<'static, Duration>>;
+type SignalDelay = Shared<BoxFuture<'static, Duration>>;
 
 #[derive(Default)]
 pub(super) struct Stopping {
@@ -40,7 +40,7 @@ pub(super) struct Stopping {
     /// Cancelled by `-no-shutdown-delay`.
     pub(super) skip_delay: CancellationToken,
     /// The signal delay of each task, kept until its process exits.
-    pub(super) delays: BTreeMap<String, Delay>,
+    pub(super) delays: BTreeMap<String, SignalDelay>,
 }
 
 impl Runner {
@@ -49,9 +49,9 @@ impl Runner {
             self.tasks.starting.get(task).iter().for_each(|start| start.cancel());
             return;
         };
-        let named = spec::kill_signal(&self.alloc, task);
+        let configured_signal = spec::kill_signal(&self.alloc, task);
         let (vm_dir, delay) = (self.vm_control_dir(task), self.drain(task, &process));
-        let send = move || {
+        let send_signal = move || {
             match vm_dir.as_deref().map(qemu::power_down) {
                 Some(Ok(())) => return,
                 // The guest may still be booting, or hang. Fall back to signalling the VM.
@@ -59,7 +59,7 @@ impl Runner {
                 None => {}
             }
             // The image may define a stop signal.
-            let signal = named.or_else(|| process.kill_signal()).unwrap_or_else(default_kill_signal);
+            let signal = configured_signal.or_else(|| process.kill_signal()).unwrap_or_else(default_kill_signal);
             crash::point("stop: before the signal");
             // The process may have exited in the meantime.
             if let Err(error) = process.signal(signal) {
@@ -72,7 +72,7 @@ impl Runner {
             // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
             let _ = tokio::time::timeout(FLUSH_TIMEOUT, db.flush()).await;
             OptionFuture::from(delay).await;
-            tokio::task::spawn_blocking(send);
+            tokio::task::spawn_blocking(send_signal);
         });
     }
 
@@ -100,18 +100,20 @@ impl Runner {
     }
 
     /// Starts the connection drain that delays the task's stop signal, if its services are being deregistered.
-    fn drain(&mut self, task: &str, process: &Arc<TaskProcess>) -> Option<Delay> {
+    fn drain(&mut self, task: &str, process: &Arc<TaskProcess>) -> Option<SignalDelay> {
         let group = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?;
         let states = self.machine.task_states();
         let restart = states.get(task).and_then(TaskState::pending_restart);
         let is_stopped = self.stopping.is_deregistered || self.alloc.desired_status != AllocDesiredStatus::Run;
-        let is_withdrawn = |detail: &str| is_stopped || restart.is_some_and(|event| event.details.contains_key(detail));
-        let owned = [
+        let is_deregistering = |detail: &str| is_stopped || restart.is_some_and(|event| event.details.contains_key(detail));
+        let service_lists = [
             (format!("group-{}", group.name), &group.services, GROUP_RESTART_DETAIL),
             (task.to_owned(), &group.task(task)?.services, DEREGISTERS_DETAIL),
         ];
         let (mut owners, mut ports) = (Vec::new(), Vec::new());
-        for (owner, services, _) in owned.into_iter().filter(|(_, services, detail)| !services.is_empty() && is_withdrawn(detail)) {
+        for (owner, services, _) in
+            service_lists.into_iter().filter(|(_, services, detail)| !services.is_empty() && is_deregistering(detail))
+        {
             owners.push(owner);
             let port = |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inner_port(&self.alloc, &service.port_label));
             ports.extend(services.iter().filter_map(port));
@@ -142,10 +144,10 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
         Ok(false) => tracing::warn!(alloc = %request.alloc, "stopping a task although not every node has withdrawn its services"),
         Err(error) => tracing::warn!(alloc = %request.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
     }
-    let deadline = Instant::now() + MAX_DRAIN;
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
     loop {
         // Sleep before the first check, so that connections that were routed just before the deregistration can arrive.
-        tokio::time::sleep(DRAIN_POLL).await;
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         let (process, ports) = (process.clone(), ports.clone());
         let is_busy = move || {
             let table = |name| std::fs::read_to_string(format!("/proc/{}/net/{name}", process.started()?.task.pid)).ok();

@@ -30,7 +30,7 @@ impl Tasks {
         WritePermit { lock: self.write_lock.clone(), cancel }
     }
 
-    pub(super) fn exited(&mut self, task: &str) {
+    pub(super) fn record_exit(&mut self, task: &str) {
         self.running.remove(task);
         self.awaited_exits.remove(task).iter().for_each(CancellationToken::cancel);
         self.permits.remove(task);

@@ -47,12 +47,12 @@ pub(super) struct Artifacts {
 
 impl Step for Artifacts {
     fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, events: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
-        Box::pin(async move { self.download_ahead(&alloc.id, task, events).await.map_err(LaunchFailure::Download) })
+        Box::pin(async move { self.prefetch_artifacts(&alloc.id, task, events).await.map_err(LaunchFailure::Download) })
     }
 
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
-            self.provide(&launch.alloc, &launch.draft, &launch.events).await.map_err(LaunchFailure::Download)?;
+            self.ensure_installed(&launch.alloc, &launch.draft, &launch.events).await.map_err(LaunchFailure::Download)?;
             crash::point("start: artifacts are there");
             Ok(())
         })
@@ -81,7 +81,12 @@ impl Artifacts {
     }
 
     /// Downloads a task's artifacts ahead of its start.
-    async fn download_ahead(&self, alloc: &AllocId, resolved: &ResolvedTask<'_>, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
+    async fn prefetch_artifacts(
+        &self,
+        alloc: &AllocId,
+        resolved: &ResolvedTask<'_>,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<(), LaunchError> {
         let (task, id) = (resolved.task, fetcher_id(alloc, &resolved.task.name));
         if task.artifacts.is_empty() || self.prefetched().contains_key(&id) {
             return Ok(());
@@ -102,7 +107,7 @@ impl Artifacts {
     }
 
     /// Downloads and installs the artifacts that the task does not have yet.
-    async fn provide(&self, alloc: &Allocation, draft: &Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
+    async fn ensure_installed(&self, alloc: &Allocation, draft: &Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
         let fatal = |message: String| LaunchError { message, fatal: true };
         let private = draft.dirs.task_dir.join("private");
         let all = draft.task.artifacts.iter().enumerate();
@@ -125,18 +130,18 @@ impl Artifacts {
             return Ok(());
         }
         send(events, Event::Downloading(task.clone())).await;
-        let (stage, wanted) = (private.join("fetch"), missing.iter().map(|m| m.artifact.clone()).collect());
-        let outcome = self.run_fetcher(id, stage.clone(), wanted).await;
-        install(missing, stage, outcome).await
+        let (staging_dir, wanted) = (private.join("fetch"), missing.iter().map(|m| m.artifact.clone()).collect());
+        let outcome = self.run_fetcher(id, staging_dir.clone(), wanted).await;
+        install(missing, staging_dir, outcome).await
     }
 
     /// Runs a fetcher that downloads the artifacts into `staging_dir`.
-    async fn run_fetcher(&self, id: String, stage: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
+    async fn run_fetcher(&self, id: String, staging_dir: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
         let settings = &self.host.config.artifacts;
         let dirs = settings.file_dirs.iter().map(|f| f.to_string_lossy().into_owned()).collect();
         let fetcher = Fetcher {
             id,
-            stage,
+            staging_dir,
             request: FetchRequest { limits: settings.limits.clone(), folders: dirs, artifacts },
             host: self.host.clone(),
             processes: self.processes.clone(),
@@ -149,11 +154,11 @@ impl Artifacts {
 }
 
 /// Installs the downloaded artifacts and removes the staging directory.
-async fn install(missing: Vec<Target>, stage: PathBuf, outcome: Result<Outcome, String>) -> Result<(), LaunchError> {
+async fn install(missing: Vec<Target>, staging_dir: PathBuf, outcome: Result<Outcome, String>) -> Result<(), LaunchError> {
     let install = move || {
-        let result = move_into_place(&missing, &stage, outcome);
+        let result = move_into_place(&missing, &staging_dir, outcome);
         // Leftovers are harmless, and are removed with the allocation at the latest.
-        let _ = fs::remove_dir_all(&stage);
+        let _ = fs::remove_dir_all(&staging_dir);
         result.map_err(|message| LaunchError { message, fatal: false })
     };
     blocking(install).await
@@ -201,7 +206,9 @@ impl Target {
         let dirs = &draft.dirs;
         let (dir, relative) = dirs.resolve(&destination);
         let parts = place::split_destination(&relative).map_err(|e| format!("{name}: destination {e}"))?;
-        if dir == dirs.task_dir && parts.first().is_none_or(|first| floe_model::task_path::RESERVED.iter().any(|name| first == name)) {
+        if dir == dirs.task_dir
+            && parts.first().is_none_or(|first| floe_model::task_path::RESERVED_ENTRIES.iter().any(|name| first == name))
+        {
             return Err(format!("{name}: destination {destination:?} is not in a directory visible to the task: start it with local/"));
         }
         let owner = if artifact.chown { owner(draft).map_err(|reason| format!("{name}: chown: {reason}"))? } else { Owner::ROOT };
@@ -231,17 +238,17 @@ fn owner(draft: &Draft) -> Result<Owner, String> {
 }
 
 /// Moves the downloaded artifacts to their destinations and writes their markers.
-fn move_into_place(missing: &[Target], stage: &Path, outcome: Result<Outcome, String>) -> Result<(), String> {
+fn move_into_place(missing: &[Target], staging_dir: &Path, outcome: Result<Outcome, String>) -> Result<(), String> {
     let outcome = outcome.map_err(fetch_error)?;
     let mut installed = Vec::new();
     let result = missing.iter().filter(|m| outcome.fetched.contains(&m.artifact.number)).try_for_each(|m| {
-        let from = host_path(stage, OUTPUT_DIR).join(m.artifact.number.to_string());
+        let from = host_path(staging_dir, OUTPUT_DIR).join(m.artifact.number.to_string());
         place::install(&from, &m.dir, &m.relative, m.owner).map_err(|e| format!("{}: {}", m.name, floe_errors::chain(&e)))?;
         installed.push(&m.marker);
         Ok::<_, String>(())
     });
     crash::point("start: artifacts are in their places");
-    write_markers(&installed, stage).map_err(|e| format!("record downloaded artifacts: {e}"))?;
+    write_markers(&installed, staging_dir).map_err(|e| format!("record downloaded artifacts: {e}"))?;
     result?;
     match outcome.failure {
         Some((number, reason)) => {
@@ -259,9 +266,9 @@ fn fetch_error(reason: String) -> String {
 }
 
 /// Syncs the files first, so that a power loss cannot leave a marker without its artifact.
-fn write_markers(markers: &[&PathBuf], stage: &Path) -> std::io::Result<()> {
+fn write_markers(markers: &[&PathBuf], staging_dir: &Path) -> std::io::Result<()> {
     if !markers.is_empty() {
-        nix::unistd::syncfs(File::open(stage)?)?;
+        nix::unistd::syncfs(File::open(staging_dir)?)?;
     }
     markers.iter().try_for_each(|marker| File::create(marker).map(drop))
 }

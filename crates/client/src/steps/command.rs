@@ -23,7 +23,7 @@ impl Step for Command {
             if draft.spec.driver != Driver::Image {
                 let (driver, config, env) = (draft.task.driver.clone(), draft.config.clone(), draft.env.clone());
                 // Run this on a blocking thread, because some drivers search the disk for their executable.
-                let complete = move |spec: &mut TaskSpec| {
+                let set_command = move |spec: &mut TaskSpec| {
                     configure(spec, &driver, &config, &env)?;
                     spec.env.clone_from(env.vars());
                     if [EXEC, RAW_EXEC, java::NAME].contains(&driver.as_str()) {
@@ -31,7 +31,7 @@ impl Step for Command {
                     }
                     Ok(())
                 };
-                launch.update_spec(complete).await?;
+                launch.update_spec(set_command).await?;
             }
             crash::point("start: what it runs is there");
             Ok(())

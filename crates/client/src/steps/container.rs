@@ -4,7 +4,7 @@ use super::step::{Launch, Step, TaskHook};
 use crate::{container_policy::JOURNAL_SOCKET, host::Host, task::config};
 use floe_model::{
     Node, StringMap, Task, Value,
-    container::{SecurityOption, capabilities::Request, logging::Logging, requirements, setting, strings},
+    container::{SecurityOption, capabilities::Request, config_strings, image_setting, logging::Logging, requirements},
     validate::mount_path,
 };
 use floe_runtime::{Driver, JournalSpec, TaskSpec};
@@ -27,7 +27,7 @@ impl Step for Container {
 /// Applies the container settings to a task's spec. The permissions are checked again here, because placement checked them before
 /// interpolation, and the node may have been reconfigured since.
 fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result<(), String> {
-    let list = |key: &str| strings(task, key).into_iter().map(|text| env.interpolate(text)).collect::<Vec<_>>();
+    let list = |key: &str| config_strings(task, key).into_iter().map(|text| env.interpolate(text)).collect::<Vec<_>>();
     if spec.driver == Driver::RawExec {
         let denied = list("denied_envvars");
         spec.env.retain(|name, _| !denied.iter().any(|pattern| matches_glob(pattern, name)));
@@ -46,7 +46,7 @@ fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result
     }
     let (allowed, key) = requirements::allow_caps(&task.driver);
     let request = Request::new(&add, &dropped, spec.host_namespaces.user);
-    if let Some(name) = request.denied(attribute(allowed)).filter(|_| !spec.is_privileged()) {
+    if let Some(name) = request.first_denied(attribute(allowed)).filter(|_| !spec.is_privileged()) {
         return Err(format!("config: cap_add: {key} does not allow {name:?} on this node"));
     }
     let grant = request.grant(attribute(allowed));
@@ -62,7 +62,7 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
     spec.options.open_stdin = is_on("interactive");
     spec.options.no_seccomp = SecurityOption::NoSeccomp.is_set(task);
     spec.options.unmasked = SecurityOption::Unmasked.is_set(task);
-    spec.options.host_cgroups = setting(task, "cgroupns") == Some("host");
+    spec.options.host_cgroups = image_setting(task, "cgroupns") == Some("host");
     if spec.options.terminal {
         spec.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
     }
@@ -84,7 +84,7 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
 /// Builds the journal settings, with the same fields as Docker's journald driver.
 fn journal(options: &StringMap, spec: &TaskSpec, task: &Task, env: &TaskEnv) -> JournalSpec {
     let name = env.substitute("${NOMAD_TASK_NAME}-${NOMAD_ALLOC_ID}");
-    let image = env.interpolate(setting(task, "image").unwrap_or_default());
+    let image = env.interpolate(image_setting(task, "image").unwrap_or_default());
     let mut tag = options.get("tag").map_or_else(|| name.clone(), |tag| env.interpolate(tag));
     for (placeholder, value) in [("{{.Name}}", &name), ("{{.ImageName}}", &image), ("{{.ID}}", &spec.id), ("{{.FullID}}", &spec.id)] {
         tag = tag.replacen(placeholder, value, 1);

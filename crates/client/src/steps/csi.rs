@@ -50,7 +50,7 @@ impl Step for CsiVolumes {
 
     fn finished(&self, alloc: &Allocation) {
         if group_of(alloc).is_some_and(TaskGroup::has_csi_volumes) {
-            self.csi.allocation_ended();
+            self.csi.notify_alloc_terminated();
         }
     }
 }

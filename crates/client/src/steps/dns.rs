@@ -98,7 +98,7 @@ fn configure(draft: &mut Draft, group: &TaskGroup, address: &str, (cni_dns, reso
     if spec.hostname.is_none() && !spec.host_namespaces.uts {
         spec.resolv_conf.iter_mut().for_each(files::prevent_implied_search);
     }
-    let aliases = group.tasks.iter().flat_map(|task| container::strings(task, "network_aliases")).map(|name| env.interpolate(name));
+    let aliases = group.tasks.iter().flat_map(|task| container::config_strings(task, "network_aliases")).map(|name| env.interpolate(name));
     let aliases = aliases.filter(|name| network == Network::Isolated && container::is_valid_name(name));
     let extra: String = spec.hosts.take().into_iter().chain(aliases.map(|name| format!("{address} {name}\n"))).collect();
     spec.hosts = files::hosts(network, (address, &spec.container_hostname()), &extra);

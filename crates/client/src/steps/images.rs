@@ -17,9 +17,9 @@ use crate::{
         spec::{Draft, ResolvedTask},
     },
 };
-use config::{Config, DEFAULT_STOP_SIGNAL, scratch};
+use config::{Config, DEFAULT_STOP_SIGNAL, scratch_dir};
 use floe_images::{Image, ImageError, Images, Progress, PullRequest};
-use floe_model::{AllocId, Allocation, container::setting};
+use floe_model::{AllocId, Allocation, container::image_setting};
 use floe_node::{
     crash,
     paths::{NodePaths, shim_id},
@@ -114,8 +114,8 @@ impl ContainerImages {
         if !image.config.is_wasm {
             return Err(format!("{} is not WebAssembly: run it with driver \"docker\"", image.name).into());
         }
-        let named = image.config.entrypoint.first().or(image.config.cmd.first());
-        let module = Path::new(MODULE_DIR).join(named.map_or(floe_images::WASM_MODULE_FILE, |path| path.trim_start_matches('/')));
+        let entrypoint = image.config.entrypoint.first().or(image.config.cmd.first());
+        let module = Path::new(MODULE_DIR).join(entrypoint.map_or(floe_images::WASM_MODULE_FILE, |path| path.trim_start_matches('/')));
         draft.spec.binds.push(Bind { source: layer.clone(), destination: MODULE_DIR.into(), read_only: true, ..Bind::default() });
         draft.config.insert("module".to_owned(), module.display().to_string().into());
         Ok(())
@@ -132,7 +132,7 @@ impl ContainerImages {
         let task = &resolved.task.name;
         let validated = Config::read(&resolved.task.config, &resolved.env).and_then(|config| {
             config.check(&self.host, alloc, task)?;
-            config.pull(&alloc.id, task).map(|_| config)
+            config.pull_request(&alloc.id, task).map(|_| config)
         });
         let config = match validated {
             Ok(config) => config,
@@ -140,7 +140,7 @@ impl ContainerImages {
             Err(message) => return Err(LaunchError { message, fatal: true }),
         };
         // Skip the pull for `load`: its archive exists only after the artifacts are downloaded.
-        let (Ok(images), None) = (&self.images, setting(resolved.task, "load")) else { return Ok(()) };
+        let (Ok(images), None) = (&self.images, image_setting(resolved.task, "load")) else { return Ok(()) };
         acquire(&config, images, &alloc.id, task, events).await.map(drop)
     }
 }
@@ -153,7 +153,7 @@ async fn acquire(
     task: &str,
     events: &mpsc::Sender<Event>,
 ) -> Result<Image, LaunchError> {
-    let pull = config.pull(alloc, task).map_err(|message| LaunchError { message, fatal: true })?;
+    let pull = config.pull_request(alloc, task).map_err(|message| LaunchError { message, fatal: true })?;
     let image = match pull_image(images, &pull, task, events).await {
         Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
             send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;
@@ -188,7 +188,7 @@ async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mp
 /// Removes the tasks' scratch directories, which hold their writable layers.
 pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
     for task in tasks {
-        let path = scratch(paths, alloc, task);
+        let path = scratch_dir(paths, alloc, task);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");

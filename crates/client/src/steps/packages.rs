@@ -57,9 +57,9 @@ impl Step for NixPackages {
     /// Releases the packages for garbage collection.
     fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
         Box::pin(async move {
-            let (packages, users) =
+            let (packages, owners) =
                 (self.packages.clone(), cleanup.tasks.iter().map(|task| shim_id(&cleanup.alloc, task)).collect::<Vec<_>>());
-            let release = move || packages.iter().for_each(|nix| users.iter().for_each(|user| nix.release(user)));
+            let release = move || packages.iter().for_each(|nix| owners.iter().for_each(|owner| nix.release(owner)));
             if let Err(error) = tokio::task::spawn_blocking(release).await {
                 tracing::warn!(%error, "failed to release packages");
             }
@@ -116,8 +116,8 @@ fn read_timeout(value: &Value, env: &TaskEnv) -> Result<Duration, String> {
 fn host_view(closure: &Closure) -> Vec<ViewEntry> {
     let entry = |host: &Path, container: &str| ViewEntry { host: host.to_owned(), container: container.into() };
     let certificates = closure.certificates.clone().or_else(|| CA_BUNDLES.iter().find_map(|file| Path::new(file).canonicalize().ok()));
-    let programs = ["/bin", "/usr/bin"].map(|at| entry(&closure.programs, at));
+    let programs = ["/bin", "/usr/bin"].map(|path| entry(&closure.programs, path));
     let files = HOST_FILES.map(|file| entry(Path::new(file), file));
-    let certificates = certificates.iter().flat_map(|found| CA_BUNDLES.map(|at| entry(found, at)));
+    let certificates = certificates.iter().flat_map(|found| CA_BUNDLES.map(|path| entry(found, path)));
     programs.into_iter().chain(files).chain(certificates).collect()
 }

@@ -12,14 +12,14 @@ use crate::{
 use floe_inputs::values::Values;
 use floe_node::{crash, link::Link};
 use std::sync::{Arc, PoisonError};
-use watcher::{Rendered, Watcher};
+use watcher::{RenderRecords, Watcher};
 
 pub(super) struct Templates {
     host: Arc<Host>,
     db: Db,
     link: Link,
     values: Values,
-    rendered: Rendered,
+    rendered: RenderRecords,
 }
 
 impl Step for Templates {
@@ -32,7 +32,7 @@ impl Step for Templates {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let mut watcher = self.watcher(launch);
-            watcher.record = watcher.renderer.without_lost(watcher.record);
+            watcher.record = watcher.renderer.remove_lost_entries(watcher.record);
             let policy = FilePolicy::for_task(&launch.alloc, &watcher.task, launch.is_restart);
             launch.draft.env = watcher.render_for_start(policy).await?.env;
             crash::point("start: templates are rendered");
@@ -51,7 +51,7 @@ impl Step for Templates {
 
 impl Templates {
     pub(super) fn new(host: Arc<Host>, db: Db, link: Link, values: Values) -> Self {
-        Self { host, db, link, values, rendered: Rendered::default() }
+        Self { host, db, link, values, rendered: RenderRecords::default() }
     }
 
     fn watcher(&self, Launch { alloc, draft, events, permit, .. }: &Launch) -> Watcher {

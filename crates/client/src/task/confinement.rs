@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_one_number_or_two() {
+    fn ulimit_accepts_one_value_or_soft_and_hard() {
         let ulimits = |limits: Value| read(json!({ "ulimit": limits })).map(|c| c.ulimits);
         let nofile = |soft, hard| vec![Ulimit { name: "nofile".to_owned(), soft, hard }];
         assert_eq!(ulimits(json!([{ "nofile": "1:2" }])), Ok(nofile(1, 2)));

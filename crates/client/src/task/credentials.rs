@@ -35,7 +35,7 @@ pub(crate) struct Credentials {
     current: watch::Receiver<Tokens>,
     /// Keeps the leases of `secret` blocks renewed.
     secrets: Subscription,
-    _renewing: DropGuard,
+    _renewal_guard: DropGuard,
 }
 
 /// The handles needed to obtain credentials.
@@ -83,7 +83,7 @@ impl Credentials {
         let (sender, current) = watch::channel(applied.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
         let secrets = context.values.subscribe(alloc, &task.name);
-        Credentials { task, events: context.events.clone(), applied, current, secrets, _renewing: stop.drop_guard() }
+        Credentials { task, events: context.events.clone(), applied, current, secrets, _renewal_guard: stop.drop_guard() }
     }
 
     /// Keeps the credentials valid, and applies replaced tokens. Runs until it is dropped.
@@ -96,7 +96,7 @@ impl Credentials {
     async fn watch_tokens(&mut self) {
         while self.current.changed().await.is_ok() {
             let current = self.current.borrow_and_update().clone();
-            let Reaction { restart, signals, replaced } = Reaction::new(&self.task, &self.applied, &current);
+            let ChangeActions { restart, signals, replaced } = ChangeActions::new(&self.task, &self.applied, &current);
             self.applied = current;
             if restart || !signals.is_empty() {
                 let (reason, done) = (format!("new token: {}", replaced.join(", ")), CancellationToken::new().drop_guard());
@@ -122,23 +122,23 @@ async fn open(alloc: &Allocation, task: &str, context: Context<'_>) -> Result<Op
 
 /// The restart or signals that replaced tokens trigger.
 #[derive(Debug, Default, PartialEq)]
-struct Reaction {
+struct ChangeActions {
     restart: bool,
     signals: BTreeSet<String>,
     /// The names of the replaced tokens, for the task's events.
     replaced: Vec<String>,
 }
 
-impl Reaction {
-    fn new(task: &Task, before: &Tokens, now: &Tokens) -> Reaction {
-        let mut reaction = Reaction::default();
+impl ChangeActions {
+    fn new(task: &Task, before: &Tokens, now: &Tokens) -> ChangeActions {
+        let mut actions = ChangeActions::default();
         for identity in task.exposed_identities().filter(|i| before.identities.get(&i.name) != now.identities.get(&i.name)) {
-            reaction.add(format!("identity {:?}", identity.name), &identity.change_mode, &identity.change_signal);
+            actions.add(format!("identity {:?}", identity.name), &identity.change_mode, &identity.change_signal);
         }
         if let Some(vault) = task.vault_login().filter(|_| before.vault != now.vault) {
-            reaction.add("Vault".to_owned(), vault.change_mode.unwrap_or(ChangeMode::Restart).as_str(), &vault.change_signal);
+            actions.add("Vault".to_owned(), vault.change_mode.unwrap_or(ChangeMode::Restart).as_str(), &vault.change_signal);
         }
-        reaction
+        actions
     }
 
     fn add(&mut self, name: String, mode: &str, signal: &str) {

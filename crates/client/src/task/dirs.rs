@@ -57,13 +57,13 @@ mod tests {
     fn paths_resolve_in_each_task_directory() {
         let task_view = Paths { alloc: "/alloc".to_owned(), local: "/local".to_owned(), secrets: "/secrets".to_owned() };
         let dirs = Dirs { root: "/a".into(), task_dir: "/a/t".into(), task_view };
-        let at = |d: &str| dirs.resolve(d);
-        assert_eq!(at("local/x"), ("/a/t".into(), "local/x".to_owned()));
-        assert_eq!(at("/local/www/x"), ("/a/t/local".into(), "www/x".to_owned()));
-        assert_eq!(at("/secrets/x"), ("/a/t/secrets".into(), "x".to_owned()));
-        assert_eq!(at("/alloc/data/x"), ("/a/alloc".into(), "data/x".to_owned()));
-        assert_eq!(at("alloc/x"), ("/a/alloc".into(), "x".to_owned()));
-        assert_eq!(at("/localx"), ("/a/t".into(), "localx".to_owned()));
+        let resolve = |d: &str| dirs.resolve(d);
+        assert_eq!(resolve("local/x"), ("/a/t".into(), "local/x".to_owned()));
+        assert_eq!(resolve("/local/www/x"), ("/a/t/local".into(), "www/x".to_owned()));
+        assert_eq!(resolve("/secrets/x"), ("/a/t/secrets".into(), "x".to_owned()));
+        assert_eq!(resolve("/alloc/data/x"), ("/a/alloc".into(), "data/x".to_owned()));
+        assert_eq!(resolve("alloc/x"), ("/a/alloc".into(), "x".to_owned()));
+        assert_eq!(resolve("/localx"), ("/a/t".into(), "localx".to_owned()));
         let task_view = Paths { alloc: "/a/alloc".to_owned(), local: "/a/t/local".to_owned(), secrets: "/a/t/secrets".to_owned() };
         let on_host = Dirs { task_view, ..dirs };
         assert_eq!(on_host.resolve("/a/t/local/x"), ("/a/t/local".into(), "x".to_owned()));

@@ -15,9 +15,9 @@ pub(crate) struct WritePermit {
 }
 
 impl WritePermit {
-    pub(crate) fn run<T>(&self, pass: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
+    pub(crate) fn run<T>(&self, write: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
         // Poisoning is harmless: a panic leaves at most a temporary file.
         let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.cancel.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { pass() }
+        if self.cancel.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { write() }
     }
 }

@@ -46,12 +46,12 @@ pub(crate) enum RenderMode {
     /// Before the task starts. Files written by an earlier pass of the same start are in the record, and are kept.
     Start(FilePolicy),
     /// The task is running, and only templates with `change_mode = "noop"` are written.
-    Running,
+    NoopOnly,
     /// The task is running, and only changes that cannot stop it are written. They need no permission from the servers (a rolling change
     /// slot).
-    Reloading,
+    NonDisruptive,
     /// The task is running, and every change is written.
-    Applying,
+    AllChanges,
 }
 
 impl RenderMode {
@@ -77,7 +77,7 @@ pub(crate) struct Renderer {
 
 /// The result of a render pass.
 #[derive(Debug)]
-pub(crate) struct Pass {
+pub(crate) struct RenderPass {
     /// The environment including the variables that templates add.
     pub(crate) env: TaskEnv,
     /// The digests of the files after the pass.
@@ -89,7 +89,7 @@ pub(crate) struct Pass {
     /// The indexes of the templates whose files changed while the task was running.
     pub(crate) changed: Vec<usize>,
     /// The indexes of the templates whose new output is withheld until the task may apply it.
-    pub(crate) due: Vec<usize>,
+    pub(crate) withheld: Vec<usize>,
     /// The errors that left templates of a running task unchanged.
     pub(crate) failures: Vec<String>,
 }
@@ -109,22 +109,27 @@ impl Renderer {
     /// Renders all templates in order, so that each can read the files of earlier ones.
     ///
     /// # Errors
-    /// If a template cannot be rendered or written before the task starts. While it runs, errors go into [`Pass::failures`].
-    pub(crate) fn pass(&self, known: &RenderRecord, found: &BTreeMap<Dependency, Found>, mode: RenderMode) -> Result<Pass, LaunchError> {
-        let mut pass = Pass {
+    /// If a template cannot be rendered or written before the task starts. While it runs, errors go into [`RenderPass::failures`].
+    pub(crate) fn pass(
+        &self,
+        known: &RenderRecord,
+        found: &BTreeMap<Dependency, Found>,
+        mode: RenderMode,
+    ) -> Result<RenderPass, LaunchError> {
+        let mut pass = RenderPass {
             env: self.env.clone(),
             record: known.clone(),
             reads: BTreeSet::new(),
             missing: BTreeSet::new(),
             changed: Vec::new(),
-            due: Vec::new(),
+            withheld: Vec::new(),
             failures: Vec::new(),
         };
         for (index, template) in self.templates.iter().enumerate() {
             let Err(LaunchError { message, fatal }) = self.render_one(index, template, found, mode, &mut pass) else { continue };
             let message = format!("template {:?}: {message}", template.dest_path);
             match mode {
-                RenderMode::Running | RenderMode::Reloading | RenderMode::Applying => pass.failures.push(message),
+                RenderMode::NoopOnly | RenderMode::NonDisruptive | RenderMode::AllChanges => pass.failures.push(message),
                 // Ignore the error for now: this template may depend on the file or the variables of a template that is still waiting for
                 // data.
                 RenderMode::Start(_) if !pass.missing.is_empty() => {}
@@ -140,7 +145,7 @@ impl Renderer {
         template: &Template,
         found: &BTreeMap<Dependency, Found>,
         mode: RenderMode,
-        pass: &mut Pass,
+        pass: &mut RenderPass,
     ) -> Result<(), LaunchError> {
         let is_once = template.once == Some(true);
         let is_env = template.envvars == Some(true);
@@ -170,18 +175,18 @@ impl Renderer {
             RenderMode::Start(FilePolicy::Rewrite) => is_new,
             RenderMode::Start(FilePolicy::Keep) if self.is_lost(template) => is_new,
             RenderMode::Start(FilePolicy::Keep) => is_new && before.is_some() && !is_once,
-            RenderMode::Running | RenderMode::Reloading | RenderMode::Applying => is_new && reads_cluster && !is_once,
+            RenderMode::NoopOnly | RenderMode::NonDisruptive | RenderMode::AllChanges => is_new && reads_cluster && !is_once,
         };
         let must_wait = match mode {
-            RenderMode::Running => template.change_mode != Some(ChangeMode::Noop),
-            RenderMode::Reloading => is_disruptive(template),
-            RenderMode::Start(_) | RenderMode::Applying => false,
+            RenderMode::NoopOnly => template.change_mode != Some(ChangeMode::Noop),
+            RenderMode::NonDisruptive => is_disruptive(template),
+            RenderMode::Start(_) | RenderMode::AllChanges => false,
         };
         if is_env {
             pass.env.extend(floe_template::parse_env_file(&text)?);
         }
         if write && must_wait {
-            pass.due.push(index);
+            pass.withheld.push(index);
             return Ok(());
         }
         if write {
@@ -205,7 +210,7 @@ impl Renderer {
     }
 
     /// Removes the entries for lost files from the record before a start.
-    pub(crate) fn without_lost(&self, mut record: RenderRecord) -> RenderRecord {
+    pub(crate) fn remove_lost_entries(&self, mut record: RenderRecord) -> RenderRecord {
         for template in self.templates.iter().filter(|t| self.is_lost(t)) {
             record.remove(&template.dest_path);
             record.remove(&script_ran_key(template));
@@ -222,12 +227,12 @@ impl Renderer {
             source.ok_or_else(|| format!("source {path:?} does not exist"))?
         };
         let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
-        let style = RenderOptions { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
+        let options = RenderOptions { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
         let mut values =
             Values { env: env.with_node(), has_vault_token: self.has_vault_token, stores: self.stores.clone(), found: found.clone() };
         let mut files = 0;
         loop {
-            let rendered = floe_template::render(&source, &style, &values).map_err(|e| e.to_string())?;
+            let rendered = floe_template::render(&source, &options, &values).map_err(|e| e.to_string())?;
             let unread = |d: &Dependency| matches!(d, Dependency::File(_)) && !values.found.contains_key(d);
             let wanted: Vec<Dependency> = rendered.missing.iter().filter(|d| unread(d)).cloned().collect();
             if wanted.is_empty() {
@@ -301,13 +306,16 @@ mod tests {
             dir.path(),
             vec![template(READS_VARIABLE, "local/a"), template("fixed", "local/b"), template("{{ file \"local/a\" }}!", "local/c")],
         );
-        let at = |name: &str| std::fs::read_to_string(dir.path().join("t/local").join(name)).ok();
+        let read = |name: &str| std::fs::read_to_string(dir.path().join("t/local").join(name)).ok();
         let pass = renderer.pass(&RenderRecord::new(), &BTreeMap::new(), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
-        assert_eq!((pass.missing.len(), at("a"), at("b").as_deref()), (2, None, Some("fixed")));
+        assert_eq!((pass.missing.len(), read("a"), read("b").as_deref()), (2, None, Some("fixed")));
         std::fs::write(dir.path().join("t/local/b"), "the task was here").unwrap();
         let pass = renderer.pass(&pass.record, &variable_data(Some("one")), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
         assert!(pass.missing.is_empty() && pass.record.len() == 3);
-        assert_eq!((at("a").as_deref(), at("b").as_deref(), at("c").as_deref()), (Some("one"), Some("the task was here"), Some("one!")));
+        assert_eq!(
+            (read("a").as_deref(), read("b").as_deref(), read("c").as_deref()),
+            (Some("one"), Some("the task was here"), Some("one!"))
+        );
     }
 
     #[test]
@@ -315,23 +323,23 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let once = Template { once: Some(true), ..template(READS_VARIABLE, "local/once") };
         let renderer = renderer(dir.path(), vec![template(READS_VARIABLE, "local/a"), once, template("fixed", "local/b")]);
-        let at = |name: &str| std::fs::read_to_string(dir.path().join("t/local").join(name)).unwrap();
+        let read = |name: &str| std::fs::read_to_string(dir.path().join("t/local").join(name)).unwrap();
         let first = renderer.pass(&RenderRecord::new(), &variable_data(Some("one")), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
-        let same = renderer.pass(&first.record, &variable_data(Some("one")), RenderMode::Applying).unwrap();
+        let same = renderer.pass(&first.record, &variable_data(Some("one")), RenderMode::AllChanges).unwrap();
         assert!(same.changed.is_empty() && same.record == first.record);
-        let second = renderer.pass(&first.record, &variable_data(Some("two")), RenderMode::Applying).unwrap();
-        assert_eq!((second.changed.as_slice(), at("a").as_str(), at("once").as_str()), ([0].as_slice(), "two", "one"));
+        let second = renderer.pass(&first.record, &variable_data(Some("two")), RenderMode::AllChanges).unwrap();
+        assert_eq!((second.changed.as_slice(), read("a").as_str(), read("once").as_str()), ([0].as_slice(), "two", "one"));
         for found in [variable_data(None), BTreeMap::new()] {
-            let gone = renderer.pass(&second.record, &found, RenderMode::Applying).unwrap();
+            let gone = renderer.pass(&second.record, &found, RenderMode::AllChanges).unwrap();
             assert!(gone.changed.is_empty() && gone.missing.len() == 1 && gone.record == second.record);
         }
-        assert_eq!(at("a"), "two");
+        assert_eq!(read("a"), "two");
         // A restart keeps the task's modifications, and writes only output that has changed.
         std::fs::write(dir.path().join("t/local/a"), "the task was here").unwrap();
         renderer.pass(&second.record, &variable_data(Some("two")), RenderMode::Start(FilePolicy::Keep)).unwrap();
-        assert_eq!(at("a"), "the task was here");
+        assert_eq!(read("a"), "the task was here");
         renderer.pass(&second.record, &variable_data(Some("three")), RenderMode::Start(FilePolicy::Keep)).unwrap();
-        assert_eq!((at("a").as_str(), at("once").as_str()), ("three", "one"));
+        assert_eq!((read("a").as_str(), read("once").as_str()), ("three", "one"));
     }
 
     #[test]
@@ -352,16 +360,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut renderer = renderer(dir.path(), vec![template("secret", "secrets/a"), template("plain", "local/b")]);
         std::fs::create_dir_all(dir.path().join("t/secrets")).unwrap();
-        let at = |name: &str| std::fs::read_to_string(dir.path().join("t").join(name)).ok();
+        let read = |name: &str| std::fs::read_to_string(dir.path().join("t").join(name)).ok();
         let first = renderer.pass(&RenderRecord::new(), &BTreeMap::new(), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
         std::fs::remove_file(dir.path().join("t/secrets/a")).unwrap();
         std::fs::write(dir.path().join("t/local/b"), "the task was here").unwrap();
         let keep = RenderMode::Start(FilePolicy::Keep);
-        renderer.pass(&renderer.without_lost(first.record.clone()), &BTreeMap::new(), keep).unwrap();
-        assert_eq!(at("secrets/a"), None);
+        renderer.pass(&renderer.remove_lost_entries(first.record.clone()), &BTreeMap::new(), keep).unwrap();
+        assert_eq!(read("secrets/a"), None);
         renderer.secrets_were_reset = true;
-        let again = renderer.pass(&renderer.without_lost(first.record.clone()), &BTreeMap::new(), keep).unwrap();
-        assert_eq!((at("secrets/a").as_deref(), at("local/b").as_deref()), (Some("secret"), Some("the task was here")));
+        let again = renderer.pass(&renderer.remove_lost_entries(first.record.clone()), &BTreeMap::new(), keep).unwrap();
+        assert_eq!((read("secrets/a").as_deref(), read("local/b").as_deref()), (Some("secret"), Some("the task was here")));
         assert_eq!(again.record, first.record);
     }
 
@@ -370,7 +378,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let renderer = renderer(dir.path(), vec![template("{{ with nomadVar \"nomad/jobs/j\" }}{{ parseInt .k }}{{ end }}", "local/a")]);
         let pass = renderer.pass(&RenderRecord::new(), &variable_data(Some("1")), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
-        let failed = renderer.pass(&pass.record, &variable_data(Some("hush")), RenderMode::Applying).unwrap();
+        let failed = renderer.pass(&pass.record, &variable_data(Some("hush")), RenderMode::AllChanges).unwrap();
         assert!(failed.changed.is_empty() && failed.failures.len() == 1 && !failed.failures.concat().contains("hush"), "{failed:?}");
         assert!(renderer.pass(&RenderRecord::new(), &variable_data(Some("hush")), RenderMode::Start(FilePolicy::Rewrite)).is_err());
     }

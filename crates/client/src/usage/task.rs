@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allocation_is_the_sum_of_its_tasks() {
+    fn allocation_usage_is_the_sum_of_its_tasks() {
         let one = usage(&sample(0, 0, 0), &sample(1_000, 500, 4), 1_000.0);
         let total = sum(BTreeMap::from([("a".to_owned(), one.clone()), ("b".to_owned(), one)]), Timestamp(9));
         let used = &total.resource_usage;

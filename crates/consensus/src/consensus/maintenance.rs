@@ -52,7 +52,7 @@ impl Consensus {
             return true;
         }
         let is_reported = self.report().await;
-        match self.announce_address().await {
+        match self.update_own_address().await {
             Ok(()) => is_reported,
             Err(error) => {
                 tracing::info!("the membership has an old address of this server: {error}");
@@ -65,11 +65,11 @@ impl Consensus {
     pub(super) async fn raise_version(&self) -> Result<(), ProposeError> {
         // Hold the membership lock, so that no older server can be added while the version is raised.
         let _guard = self.membership_lock().lock().await;
-        let own = self.inner.address.known_version();
-        let known = if self.is_sole_voter() { own } else { self.common_version().unwrap_or(0).min(own) };
-        if known > self.view().cluster_version() {
-            self.propose_as_leader(Command::SetClusterVersion { version: known }).await?;
-            tracing::info!("the cluster runs version {known} from now on");
+        let own = self.inner.address.supported_version();
+        let version = if self.is_sole_voter() { own } else { self.common_version().unwrap_or(0).min(own) };
+        if version > self.view().cluster_version() {
+            self.propose_as_leader(Command::SetClusterVersion { version }).await?;
+            tracing::info!("the cluster runs version {version} from now on");
         }
         Ok(())
     }
@@ -77,7 +77,7 @@ impl Consensus {
     /// The highest version that every member has reported support for.
     fn common_version(&self) -> Option<u32> {
         let metrics = self.raft().metrics().borrow_watched().clone();
-        members_of(&metrics.membership_config).iter().map(|member| member.address.known_version()).min()
+        members_of(&metrics.membership_config).iter().map(|member| member.address.supported_version()).min()
     }
 
     /// Proposes this server's pending digest report if there are other voters to compare with. Returns false if a retry is needed.
@@ -99,11 +99,11 @@ impl Consensus {
     }
 
     /// Updates this server's name and address in the membership if they have changed.
-    pub(super) async fn announce_address(&self) -> Result<(), ChangeError> {
+    pub(super) async fn update_own_address(&self) -> Result<(), ChangeError> {
         let metrics = self.raft().metrics().borrow_watched().clone();
         let own = &self.inner.address;
         match server_of(&metrics.committed_membership_config, self.id()) {
-            Some(known) if known.address != *own => self.change(Change::Move { id: self.id().clone(), address: own.clone() }).await,
+            Some(recorded) if recorded.address != *own => self.change(Change::Move { id: self.id().clone(), address: own.clone() }).await,
             _ => Ok(()),
         }
     }

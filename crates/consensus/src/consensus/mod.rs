@@ -18,8 +18,8 @@ use crate::{
     leader_probe, leadership,
     log::{Log, callback_channel},
     machine::Machine,
-    network::{HandleError, handler, link::Network, peers::Peers, snapshot_receiver::SnapshotReceiver, wire::ReadIndexResponse},
-    publish::{self, Published},
+    network::{HandleError, handler, peer_client::Network, peers::Peers, snapshot_receiver::SnapshotReceiver, wire::ReadIndexResponse},
+    publish::{self, Subscriber},
     raft_types::{Metrics, Raft, WatchReceiver, position},
     stamp::Stamper,
     status,
@@ -41,7 +41,7 @@ pub struct Consensus {
 struct Inner {
     raft: Raft,
     store: LogStore,
-    published: Published,
+    published: Subscriber,
     leadership: watch::Receiver<Leadership>,
     stop: StopCell,
     stamper: Stamper,
@@ -50,7 +50,7 @@ struct Inner {
     local_reads: Coalescer<ReadIndexResponse>,
     /// Coalesces read index requests sent to the leader.
     forwarded_reads: Coalescer<ReadIndexResponse>,
-    seen: Mutex<SeenProposals>,
+    seen_proposals: Mutex<SeenProposals>,
     timings: Timings,
     address: ServerAddress,
     /// This server's latest state digest, until it has been reported through the log.
@@ -78,7 +78,7 @@ impl Consensus {
             Ok((store, snapshots))
         };
         let (store, snapshots) = executor::blocking(open).await.map_err(|_| OpenError::Runtime)??;
-        Self::open_on(config, store, snapshots).await
+        Self::open_with_stores(config, store, snapshots).await
     }
 
     /// Like [`Consensus::open`], but with stores that the caller opened, for example on a simulated disk. `config.data` is used only to
@@ -86,7 +86,7 @@ impl Consensus {
     ///
     /// # Errors
     /// Same as [`Consensus::open`]. The log is closed on failure.
-    pub async fn open_on(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
+    pub async fn open_with_stores(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
         let log = store.clone();
         let opened = Self::start(config, store, snapshots).await;
         if opened.is_err() {
@@ -96,20 +96,20 @@ impl Consensus {
     }
 
     async fn start(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
-        let raft_config = Arc::new(config.raft()?);
+        let raft_config = Arc::new(config.openraft_config()?);
         let (log, files) = (store.clone(), snapshots.clone());
         let restored = executor::blocking(move || startup::restore(&log, &files)).await.map_err(|_| OpenError::Runtime)??;
-        TooOld::check(restored.state().cluster_version(), config.known_version)?;
+        TooOld::check(restored.state().cluster_version(), config.supported_version)?;
         // Ignore a stored cluster ID until the server has data from that cluster. A snapshot counts as data even without log entries, since
         // a crash may leave nothing else.
         let has_data = store.bounds().last.is_some() || restored.last_index().is_some();
         startup::claim_log(&store, &config.id).await?;
         let stop = StopCell::new();
         let (publisher, published) = publish::channel(restored.state().clone());
-        let check = DigestCheck::new(config.id.clone(), config.check_entries);
+        let check = DigestCheck::new(config.id.clone(), config.digest_check_interval);
         let mut machine = Machine::new(restored, snapshots.clone(), publisher, stop.clone(), check);
         machine.apply = config.apply;
-        machine.known_version = config.known_version;
+        machine.supported_version = config.supported_version;
         let pending_report = machine.pending_report.subscribe();
         let log = Log::new(store.clone(), stop.clone());
         let cluster = store.cluster_id().filter(|_| has_data).map(ClusterId::from);
@@ -133,9 +133,9 @@ impl Consensus {
             in_flight: Semaphore::new(PROPOSALS_IN_FLIGHT),
             local_reads: Coalescer::default(),
             forwarded_reads: Coalescer::default(),
-            seen: Mutex::default(),
+            seen_proposals: Mutex::default(),
             timings: config.timings.clone(),
-            address: ServerAddress { version: config.known_version, ..config.address.clone() },
+            address: ServerAddress { version: config.supported_version, ..config.address.clone() },
             pending_report,
             peers,
             snapshot_receiver: SnapshotReceiver::new(snapshots),
@@ -240,7 +240,7 @@ impl Consensus {
     /// Records an address that a server reported for itself. All RPCs use it immediately, until the membership has a newer one. Call this
     /// for every such report, however it arrived. The caller must have authenticated the sender.
     pub fn learn_address(&self, id: ServerId, address: ServerAddress) {
-        self.inner.peers.learn(id, address);
+        self.inner.peers.learn_address(id, address);
     }
 
     /// Handles an RPC from another server that the transport received for `target`.
@@ -255,21 +255,21 @@ impl Consensus {
         if let Some(reason) = self.inner.stop.get() {
             return Err(HandleError::Stopped(reason));
         }
-        if self.inner.peers.is_retired() {
-            return Err(HandleError::Retired(self.id().clone()));
+        if self.inner.peers.is_suspended() {
+            return Err(HandleError::PermanentlyRemoved(self.id().clone()));
         }
         handler::reply(self, rpc, body).await
     }
 
     /// Suspends Raft on this server after a member reports that it was permanently removed. The server stops sending and handling RPCs, so
     /// that it cannot form a second cluster with other removed servers. The rest of the agent keeps running.
-    pub fn retire(&self) {
-        self.inner.peers.retire();
+    pub fn suspend_as_removed(&self) {
+        self.inner.peers.suspend_as_removed();
     }
 
-    /// Undoes [`Consensus::retire`] after the cluster reports that this server is a member again.
-    pub fn reinstate(&self) {
-        self.inner.peers.reinstate();
+    /// Undoes [`Consensus::suspend_as_removed`] after the cluster reports that this server is a member again.
+    pub fn resume_as_member(&self) {
+        self.inner.peers.resume_as_member();
     }
 
     /// Waits until this server stops and returns the reason. The agent exits on [`StopReason::Failed`].
@@ -281,7 +281,7 @@ impl Consensus {
     /// reach this one, because it learns of the transfer from the new leader.
     pub async fn step_down(&self) {
         if self.inner.stop.get().is_none() {
-            self.yield_leadership(TRANSFER_TIMEOUT).await;
+            self.try_transfer_leadership(TRANSFER_TIMEOUT).await;
         }
     }
 
@@ -342,7 +342,7 @@ impl Consensus {
     }
 
     /// The last entry in this server's log, which may not be durable yet.
-    pub(crate) fn log_end(&self) -> Option<Position> {
+    pub(crate) fn last_log_position(&self) -> Option<Position> {
         self.inner.store.bounds().last
     }
 

@@ -21,7 +21,7 @@ use crate::{
     raft_types::{ClientWriteError, Metrics, RaftError, WatchReceiver},
 };
 use floe_state::{Command, Outcome};
-use floe_store::injected::{self, Bug};
+use floe_store::fault_injection::{self, Bug};
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::PoisonError,
@@ -101,7 +101,7 @@ impl Consensus {
     pub async fn propose_within(&self, command: Command, deadline: Duration) -> Result<Proposed, ProposeError> {
         let name = command.name();
         self.check_version(&command)?;
-        let mut search = self.search(deadline);
+        let mut search = self.leader_search(deadline);
         let command = prepared(command)?;
         let _permit = self.permit(name, deadline).await?;
         loop {
@@ -129,7 +129,7 @@ impl Consensus {
     /// [`ProposeError::NotLeading`] if this server is not the leader; otherwise the same as [`Consensus::propose`].
     pub async fn propose_as_leader(&self, command: Command) -> Result<Proposed, ProposeError> {
         let (name, deadline) = (command.name(), self.timings().deadline);
-        if injected::is_on(Bug::LeaderDecisionForwarded) {
+        if fault_injection::is_on(Bug::LeaderDecisionForwarded) {
             return self.propose_within(command, deadline).await;
         }
         self.check_version(&command)?;
@@ -214,7 +214,7 @@ impl Consensus {
                 None => ProposeError::Timeout { command: name, after: deadline },
             }),
             Ok(Ok(written)) => Attempt::Done(Proposed::new(written.log_id.index, written.data)),
-            Ok(Err(RaftError::Fatal(_))) if injected::is_on(Bug::InterruptedIsRefused) => {
+            Ok(Err(RaftError::Fatal(_))) if fault_injection::is_on(Bug::InterruptedReportedAsRejected) => {
                 Attempt::Failed(ProposeError::Stopped { command: name, reason: self.stop_reason() })
             }
             // The outcome is unknown, because openraft does not report whether it accepted the command before it stopped.
@@ -253,7 +253,7 @@ impl Consensus {
             Ok(ProposeResponse::Overloaded) => {
                 Attempt::Failed(ProposeError::Overloaded { command: name, limit: PROPOSALS_IN_FLIGHT, after: deadline })
             }
-            Ok(ProposeResponse::Unknown) | Err(CallError::Unknown(_)) if injected::is_on(Bug::ForwardRepeatedInDoubt) => {
+            Ok(ProposeResponse::Unknown) | Err(CallError::Unknown(_)) if fault_injection::is_on(Bug::ForwardRetriedAfterUnknownOutcome) => {
                 Attempt::NotAppended
             }
             Ok(ProposeResponse::Unknown) | Err(CallError::Unknown(_)) => unknown(),
@@ -281,8 +281,8 @@ impl Consensus {
         let deadline = Duration::from_millis(proposal.within_ms);
         let end = deadline_in(deadline);
         let Ok(Ok(_permit)) = timeout_at(end, self.inner.in_flight.acquire()).await else { return Ok(ProposeResponse::Overloaded) };
-        let is_first = self.inner.seen.lock().unwrap_or_else(PoisonError::into_inner).is_new(proposal.id);
-        if !is_first && !injected::is_on(Bug::DuplicateProposalTaken) {
+        let is_first = self.inner.seen_proposals.lock().unwrap_or_else(PoisonError::into_inner).is_new(proposal.id);
+        if !is_first && !fault_injection::is_on(Bug::DuplicateProposalApplied) {
             return Ok(ProposeResponse::Unknown);
         }
         Ok(match self.write_local(&command, end, deadline).await {

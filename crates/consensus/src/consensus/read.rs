@@ -10,7 +10,7 @@ use crate::{
     raft_types::{ReadPolicy, WatchReceiver, position},
 };
 use floe_state::State;
-use floe_store::injected::{self, Bug};
+use floe_store::fault_injection::{self, Bug};
 use tokio::time::{timeout, timeout_at};
 
 const ACTION: &str = "linearizable read";
@@ -24,22 +24,22 @@ impl Consensus {
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let after = self.timings().deadline;
         let timed_out = || ReadError::Timeout { action: ACTION, after };
-        let mut search = self.search(after);
+        let mut search = self.leader_search(after);
         loop {
             if let Some(reason) = self.stop().get() {
                 return Err(ReadError::Stopped { action: ACTION, reason });
             }
-            if self.has_all_writes() {
+            if self.can_skip_read_index() {
                 return Ok(self.view());
             }
             let index = match search.leader(self) {
                 Leader::Local => timeout_at(search.end(), self.local_read_index()).await.map_err(|_| timed_out())?,
-                Leader::Remote(_) if injected::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
+                Leader::Remote(_) if fault_injection::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
                 Leader::Remote(leader) => timeout_at(search.end(), self.remote_read_index(leader)).await.map_err(|_| timed_out())?,
                 Leader::Unknown => None,
             };
             match index {
-                Some(index) => return self.view_at(index, &search).await,
+                Some(index) => return self.wait_for_view(index, &search).await,
                 None if search.wait(self).await => {}
                 None => return Err(ReadError::Unavailable { action: ACTION, advice: self.advice() }),
             }
@@ -48,7 +48,7 @@ impl Consensus {
 
     /// Whether this server is the confirmed leader and only member of its cluster. Such a server acknowledges and exposes a write only
     /// after publishing it in the local state, so that state is always current.
-    fn has_all_writes(&self) -> bool {
+    fn can_skip_read_index(&self) -> bool {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
         // Require a committed membership: until the removal of the last other server is committed, the old majority still applies.
         let is_committed = || {
@@ -62,7 +62,7 @@ impl Consensus {
         crate::leadership::is_sole_member(&metrics) && is_confirmed() && is_committed()
     }
 
-    async fn view_at(&self, index: u64, search: &LeaderSearch) -> Result<State, ReadError> {
+    async fn wait_for_view(&self, index: u64, search: &LeaderSearch) -> Result<State, ReadError> {
         match self.wait_applied(index, search.end()).await {
             Some(true) => Ok(self.view()),
             Some(false) => Err(ReadError::Timeout { action: ACTION, after: self.timings().deadline }),
@@ -73,7 +73,7 @@ impl Consensus {
     /// Confirms the read index with a quorum. Returns `None` if this server is not the leader or has stopped. Local and forwarded reads
     /// share the same confirmation round.
     async fn local_read_index(&self) -> ReadIndexResponse {
-        if injected::is_on(Bug::MissingReadIndex) {
+        if fault_injection::is_on(Bug::MissingReadIndex) {
             return Some(self.view().log_index());
         }
         let raft = self.raft().clone();

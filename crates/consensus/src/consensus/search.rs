@@ -19,9 +19,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
 /// Upper bound for any wait, including unbounded ones.
 const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The instant `span` from now.
-pub(crate) fn deadline_in(span: Duration) -> Instant {
-    Instant::now() + span.min(MAX_WAIT)
+/// The instant `duration` from now.
+pub(crate) fn deadline_in(duration: Duration) -> Instant {
+    Instant::now() + duration.min(MAX_WAIT)
 }
 
 /// Destination of a request that only the leader can handle.
@@ -64,7 +64,7 @@ impl LeaderSearch {
     }
 
     /// Restarts the retry period. Called after a leadership transfer.
-    pub(crate) fn renew(&mut self, server: &Consensus) {
+    pub(crate) fn reset_retry_period(&mut self, server: &Consensus) {
         self.retry_until = self.end.min(deadline_in(server.timings().leader_wait));
     }
 
@@ -82,7 +82,7 @@ impl LeaderSearch {
 impl Consensus {
     /// Starts a leader search. Time already spent without a leader is deducted from the retry period, so requests fail fast once quorum is
     /// lost.
-    pub(crate) fn search(&self, deadline: Duration) -> LeaderSearch {
+    pub(crate) fn leader_search(&self, deadline: Duration) -> LeaderSearch {
         let retry_until = self.timings().leader_wait.saturating_sub(self.last_contact());
         let retry_until = deadline_in(deadline.min(retry_until));
         LeaderSearch { end: deadline_in(deadline), retry_until, seen: Leadership::default(), backoff: INITIAL_BACKOFF }
@@ -168,7 +168,7 @@ impl Consensus {
         let unreachable: Vec<&Server> = voters.iter().filter(|voter| !self.peers().is_reachable(&voter.id, contact_timeout)).collect();
         let advice = quorum_advice(&unreachable, voters.len());
         match self.peers().diagnosis() {
-            Some(trouble) => format!("{advice}. {trouble}"),
+            Some(diagnosis) => format!("{advice}. {diagnosis}"),
             None => advice,
         }
     }
@@ -186,16 +186,16 @@ async fn wait_for_change(mut leadership: watch::Receiver<Leadership>, seen: &Lea
 /// Builds the advice for a "no leader" error. Names the unreachable servers if the remaining voters lack a quorum.
 fn quorum_advice(unreachable: &[&Server], voters: usize) -> String {
     let needed = voters / 2 + 1;
-    let here = voters.saturating_sub(unreachable.len());
-    if here >= needed {
+    let reachable = voters.saturating_sub(unreachable.len());
+    if reachable >= needed {
         return "a quorum is reachable, so wait for the election to finish and try again".to_owned();
     }
     let names: Vec<String> = unreachable.iter().map(|server| format!("{} ({})", server.address.name, server.address.rpc)).collect();
-    let are = if here == 1 { "is" } else { "are" };
+    let are = if reachable == 1 { "is" } else { "are" };
     let (servers, do_not, run) =
         if names.len() == 1 { ("server", "does not", "it is running and") } else { ("servers", "do not", "they are running and") };
     format!(
-        "{servers} {} {do_not} respond; {here} of {voters} {are} reachable, {needed} are needed for quorum; check that {run} reachable",
+        "{servers} {} {do_not} respond; {reachable} of {voters} {are} reachable, {needed} are needed for quorum; check that {run} reachable",
         names.join(", ")
     )
 }

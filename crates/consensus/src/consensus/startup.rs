@@ -4,7 +4,7 @@ use super::Consensus;
 use crate::{
     ClusterId, Config, OpenError, ServerAddress, ServerId, executor,
     log::callback_channel,
-    machine::Restored,
+    machine::LoadedSnapshot,
     raft_types::{Metrics, WatchReceiver},
 };
 use floe_store::{LogStore, SnapshotStore};
@@ -18,7 +18,7 @@ impl Consensus {
         let stopped = |_| OpenError::Stopped(self.stop_reason());
         let is_new = !raft.is_initialized().await.map_err(stopped)?;
         match config.initial_voters() {
-            Ok(Some(voters)) if is_new => self.bootstrap(voters, config.timings.recovery).await?,
+            Ok(Some(voters)) if is_new => self.bootstrap(voters, config.timings.startup).await?,
             Err(error) if is_new => return Err(error),
             _ => {
                 self.ensure_cluster_id().await?;
@@ -30,17 +30,17 @@ impl Consensus {
         }
         self.peers().set_membership(raft.metrics().borrow_watched().membership_config.membership());
         if self.is_sole_voter() {
-            self.wait_until_leader(config.timings.recovery).await?;
+            self.wait_until_leader(config.timings.startup).await?;
             self.raise_version().await.map_err(|e| OpenError::Bootstrap(Box::new(e)))?;
-            self.announce_address().await.map_err(|e| OpenError::Announce(Box::new(e)))?;
-            self.purge_pre_recovery_log(config.timings.recovery).await?;
+            self.update_own_address().await.map_err(|e| OpenError::Announce(Box::new(e)))?;
+            self.purge_pre_recovery_log(config.timings.startup).await?;
         }
         self.track_task(executor::spawn(self.clone().run_maintenance()));
         Ok(())
     }
 
     /// Writes the initial membership entry of a new cluster.
-    async fn bootstrap(&self, voters: &BTreeMap<ServerId, ServerAddress>, limit: Duration) -> Result<(), OpenError> {
+    async fn bootstrap(&self, voters: &BTreeMap<ServerId, ServerAddress>, max_wait: Duration) -> Result<(), OpenError> {
         self.save_cluster_id(ClusterId::from_servers(voters.keys())).await.map_err(OpenError::Stopped)?;
         // Record version 0 (not reported) if there are several voters. All initial servers must write an identical entry, and none knows
         // the others' versions.
@@ -55,8 +55,8 @@ impl Consensus {
             .map_err(|_| OpenError::Stopped(self.stop_reason()))?;
         // Wait for the new membership to appear in openraft's metrics, which are updated slightly later.
         let is_member = |m: &Metrics| m.membership_config.membership().get_node(self.id()).is_some();
-        let result = self.raft().wait(Some(limit)).metrics(is_member, "the first entry").await;
-        result.map(drop).map_err(|_| OpenError::NotReady(limit))
+        let result = self.raft().wait(Some(max_wait)).metrics(is_member, "the first entry").await;
+        result.map(drop).map_err(|_| OpenError::NotReady(max_wait))
     }
 
     /// Assigns a cluster ID to a single-server log written before cluster IDs existed, derived as for a new cluster. Skips a log without
@@ -73,36 +73,36 @@ impl Consensus {
     /// old cluster's memberships. A server that rejoins under its old ID and replays them would briefly consider itself a voter. The server
     /// that bootstrapped the old cluster would even consider itself the sole voter and could elect itself. If a crash interrupts the purge,
     /// the next start finishes it.
-    async fn purge_pre_recovery_log(&self, limit: Duration) -> Result<(), OpenError> {
+    async fn purge_pre_recovery_log(&self, max_wait: Duration) -> Result<(), OpenError> {
         let store = &self.inner.store;
         let Some(boundary) = store.switch_point().filter(|boundary| store.bounds().purged < Some(*boundary)) else { return Ok(()) };
         let raft = self.raft();
         let stopped = |_| OpenError::Stopped(self.stop_reason());
-        let timed_out = |_| OpenError::NotReady(limit);
+        let timed_out = |_| OpenError::NotReady(max_wait);
         raft.trigger().snapshot().await.map_err(stopped)?;
         let is_snapshotted = |m: &Metrics| m.snapshot.as_ref().is_some_and(|id| id.index() >= boundary.index);
-        raft.wait(Some(limit)).metrics(is_snapshotted, "the snapshot").await.map_err(timed_out)?;
+        raft.wait(Some(max_wait)).metrics(is_snapshotted, "the snapshot").await.map_err(timed_out)?;
         raft.trigger().purge_log(boundary.index).await.map_err(stopped)?;
         let is_purged = |m: &Metrics| m.purged.as_ref().is_some_and(|id| id.index() >= boundary.index);
-        raft.wait(Some(limit)).metrics(is_purged, "the pre-recovery log to be purged").await.map(drop).map_err(timed_out)
+        raft.wait(Some(max_wait)).metrics(is_purged, "the pre-recovery log to be purged").await.map(drop).map_err(timed_out)
     }
 
     /// Waits until this server is the leader and has applied its whole log.
-    async fn wait_until_leader(&self, limit: Duration) -> Result<(), OpenError> {
+    async fn wait_until_leader(&self, max_wait: Duration) -> Result<(), OpenError> {
         let mut leadership = self.leadership();
         let elected = async { leadership.wait_for(|l| l.is_leader).await.map(|_| ()) };
         let elected = tokio::select! {
             biased;
             reason = self.stopped() => return Err(OpenError::Stopped(reason)),
-            elected = timeout(limit, elected) => elected.map_err(|_| OpenError::NotReady(limit))?,
+            elected = timeout(max_wait, elected) => elected.map_err(|_| OpenError::NotReady(max_wait))?,
         };
         elected.map_err(|_| OpenError::Stopped(self.stop_reason()))
     }
 }
 
 /// Loads the newest intact snapshot and checks that the log continues it without a gap. Blocks.
-pub(crate) fn restore(store: &LogStore, snapshots: &SnapshotStore) -> Result<Restored, OpenError> {
-    let restored = Restored::load(snapshots)?;
+pub(crate) fn restore(store: &LogStore, snapshots: &SnapshotStore) -> Result<LoadedSnapshot, OpenError> {
+    let restored = LoadedSnapshot::load(snapshots)?;
     let purged = store.bounds().purged.map(|p| p.index);
     if purged > restored.last_index() {
         let snapshot = restored.last_index().unwrap_or(0);
@@ -114,8 +114,8 @@ pub(crate) fn restore(store: &LogStore, snapshots: &SnapshotStore) -> Result<Res
 /// Verifies that the log belongs to this server, or stores the server's ID in a new log.
 pub(super) async fn claim_log(store: &LogStore, own: &ServerId) -> Result<(), OpenError> {
     match store.server_id() {
-        Some(kept) if kept == own.as_str() => Ok(()),
-        Some(kept) => Err(OpenError::OtherServer { kept: kept.into(), own: own.clone() }),
+        Some(stored) if stored == own.as_str() => Ok(()),
+        Some(stored) => Err(OpenError::OtherServer { kept: stored.into(), own: own.clone() }),
         None => {
             let (done, receiver) = callback_channel();
             store.save_server_id(own.as_str().to_owned(), done).await?;

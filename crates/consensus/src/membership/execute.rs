@@ -12,7 +12,7 @@ use crate::{
         StoredMembership, TypeConfig, WatchReceiver,
     },
 };
-use floe_store::injected::{self, Bug};
+use floe_store::fault_injection::{self, Bug};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -46,7 +46,7 @@ impl Consensus {
     /// Executes a change if this server is the leader.
     pub(super) async fn execute_change(&self, change: &Change, end: Instant) -> ChangeResponse {
         let lock = timeout_at(end, self.membership_lock().lock()).await;
-        let Ok(_guard) = lock.map(|lock| (!injected::is_on(Bug::ChangeUsesStaleMembership)).then_some(lock)) else {
+        let Ok(_guard) = lock.map(|lock| (!fault_injection::is_on(Bug::ChangeUsesStaleMembership)).then_some(lock)) else {
             return ChangeResponse::Failed(ChangeError::Busy { change: change.to_string() });
         };
         match self.plan_change(change, end).await {
@@ -95,7 +95,7 @@ impl Consensus {
                 _ => Ok(()),
             },
             Plan::Promote(id) => self.edit_membership(|next| next.voters.extend([id.clone()]), end).await,
-            Plan::DemoteAndRemove(id) if injected::is_on(Bug::TwoVotersLeaveAtOnce) => self.remove_two_voters(&id, end).await,
+            Plan::DemoteAndRemove(id) if fault_injection::is_on(Bug::TwoVotersLeaveAtOnce) => self.remove_two_voters(&id, end).await,
             Plan::DemoteAndRemove(id) => match self.edit_membership(|next| next.voters.retain(|voter| *voter != id), end).await {
                 Ok(()) => self.remove_learner(&id, end).await,
                 failed => failed,
@@ -130,7 +130,7 @@ impl Consensus {
                 .edit_membership(
                     |next| {
                         next.nodes.extend([(id.clone(), address.clone())]);
-                        if injected::is_on(Bug::LearnerIsVoter) {
+                        if fault_injection::is_on(Bug::LearnerIsVoter) {
                             next.voters.insert(id.clone());
                         }
                     },
@@ -164,7 +164,7 @@ impl Consensus {
 
     /// Updates voters and members in one entry. At most one voter may change.
     async fn edit_membership(&self, edit: impl Fn(&mut NextMembership), end: Instant) -> Result<(), StepError> {
-        let old = injected::is_on(Bug::ChangeUsesStaleMembership).then(|| self.effective_membership());
+        let old = fault_injection::is_on(Bug::ChangeUsesStaleMembership).then(|| self.effective_membership());
         self.write_with_retry(end, || async {
             let current = old.clone().unwrap_or_else(|| self.effective_membership());
             let nodes = current.nodes().map(|(id, address)| (id.clone(), address.clone())).collect();

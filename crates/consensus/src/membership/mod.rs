@@ -90,7 +90,7 @@ impl Consensus {
 
     /// Executes a change on the leader within the configured deadline.
     pub(crate) async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        let mut search = self.search(self.timings().deadline);
+        let mut search = self.leader_search(self.timings().deadline);
         loop {
             if let Some(reason) = self.stop().get() {
                 return Err(ChangeError::Stopped { change: change.to_string(), reason: reason.to_string() });
@@ -103,7 +103,7 @@ impl Consensus {
             match response {
                 ChangeResponse::Done => return Ok(()),
                 ChangeResponse::Failed(error) => return Err(error),
-                ChangeResponse::HandedOver => search.renew(self),
+                ChangeResponse::HandedOver => search.reset_retry_period(self),
                 ChangeResponse::NotLeader if search.wait(self).await => {}
                 ChangeResponse::NotLeader => return Err(ChangeError::NoLeader { change: change.to_string(), advice: self.advice() }),
             }
@@ -131,7 +131,7 @@ impl Consensus {
     }
 
     /// If this server is the leader, tries to transfer leadership to another voter within the given time.
-    pub(crate) async fn yield_leadership(&self, within: Duration) {
+    pub(crate) async fn try_transfer_leadership(&self, within: Duration) {
         let has_other_voters = self.raft().voter_ids().any(|id| id != *self.id());
         if has_other_voters && let ChangeResponse::Failed(error) = self.execute_change(&Change::Transfer(None), deadline_in(within)).await {
             tracing::warn!("failed to transfer leadership; the other servers must hold an election: {error}");

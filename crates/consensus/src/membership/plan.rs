@@ -2,7 +2,7 @@
 
 use super::{ChangeError, Member};
 use crate::{ServerId, config::MAX_PROMOTE_LAG, network::wire::Change};
-use floe_store::injected::{self, Bug};
+use floe_store::fault_injection::{self, Bug};
 use std::collections::BTreeMap;
 
 /// The leader's view of a member.
@@ -69,7 +69,7 @@ impl Planner {
     /// Rejects a server that does not support the cluster version, since it would stop at the next command.
     fn check_version(&self, change: &Change) -> Result<(), ChangeError> {
         let (Change::AddLearner { address, .. } | Change::Move { address, .. }) = change else { return Ok(()) };
-        let (supported, cluster) = (address.known_version(), self.cluster_version);
+        let (supported, cluster) = (address.supported_version(), self.cluster_version);
         if supported < cluster { Err(ChangeError::TooOld { change: change.to_string(), known: supported, cluster }) } else { Ok(()) }
     }
 
@@ -82,7 +82,7 @@ impl Planner {
         if state.member.is_voter {
             return Ok(Plan::Nothing);
         }
-        if injected::is_on(Bug::PromotionUnchecked) {
+        if fault_injection::is_on(Bug::PromotionUnchecked) {
             return Ok(Plan::Promote(id.clone()));
         }
         if !state.is_reachable {
@@ -123,7 +123,9 @@ impl Planner {
         match others.first() {
             None => Err(ChangeError::LastVoter { change: change.to_string() }),
             Some(first) if !first.is_reachable => Err(self.unreachable_error(change, first)),
-            Some(_) => Ok(Plan::Transfer(others.iter().filter(|k| k.is_reachable).map(|k| k.member.id.clone()).collect())),
+            Some(_) => Ok(Plan::Transfer(
+                others.iter().filter(|candidate| candidate.is_reachable).map(|candidate| candidate.member.id.clone()).collect(),
+            )),
         }
     }
 
@@ -138,12 +140,18 @@ impl Planner {
     /// Fails unless a majority of `voters` is reachable.
     fn check_quorum(&self, change: &Change, voters: Vec<&MemberState>) -> Result<(), ChangeError> {
         let needed = voters.len() / 2 + 1;
-        let silent: Vec<String> = voters.iter().filter(|state| !state.is_reachable).map(|state| name(state)).collect();
-        let here = voters.len() - silent.len();
-        if here >= needed {
+        let unreachable: Vec<String> = voters.iter().filter(|state| !state.is_reachable).map(|state| name(state)).collect();
+        let reachable = voters.len() - unreachable.len();
+        if reachable >= needed {
             return Ok(());
         }
-        Err(ChangeError::NoQuorum { change: change.to_string(), voters: voters.len(), here, needed, silent: silent.join(", ") })
+        Err(ChangeError::NoQuorum {
+            change: change.to_string(),
+            voters: voters.len(),
+            here: reachable,
+            needed,
+            silent: unreachable.join(", "),
+        })
     }
 }
 

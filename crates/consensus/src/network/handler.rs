@@ -10,7 +10,7 @@ use crate::{
 };
 use floe_store::{
     Position,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -19,7 +19,7 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
     let stopped = || HandleError::Stopped(server.stop_reason());
     match rpc {
         Rpc::Append => {
-            let call: IncomingCall<AppendRequest> = admit(server, rpc, body).await?;
+            let call: IncomingCall<AppendRequest> = decode_and_validate(server, rpc, body).await?;
             let reply = server.raft().append_entries(call.request).await.map_err(|_| stopped())?;
             if !matches!(reply, AppendResponse::HigherVote(_)) {
                 server.peers().record_leader_contact();
@@ -27,8 +27,8 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             encode_response(rpc, Response::Done(reply))
         }
         Rpc::Vote | Rpc::PreVote => {
-            let mut call: IncomingCall<VoteRequest> = admit(server, rpc, body).await?;
-            if injected::is_on(Bug::ShortLogGetsVotes) {
+            let mut call: IncomingCall<VoteRequest> = decode_and_validate(server, rpc, body).await?;
+            if fault_injection::is_on(Bug::ShortLogGetsVotes) {
                 call.request.last_log_id = Some(log_id(Position { term: u64::MAX, index: u64::MAX }));
             }
             if is_removed_candidate(server, &call.from, call.request.last_log_id.as_ref()) {
@@ -39,25 +39,25 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             encode_response(rpc, Response::Done(reply.map_err(|_| stopped())?))
         }
         Rpc::TransferLeader => {
-            let call: IncomingCall<TransferRequest> = admit(server, rpc, body).await?;
-            catch_up(server, &call.request).await;
+            let call: IncomingCall<TransferRequest> = decode_and_validate(server, rpc, body).await?;
+            wait_for_leader_entries(server, &call.request).await;
             encode_response(rpc, Response::Done(server.raft().handle_transfer_leader(call.request).await.map_err(|_| stopped())?))
         }
         Rpc::Snapshot => {
-            let call: IncomingCall<Chunk> = admit(server, rpc, body).await?;
+            let call: IncomingCall<Chunk> = decode_and_validate(server, rpc, body).await?;
             encode_response(rpc, Response::Done(server.snapshot_receiver().receive(server.raft(), call.request).await))
         }
         Rpc::Candidacy => {
-            let call: IncomingCall<Candidacy> = admit(server, rpc, body).await?;
+            let call: IncomingCall<Candidacy> = decode_and_validate(server, rpc, body).await?;
             encode_response(rpc, Response::Done(leader_probe::handle_candidacy(server, &call.request).await))
         }
         Rpc::Leads => {
-            let _call: IncomingCall<()> = admit(server, rpc, body).await?;
+            let _call: IncomingCall<()> = decode_and_validate(server, rpc, body).await?;
             encode_response(rpc, Response::Done(server.leader_term()))
         }
         Rpc::Propose | Rpc::ReadIndex | Rpc::Change => handle_forwarded(server, rpc, body).await,
         Rpc::Removed => {
-            let call: IncomingCall<RemovalNotice> = admit(server, rpc, body).await?;
+            let call: IncomingCall<RemovalNotice> = decode_and_validate(server, rpc, body).await?;
             tracing::info!(leader = %call.request.leader, "the leader reports that this server was removed");
             server.peers().set_removed();
             encode_response(rpc, Response::Done(()))
@@ -67,7 +67,7 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
 
 /// Waits for the entries that the leader had written when it transferred leadership to this server. They arrive in separate RPCs, which the
 /// transfer request may overtake. openraft would then ignore the request, leaving no leader until an election timeout.
-async fn catch_up(server: &Consensus, request: &TransferRequest) {
+async fn wait_for_leader_entries(server: &Consensus, request: &TransferRequest) {
     let Some(last) = request.last_log_id().filter(|_| request.to_node_id() == server.id()) else { return };
     let within = server.timings().election_min;
     if server.raft().wait(Some(within)).log_index_at_least(Some(last.index), "the last entries").await.is_err() {
@@ -79,7 +79,7 @@ async fn catch_up(server: &Consensus, request: &TransferRequest) {
 async fn handle_forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>, HandleError> {
     match rpc {
         Rpc::Propose => {
-            let call: IncomingCall<Proposal> = admit(server, rpc, body).await?;
+            let call: IncomingCall<Proposal> = decode_and_validate(server, rpc, body).await?;
             if is_non_member(server, &call.from) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
@@ -87,14 +87,14 @@ async fn handle_forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             encode_response(rpc, Response::Done(response.map_err(|e| HandleError::Malformed { rpc, source: Box::new(e) })?))
         }
         Rpc::Change => {
-            let call: IncomingCall<ChangeRequest> = admit(server, rpc, body).await?;
+            let call: IncomingCall<ChangeRequest> = decode_and_validate(server, rpc, body).await?;
             if is_non_member(server, &call.from) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
             encode_response(rpc, Response::Done(server.handle_change(call.request).await))
         }
         _ => {
-            let call: IncomingCall<()> = admit(server, rpc, body).await?;
+            let call: IncomingCall<()> = decode_and_validate(server, rpc, body).await?;
             if is_non_member(server, &call.from) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
@@ -104,7 +104,7 @@ async fn handle_forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
 }
 
 /// Decodes and validates an RPC. A server without a cluster joins the one that sends it entries or a snapshot.
-async fn admit<Q: DeserializeOwned>(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<IncomingCall<Q>, HandleError> {
+async fn decode_and_validate<Q: DeserializeOwned>(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<IncomingCall<Q>, HandleError> {
     let call: IncomingCall<Q> = codec::decode("call", body).map_err(|e| HandleError::Malformed { rpc, source: Box::new(e) })?;
     match (server.peers().cluster(), &call.cluster) {
         (Some(own), Some(theirs)) if own == theirs => Ok(call),
@@ -112,10 +112,10 @@ async fn admit<Q: DeserializeOwned>(server: &Consensus, rpc: Rpc, body: &[u8]) -
             let theirs = theirs.as_ref().map_or_else(|| "(none)".to_owned(), ToString::to_string);
             Err(HandleError::ForeignCluster { from: call.from, theirs, own: own.clone() })
         }
-        (None, _) if call.to_voter && !injected::is_on(Bug::LostLogVotes) => {
-            let lost = HandleError::LostLog { own: server.id().clone() };
-            tracing::error!("{lost}");
-            Err(lost)
+        (None, _) if call.to_voter && !fault_injection::is_on(Bug::LostLogVotes) => {
+            let error = HandleError::LostLog { own: server.id().clone() };
+            tracing::error!("{error}");
+            Err(error)
         }
         (None, Some(theirs)) if matches!(rpc, Rpc::Append | Rpc::Snapshot) => {
             server.save_cluster_id(theirs.clone()).await.map_err(HandleError::Stopped)?;

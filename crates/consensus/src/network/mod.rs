@@ -12,7 +12,7 @@
 //! each direction. Each RPC names its cluster and sender. RPCs from another cluster or for another server are rejected.
 
 pub(crate) mod handler;
-pub(crate) mod link;
+pub(crate) mod peer_client;
 pub(crate) mod peers;
 pub(crate) mod snapshot_receiver;
 mod snapshot_sender;
@@ -190,7 +190,7 @@ pub enum HandleError {
     },
     /// This server was permanently removed from its cluster.
     #[error("handle Raft RPC: server {0} was permanently removed from its cluster")]
-    Retired(ServerId),
+    PermanentlyRemoved(ServerId),
     /// This server has stopped.
     #[error("handle Raft RPC: {0}")]
     Stopped(StopReason),

@@ -1,8 +1,8 @@
 //! Peer addresses and reachability. Every outgoing RPC goes through [`Peers::call`].
 //!
-//! An address in the membership can be stale, so an address that a server reported for itself ([`Peers::learn`]) takes precedence until the
-//! membership has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat, and a server
-//! without a leader requests votes from all of them.
+//! An address in the membership can be stale, so an address that a server reported for itself ([`Peers::learn_address`]) takes precedence
+//! until the membership has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat,
+//! and a server without a leader requests votes from all of them.
 
 use super::{Delivery, Rpc, Transport, wire};
 use crate::{ClusterId, Server, ServerAddress, ServerId, codec, raft_types::Membership};
@@ -55,13 +55,13 @@ pub(crate) struct Peers {
     transport: Arc<dyn Transport>,
     cluster: OnceLock<ClusterId>,
     book: Mutex<BTreeMap<ServerId, Peer>>,
-    opened: Instant,
+    opened_at: Instant,
     /// Time of the last contact with a leader.
     leader_contact: watch::Sender<Option<Instant>>,
     is_removed: AtomicBool,
-    is_muted: AtomicBool,
+    is_replication_paused: AtomicBool,
     /// This server was permanently removed from its cluster, so it neither sends nor handles RPCs.
-    is_retired: AtomicBool,
+    is_suspended: AtomicBool,
     /// Limits outgoing snapshot transfers to one at a time.
     pub(super) snapshot_permit: Semaphore,
 }
@@ -78,11 +78,11 @@ impl Peers {
             transport,
             cluster: cluster.map_or_else(OnceLock::new, OnceLock::from),
             book: Mutex::default(),
-            opened: Instant::now(),
+            opened_at: Instant::now(),
             leader_contact: watch::Sender::default(),
             is_removed: AtomicBool::new(false),
-            is_muted: AtomicBool::new(false),
-            is_retired: AtomicBool::new(false),
+            is_replication_paused: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
             snapshot_permit: Semaphore::new(1),
         }
     }
@@ -104,7 +104,7 @@ impl Peers {
     }
 
     /// Records an address that a server reported for itself.
-    pub(crate) fn learn(&self, id: ServerId, address: ServerAddress) {
+    pub(crate) fn learn_address(&self, id: ServerId, address: ServerAddress) {
         self.book().entry(id).or_default().learned = Some(address);
     }
 
@@ -165,7 +165,7 @@ impl Peers {
 
     /// Time since the last contact with a leader, or since startup if there was none.
     pub(crate) fn time_without_leader(&self) -> Duration {
-        self.since_leader_contact().unwrap_or_else(|| self.opened.elapsed())
+        self.since_leader_contact().unwrap_or_else(|| self.opened_at.elapsed())
     }
 
     /// Records an authoritative report that this server was removed.
@@ -179,29 +179,29 @@ impl Peers {
         self.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Marks this server as permanently removed. It neither sends nor handles RPCs until [`Peers::reinstate`] is called.
-    pub(crate) fn retire(&self) {
+    /// Marks this server as permanently removed. It neither sends nor handles RPCs until [`Peers::resume_as_member`] is called.
+    pub(crate) fn suspend_as_removed(&self) {
         self.set_removed();
-        self.is_retired.store(true, Ordering::Relaxed);
+        self.is_suspended.store(true, Ordering::Relaxed);
     }
 
     /// Resumes RPCs after the cluster has readmitted this server.
-    pub(crate) fn reinstate(&self) {
-        self.is_retired.store(false, Ordering::Relaxed);
+    pub(crate) fn resume_as_member(&self) {
+        self.is_suspended.store(false, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_retired(&self) -> bool {
-        self.is_retired.load(Ordering::Relaxed)
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
     }
 
     /// Sets whether this server, as a leader without a quorum, stops sending entries and snapshots.
-    pub(crate) fn set_muted(&self, is_muted: bool) {
-        self.is_muted.store(is_muted, Ordering::Relaxed);
+    pub(crate) fn set_replication_paused(&self, is_paused: bool) {
+        self.is_replication_paused.store(is_paused, Ordering::Relaxed);
     }
 
-    /// See [`Peers::set_muted`].
-    pub(crate) fn is_muted(&self) -> bool {
-        self.is_muted.load(Ordering::Relaxed)
+    /// See [`Peers::set_replication_paused`].
+    pub(crate) fn is_replication_paused(&self) -> bool {
+        self.is_replication_paused.load(Ordering::Relaxed)
     }
 
     /// Sends an RPC and waits for the response until the deadline.
@@ -212,7 +212,7 @@ impl Peers {
         request: &Q,
         deadline: Duration,
     ) -> Result<A, CallError> {
-        if self.is_retired() {
+        if self.is_suspended() {
             return Err(CallError::Removed);
         }
         let to_voter = self.book().get(&target.id).is_some_and(|peer| peer.is_voter);

@@ -89,9 +89,9 @@ fn append_chunk(partial: &mut Option<Partial>, chunk: Chunk) -> Result<Option<Ve
     let Some(current) = partial.as_mut().filter(|p| p.transfer == chunk.transfer && p.total == chunk.total) else {
         return Err("this chunk belongs to an unknown or superseded snapshot transfer".to_owned());
     };
-    let have = current.bytes.len() as u64;
-    if chunk.offset != have || have.saturating_add(chunk.bytes.len() as u64) > current.total {
-        return Err(format!("a chunk at offset {} does not follow the {have} of {} bytes received", chunk.offset, current.total));
+    let received = current.bytes.len() as u64;
+    if chunk.offset != received || received.saturating_add(chunk.bytes.len() as u64) > current.total {
+        return Err(format!("a chunk at offset {} does not follow the {received} of {} bytes received", chunk.offset, current.total));
     }
     current.bytes.extend_from_slice(&chunk.bytes);
     current.last_chunk_at = Instant::now();

@@ -13,10 +13,10 @@ pub(super) fn config(dir: &std::path::Path) -> Config {
     Config::single("one".to_owned().into(), DataDir::open(dir).unwrap(), ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned()))
 }
 
-pub(super) async fn single(dir: &tempfile::TempDir) -> Consensus {
+pub(super) async fn open_single_server(dir: &tempfile::TempDir) -> Consensus {
     Consensus::open(config(dir.path())).await.unwrap()
 }
 
-pub(super) fn register(id: &str) -> Command {
+pub(super) fn register_node(id: &str) -> Command {
     Command::RegisterNode { node: Box::new(Node { id: id.into(), name: id.to_owned(), ..Node::default() }) }
 }

@@ -1,11 +1,11 @@
 //! An entry that panics has no visible effects, blocks all later entries, and is reported as the stop reason.
 
-use super::register;
+use super::register_node;
 use crate::{
     StopReason, codec,
-    divergence::{CHECK_ENTRIES, DigestCheck},
+    divergence::{DIGEST_CHECK_INTERVAL, DigestCheck},
     encoded_command::{EncodedCommand, PreparedCommand},
-    machine::{Machine, Restored},
+    machine::{LoadedSnapshot, Machine},
     publish,
     raft_types::{Entry, Payload, RaftSnapshotBuilder, RaftStateMachine, log_id},
     stop::StopCell,
@@ -19,7 +19,7 @@ use futures::stream;
 use std::sync::Arc;
 
 fn entry(index: u64, id: &str) -> Entry {
-    let command = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(register(id)).unwrap()).unwrap();
+    let command = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(register_node(id)).unwrap()).unwrap();
     Entry { log_id: log_id(Position { term: 1, index }), payload: Payload::Normal(command) }
 }
 
@@ -29,11 +29,11 @@ async fn panic_in_apply_stops_the_server_and_publishes_nothing() {
     let stop = StopCell::new();
     let (publisher, published) = publish::channel(State::default());
     let mut machine = Machine::new(
-        Restored::load(&snapshots).unwrap(),
+        LoadedSnapshot::load(&snapshots).unwrap(),
         snapshots,
         publisher,
         stop.clone(),
-        DigestCheck::new("one".to_owned().into(), CHECK_ENTRIES),
+        DigestCheck::new("one".to_owned().into(), DIGEST_CHECK_INTERVAL),
     );
     machine.apply = |state, index, command| {
         let applied = state.apply(index, command);

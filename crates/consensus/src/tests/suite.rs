@@ -3,7 +3,7 @@
 use crate::{
     ServerId,
     log::Log,
-    machine::{Machine, Restored},
+    machine::{LoadedSnapshot, Machine},
     publish,
     raft_types::TypeConfig,
     stop::StopCell,
@@ -33,7 +33,7 @@ impl StoreBuilder<TypeConfig, Log, Machine> for InMemory {
         let stop = StopCell::new();
         let log = Log::new(LogStore::open_on(Disk::new(Fault::None), 0).unwrap(), stop.clone());
         let snapshots = SnapshotStore::open_in(Arc::new(Dir::new(Fault::None))).unwrap();
-        let restored = Restored::load(&snapshots).unwrap();
+        let restored = LoadedSnapshot::load(&snapshots).unwrap();
         let (publisher, _) = publish::channel(restored.state().clone());
         Ok((
             (),

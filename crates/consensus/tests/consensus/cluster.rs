@@ -16,7 +16,7 @@ async fn three_servers_bootstrap_in_any_start_order() {
     for order in [["a", "b", "c"], ["a", "c", "b"], ["b", "a", "c"], ["b", "c", "a"], ["c", "a", "b"], ["c", "b", "a"]] {
         let cluster = Cluster::bootstrap(&order).await;
         let leader = cluster.leader().await;
-        cluster.get(&leader).propose(register("n")).await.unwrap();
+        cluster.get(&leader).propose(register_node("n")).await.unwrap();
         cluster.converge(&THREE).await;
         for (name, server) in cluster.running() {
             assert!(server.view().node(&"n".into()).is_some());
@@ -31,7 +31,7 @@ async fn three_servers_bootstrap_in_any_start_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_command_sets_the_version_on_any_leader() {
     let mut cluster = Cluster::with_timings(&THREE, stable_timings()).await;
-    let writes = cluster.running().into_iter().map(|(name, server)| async move { server.propose(register(&name)).await });
+    let writes = cluster.running().into_iter().map(|(name, server)| async move { server.propose(register_node(&name)).await });
     for written in futures::future::join_all(writes).await {
         written.unwrap();
     }
@@ -56,14 +56,14 @@ async fn first_command_sets_the_version_on_any_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_decisions_are_not_forwarded() {
+async fn leader_only_proposals_are_not_forwarded() {
     let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     // Wait for the cluster version with an ordinary write, because no command is accepted until the version is in the log.
-    cluster.get(&leader).propose(register("first")).await.unwrap();
-    cluster.get(&leader).propose_as_leader(register("by-the-leader")).await.unwrap();
+    cluster.get(&leader).propose(register_node("first")).await.unwrap();
+    cluster.get(&leader).propose_as_leader(register_node("by-the-leader")).await.unwrap();
     for name in cluster.others(&leader) {
-        let refused = cluster.get(&name).propose_as_leader(register("by-another")).await.unwrap_err();
+        let refused = cluster.get(&name).propose_as_leader(register_node("by-another")).await.unwrap_err();
         assert!(matches!(refused, ProposeError::NotLeading { .. }), "{refused:?}");
     }
     cluster.converge(&THREE).await;
@@ -80,12 +80,12 @@ async fn follower_forwards_writes_and_reads_them_back() {
         let server = cluster.get(&name);
         for n in 0..20 {
             let node = format!("{name}-{n}");
-            let done = server.propose(register(&node)).await.unwrap();
+            let done = server.propose(register_node(&node)).await.unwrap();
             let view = server.view();
             assert!(view.index() >= done.index && view.node(&node.as_str().into()).is_some(), "{name} does not read its own write");
         }
     }
-    assert!(cluster.net.calls(&leader, Rpc::Propose) >= 40);
+    assert!(cluster.net.call_count(&leader, Rpc::Propose) >= 40);
     cluster.close().await;
 }
 
@@ -98,7 +98,7 @@ async fn linearizable_read_sees_earlier_acknowledged_writes() {
     let reader = cluster.get(&cluster.others(&leader)[0]);
     for n in 0..30 {
         let node = format!("n{n}");
-        cluster.get(&leader).propose(register(&node)).await.unwrap();
+        cluster.get(&leader).propose(register_node(&node)).await.unwrap();
         let read = reader.linearizable().await.unwrap();
         assert!(read.node(&node.as_str().into()).is_some(), "{node} was acknowledged before the read");
     }
@@ -110,17 +110,17 @@ async fn forwarded_write_with_lost_response_is_applied_once() {
     let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     let other = cluster.get(&cluster.others(&leader)[0]);
-    other.propose(register("before")).await.unwrap();
+    other.propose(register_node("before")).await.unwrap();
     wait_for("the common cluster version", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
     cluster.net.faults(|f| f.drop_response.extend([(leader.clone(), Rpc::Propose.name())]));
     let before = cluster.get(&leader).view().index();
-    let lost = other.propose_within(register("once"), Duration::from_millis(700)).await.unwrap_err();
+    let lost = other.propose_within(register_node("once"), Duration::from_millis(700)).await.unwrap_err();
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }) && lost.to_string().contains("check before retrying"), "{lost}");
     cluster.net.heal();
     assert_eq!(cluster.get(&leader).view().index(), before + 1, "applied exactly once");
     // A duplicated RPC is not applied twice either.
     cluster.net.faults(|f| f.duplicate.extend([Rpc::Propose.name()]));
-    let twice = other.propose_within(register("twice"), Duration::from_millis(700)).await;
+    let twice = other.propose_within(register_node("twice"), Duration::from_millis(700)).await;
     assert!(matches!(twice, Err(ProposeError::OutcomeUnknown { .. })), "the duplicate is detected: {twice:?}");
     assert_eq!(cluster.get(&leader).view().index(), before + 2);
     cluster.close().await;
@@ -133,7 +133,7 @@ async fn undelivered_write_is_retried_on_the_next_leader() {
     let others = cluster.others(&first);
     cluster.crash(&first).await;
     // The followers still consider the crashed server the leader and find it unreachable.
-    let done = cluster.get(&others[0]).propose(register("n")).await.unwrap();
+    let done = cluster.get(&others[0]).propose(register_node("n")).await.unwrap();
     assert!(cluster.get(&others[0]).view().index() >= done.index);
     cluster.close().await;
 }
@@ -152,11 +152,11 @@ async fn rpcs_for_other_servers_or_clusters_are_rejected() {
     foreign.get("x").add_learner(id("a"), address("a")).await.unwrap();
     let term = server.status().term;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert!(foreign.net.calls("a", Rpc::Append) > 0);
+    assert!(foreign.net.call_count("a", Rpc::Append) > 0);
     assert_eq!((server.members().len(), server.status().term), (1, term));
     let peer = foreign.get("x").status().peers.into_iter().find(|p| p.server.id == id("a")).unwrap();
     assert_eq!(peer.matched, None, "nothing was replicated");
-    server.propose(register("n")).await.unwrap();
+    server.propose(register_node("n")).await.unwrap();
     foreign.net.unlisten(&server);
     foreign.stop("x").await;
     cluster.close().await;
@@ -166,7 +166,7 @@ async fn rpcs_for_other_servers_or_clusters_are_rejected() {
 async fn cluster_restarts_after_all_addresses_changed() {
     let mut cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("before")).await.unwrap();
+    cluster.get(&leader).propose(register_node("before")).await.unwrap();
     cluster.converge(&THREE).await;
     for name in THREE {
         cluster.crash(name).await;
@@ -176,7 +176,7 @@ async fn cluster_restarts_after_all_addresses_changed() {
         cluster.hosts.get_mut(name).unwrap().config.address = moved(name);
         cluster.start(name).await;
     }
-    let refused = cluster.get("a").propose(register("after")).await.unwrap_err();
+    let refused = cluster.get("a").propose(register_node("after")).await.unwrap_err();
     assert!(refused.to_string().contains("b (b.test:4647)"), "{refused}");
     for (_, server) in cluster.running() {
         for name in THREE {
@@ -184,7 +184,7 @@ async fn cluster_restarts_after_all_addresses_changed() {
         }
     }
     cluster.leader().await;
-    cluster.get("a").propose(register("after")).await.unwrap();
+    cluster.get("a").propose(register_node("after")).await.unwrap();
     let addresses: BTreeMap<ServerId, String> = THREE.iter().map(|n| (id(n), moved(n).rpc)).collect();
     for name in THREE {
         let server = cluster.get(name);
@@ -211,7 +211,7 @@ async fn another_servers_log_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_without_self_is_rejected_unless_a_log_exists() {
     let mut cluster = Cluster::bootstrap(&["a"]).await;
-    cluster.get("a").propose(register("n")).await.unwrap();
+    cluster.get("a").propose(register_node("n")).await.unwrap();
     cluster.stop("a").await;
     let others = Start::Bootstrap { voters: [(id("b"), address("b"))].into() };
     cluster.hosts.get_mut("a").unwrap().config.start = others.clone();
@@ -232,7 +232,7 @@ async fn retry_with_request_id_is_applied_once() {
     let other = cluster.get(&cluster.others(&leader)[0]);
     wait_for("the common cluster version", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
     let request = RequestId { id: "x".to_owned(), digest: Digest::default() };
-    let write = Command::Once { request, command: Box::new(register("once")) };
+    let write = Command::Once { request, command: Box::new(register_node("once")) };
     cluster.net.faults(|f| f.drop_response.extend([(leader.clone(), Rpc::Propose.name())]));
     let lost = other.propose_within(write.clone(), Duration::from_millis(700)).await.unwrap_err();
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }), "{lost}");

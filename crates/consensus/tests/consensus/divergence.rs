@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 const CHECK_INTERVAL: u64 = 20;
 
 /// A faulty apply function that stores one node under the wrong name.
-fn faulty(state: &mut State, index: u64, entry: &Entry) -> Applied {
+fn faulty_apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
     let mut entry = entry.clone();
     if let Command::RegisterNode { node } = &mut entry.command
         && node.name == "n-3"
@@ -30,9 +30,9 @@ async fn cluster(names: &[&str], with_fault: &[&str]) -> Cluster {
         let is_faulty = with_fault.contains(name);
         cluster
             .add_with(name, start, |config| {
-                config.check_entries = CHECK_INTERVAL;
+                config.digest_check_interval = CHECK_INTERVAL;
                 if is_faulty {
-                    config.apply = faulty;
+                    config.apply = faulty_apply;
                 }
             })
             .await;
@@ -40,10 +40,10 @@ async fn cluster(names: &[&str], with_fault: &[&str]) -> Cluster {
     cluster
 }
 
-async fn write(server: &Consensus, from: u64, to: u64) {
+async fn register_nodes(server: &Consensus, from: u64, to: u64) {
     for n in from..to {
         // The leader may be the server that stops, so retry writes with an unknown outcome.
-        while server.propose_within(register(&format!("n-{n}")), Duration::from_secs(3)).await.is_err() {}
+        while server.propose_within(register_node(&format!("n-{n}")), Duration::from_secs(3)).await.is_err() {}
     }
 }
 
@@ -64,16 +64,16 @@ async fn diverged_server_stops_as_leader_or_follower() {
             cluster.get(&leader).transfer_leadership(Some(id(next))).await.unwrap();
             wait_for("the other leader", || cluster.get(next).leadership().borrow().is_leader.then_some(())).await;
         }
-        let (wrong, right) = (cluster.get("a"), cluster.get("b"));
-        write(&right, 0, 2 * CHECK_INTERVAL).await;
-        let divergence = wait_for_divergence(&wrong).await;
+        let (diverged, healthy) = (cluster.get("a"), cluster.get("b"));
+        register_nodes(&healthy, 0, 2 * CHECK_INTERVAL).await;
+        let divergence = wait_for_divergence(&diverged).await;
         assert!(matches!(&divergence, Divergence::Minority { agreed: 2, voters: 3, tables, .. } if tables == "nodes"), "{divergence}");
         assert!(divergence.to_string().contains("`floe operator reset -data-dir DIR`"), "{divergence}");
         // The stopped server applies no later entries, while the others continue.
-        let last_seen = wrong.view().index();
-        write(&right, 100, 101 + CHECK_INTERVAL).await;
-        assert_eq!(wrong.view().index(), last_seen);
-        assert!(right.view().node(&"n-100".into()).is_some());
+        let last_seen = diverged.view().index();
+        register_nodes(&healthy, 100, 101 + CHECK_INTERVAL).await;
+        assert_eq!(diverged.view().index(), last_seen);
+        assert!(healthy.view().node(&"n-100".into()).is_some());
         cluster.catch_up(&["b", "c"]).await;
         assert_eq!(cluster.get("c").view().node(&"n-3".into()).unwrap().name, "n-3");
         for name in ["b", "c"] {
@@ -90,14 +90,14 @@ async fn two_diverged_servers_accept_no_writes() {
     let leader = cluster.get(&name);
     for n in 0..CHECK_INTERVAL {
         // The last proposals may fail because the servers have stopped.
-        let _ = leader.propose(register(&format!("n-{n}"))).await;
+        let _ = leader.propose(register_node(&format!("n-{n}"))).await;
     }
     let divergence = wait_for_divergence(&leader).await;
     assert!(matches!(&divergence, Divergence::Undecided { voters: 2, .. }), "{divergence}");
     assert!(divergence.to_string().contains("in nodes"), "{divergence}");
     // The other server may not have seen the report, but it has no quorum and accepts no writes.
     let other = cluster.get(&cluster.others(&name)[0]);
-    other.propose(register("late")).await.unwrap_err();
+    other.propose(register_node("late")).await.unwrap_err();
     assert!(other.view().node(&"late".into()).is_none());
     cluster.close().await;
 }
@@ -106,12 +106,12 @@ async fn two_diverged_servers_accept_no_writes() {
 async fn consistent_servers_add_few_reports_and_keep_running() {
     let mut cluster = cluster(&["a", "b", "c"], &[]).await;
     let leader = cluster.leader().await;
-    write(&cluster.get(&leader), 0, 10 * CHECK_INTERVAL).await;
+    register_nodes(&cluster.get(&leader), 0, 10 * CHECK_INTERVAL).await;
     // A restarted server resumes comparing its state.
     let restarted = cluster.others(&leader)[0].clone();
     cluster.crash(&restarted).await;
     cluster.start(&restarted).await;
-    write(&cluster.get(&leader), 200, 200 + 2 * CHECK_INTERVAL).await;
+    register_nodes(&cluster.get(&leader), 200, 200 + 2 * CHECK_INTERVAL).await;
     cluster.catch_up(&["a", "b", "c"]).await;
     let entries = cluster.get(&leader).view().index();
     let reports = entries - 12 * CHECK_INTERVAL;

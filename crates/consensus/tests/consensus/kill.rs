@@ -43,7 +43,7 @@ fn child() {
             tokio::spawn(async move {
                 for n in 0_u64.. {
                     let id = format!("{round}.{proposer}.{n}");
-                    let done = server.propose(register(&id)).await.unwrap();
+                    let done = server.propose(register_node(&id)).await.unwrap();
                     let line = format!("ack {} {id}\n", done.index);
                     std::io::stdout().lock().write_all(line.as_bytes()).unwrap();
                 }
@@ -54,7 +54,7 @@ fn child() {
 }
 
 /// Runs a child, kills it after `kill_after` acknowledgements and returns all acknowledgements as (index, node ID) pairs.
-fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
+fn run_and_kill(dir: &Path, round: u64, kill_after: u64) -> Vec<(u64, String)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["kill::child", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
         .env(DIR_VAR, dir)
@@ -73,13 +73,13 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
         {
             acknowledged.push((index, id.to_owned()));
         }
-        if !is_killed && acknowledged.len() as u64 >= wanted {
+        if !is_killed && acknowledged.len() as u64 >= kill_after {
             child.kill().unwrap();
             is_killed = true;
         }
     }
     let status = child.wait().unwrap();
-    assert!(is_killed && !status.success(), "the child ended by itself: {status}");
+    assert!(is_killed && !status.success(), "the child exited before it was killed: {status}");
     // Drop the last acknowledgement, whose line may have lost trailing digits.
     acknowledged.pop();
     acknowledged
@@ -92,16 +92,16 @@ fn acknowledged_writes_survive_kill_9() {
     let mut all = Vec::new();
     let mut snapshots = 0;
     for round in 0..ROUNDS {
-        let wanted = 2 + rng.below(MAX_ACKS);
-        all.extend(run_and_kill(dir.path(), round, wanted));
-        snapshots += check(dir.path(), &all, round);
+        let kill_after = 2 + rng.below(MAX_ACKS);
+        all.extend(run_and_kill(dir.path(), round, kill_after));
+        snapshots += verify_after_kill(dir.path(), &all, round);
     }
     assert!(all.len() as u64 > ROUNDS * 10, "only {} writes were acknowledged", all.len());
     assert!(snapshots > 0, "no round started from a snapshot");
 }
 
 /// Reopens and verifies the killed process's data. Returns 1 if there was a snapshot, otherwise 0.
-fn check(dir: &Path, acknowledged: &[(u64, String)], round: u64) -> u64 {
+fn verify_after_kill(dir: &Path, acknowledged: &[(u64, String)], round: u64) -> u64 {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let (view, snapshot) = runtime.block_on(async {
         let server = Consensus::open(kill_config(dir)).await.unwrap();

@@ -69,13 +69,13 @@ async fn cluster_grows_to_five_and_shrinks_to_one_under_writes() {
 }
 
 /// Configures a server to purge its log early.
-fn short_log(config: &mut Config) {
+fn purge_log_early(config: &mut Config) {
     config.snapshot_entries = 20;
     config.log_entries_kept = 20;
 }
 
 /// Registers a node whose name is `bytes` long.
-fn large(name: &str, bytes: usize) -> Command {
+fn register_large_node(name: &str, bytes: usize) -> Command {
     let node = Node { id: name.into(), name: "x".repeat(bytes), ..Node::default() };
     Command::RegisterNode { node: Box::new(node) }
 }
@@ -84,12 +84,12 @@ fn large(name: &str, bytes: usize) -> Command {
 async fn purged_cluster() -> Cluster {
     let mut cluster = Cluster::empty();
     let voters = [(id("a"), address("a"))].into();
-    cluster.add_with("a", Start::Bootstrap { voters }, short_log).await;
+    cluster.add_with("a", Start::Bootstrap { voters }, purge_log_early).await;
     let server = cluster.get("a");
-    server.propose(large("large", 2 * SNAPSHOT_CHUNK_BYTES + 17)).await.unwrap();
+    server.propose(register_large_node("large", 2 * SNAPSHOT_CHUNK_BYTES + 17)).await.unwrap();
     let mut n = 0;
     while server.status().purged.is_none_or(|p| p.index < 30) {
-        server.propose(register(&format!("n{n}"))).await.unwrap();
+        server.propose(register_node(&format!("n{n}"))).await.unwrap();
         n += 1;
         assert!(n < 2000, "the log was never purged");
     }
@@ -99,11 +99,11 @@ async fn purged_cluster() -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_gets_purged_entries_from_a_snapshot() {
     let mut cluster = purged_cluster().await;
-    cluster.add_with("b", Start::Join, short_log).await;
+    cluster.add_with("b", Start::Join, purge_log_early).await;
     cluster.get("a").add_learner(id("b"), address("b")).await.unwrap();
     promote(&cluster, "b", "a").await;
     cluster.converge(&["a", "b"]).await;
-    assert!(cluster.net.calls("b", Rpc::Snapshot) >= 3, "the snapshot was sent in chunks");
+    assert!(cluster.net.call_count("b", Rpc::Snapshot) >= 3, "the snapshot was sent in chunks");
     assert!(cluster.get("b").status().snapshot.is_some());
     // An installed snapshot is as durable as a locally built one.
     cluster.crash("b").await;
@@ -132,14 +132,14 @@ async fn server_with_only_a_snapshot_keeps_its_cluster_id() {
     // Make the snapshot's voters differ from the initial voters.
     add_voter(&mut cluster, "c", "a").await;
     let leader = cluster.get("a");
-    let grown = leader.view().log_index();
+    let promoted_index = leader.view().log_index();
     let mut n = 0;
-    while leader.status().purged.is_none_or(|p| p.index <= grown) {
-        leader.propose(register(&format!("m{n}"))).await.unwrap();
+    while leader.status().purged.is_none_or(|p| p.index <= promoted_index) {
+        leader.propose(register_node(&format!("m{n}"))).await.unwrap();
         n += 1;
         assert!(n < 2000, "the log was never purged");
     }
-    cluster.add_with("b", Start::Join, short_log).await;
+    cluster.add_with("b", Start::Join, purge_log_early).await;
     leader.add_learner(id("b"), address("b")).await.unwrap();
     let learner = cluster.get("b");
     wait_for("the learner's snapshot", || learner.status().snapshot.map(drop)).await;
@@ -155,11 +155,11 @@ async fn server_with_only_a_snapshot_keeps_its_cluster_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_snapshot_is_invisible_and_resent() {
     let mut cluster = purged_cluster().await;
-    cluster.add_with("b", Start::Join, short_log).await;
+    cluster.add_with("b", Start::Join, purge_log_early).await;
     // Chunks arrive, but the responses are lost.
     cluster.net.faults(|f| f.drop_response.extend([("b".to_owned(), Rpc::Snapshot.name())]));
     cluster.get("a").add_learner(id("b"), address("b")).await.unwrap();
-    wait_for("a chunk", || (cluster.net.calls("b", Rpc::Snapshot) > 0).then_some(())).await;
+    wait_for("a chunk", || (cluster.net.call_count("b", Rpc::Snapshot) > 0).then_some(())).await;
     let dir = cluster.hosts["b"].dir.path().join("server/snapshots");
     let files = || std::fs::read_dir(&dir).unwrap().map(|e| e.unwrap().file_name()).collect::<Vec<_>>();
     assert!(files().is_empty(), "{:?}", files());
@@ -177,13 +177,13 @@ async fn interrupted_snapshot_is_invisible_and_resent() {
 async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
     let mut cluster = Cluster::with_timings(&["a", "b", "c"], stable_timings()).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("before")).await.unwrap();
+    cluster.get(&leader).propose(register_node("before")).await.unwrap();
     let lost = cluster.others(&leader)[0].clone();
     cluster.crash(&lost).await;
     // The server must not vote under its old ID, because it has lost its earlier votes and acknowledgements.
     let old = cluster.hosts.remove(&lost).unwrap();
     cluster.add(&lost, Start::Join).await;
-    wait_for("the leader to call it", || (cluster.net.calls(&lost, Rpc::Append) > 0).then_some(())).await;
+    wait_for("an append RPC from the leader", || (cluster.net.call_count(&lost, Rpc::Append) > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!((cluster.get(&lost).view().index(), cluster.get(&lost).members().len()), (0, 0));
     cluster.crash(&lost).await;
@@ -196,7 +196,7 @@ async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
     cluster.get(&leader).remove(id(&lost)).await.unwrap();
     let members: Vec<_> = cluster.get(&leader).members().into_iter().map(|m| m.id).collect();
     assert!(members.contains(&id("new")) && !members.contains(&id(&lost)) && members.len() == 3, "{members:?}");
-    cluster.get("new").propose(register("after")).await.unwrap();
+    cluster.get("new").propose(register_node("after")).await.unwrap();
     assert!(cluster.get("new").view().node(&"before".into()).is_some());
     cluster.close().await;
 }
@@ -205,25 +205,25 @@ async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
 async fn leader_can_remove_itself_and_is_notified() {
     let mut cluster = Cluster::bootstrap(&["a", "b", "c"]).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("before")).await.unwrap();
+    cluster.get(&leader).propose(register_node("before")).await.unwrap();
     cluster.get(&leader).remove(id(&leader)).await.unwrap();
     let removed = cluster.get(&leader);
-    wait_for("the removed server to know", || removed.status().is_removed.then_some(())).await;
+    wait_for("the server to learn of its removal", || removed.status().is_removed.then_some(())).await;
     assert!(!removed.leadership().borrow().is_leader);
     let started = Instant::now();
-    let refused = removed.propose(register("after")).await.unwrap_err();
+    let refused = removed.propose(register_node("after")).await.unwrap_err();
     assert!(
         matches!(refused, ProposeError::Unavailable { .. }) && refused.to_string().contains("was removed from the cluster"),
         "{refused}"
     );
-    assert!(started.elapsed() < Duration::from_secs(1), "there is nothing to wait for");
+    assert!(started.elapsed() < Duration::from_secs(1), "a removed server must not wait for a leader");
     // The removed server does not disturb the others.
     let others = cluster.others(&leader);
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
-    let next = cluster.leader_of(&names).await;
+    let next = cluster.leader_among(&names).await;
     let term = cluster.get(&next).status().term;
     tokio::time::sleep(Duration::from_millis(1200)).await;
-    assert_eq!((cluster.get(&next).status().term, cluster.leader_of(&names).await), (term, next.clone()));
+    assert_eq!((cluster.get(&next).status().term, cluster.leader_among(&names).await), (term, next.clone()));
     assert_eq!(voters(&cluster.get(&next)), names);
     cluster.stop(&leader).await;
     cluster.close().await;
@@ -238,13 +238,13 @@ async fn server_removed_while_down_finds_out_without_disruption() {
     tokio::time::sleep(Duration::from_millis(1000)).await;
     let leader = {
         let running: Vec<String> = cluster.running().into_iter().map(|(n, _)| n).collect();
-        cluster.leader_of(&running.iter().map(String::as_str).collect::<Vec<_>>()).await
+        cluster.leader_among(&running.iter().map(String::as_str).collect::<Vec<_>>()).await
     };
     cluster.get(&leader).remove(id(&offline)).await.unwrap();
     let term = cluster.get(&leader).status().term;
     cluster.start(&offline).await;
     let removed = cluster.get(&offline);
-    wait_for("the removed server to know", || removed.status().is_removed.then_some(())).await;
+    wait_for("the server to learn of its removal", || removed.status().is_removed.then_some(())).await;
     assert!(removed.linearizable().await.unwrap_err().to_string().contains("was removed from the cluster"));
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert_eq!(cluster.get(&leader).status().term, term);
@@ -252,8 +252,8 @@ async fn server_removed_while_down_finds_out_without_disruption() {
     // The leader can add the removed server again as a regular member.
     cluster.get(&leader).add_learner(id(&offline), address(&offline)).await.unwrap();
     promote(&cluster, &offline, &leader).await;
-    wait_for("the server to be back", || (!removed.status().is_removed).then_some(())).await;
-    removed.propose(register("back")).await.unwrap();
+    wait_for("the server to be a member again", || (!removed.status().is_removed).then_some(())).await;
+    removed.propose(register_node("back")).await.unwrap();
     cluster.close().await;
 }
 
@@ -279,7 +279,7 @@ async fn changes_that_would_stop_the_cluster_are_refused() {
     assert!(matches!(refused, ChangeError::NoQuorum { voters: 2, here: 1, needed: 2, .. }), "{refused:?}");
     // Removing the dead server is allowed.
     cluster.get(&leader).remove(id(&others[0])).await.unwrap();
-    cluster.get(&others[1]).propose(register("n")).await.unwrap();
+    cluster.get(&others[1]).propose(register_node("n")).await.unwrap();
     cluster.close().await;
 }
 
@@ -291,8 +291,8 @@ async fn leadership_transfers_to_the_requested_server() {
         let follower = cluster.others(&leader)[0].clone();
         // A follower forwards the request to the leader.
         cluster.get(&follower).transfer_leadership(Some(id(to))).await.unwrap();
-        assert_eq!(cluster.leader_of(&["a", "b", "c"]).await, to);
-        cluster.get(to).propose(register(to)).await.unwrap();
+        assert_eq!(cluster.leader_among(&["a", "b", "c"]).await, to);
+        cluster.get(to).propose(register_node(to)).await.unwrap();
     }
     let before = cluster.leader().await;
     cluster.get(&before).transfer_leadership(None).await.unwrap();

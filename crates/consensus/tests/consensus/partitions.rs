@@ -18,7 +18,7 @@ async fn acknowledged_writes_survive_a_leader_crash() {
     wait_for("some writes", || (cluster.get(&first).view().nodes().count() > 20).then_some(())).await;
     cluster.crash(&first).await;
     let others: Vec<&str> = others.iter().map(String::as_str).collect();
-    let next = cluster.leader_of(&others).await;
+    let next = cluster.leader_among(&others).await;
     assert_ne!(next, first);
     let before = cluster.get(&next).view().nodes().count();
     wait_for("writes under the next leader", || (cluster.get(&next).view().nodes().count() > before + 20).then_some(())).await;
@@ -36,7 +36,7 @@ async fn acknowledged_writes_survive_a_leader_crash() {
 async fn write_without_quorum_fails_fast_and_names_missing_servers() {
     let mut cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("before")).await.unwrap();
+    cluster.get(&leader).propose(register_node("before")).await.unwrap();
     let others = cluster.others(&leader);
     for name in &others {
         cluster.crash(name).await;
@@ -48,7 +48,7 @@ async fn write_without_quorum_fails_fast_and_names_missing_servers() {
     let elapsed = lost.elapsed();
     assert!(elapsed < Duration::from_millis(2 * 450 + 300), "it remained leader for {elapsed:?}");
     let started = Instant::now();
-    let refused = alone.propose(register("after")).await.unwrap_err();
+    let refused = alone.propose(register_node("after")).await.unwrap_err();
     let elapsed = started.elapsed();
     assert!(elapsed < Duration::from_secs(3), "it took {elapsed:?}");
     let text = refused.to_string();
@@ -59,14 +59,14 @@ async fn write_without_quorum_fails_fast_and_names_missing_servers() {
     // Later requests fail without waiting for a leader again.
     let started = Instant::now();
     assert!(alone.linearizable().await.unwrap_err().to_string().contains("2 are needed"));
-    assert!(alone.propose(register("later")).await.unwrap_err().to_string().contains("2 are needed"));
+    assert!(alone.propose(register_node("later")).await.unwrap_err().to_string().contains("2 are needed"));
     let elapsed = started.elapsed();
     assert!(elapsed < Duration::from_millis(500), "it took {elapsed:?}");
     assert!(alone.view().node(&"before".into()).is_some(), "stale reads still work");
     // One returning server restores the quorum.
     cluster.start(&others[0]).await;
-    cluster.leader_of(&[&leader, &others[0]]).await;
-    alone.propose(register("after")).await.unwrap();
+    cluster.leader_among(&[&leader, &others[0]]).await;
+    alone.propose(register_node("after")).await.unwrap();
     cluster.close().await;
 }
 
@@ -92,13 +92,13 @@ async fn check_isolated_leader(is_blackhole: bool) {
     let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
     cluster.net.faults(|f| f.is_blackhole = is_blackhole);
     cluster.net.isolate(&isolated, &rest);
-    cluster.leader_of(&rest).await;
+    cluster.leader_among(&rest).await;
     // Retry the write, because on a loaded machine a second election may follow the first.
-    let majority = async { while cluster.get(rest[0]).propose(register("majority")).await.is_err() {} };
+    let majority = async { while cluster.get(rest[0]).propose(register_node("majority")).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), majority).await.unwrap();
-    let refused = cluster.get(&isolated).propose(register("minority")).await.unwrap_err();
+    let refused = cluster.get(&isolated).propose(register_node("minority")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Unavailable { .. } | ProposeError::OutcomeUnknown { .. }), "{refused:?}");
-    let refused = cluster.get(&isolated).propose(register("minority")).await.unwrap_err();
+    let refused = cluster.get(&isolated).propose(register_node("minority")).await.unwrap_err();
     assert!(refused.to_string().contains("do not respond; 1 of 3 is reachable"), "{refused}");
     assert!(!cluster.get(&isolated).leadership().borrow().is_leader);
     cluster.net.heal();
@@ -145,7 +145,7 @@ async fn rejoining_follower_does_not_depose_the_leader() {
     assert!(cluster.get(&others[0]).leadership().borrow().leader.is_none());
     cluster.net.heal();
     assert_eq!(cluster.leader().await, leader);
-    cluster.get(&others[0]).propose(register("n")).await.unwrap();
+    cluster.get(&others[0]).propose(register_node("n")).await.unwrap();
     assert_eq!(cluster.get(&leader).status().term, term);
     cluster.close().await;
 }
@@ -160,9 +160,9 @@ async fn leader_transfers_leadership_on_shutdown() {
     assert!(started.elapsed() < Duration::from_secs(2));
     let others: Vec<String> = cluster.others(&leader);
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
-    let next = cluster.leader_of(&names).await;
+    let next = cluster.leader_among(&names).await;
     assert!(started.elapsed() < Duration::from_millis(1500), "leadership moved by election timeout, not by transfer");
     assert_eq!(cluster.get(&next).status().term, term + 1);
-    cluster.get(&next).propose(register("n")).await.unwrap();
+    cluster.get(&next).propose(register_node("n")).await.unwrap();
     cluster.close().await;
 }

@@ -23,7 +23,7 @@ async fn summary(cluster: &Cluster, name: &str) -> LogSummary {
 async fn one_of_three_recovers_and_old_servers_cannot_disrupt_it() {
     let mut cluster = Cluster::with_timings(&["a", "b", "c"], stable_timings()).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("before")).await.unwrap();
+    cluster.get(&leader).propose(register_node("before")).await.unwrap();
     cluster.converge(&["a", "b", "c"]).await;
     for name in ["a", "b", "c"] {
         cluster.crash(name).await;
@@ -39,24 +39,24 @@ async fn one_of_three_recovers_and_old_servers_cannot_disrupt_it() {
     cluster.start("a").await;
     let recovered = cluster.get("a");
     assert!(recovered.view().node(&"before".into()).is_some(), "acknowledged writes survive");
-    recovered.propose(register("after")).await.unwrap();
+    recovered.propose(register_node("after")).await.unwrap();
     assert!(recovered.view().is_agent_revoked("id-b") && recovered.view().is_agent_revoked("id-c"));
     // The other two return and form a majority of the old cluster.
     cluster.start("b").await;
     cluster.start("c").await;
-    cluster.leader_of(&["b", "c"]).await;
+    cluster.leader_among(&["b", "c"]).await;
     let term = recovered.leadership().borrow().term;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    recovered.propose(register("still")).await.unwrap();
+    recovered.propose(register_node("still")).await.unwrap();
     assert_eq!(recovered.leadership().borrow().term, term, "the recovered leader was not deposed");
     assert!(cluster.get("b").view().node(&"after".into()).is_none(), "nothing was replicated to the old cluster");
     // Once told that they were removed, the old servers stop participating.
-    cluster.get("b").retire();
-    cluster.get("c").retire();
+    cluster.get("b").suspend_as_removed();
+    cluster.get("c").suspend_as_removed();
     for name in ["b", "c"] {
         let server = cluster.get(name);
-        wait_for("the retired server to step down", || (!server.leadership().borrow().is_leader).then_some(())).await;
-        assert!(server.propose_within(register("second"), Duration::from_secs(1)).await.is_err());
+        wait_for("the removed server to step down", || (!server.leadership().borrow().is_leader).then_some(())).await;
+        assert!(server.propose_within(register_node("second"), Duration::from_secs(1)).await.is_err());
     }
     // The new cluster can grow.
     cluster.add("d", Start::Join).await;
@@ -72,12 +72,12 @@ async fn two_of_five_recover_and_the_second_rejoins_under_its_id() {
     let five = ["a", "b", "c", "d", "e"];
     let mut cluster = Cluster::with_timings(&five, stable_timings()).await;
     let leader = cluster.leader().await;
-    cluster.get(&leader).propose(register("all-have-it")).await.unwrap();
+    cluster.get(&leader).propose(register_node("all-have-it")).await.unwrap();
     cluster.converge(&five).await;
     // One server lags and misses a write that is acknowledged while it is down.
     let behind = cluster.others(&leader)[0].clone();
     cluster.crash(&behind).await;
-    cluster.get(&leader).propose(register("one-lacks-it")).await.unwrap();
+    cluster.get(&leader).propose(register_node("one-lacks-it")).await.unwrap();
     let running: Vec<String> = cluster.running().into_iter().map(|(n, _)| n).collect();
     cluster.converge(&running.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let survivor = cluster.others(&leader)[0].clone();
@@ -101,7 +101,7 @@ async fn two_of_five_recover_and_the_second_rejoins_under_its_id() {
     let second = cluster.get(&behind);
     wait_for("the learner to catch up", || second.view().node(&"one-lacks-it".into()).is_some().then_some(())).await;
     promote(&first, &behind).await;
-    second.propose(register("both")).await.unwrap();
+    second.propose(register_node("both")).await.unwrap();
     cluster.converge(&[&survivor, &behind]).await;
     cluster.close().await;
 }
@@ -118,7 +118,7 @@ async fn initial_server_rejoins_only_as_a_learner() {
         promote(&initial, name).await;
     }
     for n in 0..200 {
-        initial.propose(register(&format!("n-{n}"))).await.unwrap();
+        initial.propose(register_node(&format!("n-{n}"))).await.unwrap();
     }
     cluster.converge(&["a", "b", "c"]).await;
     for name in ["a", "b", "c"] {
@@ -139,7 +139,7 @@ async fn initial_server_rejoins_only_as_a_learner() {
     let rejoined = cluster.get("b");
     wait_for("the learner to catch up", || rejoined.view().node(&"n-199".into()).is_some().then_some(())).await;
     promote(&recovered, "b").await;
-    rejoined.propose(register("after")).await.unwrap();
+    rejoined.propose(register_node("after")).await.unwrap();
     assert_eq!(recovered.leadership().borrow().term, term, "no other server became leader");
     cluster.converge(&["a", "b"]).await;
     cluster.close().await;

@@ -15,7 +15,7 @@ const CHUNKS: usize = 6;
 async fn backup(nodes: usize) -> Vec<u8> {
     let cluster = Cluster::bootstrap(&["old"]).await;
     for n in 0..nodes {
-        cluster.get("old").propose(register(&format!("old-{n}"))).await.unwrap();
+        cluster.get("old").propose(register_node(&format!("old-{n}"))).await.unwrap();
     }
     let bytes = archive::encode(&cluster.get("old").view(), Origin::default()).unwrap();
     cluster.close().await;
@@ -29,23 +29,23 @@ fn restore_commands(bytes: &[u8]) -> (Vec<Command>, Command) {
         Command::StageRestore(StageRestore { id: "r".to_owned(), total, at, bytes: ArchiveChunk::from(part) })
     };
     let metadata = archive::decode(bytes).unwrap().metadata;
-    let last = Restore {
+    let commit = Restore {
         id: "r".to_owned(),
         cluster_id: "new".to_owned(),
         cluster_version: metadata.cluster_version,
         digest: metadata.digest,
         force: false,
     };
-    (bytes.chunks(size).enumerate().map(stage).collect(), Command::Restore(last))
+    (bytes.chunks(size).enumerate().map(stage).collect(), Command::Restore(commit))
 }
 
 /// Waits until the cluster version supports restores.
-async fn wait_version(server: &Consensus) {
+async fn wait_for_restore_support(server: &Consensus) {
     wait_for("the cluster's version", || (server.view().cluster_version() >= 2).then_some(())).await;
 }
 
 /// Retries a command until it succeeds. The restore commands are safe to repeat.
-async fn write(server: &Consensus, command: &Command) -> Outcome {
+async fn propose_with_retry(server: &Consensus, command: &Command) -> Outcome {
     loop {
         match server.propose(command.clone()).await {
             Ok(proposed) => return proposed.outcome,
@@ -57,27 +57,27 @@ async fn write(server: &Consensus, command: &Command) -> Outcome {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_survives_a_leader_crash() {
     let bytes = backup(50).await;
-    let (chunks, last) = restore_commands(&bytes);
+    let (chunks, commit) = restore_commands(&bytes);
     let mut cluster = Cluster::bootstrap(&THREE).await;
     let first = cluster.leader().await;
     let other = cluster.others(&first)[0].clone();
     let server = cluster.get(&other);
-    wait_version(&server).await;
+    wait_for_restore_support(&server).await;
     for chunk in &chunks[..3] {
-        assert_eq!(write(&server, chunk).await, Outcome::Done);
+        assert_eq!(propose_with_retry(&server, chunk).await, Outcome::Done);
     }
     cluster.crash(&first).await;
     for chunk in &chunks[3..] {
-        assert_eq!(write(&server, chunk).await, Outcome::Done);
+        assert_eq!(propose_with_retry(&server, chunk).await, Outcome::Done);
     }
     assert_eq!(server.view().staged_bytes(), bytes.len() as u64, "the other servers also have the first chunks");
-    let Outcome::Restored(restored) = write(&server, &last).await else { panic!() };
+    let Outcome::Restored(restored) = propose_with_retry(&server, &commit).await else { panic!() };
     let view = server.linearizable().await.unwrap();
     assert_eq!((view.nodes().count(), view.content_digest()), (50, restored.digest));
     assert!(restored.index > INDEX_GAP && view.index() >= restored.index);
     // Raft log indexes are unaffected: the crashed server catches up, and reads wait for the right entry.
     cluster.start(&first).await;
-    let done = cluster.get(&first).propose(register("later")).await.unwrap();
+    let done = cluster.get(&first).propose(register_node("later")).await.unwrap();
     assert!(done.index > restored.index && done.log_index < INDEX_GAP, "{done:?}");
     for name in THREE {
         assert!(cluster.get(name).linearizable().await.unwrap().node(&"later".into()).is_some());
@@ -90,19 +90,19 @@ async fn restore_survives_a_leader_crash() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_include_staged_chunks_and_indexes() {
     let bytes = backup(20).await;
-    let (chunks, last) = restore_commands(&bytes);
+    let (chunks, commit) = restore_commands(&bytes);
     let mut cluster = Cluster::bootstrap(&["a"]).await;
-    wait_version(&cluster.get("a")).await;
+    wait_for_restore_support(&cluster.get("a")).await;
     for chunk in &chunks[..3] {
-        write(&cluster.get("a"), chunk).await;
+        propose_with_retry(&cluster.get("a"), chunk).await;
     }
     cluster.get("a").snapshot().await.unwrap();
     cluster.stop("a").await;
     cluster.start("a").await;
     for chunk in &chunks[3..] {
-        assert_eq!(write(&cluster.get("a"), chunk).await, Outcome::Done);
+        assert_eq!(propose_with_retry(&cluster.get("a"), chunk).await, Outcome::Done);
     }
-    let Outcome::Restored(restored) = write(&cluster.get("a"), &last).await else { panic!() };
+    let Outcome::Restored(restored) = propose_with_retry(&cluster.get("a"), &commit).await else { panic!() };
     let id = cluster.get("a").snapshot().await.unwrap().unwrap();
     assert_eq!(id.index, cluster.get("a").view().log_index(), "a snapshot is identified by its log index");
     let bytes = cluster.get("a").view().encode();

@@ -36,7 +36,7 @@ async fn writes_are_visible_immediately_and_after_restart() {
     let id = server.id().clone();
     let mut last = 0;
     for n in 0..20 {
-        let done = server.propose(register(&format!("n{n}"))).await.unwrap();
+        let done = server.propose(register_node(&format!("n{n}"))).await.unwrap();
         assert!(done.index > last);
         last = done.index;
         let node = server.view().node(&format!("n{n}").as_str().into()).cloned().unwrap();
@@ -44,12 +44,12 @@ async fn writes_are_visible_immediately_and_after_restart() {
     }
     let (before, hashed) = (server.view().index(), hash(&server.view()));
     server.shutdown().await;
-    assert!(matches!(server.propose(register("late")).await, Err(ProposeError::Stopped { reason: StopReason::Closed, .. })));
+    assert!(matches!(server.propose(register_node("late")).await, Err(ProposeError::Stopped { reason: StopReason::Closed, .. })));
     drop(server);
 
     let server = open(dir.path()).await;
     assert_eq!(server.id(), &id);
-    assert!(server.view().index() >= before, "a start ends with the whole log applied");
+    assert!(server.view().index() >= before, "open returns with the whole log applied");
     assert_eq!(server.view().nodes().count(), 20);
     server.shutdown().await;
     drop(server);
@@ -74,7 +74,7 @@ async fn concurrent_proposals_share_syncs() {
     let proposals: Vec<_> = (0..500)
         .map(|n| {
             let server = server.clone();
-            tokio::spawn(async move { server.propose(register(&format!("n{n}"))).await.unwrap() })
+            tokio::spawn(async move { server.propose(register_node(&format!("n{n}"))).await.unwrap() })
         })
         .collect();
     for proposal in proposals {
@@ -94,7 +94,7 @@ async fn watchers_see_every_entry_in_order() {
     let mut watch = server.watch();
     let mut indexes = Vec::new();
     for n in 0..30 {
-        indexes.push(server.propose(register(&format!("n{n}"))).await.unwrap().index);
+        indexes.push(server.propose(register_node(&format!("n{n}"))).await.unwrap().index);
     }
     for (n, index) in indexes.iter().enumerate() {
         let event = events.next().await.unwrap();
@@ -116,7 +116,7 @@ async fn a_single_server_leads_and_reads_linearizably() {
     let leadership = server.leadership().borrow().clone();
     assert!(leadership.is_leader);
     assert_eq!(leadership.leader.unwrap().id, *server.id());
-    let done = server.propose(register("n")).await.unwrap();
+    let done = server.propose(register_node("n")).await.unwrap();
     assert!(server.linearizable().await.unwrap().index() >= done.index);
     let status = server.status();
     assert_eq!((status.role, status.peers.len(), status.stopped.clone()), (Role::Leader, 1, None));
@@ -133,7 +133,7 @@ async fn a_single_server_leads_and_reads_linearizably() {
 async fn unjoined_server_returns_advice() {
     let dir = tempfile::tempdir().unwrap();
     let server = Consensus::open(Config { start: Start::Join, ..config(dir.path()) }).await.unwrap();
-    let refused = server.propose(register("n")).await.unwrap_err();
+    let refused = server.propose(register_node("n")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Unavailable { .. }), "{refused:?}");
     assert!(refused.to_string().contains("bootstrap a new cluster with it"), "{refused}");
     assert!(matches!(server.linearizable().await, Err(ReadError::Unavailable { .. })));
@@ -168,7 +168,7 @@ async fn no_leader_errors_include_the_transport_diagnosis() {
     let voters = [own.id.clone(), ServerId::from("other".to_owned())].map(|id| (id, own.address.clone()));
     let config = Config { start: Start::Bootstrap { voters: voters.into() }, transport: Arc::new(FailingTransport), ..own };
     let server = Consensus::open(config).await.unwrap();
-    let refused = server.propose(register("n")).await.unwrap_err().to_string();
+    let refused = server.propose(register_node("n")).await.unwrap_err().to_string();
     assert!(refused.contains("does not respond; 1 of 2 is reachable") && refused.ends_with(". Its clock is wrong"), "{refused}");
     let refused = server.linearizable().await.unwrap_err().to_string();
     assert!(refused.ends_with(". Its clock is wrong"), "{refused}");
@@ -187,8 +187,8 @@ async fn entry_size_limit_is_enforced() {
     let overhead = bytes - MAX_ENTRY_BYTES;
     const STAMP_SLACK: usize = 32;
     server.propose(padded(MAX_ENTRY_BYTES - overhead - STAMP_SLACK)).await.unwrap();
-    let past = server.propose(padded(MAX_ENTRY_BYTES - overhead + STAMP_SLACK)).await.unwrap_err();
-    assert!(matches!(past, ProposeError::TooLarge { .. }) && past.to_string().contains("split it"), "{past}");
+    let too_large = server.propose(padded(MAX_ENTRY_BYTES - overhead + STAMP_SLACK)).await.unwrap_err();
+    assert!(matches!(too_large, ProposeError::TooLarge { .. }) && too_large.to_string().contains("split it"), "{too_large}");
     server.shutdown().await;
 }
 
@@ -199,7 +199,7 @@ async fn proposal_times_out_at_its_deadline() {
     // Force a timeout by holding a borrow of the state. That blocks its update, which a proposal waits for.
     let watch = server.watch();
     let held = watch.borrow();
-    let error = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
+    let error = server.propose_within(register_node("n"), Duration::from_millis(20)).await.unwrap_err();
     drop(held);
     assert!(matches!(error, ProposeError::Timeout { .. }) && error.to_string().contains("may still be applied"), "{error}");
     server.shutdown().await;

@@ -4,7 +4,7 @@ use crate::support::*;
 use floe_consensus::{Config, Consensus, OpenError};
 use std::path::{Path, PathBuf};
 
-fn short_log(dir: &Path) -> Config {
+fn short_log_config(dir: &Path) -> Config {
     Config { snapshot_entries: 20, log_entries_kept: 40, ..config(dir) }
 }
 
@@ -20,11 +20,11 @@ fn snapshot_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Proposes until the log has been purged, and returns the state's hash and index before shutdown.
-async fn fill(dir: &Path) -> (Vec<u8>, u64) {
-    let server = Consensus::open(short_log(dir)).await.unwrap();
+async fn write_until_purged(dir: &Path) -> (Vec<u8>, u64) {
+    let server = Consensus::open(short_log_config(dir)).await.unwrap();
     let mut n = 0;
     while server.status().purged.is_none_or(|p| p.index < 50) || snapshot_files(dir).len() < 2 {
-        server.propose(register(&format!("n{n}"))).await.unwrap();
+        server.propose(register_node(&format!("n{n}"))).await.unwrap();
         n += 1;
         assert!(n < 2000, "the log was never purged");
     }
@@ -35,7 +35,7 @@ async fn fill(dir: &Path) -> (Vec<u8>, u64) {
 
 /// Restarts the server and returns its node count and index. A restart adds entries that change only the index.
 async fn restart_and_count(dir: &Path) -> (usize, u64) {
-    let server = Consensus::open(short_log(dir)).await.unwrap();
+    let server = Consensus::open(short_log_config(dir)).await.unwrap();
     let view = server.view();
     server.shutdown().await;
     (view.nodes().count(), view.index())
@@ -44,7 +44,7 @@ async fn restart_and_count(dir: &Path) -> (usize, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_stays_short_and_two_snapshots_are_kept() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, index) = fill(dir.path()).await;
+    let (_, index) = write_until_purged(dir.path()).await;
     assert_eq!(snapshot_files(dir.path()).len(), 2);
     let records = read_log(dir.path());
     assert!(records[0].index() > 50);
@@ -56,7 +56,7 @@ async fn the_log_stays_short_and_two_snapshots_are_kept() {
 async fn requested_snapshot_covers_all_entries() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
-    let done = server.propose(register("n")).await.unwrap();
+    let done = server.propose(register_node("n")).await.unwrap();
     let id = server.snapshot().await.unwrap().unwrap();
     assert_eq!(id.index, done.index);
     assert_eq!(server.snapshot().await.unwrap().unwrap().index, done.index, "without new entries the same snapshot is returned");
@@ -71,7 +71,7 @@ async fn requested_snapshot_covers_all_entries() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_snapshot_falls_back_to_previous_one_and_log() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, index) = fill(dir.path()).await;
+    let (_, index) = write_until_purged(dir.path()).await;
     let (expected, _) = restart_and_count(dir.path()).await;
     let newest = snapshot_files(dir.path()).pop().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
@@ -80,17 +80,17 @@ async fn damaged_snapshot_falls_back_to_previous_one_and_log() {
     std::fs::write(&newest, bytes).unwrap();
     let (count, new_index) = restart_and_count(dir.path()).await;
     assert!(new_index >= index);
-    assert_eq!(count, expected, "not one entry is missing");
+    assert_eq!(count, expected, "no entry is missing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn purged_log_without_intact_snapshot_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    fill(dir.path()).await;
+    write_until_purged(dir.path()).await;
     for file in snapshot_files(dir.path()) {
         std::fs::write(file, b"rubbish").unwrap();
     }
-    let error = Consensus::open(short_log(dir.path())).await.err().unwrap();
+    let error = Consensus::open(short_log_config(dir.path())).await.err().unwrap();
     assert!(matches!(error, OpenError::LogGap { snapshot: 0, .. }), "{error:?}");
     assert!(error.to_string().contains("floe operator reset"), "{error}");
 }

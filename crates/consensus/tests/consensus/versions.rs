@@ -26,7 +26,7 @@ async fn old_cluster() -> Cluster {
     let voters: BTreeMap<_, _> = THREE.iter().map(|n| (id(n), address(n))).collect();
     for name in THREE {
         let start = Start::Bootstrap { voters: voters.clone() };
-        cluster.add_with(name, start, |config| config.known_version = NEWEST - 1).await;
+        cluster.add_with(name, start, |config| config.supported_version = NEWEST - 1).await;
     }
     cluster
 }
@@ -37,7 +37,7 @@ async fn version(server: &Consensus, version: u32) {
 
 async fn upgrade(cluster: &mut Cluster, name: &str) {
     cluster.stop(name).await;
-    cluster.hosts.get_mut(name).unwrap().config.known_version = NEWEST;
+    cluster.hosts.get_mut(name).unwrap().config.supported_version = NEWEST;
     cluster.start(name).await;
     cluster.leader().await;
 }
@@ -52,7 +52,7 @@ async fn rolling_upgrade_raises_the_version_after_the_last_server() {
         let refused = server.propose(newest_command()).await.unwrap_err();
         assert!(matches!(refused, ProposeError::NotYetSupported { needed: NEWEST, .. }), "{refused}");
         assert!(refused.to_string().contains("until all of its servers are upgraded"), "{refused}");
-        server.propose(register(name)).await.unwrap();
+        server.propose(register_node(name)).await.unwrap();
         upgrade(&mut cluster, name).await;
     }
     for name in THREE {
@@ -67,7 +67,7 @@ async fn downgraded_server_cannot_start_and_outdated_one_cannot_join() {
     let mut cluster = Cluster::with_timings(&["a"], stable_timings()).await;
     let leader = cluster.get("a");
     assert_eq!(leader.view().cluster_version(), CLUSTER_VERSION);
-    cluster.add_with("x", Start::Join, |config| config.known_version = CLUSTER_VERSION - 1).await;
+    cluster.add_with("x", Start::Join, |config| config.supported_version = CLUSTER_VERSION - 1).await;
     let old = floe_consensus::ServerAddress { version: CLUSTER_VERSION - 1, ..address("x") };
     let refused = leader.add_learner(id("x"), old).await.unwrap_err();
     assert!(refused.to_string().contains("upgrade floe on that server first"), "{refused}");
@@ -80,7 +80,7 @@ async fn downgraded_server_cannot_start_and_outdated_one_cannot_join() {
     assert_eq!(cluster.get("x").view().cluster_version(), State::default().cluster_version(), "the entry is not visible");
     cluster.stop("a").await;
     let mut config = cluster.hosts["a"].config.clone();
-    config.known_version = CLUSTER_VERSION - 1;
+    config.supported_version = CLUSTER_VERSION - 1;
     let error = Consensus::open(config.clone()).await.map(drop).unwrap_err();
     assert!(error.to_string().contains("upgrade floe on this server"), "{error}");
     // The same applies when starting from a snapshot.

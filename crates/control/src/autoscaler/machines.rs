@@ -25,12 +25,12 @@ pub struct Listing {
     /// When the list request started.
     pub at: Timestamp,
     /// The servers with the pool's label.
-    pub servers: Vec<Listed>,
+    pub servers: Vec<ListedServer>,
 }
 
 /// A server with a pool's label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedServer {
     /// The server's ID at the target.
     pub id: String,
     /// The machine name in the server's labels.
@@ -47,7 +47,7 @@ pub enum Step {
     /// Record a scaling event for a condition, unless the previous round already reported the same `key`.
     Report {
         /// The deduplication key. Unlike the message, it contains no measurements.
-        topic: String,
+        key: String,
         /// The event message.
         message: String,
         /// Whether it is an error.
@@ -81,14 +81,14 @@ pub struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Finds the machine's server in the listing. Another server that carries a copy of its labels does not match.
-    pub(super) fn server(&self, name: &str, machine: &Machine) -> Option<&'a Listed> {
-        let has_id = |server: &Listed| machine.server_id.as_ref().is_none_or(|id| id.is_empty() || *id == server.id);
+    pub(super) fn server(&self, name: &str, machine: &Machine) -> Option<&'a ListedServer> {
+        let has_id = |server: &ListedServer| machine.server_id.as_ref().is_none_or(|id| id.is_empty() || *id == server.id);
         self.listing.servers.iter().find(|server| server.machine == name && has_id(server))
     }
 
     /// The pool's servers that belong to no machine in the record.
-    pub(super) fn unrecorded(&self) -> impl Iterator<Item = &'a Listed> {
-        let is_recorded = |server: &Listed| {
+    pub(super) fn unrecorded(&self) -> impl Iterator<Item = &'a ListedServer> {
+        let is_recorded = |server: &ListedServer| {
             self.record.machines.get(&server.machine).and_then(|machine| self.server(&server.machine, machine)) == Some(server)
         };
         self.listing.servers.iter().filter(move |server| !server.is_foreign && !is_recorded(server))
@@ -123,8 +123,8 @@ impl<'a> Round<'a> {
             let found = MachineAction::Created { server_id: server.id.clone() };
             return Some(self.change(name, found, format!("found server {}, whose create request had no response", server.id), false));
         }
-        let known_by = if machine.server_id.is_some() { machine.modified } else { machine.created.plus(CREATE_GRACE) };
-        let is_absent = server.is_none() && self.listing.at > known_by;
+        let listed_by = if machine.server_id.is_some() { machine.modified } else { machine.created.plus(CREATE_GRACE) };
+        let is_absent = server.is_none() && self.listing.at > listed_by;
         let gone = |message: &str, error| self.change(name, MachineAction::Gone { purge: self.policy.purge }, message.to_owned(), error);
         match (machine.state, node) {
             (MachineState::Booting, Some(node)) => Some(self.joined(name, node)),
@@ -199,5 +199,5 @@ impl<'a> Round<'a> {
 }
 
 fn report_error(message: String) -> Step {
-    Step::Report { topic: message.clone(), message, error: true }
+    Step::Report { key: message.clone(), message, error: true }
 }

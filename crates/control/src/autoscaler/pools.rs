@@ -16,20 +16,20 @@ use floe_state::{State, machines::MachineAction};
 use std::{cmp::Reverse, sync::Arc};
 
 /// Maximum number of a pool's machines that are created, or drained, in one round.
-pub const MAX_STEP: usize = 10;
+pub const MAX_MACHINES_PER_ROUND: usize = 10;
 /// Maximum number of busy nodes considered for removal in one round.
 const MAX_CANDIDATES: usize = 20;
 /// Maximum scale-out backoff after machines failed to join.
-const MAX_JOIN_PAUSE: Nanos = Nanos::from_hours(1);
+const MAX_JOIN_BACKOFF: Nanos = Nanos::from_hours(1);
 
 /// The schedulable nodes of a pool.
-pub fn usable<'a>(view: &'a State, pool: &'a str) -> impl Iterator<Item = &'a Arc<Node>> {
+pub fn schedulable_nodes<'a>(view: &'a State, pool: &'a str) -> impl Iterator<Item = &'a Arc<Node>> {
     view.nodes().filter(move |node| node.node_pool == pool && node.is_schedulable())
 }
 
 /// Computes a pool metric. `extra` is the number of additional nodes that blocked placements need.
 pub fn measure(view: &State, pool: &str, metric: PoolMetric, extra: usize) -> f64 {
-    let nodes = || usable(view, pool);
+    let nodes = || schedulable_nodes(view, pool);
     let (used, capacity) =
         nodes().fold(<(Amounts, Amounts)>::default(), |sum, n| (sum.0.plus(allocated(view, n)), sum.1.plus(n.capacity())));
     match metric {
@@ -92,46 +92,46 @@ impl PoolScaler {
         fits_without: &dyn Fn(&[NodeId]) -> bool,
     ) -> Vec<Step> {
         let Round { view, policy, record, now, .. } = round;
-        let nodes = usable(view, &policy.pool).count();
+        let nodes = schedulable_nodes(view, &policy.pool).count();
         let is_usable = |id: &NodeId| view.node(id).is_some_and(|node| node.node_pool == policy.pool && node.is_schedulable());
         let ready = record.machines.values().filter(|m| m.state == MachineState::Ready && is_usable(&m.node_id)).count();
         let booting = record.count(&[MachineState::Booting]);
-        let vote = self.0.vote(active, i64::try_from(nodes).unwrap_or(i64::MAX), measured, now);
-        let lacks_data = active.needs_all_checks && !vote.errors.is_empty();
-        let size = if lacks_data { nodes } else { usize::try_from(vote.count).unwrap_or(0) };
+        let recommendation = self.0.recommend(active, i64::try_from(nodes).unwrap_or(i64::MAX), measured, now);
+        let lacks_data = active.needs_all_checks && !recommendation.errors.is_empty();
+        let size = if lacks_data { nodes } else { usize::try_from(recommendation.count).unwrap_or(0) };
         let desired = size.saturating_sub(nodes.saturating_sub(ready));
         let in_cooldown = (record.last_scaled..record.last_scaled.plus(active.cooldown)).contains(&now);
         let is_needed = |(check, measured): (&floe_model::scaling::Check, &CheckResult)| {
             check.query == Query::Pool(PoolMetric::NodesNeeded) && measured.value.is_some_and(|value| value > (nodes + booting) as f64)
         };
         let is_urgent = active.checks.iter().zip(measured).any(is_needed);
-        let reason = format!("{}; the pool needs {size} nodes and has {nodes}, with {booting} booting", vote.reason);
-        let mut steps: Vec<Step> = vote.errors.iter().map(|reason| report(reason, reason.clone(), true)).collect();
+        let reason = format!("{}; the pool needs {size} nodes and has {nodes}, with {booting} booting", recommendation.reason);
+        let mut steps: Vec<Step> = recommendation.errors.iter().map(|reason| report(reason, reason.clone(), true)).collect();
         let missing = if in_cooldown && !is_urgent { 0 } else { desired.saturating_sub(ready + booting) };
         let below_min = policy.min.saturating_sub(record.active());
         let above_max = record.active().saturating_sub(policy.max);
-        let is_settled = record.count(&[MachineState::Booting, MachineState::Draining]) == 0;
+        let is_stable = record.count(&[MachineState::Booting, MachineState::Draining]) == 0;
         if below_min > missing {
             steps.extend(grow(round, below_min, &format!("min is {}", policy.min)));
-        } else if above_max > 0 && is_settled {
+        } else if above_max > 0 && is_stable {
             steps.extend(shrink(round, above_max, &format!("max is {}", policy.max), fits_without));
         } else if missing > 0 {
             steps.extend(grow(round, missing, &reason));
-        } else if is_settled && !in_cooldown {
+        } else if is_stable && !in_cooldown {
             steps.extend(shrink(round, ready.saturating_sub(desired.max(policy.min)), &reason, fits_without));
         }
         steps
     }
 }
 
-fn report(topic: &str, message: String, error: bool) -> Step {
-    Step::Report { topic: topic.to_owned(), message, error }
+fn report(key: &str, message: String, error: bool) -> Step {
+    Step::Report { key: key.to_owned(), message, error }
 }
 
 fn grow(round: Round<'_>, missing: usize, reason: &str) -> Vec<Step> {
     let Round { policy, record, now, .. } = round;
     if record.join_failures > 0 {
-        let pause = Nanos(policy.join_timeout.0.saturating_mul(1 << (record.join_failures - 1).min(16))).min(MAX_JOIN_PAUSE);
+        let pause = Nanos(policy.join_timeout.0.saturating_mul(1 << (record.join_failures - 1).min(16))).min(MAX_JOIN_BACKOFF);
         if (record.last_join_failure..record.last_join_failure.plus(pause)).contains(&now) {
             return vec![report(
                 "paused",
@@ -145,19 +145,19 @@ fn grow(round: Round<'_>, missing: usize, reason: &str) -> Vec<Step> {
     if count == 0 {
         return vec![report("max", format!("not scaling out: the pool is at its max of {} machines; {reason}", policy.max), false)];
     }
-    (1..=count.min(MAX_STEP)).map(|number| Step::Create { limit: current + number, reason: reason.to_owned() }).collect()
+    (1..=count.min(MAX_MACHINES_PER_ROUND)).map(|number| Step::Create { limit: current + number, reason: reason.to_owned() }).collect()
 }
 
 fn shrink(round: Round<'_>, surplus: usize, reason: &str, fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
     let Round { view, policy, record, .. } = round;
-    let (mut steps, mut chosen, mut obstacle, mut tries) = (Vec::new(), Vec::new(), None, 0);
+    let (mut steps, mut chosen, mut first_blocker, mut tries) = (Vec::new(), Vec::new(), None, 0);
     for (name, node) in candidates(round) {
-        if chosen.len() >= surplus.min(MAX_STEP) {
+        if chosen.len() >= surplus.min(MAX_MACHINES_PER_ROUND) {
             break;
         }
         let has_work = |ignore_system| has_work(view, node, ignore_system);
         chosen.push(node.id.clone());
-        let refusal = match (view.volume_with_data(&node.id), policy.selector) {
+        let blocker = match (view.volume_with_data(&node.id), policy.selector) {
             (Some(volume), _) => Some(format!("{name} has the host volume {volume:?}")),
             (_, Selector::Empty) if has_work(false) => Some(format!("{name} is not empty")),
             (_, Selector::EmptyIgnoreSystem) if has_work(true) => Some(format!("{name} is not empty")),
@@ -167,16 +167,16 @@ fn shrink(round: Round<'_>, surplus: usize, reason: &str, fits_without: &dyn Fn(
                 (!fits).then(|| format!("the allocations of {name} would not fit on the other nodes"))
             }
         };
-        match refusal {
-            Some(refusal) => {
+        match blocker {
+            Some(blocker) => {
                 chosen.pop();
-                obstacle.get_or_insert(refusal);
+                first_blocker.get_or_insert(blocker);
             }
             None => steps.push(round.drain(name, record.active() - chosen.len(), &format!("{reason}; selected by {}", policy.selector))),
         }
     }
-    match obstacle.filter(|_| steps.is_empty()) {
-        Some(obstacle) => vec![report(&obstacle, format!("not scaling in: {obstacle}; {reason}"), false)],
+    match first_blocker.filter(|_| steps.is_empty()) {
+        Some(first_blocker) => vec![report(&first_blocker, format!("not scaling in: {first_blocker}; {reason}"), false)],
         None => steps,
     }
 }

@@ -4,10 +4,10 @@ use crate::cron::Schedule;
 use floe_model::{
     Timestamp,
     job::PeriodicConfig,
-    scaling::{Policy, Window, WindowEnd},
+    scaling::{Policy, ScheduleWindow, WindowEnd},
 };
 
-fn is_open(window: &Window, now: Timestamp) -> Result<bool, String> {
+fn is_open(window: &ScheduleWindow, now: Timestamp) -> Result<bool, String> {
     let latest = |cron: &str| {
         let config = PeriodicConfig { spec: cron.to_owned(), time_zone: window.time_zone.clone(), ..PeriodicConfig::default() };
         Schedule::parse(&config).map(|schedule| schedule.latest_until(now))
@@ -20,7 +20,7 @@ fn is_open(window: &Window, now: Timestamp) -> Result<bool, String> {
 }
 
 /// Returns an error message for the policy's first invalid cron expression or time zone, if any.
-pub fn problem(policy: &Policy) -> Option<String> {
+pub fn validation_error(policy: &Policy) -> Option<String> {
     let checks = policy.checks.iter().map(|check| (format!("check {:?} -> ", check.name), &check.schedule));
     let mut windows = std::iter::once((String::new(), &policy.schedule)).chain(checks);
     windows.find_map(|(prefix, window)| is_open(window.as_ref()?, Timestamp(1)).err().map(|error| format!("{prefix}schedule: {error}")))
@@ -28,7 +28,7 @@ pub fn problem(policy: &Policy) -> Option<String> {
 
 /// Returns `policy` with only the checks whose schedules are active at `now`.
 pub fn in_effect(mut policy: Policy, now: Timestamp) -> Policy {
-    let applies = |window: &Option<Window>| window.as_ref().is_none_or(|window| is_open(window, now) == Ok(true));
+    let applies = |window: &Option<ScheduleWindow>| window.as_ref().is_none_or(|window| is_open(window, now) == Ok(true));
     let is_on = applies(&policy.schedule);
     policy.checks.retain(|check| is_on && applies(&check.schedule));
     policy

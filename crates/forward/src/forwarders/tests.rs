@@ -27,9 +27,9 @@ async fn lines_written_during_an_outage_are_delivered_later() {
     tokio::time::timeout(TIMEOUT, progress.wait_for(|p| p.status.problem.is_some())).await.unwrap().unwrap();
     fake.write("a", 0, "second");
     fake.set("a", true);
-    assert!(!forwarders.finish(&["a".into()], Duration::from_millis(10)).await);
+    assert!(!forwarders.wait_until_sent(&["a".into()], Duration::from_millis(10)).await);
     let journal = UnixDatagram::bind(&socket).unwrap();
-    assert!(forwarders.finish(&["a".into()], TIMEOUT).await);
+    assert!(forwarders.wait_until_sent(&["a".into()], TIMEOUT).await);
     for text in ["first", "second"] {
         let mut buffer = vec![0; 4096];
         let length = journal.recv(&mut buffer).await.unwrap();
@@ -56,8 +56,8 @@ async fn reconfiguration_does_not_repeat_lines() {
     forwarders.configure(&[("f".to_owned(), config("new"))].into());
     fake.write("a", 0, "two\n");
     fake.set("a", true);
-    assert!(forwarders.finish(&["a".into()], TIMEOUT).await);
+    assert!(forwarders.wait_until_sent(&["a".into()], TIMEOUT).await);
     assert_eq!((messages(&path("old")), messages(&path("new"))), (vec!["one".to_owned()], vec!["two".to_owned()]));
     forwarders.configure(&BTreeMap::new());
-    assert!(forwarders.status().is_empty() && forwarders.finish(&["b".into()], Duration::ZERO).await);
+    assert!(forwarders.status().is_empty() && forwarders.wait_until_sent(&["b".into()], Duration::ZERO).await);
 }

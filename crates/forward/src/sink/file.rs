@@ -87,15 +87,15 @@ mod tests {
     async fn writes_json_lines_and_rotates() {
         let dir = tempfile::tempdir().unwrap();
         let (path, labels) = (dir.path().join("all.json"), BTreeMap::from([("site".to_owned(), "x".to_owned())]));
-        let one = encode(&batch(), &labels).len() as u64;
-        let config = Sink::File { path: path.clone(), max_files: 3, max_file_bytes: 2 * one };
+        let batch_bytes = encode(&batch(), &labels).len() as u64;
+        let config = Sink::File { path: path.clone(), max_files: 3, max_file_bytes: 2 * batch_bytes };
         for _ in 0..9 {
             assert_eq!(send(&config, &batch(), &labels).await, SendResult::Accepted);
         }
         let mut found: Vec<(String, u64)> = fs::read_dir(dir.path())
             .unwrap()
             .map(|file| file.unwrap())
-            .map(|file| (file.file_name().into_string().unwrap(), file.metadata().unwrap().len() / one))
+            .map(|file| (file.file_name().into_string().unwrap(), file.metadata().unwrap().len() / batch_bytes))
             .collect();
         found.sort();
         assert_eq!(found, [("all.json".to_owned(), 1), ("all.json.1".to_owned(), 2), ("all.json.2".to_owned(), 2)]);

@@ -1,6 +1,6 @@
 //! HTTP sinks: authentication, timeouts and classification of responses.
 
-use super::{SendResult, loki, otlp, requests::Requests};
+use super::{SendResult, loki, otlp, requests::RequestSplitter};
 use crate::{
     Batch,
     config::{self, Credentials},
@@ -34,7 +34,7 @@ pub(super) enum Protocol {
 pub(crate) struct Http {
     config: config::Http,
     protocol: Protocol,
-    requests: Requests,
+    requests: RequestSplitter,
     /// The last response was 429.
     is_throttled: bool,
     /// Overrides the retry backoff: the server's `Retry-After`, or zero if the last attempt completed part of the batch.
@@ -45,7 +45,7 @@ pub(crate) struct Http {
 
 impl Http {
     pub(super) fn new(config: &config::Http, protocol: Protocol) -> Self {
-        let requests = Requests::new(config.batch_bytes);
+        let requests = RequestSplitter::new(config.batch_bytes);
         Self { config: config.clone(), protocol, requests, is_throttled: false, retry_after: None, client: None }
     }
 

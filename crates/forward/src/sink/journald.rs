@@ -112,7 +112,8 @@ mod tests {
         }
         let messages: Vec<&[u8]> = lines.iter().map(|line| line["MESSAGE"].as_slice()).collect();
         assert_eq!(messages, [&b"tw\xffo"[..], b"bad", b"one", b"tw\xffo", b"bad"]);
-        let bad: Vec<String> = lines[1].iter().map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(value))).collect();
+        let stderr_fields: Vec<String> =
+            lines[1].iter().map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(value))).collect();
         let expected = [
             "FLOE_ALLOC=a1",
             "FLOE_GROUP=front",
@@ -128,6 +129,6 @@ mod tests {
             "PRIORITY=3",
             "SYSLOG_IDENTIFIER=web/server",
         ];
-        assert_eq!(bad, expected);
+        assert_eq!(stderr_fields, expected);
     }
 }

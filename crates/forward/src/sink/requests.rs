@@ -8,7 +8,7 @@ const MIN_REQUEST_BYTES: usize = 4 << 10;
 /// After this many completed requests a lowered size limit doubles again.
 const REQUESTS_BEFORE_GROWTH: u32 = 100;
 
-pub(super) struct Requests {
+pub(super) struct RequestSplitter {
     /// Unsent parts of the batch, in reverse order.
     pending: Vec<Batch>,
     configured_bytes: usize,
@@ -17,7 +17,7 @@ pub(super) struct Requests {
     rejected: Option<(u64, String)>,
 }
 
-impl Requests {
+impl RequestSplitter {
     pub(super) fn new(max_bytes: usize) -> Self {
         let bytes = max_bytes.max(MIN_REQUEST_BYTES);
         Self { pending: Vec::new(), configured_bytes: bytes, limit_bytes: bytes, completed: 0, rejected: None }
@@ -38,8 +38,8 @@ impl Requests {
             if body.len() <= self.limit_bytes || lines <= 1 {
                 return Some((body, lines));
             }
-            let share = (lines / body.len().div_ceil(self.limit_bytes) as u64).max(1);
-            let chunks = chunks(self.pending.pop()?, usize::try_from(share).unwrap_or(1));
+            let lines_per_request = (lines / body.len().div_ceil(self.limit_bytes) as u64).max(1);
+            let chunks = chunks(self.pending.pop()?, usize::try_from(lines_per_request).unwrap_or(1));
             self.pending.extend(chunks.into_iter().rev());
         }
     }

@@ -62,7 +62,7 @@ fn now() -> Timestamp {
 }
 
 /// Scans, gathers a batch and returns its lines as text.
-fn next(table: &mut LogTable) -> Vec<String> {
+fn next_lines(table: &mut LogTable) -> Vec<String> {
     table.scan();
     let batch = table.gather(1 << 20, now());
     batch.iter().flat_map(|part| &part.lines).map(|line| String::from_utf8_lossy(&line.text).into_owned()).collect()
@@ -75,27 +75,27 @@ fn lines_are_read_once_across_rotation_and_restarts() {
     fake.set("a", false);
     fake.write("a", 0, "one\ntw");
     let mut table = fake.table();
-    assert_eq!(next(&mut table), ["one"]);
+    assert_eq!(next_lines(&mut table), ["one"]);
     table.commit();
-    assert!(next(&mut table).is_empty(), "the second line is unterminated");
+    assert!(next_lines(&mut table).is_empty(), "the second line is unterminated");
     fake.write("a", 0, "o\n");
     fake.write("a", 1, "three\n");
-    assert_eq!(next(&mut table), ["two", "three"]);
+    assert_eq!(next_lines(&mut table), ["two", "three"]);
     // The forwarder stopped before the lines were committed.
     let mut table = fake.table();
-    assert_eq!(next(&mut table), ["two", "three"]);
+    assert_eq!(next_lines(&mut table), ["two", "three"]);
     table.commit();
     let mut table = fake.table();
-    assert!(next(&mut table).is_empty());
+    assert!(next_lines(&mut table).is_empty());
     fake.write("a", 1, "four\nfi");
     fake.set("a", true);
-    assert_eq!(next(&mut table), ["four", "fi"]);
+    assert_eq!(next_lines(&mut table), ["four", "fi"]);
     assert!(table.finished.is_empty(), "the lines are still in flight");
     table.commit();
     table.scan();
     assert_eq!((table.finished.len(), table.lost_bytes), (1, 0));
     let mut table = fake.table();
-    assert!(next(&mut table).is_empty() && table.finished.len() == 1);
+    assert!(next_lines(&mut table).is_empty() && table.finished.len() == 1);
     fake.remove("a");
     table.scan();
     assert!(table.finished.is_empty());
@@ -108,7 +108,7 @@ fn unread_output_that_is_removed_is_counted_and_reported() {
     fake.set("a", false);
     fake.write("a", 0, "12345678\nabc\n");
     let mut table = fake.table();
-    assert_eq!(next(&mut table).len(), 2);
+    assert_eq!(next_lines(&mut table).len(), 2);
     table.commit();
     fake.write("a", 0, "lost\n");
     fake.write("a", 1, "lost, too\n");
@@ -118,7 +118,7 @@ fn unread_output_that_is_removed_is_counted_and_reported() {
     [0, 1].iter().for_each(|file| fs::remove_file(fake.path("a", *file)).unwrap());
     // No scan saw the third file, so it counts as full.
     let marker = "[floe: 1015 bytes of output were lost here: rotation removed them before they were forwarded]";
-    assert_eq!(next(&mut table), [marker, "there"]);
+    assert_eq!(next_lines(&mut table), [marker, "there"]);
     assert_eq!(table.lost_bytes, 1_015);
     table.commit();
     fake.write("a", 3, "rest\n");
@@ -135,12 +135,12 @@ fn in_flight_lines_survive_removal_of_their_file() {
     fake.set("a", false);
     fake.write("a", 0, "sent\n");
     let mut table = fake.table();
-    assert_eq!(next(&mut table), ["sent"]);
+    assert_eq!(next_lines(&mut table), ["sent"]);
     fake.write("a", 1, "next\n");
     fs::remove_file(fake.path("a", 0)).unwrap();
     table.scan();
     table.commit();
-    assert_eq!((next(&mut table), table.lost_bytes), (vec!["next".to_owned()], 0));
+    assert_eq!((next_lines(&mut table), table.lost_bytes), (vec!["next".to_owned()], 0));
 }
 
 #[test]
@@ -150,13 +150,13 @@ fn transient_open_failure_keeps_the_position() {
     fake.set("a", false);
     fake.write("a", 0, "one\n");
     let mut table = fake.table();
-    assert_eq!(next(&mut table), ["one"]);
+    assert_eq!(next_lines(&mut table), ["one"]);
     table.commit();
     fake.write("a", 0, "two\n");
     for is_broken in [true, false] {
         fake.is_broken.store(is_broken, Ordering::Relaxed);
         table = fake.table();
-        assert_eq!(next(&mut table), if is_broken { vec![] } else { vec!["two"] });
+        assert_eq!(next_lines(&mut table), if is_broken { vec![] } else { vec!["two"] });
     }
     assert_eq!(table.lost_bytes, 0);
 }
@@ -169,10 +169,10 @@ fn new_forwarder_sends_existing_logs_of_running_allocs() {
     fake.write("runs", 7, "seven\n");
     fake.write("over", 0, "old\n");
     let mut table = fake.table();
-    assert_eq!((next(&mut table), table.lost_bytes), (vec!["seven".to_owned()], 0));
+    assert_eq!((next_lines(&mut table), table.lost_bytes), (vec!["seven".to_owned()], 0));
     // An unreadable checkpoint is treated as missing.
     fs::write(fake.dir.path().join("positions/x.json"), "{").unwrap();
-    assert_eq!(next(&mut fake.table()), ["seven"]);
+    assert_eq!(next_lines(&mut fake.table()), ["seven"]);
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn busy_log_does_not_starve_others() {
 }
 
 #[test]
-fn hostile_files_do_no_harm() {
+fn tolerates_symlinks_huge_file_numbers_and_truncation() {
     let fake = FakeAllocations::new();
     fake.table().scan();
     fake.set("a", false);
@@ -205,14 +205,14 @@ fn hostile_files_do_no_harm() {
     std::os::unix::fs::symlink("/etc/passwd", fake.path("a", 1)).unwrap();
     fs::create_dir(fake.path("a", 2)).unwrap();
     let mut table = fake.table();
-    assert_eq!(next(&mut table).iter().map(String::len).collect::<Vec<_>>(), [MAX_LINE_BYTES]);
+    assert_eq!(next_lines(&mut table).iter().map(String::len).collect::<Vec<_>>(), [MAX_LINE_BYTES]);
     table.commit();
     fake.write("a", u64::MAX, "far\n");
     fs::remove_file(fake.path("a", 0)).unwrap();
-    assert_eq!(next(&mut table).last().map(String::as_str), Some("far"));
+    assert_eq!(next_lines(&mut table).last().map(String::as_str), Some("far"));
     assert!(table.lost_bytes > u64::MAX / 2, "skipped files are counted without iterating over them");
     table.commit();
     // The task truncates the file and writes again.
     fs::write(fake.path("a", u64::MAX), "a\n").unwrap();
-    assert_eq!(next(&mut table), ["a"]);
+    assert_eq!(next_lines(&mut table), ["a"]);
 }

@@ -2,38 +2,38 @@
 
 use floe_history::{DEFAULT_STEPS, History, Register, RegisterInput, RegisterOutput, Verdict, check, check_each};
 
-type H = History<RegisterInput<u32>, RegisterOutput<u32>>;
+type RegisterHistory = History<RegisterInput<u32>, RegisterOutput<u32>>;
 
-fn verdict(history: &H) -> Verdict {
+fn verdict(history: &RegisterHistory) -> Verdict {
     check(&Register::default(), &history.operations(), DEFAULT_STEPS)
 }
 
-fn is_linearizable(history: &H) -> bool {
+fn is_linearizable(history: &RegisterHistory) -> bool {
     match verdict(history) {
         Verdict::Linearizable(_) => true,
         Verdict::Violation(_) => false,
-        Verdict::GaveUp => panic!("too long"),
+        Verdict::GaveUp => panic!("the search reached its step limit"),
     }
 }
 
-fn write(h: &mut H, value: u32) {
+fn write(h: &mut RegisterHistory, value: u32) {
     let call = h.call(0, RegisterInput::Write(Some(value)));
     h.complete(call, RegisterOutput::Written);
 }
 
-fn read(h: &mut H, value: Option<u32>) {
+fn read(h: &mut RegisterHistory, value: Option<u32>) {
     let call = h.call(1, RegisterInput::Read);
     h.complete(call, RegisterOutput::Read(value));
 }
 
-fn swap(h: &mut H, expected: Option<u32>, new: u32, swapped: bool) {
+fn swap(h: &mut RegisterHistory, expected: Option<u32>, new: u32, swapped: bool) {
     let call = h.call(2, RegisterInput::Swap { expected, new: Some(new) });
     h.complete(call, RegisterOutput::Swapped(swapped));
 }
 
 #[test]
 fn empty_and_sequential_histories_are_linearizable() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     assert_eq!(verdict(&h), Verdict::Linearizable(vec![]));
     read(&mut h, None);
     write(&mut h, 1);
@@ -46,11 +46,11 @@ fn empty_and_sequential_histories_are_linearizable() {
 
 #[test]
 fn a_lost_write_is_found() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     write(&mut h, 2);
     read(&mut h, Some(1));
-    let Verdict::Violation(violation) = verdict(&h) else { panic!("not found") };
+    let Verdict::Violation(violation) = verdict(&h) else { panic!("expected a violation") };
     assert_eq!((violation.order.as_slice(), violation.stuck), ([0, 1].as_slice(), 2));
     let message = violation.describe(&h.operations());
     assert!(message.ends_with("nothing explains\n  client 1 [5..6]: Read -> Read(Some(1))"), "{message}");
@@ -58,7 +58,7 @@ fn a_lost_write_is_found() {
 
 #[test]
 fn a_stale_read_is_found_and_a_concurrent_one_is_not() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     let slow = h.call(3, RegisterInput::Write(Some(2)));
     read(&mut h, Some(1));
@@ -71,7 +71,7 @@ fn a_stale_read_is_found_and_a_concurrent_one_is_not() {
 
 #[test]
 fn non_monotonic_reads_during_a_write_are_found() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     let slow = h.call(3, RegisterInput::Write(Some(2)));
     read(&mut h, Some(2));
@@ -82,13 +82,13 @@ fn non_monotonic_reads_during_a_write_are_found() {
 
 #[test]
 fn a_command_applied_twice_is_found() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     write(&mut h, 2);
     read(&mut h, Some(2));
     read(&mut h, Some(1));
     assert!(!is_linearizable(&h), "the first write was applied twice");
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     swap(&mut h, None, 1, true);
     swap(&mut h, None, 2, true);
     assert!(!is_linearizable(&h), "two swaps from the same value");
@@ -96,7 +96,7 @@ fn a_command_applied_twice_is_found() {
 
 #[test]
 fn two_leaders_at_once_are_found() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     let a = h.call(0, RegisterInput::Swap { expected: None, new: Some(1) });
     let b = h.call(1, RegisterInput::Swap { expected: None, new: Some(2) });
     h.complete(a, RegisterOutput::Swapped(true));
@@ -105,8 +105,8 @@ fn two_leaders_at_once_are_found() {
 }
 
 #[test]
-fn only_unknown_writes_may_be_visible_not_discarded_ones() {
-    let mut h = H::new();
+fn unknown_write_may_be_visible_but_discarded_write_may_not() {
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     let call = h.call(0, RegisterInput::Write(Some(2)));
     let mut refused = h.clone();
@@ -121,8 +121,8 @@ fn only_unknown_writes_may_be_visible_not_discarded_ones() {
 }
 
 #[test]
-fn an_unknown_operation_need_not_have_happened_and_happens_once() {
-    let mut h = H::new();
+fn unknown_operation_takes_effect_at_most_once() {
+    let mut h = RegisterHistory::new();
     let _lost = h.call(0, RegisterInput::Write(Some(1)));
     read(&mut h, None);
     assert!(is_linearizable(&h));
@@ -136,7 +136,7 @@ fn an_unknown_operation_need_not_have_happened_and_happens_once() {
 
 #[test]
 fn a_read_of_an_unwritten_value_is_found() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     write(&mut h, 1);
     read(&mut h, Some(7));
     assert!(!is_linearizable(&h));
@@ -159,7 +159,7 @@ fn keys_are_checked_separately() {
 
 #[test]
 fn step_limit_gives_up_without_a_violation() {
-    let mut h = H::new();
+    let mut h = RegisterHistory::new();
     for n in 0..64 {
         let _lost = h.call(n, RegisterInput::Write(Some(1000)));
     }

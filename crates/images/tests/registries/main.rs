@@ -48,8 +48,8 @@ impl Node {
         Self { dir, images }
     }
 
-    async fn pull(&self, name: &str, user: &str) -> Result<Pulled, ImageError> {
-        self.images.acquire(&pull(name, user), |_| {}).await
+    async fn pull(&self, name: &str, holder_id: &str) -> Result<Pulled, ImageError> {
+        self.images.acquire(&pull(name, holder_id), |_| {}).await
     }
 
     async fn pull_error(&self, name: &str) -> ImageError {
@@ -61,8 +61,14 @@ impl Node {
     }
 }
 
-fn pull(name: &str, user: &str) -> PullRequest {
-    PullRequest { source: name.parse().unwrap(), credentials: None, force: false, timeout: Duration::from_secs(120), user: user.to_owned() }
+fn pull(name: &str, holder_id: &str) -> PullRequest {
+    PullRequest {
+        source: name.parse().unwrap(),
+        credentials: None,
+        force: false,
+        timeout: Duration::from_secs(120),
+        holder_id: holder_id.to_owned(),
+    }
 }
 
 fn test_credentials() -> Option<Credentials> {
@@ -267,8 +273,8 @@ async fn pull_is_shared_and_cancelled_with_its_last_waiter() {
     let node = Arc::new(Node::new(Settings::default()));
     let name = registry.name("web:v1");
     let waiting = Arc::new(AtomicUsize::new(0));
-    let start = |user: &'static str| {
-        let (node, pull, waiting) = (node.clone(), pull(&name, user), waiting.clone());
+    let start = |holder_id: &'static str| {
+        let (node, pull, waiting) = (node.clone(), pull(&name, holder_id), waiting.clone());
         tokio::spawn(async move {
             let mut first = true;
             let on_progress = |_| {
@@ -328,7 +334,7 @@ async fn gc_keeps_only_images_in_use_across_a_restart() {
     fs::create_dir_all(node.dir.path().join("layers/x.new/fs")).unwrap();
     let reopened = Images::open(node.dir.path(), settings.clone()).unwrap();
     assert!(reopened.collect_garbage().unwrap().is_empty() && node.count("layers") == 2);
-    reopened.retain_users(|user| user == "gamma.t");
+    reopened.retain_leases(|holder_id| holder_id == "gamma.t");
     assert_eq!(reopened.collect_garbage().unwrap(), [registry.name("two:v1")]);
     assert_eq!((node.count("layers"), node.count("images"), node.count("users")), (0, 0, 0));
 }

@@ -129,7 +129,7 @@ struct Poller {
     settings: StoreSettings,
     /// Recreated after an outage, because the CA certificates may have changed.
     service: Option<Arc<Service>>,
-    mounts: vault::Mounts,
+    mounts: vault::Kv2Mounts,
 }
 
 impl Values {
@@ -165,7 +165,7 @@ impl Values {
 
 impl Poller {
     fn new(store: Store, settings: StoreSettings) -> Self {
-        Self { store, settings, service: None, mounts: vault::Mounts::default() }
+        Self { store, settings, service: None, mounts: vault::Kv2Mounts::default() }
     }
 
     /// Reads all these values in batches. If a whole batch finds the store unavailable, the remaining ones are skipped. A single unreadable
@@ -175,14 +175,14 @@ impl Poller {
         let mut outage = None;
         for batch in due.chunks(MAX_CALLS) {
             let service = match &outage {
-                None => self.open().await,
+                None => self.client().await,
                 Some(outage) => Err(Failure::clone(outage)),
             };
-            let read_one = |(key, is_known): &(Key, bool)| {
-                let (poller, service, key, is_known) = (&*self, service.clone(), key.clone(), *is_known);
+            let read_one = |(key, was_read_before): &(Key, bool)| {
+                let (poller, service, key, was_read_before) = (&*self, service.clone(), key.clone(), *was_read_before);
                 async move {
                     let read = match service {
-                        Ok(service) => poller.read(&service, &key.1, is_known).await,
+                        Ok(service) => poller.read(&service, &key.1, was_read_before).await,
                         Err(failure) => Err(failure),
                     };
                     (key, read)
@@ -201,7 +201,7 @@ impl Poller {
     }
 
     /// Returns the HTTP client, creating it if needed. No request is made.
-    async fn open(&mut self) -> Result<Arc<Service>, Failure> {
+    async fn client(&mut self) -> Result<Arc<Service>, Failure> {
         if let Some(service) = &self.service {
             return Ok(service.clone());
         }
@@ -209,9 +209,9 @@ impl Poller {
         Ok(self.service.insert(Arc::new(service)).clone())
     }
 
-    async fn read(&self, service: &Service, dependency: &Dependency, is_known: bool) -> Result<Found, Failure> {
+    async fn read(&self, service: &Service, dependency: &Dependency, was_read_before: bool) -> Result<Found, Failure> {
         let read = match dependency {
-            Dependency::Secret(path) => vault::secret(service, &self.mounts, path, is_known).await,
+            Dependency::Secret(path) => vault::secret(service, &self.mounts, path, was_read_before).await,
             Dependency::Key(path) => consul::key(service, path).await,
             Dependency::Tree(prefix) => consul::tree(service, prefix).await,
             Dependency::ConsulService(name) => consul::instances(service, name).await,

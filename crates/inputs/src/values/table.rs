@@ -100,22 +100,22 @@ impl Table {
     }
 
     /// Replaces a subscriber's dependencies. Returns whether any of them is new to the table.
-    pub(super) fn subscribe(&mut self, id: u64, reader: &Reader, wants: &BTreeSet<Dependency>) -> Result<bool, String> {
+    pub(super) fn subscribe(&mut self, id: u64, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> Result<bool, String> {
         let key = |d: &Dependency| reader.key(d);
-        let fresh = wants.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
-        if self.entries.len() + fresh > MAX_WANTS {
+        let new_count = dependencies.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
+        if self.entries.len() + new_count > MAX_WANTS {
             return Err(format!("the templates of this node read more than {MAX_WANTS} values together"));
         }
         self.entries.retain(|(_, dependency), entry| {
-            if !wants.contains(dependency) {
+            if !dependencies.contains(dependency) {
                 entry.readers.remove(&id);
             }
             !entry.readers.is_empty()
         });
-        for dependency in wants {
+        for dependency in dependencies {
             self.entries.entry(key(dependency)).or_default().readers.insert(id, reader.clone());
         }
-        Ok(fresh > 0)
+        Ok(new_count > 0)
     }
 
     pub(super) fn unsubscribe(&mut self, id: u64) {
@@ -169,7 +169,7 @@ impl Table {
                 outcome.has_changed = true;
                 continue;
             }
-            let fallback = own_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
+            let fallback = own_variable_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
             if fallback.is_none() && !value.trouble.is_empty() {
                 outcome.needs_retry = true;
                 let error = Some(MissingReason::Failed(value.trouble));
@@ -240,14 +240,14 @@ impl Table {
         self.last_failure = Some((reason, is_prolonged));
     }
 
-    pub(super) fn found(&self, reader: &Reader, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
+    pub(super) fn found(&self, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
         let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.found.clone()?));
-        wants.iter().filter_map(known).collect()
+        dependencies.iter().filter_map(known).collect()
     }
 
-    pub(super) fn versions(&self, reader: &Reader, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, u64> {
+    pub(super) fn versions(&self, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> BTreeMap<Dependency, u64> {
         let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.changes));
-        wants.iter().filter_map(known).collect()
+        dependencies.iter().filter_map(known).collect()
     }
 
     pub(super) fn missing_reason(&self, reader: &Reader, dependency: &Dependency) -> Option<MissingReason> {
@@ -270,7 +270,7 @@ impl Table {
 }
 
 /// The fallback for a variable listing while the servers' version does not support it: the task's own variable paths.
-fn own_paths(key: &Key) -> Option<Found> {
+fn own_variable_paths(key: &Key) -> Option<Found> {
     let (Scope::Workload(workload), Dependency::Variables(prefix)) = key else { return None };
     Some(Found::VariablePaths(workload.own_variables().into_iter().filter(|path| path.starts_with(prefix)).collect()))
 }
@@ -319,10 +319,10 @@ mod tests {
         paths.iter().map(|p| Dependency::Variable((*p).to_owned())).collect()
     }
 
-    fn variable(subscribe: u64, version: u64, item: &str) -> rpc::Value {
+    fn variable(want: u64, version: u64, item: &str) -> rpc::Value {
         let items = [("k".to_owned(), item.to_owned())].into();
         let variable = Some(rpc::VariableValue { items, ..rpc::VariableValue::default() });
-        rpc::Value { want: subscribe, version, variable, ..rpc::Value::default() }
+        rpc::Value { want, version, variable, ..rpc::Value::default() }
     }
 
     fn response(index: u64, values: Vec<rpc::Value>) -> rpc::Values {
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_with_other_permissions_share_no_value() {
+    fn tasks_with_different_permissions_do_not_share_values() {
         let mut table = Table::default();
         let (allowed, mut other) = (reader("a", 1), reader("b", 1));
         Arc::make_mut(&mut other.workload).job = "other".into();

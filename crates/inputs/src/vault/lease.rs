@@ -58,7 +58,7 @@ impl Lease {
     }
 
     /// The lifetime of a response that is not from a KV engine.
-    pub(super) fn of_response(request: &VaultRequest, response: &Value, now: Timestamp, jitter: u16) -> Lease {
+    pub(super) fn for_response(request: &VaultRequest, response: &Value, now: Timestamp, jitter: u16) -> Lease {
         let has = |pointer: &str| response.pointer(pointer).is_some_and(|value| !value.is_null());
         let leased = seconds(response, "/lease_duration");
         if let Some(expiration) = response.pointer("/data/expiration").and_then(Value::as_i64).filter(|_| has("/data/certificate")) {
@@ -78,7 +78,7 @@ impl Lease {
     }
 
     /// The same lease, but neither renewed nor replaced.
-    pub(super) fn left_to_expire(self) -> Lease {
+    pub(super) fn without_renewal(self) -> Lease {
         Lease { renewable: false, due: None, ..self }
     }
 
@@ -124,7 +124,7 @@ mod tests {
     const START: Timestamp = Timestamp(0);
 
     /// Whether the lease is renewable, when it is due, and when it expires.
-    fn plan(lease: Lease) -> (bool, Option<i64>, Option<i64>) {
+    fn schedule(lease: Lease) -> (bool, Option<i64>, Option<i64>) {
         let seconds = |time: Option<Timestamp>| time.map(|time| time.0 / 1_000_000_000);
         (lease.renewable, seconds(lease.due), seconds(lease.expires))
     }
@@ -132,18 +132,19 @@ mod tests {
     #[test]
     fn a_lease_is_renewed_until_its_maximum_and_then_replaced() {
         let lease = Lease::granted(START, 100, true, 1_000);
-        assert_eq!(plan(lease), (true, Some(50), Some(100)));
-        assert_eq!(plan(lease.renewed(START, 99, 0)), (true, Some(39), Some(99)));
-        assert_eq!(plan(lease.renewed(START, 40, 0)), (false, Some(30), Some(40)));
-        assert_eq!(plan(lease.renewed(START, 0, 0)), (false, Some(1), Some(1)));
-        assert_eq!(plan(lease.left_to_expire()), (false, None, Some(100)));
-        assert_eq!(plan(Lease::granted(START, i64::MAX, false, 0)).2, Some(MAX_SECONDS));
+        assert_eq!(schedule(lease), (true, Some(50), Some(100)));
+        assert_eq!(schedule(lease.renewed(START, 99, 0)), (true, Some(39), Some(99)));
+        assert_eq!(schedule(lease.renewed(START, 40, 0)), (false, Some(30), Some(40)));
+        assert_eq!(schedule(lease.renewed(START, 0, 0)), (false, Some(1), Some(1)));
+        assert_eq!(schedule(lease.without_renewal()), (false, None, Some(100)));
+        assert_eq!(schedule(Lease::granted(START, i64::MAX, false, 0)).2, Some(MAX_SECONDS));
     }
 
     #[test]
     fn each_kind_of_response_has_its_schedule() {
-        let of =
-            |operation, response| plan(Lease::of_response(&VaultRequest { operation, ..VaultRequest::default() }, &response, START, 0));
+        let of = |operation, response| {
+            schedule(Lease::for_response(&VaultRequest { operation, ..VaultRequest::default() }, &response, START, 0))
+        };
         let (read, write) = (VaultOperation::Read, VaultOperation::Write);
         assert_eq!(of(read, json!({ "lease_duration": 100, "renewable": true, "auth": null })), (true, Some(40), Some(100)));
         assert_eq!(of(write, json!({ "data": { "certificate": "", "expiration": 100 } })), (false, Some(75), Some(100)));

@@ -34,7 +34,7 @@ pub struct Facts {
     /// The name in its agent's configuration.
     pub agent_name: Option<String>,
     /// The hosts that the agent lets join, with their roles (`server.hosts` in its configuration).
-    pub admits: BTreeMap<String, String>,
+    pub admitted_hosts: BTreeMap<String, String>,
     /// The running system.
     pub current: System,
     /// The system that boots next.
@@ -46,7 +46,7 @@ pub struct Facts {
     /// The free space in `/boot`.
     pub boot_free_bytes: Option<u64>,
     /// The system that an earlier run activated, and that is neither confirmed nor rolled back yet.
-    pub on_trial: Option<String>,
+    pub unconfirmed_system: Option<String>,
     /// Whether an earlier run drained its node and has not made it eligible again.
     pub is_drained: bool,
     /// Whether secrets must be copied to it.
@@ -60,7 +60,7 @@ impl Facts {
     /// Whether the machine runs `target`, and will boot into it next time.
     pub fn runs(&self, target: &Target) -> bool {
         let path = &target.system.path;
-        self.current.path == *path && self.default.path == *path && !self.needs_reboot(target) && self.on_trial.is_none()
+        self.current.path == *path && self.default.path == *path && !self.needs_reboot(target) && self.unconfirmed_system.is_none()
     }
 
     /// Whether activating `target` requires a reboot.

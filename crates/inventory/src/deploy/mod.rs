@@ -66,23 +66,25 @@ pub fn deploy(
     let (members, new): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|(_, machine)| machine.facts.has_joined);
     let mut planner = Planner::new(declared, running);
     let departing = departing_members(running, &matched, machines);
-    let (late, early): (Vec<_>, Vec<_>) = departing.into_iter().partition(|l| !new.is_empty() && (l.is_alive || !l.is_server));
-    let keep_open = keep_open(declared, &late)?;
+    let (late_removals, early_removals): (Vec<_>, Vec<_>) =
+        departing.into_iter().partition(|l| !new.is_empty() && (l.is_alive || !l.is_server));
+    let keep_open = addresses_to_keep_open(declared, &late_removals)?;
 
-    early.iter().try_for_each(|member| planner.remove(member))?;
+    early_removals.iter().try_for_each(|member| planner.remove(member))?;
     new.iter().for_each(|(pair, machine)| planner.prepare(pair.host, machine));
     let servers = || members.iter().filter(|(pair, _)| pair.host.role.is_server());
     // Join a host at once if all servers already list it. This restores a wiped server's vote before another server restarts.
-    let admits =
-        |server: &Machine, host: &Host| !server.facts.lacks_secrets && server.facts.admits.get(&host.name) == Some(&join_role(host));
+    let admits = |server: &Machine, host: &Host| {
+        !server.facts.lacks_secrets && server.facts.admitted_hosts.get(&host.name) == Some(&join_role(host))
+    };
     let (admitted, waiting): (Vec<&Host>, Vec<&Host>) =
         new.iter().map(|(pair, _)| pair.host).partition(|host| servers().all(|(_, server)| admits(server, host)));
     planner.join(&admitted);
     let mut order = members.clone();
-    order.sort_by_key(|(pair, m)| (m.facts.on_trial.is_none(), is_healthy(pair), pair.server.map(|server| server.is_leader)));
+    order.sort_by_key(|(pair, m)| (m.facts.unconfirmed_system.is_none(), is_healthy(pair), pair.server.map(|server| server.is_leader)));
     order.iter().try_for_each(|(pair, machine)| planner.upgrade(pair, machine))?;
     planner.join(&waiting);
-    late.iter().try_for_each(|member| planner.remove(member))?;
+    late_removals.iter().try_for_each(|member| planner.remove(member))?;
     Ok(Deployment { steps: planner.steps, keep_open })
 }
 
@@ -143,7 +145,9 @@ fn check_member(declared: &DeclaredCluster, pair: &HostPair<'_>, facts: &Facts) 
         return Err(DeployError::RoleChange { host, role });
     }
     let to = declared.endpoint(pair.host);
-    match address_of(pair.server, pair.node).filter(|from| !is_same_endpoint(from, &to) && !declared.enters_tunnels(pair.host, from)) {
+    match address_of(pair.server, pair.node)
+        .filter(|from| !is_same_endpoint(from, &to) && !declared.moves_to_tunnel_address(pair.host, from))
+    {
         Some(from) => Err(DeployError::AddressChange { host, from: from.to_owned(), to }),
         None => Ok(()),
     }
@@ -178,8 +182,8 @@ fn departing_members<'a>(
     all.into_iter().map(|(_, member)| member).collect()
 }
 
-fn keep_open(declared: &DeclaredCluster, late: &[DepartingMember<'_>]) -> Result<Vec<String>, DeployError> {
-    let mut alive = late.iter().filter(|member| member.is_alive).peekable();
+fn addresses_to_keep_open(declared: &DeclaredCluster, late_removals: &[DepartingMember<'_>]) -> Result<Vec<String>, DeployError> {
+    let mut alive = late_removals.iter().filter(|member| member.is_alive).peekable();
     match alive.peek() {
         Some(member) if declared.hosts.values().any(|host| host.address != host.outer_address) => {
             Err(DeployError::TunnelClosesEarly { host: member.name.to_owned() })

@@ -205,23 +205,25 @@ impl Planner<'_> {
     /// Whether the hosts' peer lists change because a host joins, leaves or moves.
     fn peer_lists_change(&self) -> bool {
         let has_departures = !self.matched.nodes.is_empty() || !self.matched.servers.is_empty();
-        has_departures || self.matched.pairs.iter().any(must_join) || self.changes().iter().any(|(n, changes)| self.moves(*n, changes))
+        has_departures
+            || self.matched.pairs.iter().any(must_join)
+            || self.changes().iter().any(|(n, changes)| self.moves_to_unknown_address(*n, changes))
     }
 
     /// Whether a host moves from its outer address to its tunnel address. The other hosts know both.
-    fn enters_tunnels(&self, pair: &HostPair<'_>) -> bool {
-        last_endpoint(pair).is_some_and(|endpoint| self.declared.enters_tunnels(pair.host, endpoint))
+    fn moves_to_tunnel_address(&self, pair: &HostPair<'_>) -> bool {
+        last_endpoint(pair).is_some_and(|endpoint| self.declared.moves_to_tunnel_address(pair.host, endpoint))
     }
 
     /// Whether the host at index `n` of `pairs` moves to an address that the other hosts do not know.
-    fn moves(&self, n: usize, changes: &[String]) -> bool {
-        changes.iter().any(|c| c == "address") && self.matched.pairs.get(n).is_some_and(|p| !self.enters_tunnels(p))
+    fn moves_to_unknown_address(&self, n: usize, changes: &[String]) -> bool {
+        changes.iter().any(|c| c == "address") && self.matched.pairs.get(n).is_some_and(|p| !self.moves_to_tunnel_address(p))
     }
 
     /// Creates the tunnels before the first host moves into them.
     fn create_tunnels(&mut self) {
         let existing: Vec<&HostPair<'_>> = self.matched.pairs.iter().filter(|p| !must_join(p)).collect();
-        if existing.is_empty() || !existing.iter().all(|p| self.enters_tunnels(p)) {
+        if existing.is_empty() || !existing.iter().all(|p| self.moves_to_tunnel_address(p)) {
             return;
         }
         let hosts: Vec<&Host> = existing.iter().map(|p| p.host).collect();
@@ -238,13 +240,14 @@ impl Planner<'_> {
         let restarts_server = pairs.iter().any(|p| p.host.role.is_server() && is_unreachable(p));
         let switches_servers = restarts_server
             || changes.iter().any(|(n, changes)| pair_with_role(*n, true).is_some_and(|p| must_join(p) || !changes.is_empty()));
-        let opens_for_clients =
-            changes.iter().any(|(n, changes)| pair_with_role(*n, false).is_some_and(|p| must_join(p) || self.moves(*n, changes)));
+        let opens_for_clients = changes
+            .iter()
+            .any(|(n, changes)| pair_with_role(*n, false).is_some_and(|p| must_join(p) || self.moves_to_unknown_address(*n, changes)));
         let declared: BTreeSet<String> = self.declared.hosts.values().flat_map(|h| [&h.address, &h.outer_address]).cloned().collect();
         // A host that moves, or comes back at another address, needs both its old and its new address.
-        let moved = changes.iter().filter(|(n, changes)| self.moves(*n, changes)).filter_map(|(n, _)| pairs.get(*n));
+        let moved = changes.iter().filter(|(n, changes)| self.moves_to_unknown_address(*n, changes)).filter_map(|(n, _)| pairs.get(*n));
         let is_elsewhere = |p: &HostPair<'_>| last_endpoint(p).is_some_and(|a| !is_same_endpoint(a, &self.declared.endpoint(p.host)));
-        let returns_elsewhere = |p: &&HostPair<'_>| is_unreachable(p) && is_elsewhere(p) && !self.enters_tunnels(p);
+        let returns_elsewhere = |p: &&HostPair<'_>| is_unreachable(p) && is_elsewhere(p) && !self.moves_to_tunnel_address(p);
         let moved: Vec<&HostPair<'_>> = moved.chain(pairs.iter().filter(returns_elsewhere)).collect();
         let members = self.members.departing().filter(|m| switches_servers && m.is_healthy).map(|m| m.address.as_str());
         let nodes = self.matched.nodes.iter().filter(|_| switches_servers || opens_for_clients);
@@ -265,7 +268,10 @@ impl Planner<'_> {
     /// agents keep no list of clients.
     fn open_for_clients(&mut self) {
         let joins_or_moves = |(n, changes): (usize, Vec<String>)| {
-            self.matched.pairs.get(n).is_some_and(|p| !p.host.role.is_server() && (must_join(p) || self.moves(n, &changes)))
+            self.matched
+                .pairs
+                .get(n)
+                .is_some_and(|p| !p.host.role.is_server() && (must_join(p) || self.moves_to_unknown_address(n, &changes)))
         };
         if !self.changes().into_iter().any(joins_or_moves) {
             return;

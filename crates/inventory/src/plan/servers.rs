@@ -105,12 +105,13 @@ impl Planner<'_> {
     pub(super) fn switch_servers(&mut self) {
         let is_server = |n: usize| self.matched.pairs.get(n).is_some_and(|p| p.host.role.is_server());
         let has_joins = self.matched.pairs.iter().any(|p| p.host.role.is_server() && must_join(p));
-        let peers_change = has_joins || self.changes().iter().any(|(n, changes)| is_server(*n) && self.moves(*n, changes));
+        let peers_change =
+            has_joins || self.changes().iter().any(|(n, changes)| is_server(*n) && self.moves_to_unknown_address(*n, changes));
         let stays = |n: &usize| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && !must_join(p));
         let mut switched: Vec<_> = self.changes().into_iter().filter(|(n, c)| stays(n) && (peers_change || !c.is_empty())).collect();
         let leader = self.members.leader().and_then(|m| m.host.clone());
         let name = |n: usize| self.matched.pairs.get(n).map(|p| p.host.name.as_str());
-        switched.sort_by_key(|(n, c)| (self.moves(*n, c), name(*n) == leader.as_deref(), *n));
+        switched.sort_by_key(|(n, c)| (self.moves_to_unknown_address(*n, c), name(*n) == leader.as_deref(), *n));
         for (n, changes) in switched {
             let Some(pair) = self.matched.pairs.get(n) else { continue };
             let (host, ids, old) = (pair.host, ids_of(pair), pair.server.map(|s| s.address.as_str()));

@@ -24,12 +24,12 @@ pub(crate) fn host_of(endpoint: &str) -> String {
     endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host).trim_matches(['[', ']']).to_owned()
 }
 
-fn rebuild(host: &Host) -> String {
-    rebuild_at(host, None)
+fn rebuild_command(host: &Host) -> String {
+    rebuild_command_at(host, None)
 }
 
 /// The `nixos-rebuild` command for a host. A moving host is reached at its `old` address, unless the inventory sets a separate target host.
-fn rebuild_at(host: &Host, old: Option<&str>) -> String {
+fn rebuild_command_at(host: &Host, old: Option<&str>) -> String {
     let target = match old.filter(|_| host.target_host == host.address) {
         Some(endpoint) => format!("{}@{}", host.target_user, host_of(endpoint)),
         None => host.ssh_target(),
@@ -79,7 +79,7 @@ pub(super) fn secrets(declared: &DeclaredCluster, servers: &[&Host]) -> StepText
         setup.insert(0, create_secrets_directory(declared));
     }
     setup.append(&mut commands);
-    setup.extend(servers.iter().filter_map(|h| tunnel_key(declared, h)));
+    setup.extend(servers.iter().filter_map(|h| copy_tunnel_key(declared, h)));
     StepText {
         title: "Generate the shared secrets and copy them to each server".to_owned(),
         reason: "use a secure channel: ssh, or deploy them to these paths with sops-nix or agenix".to_owned(),
@@ -96,7 +96,7 @@ pub(super) fn bootstrap(servers: &[&Host]) -> StepText {
             "in any order: bootstrap starts once all are up, and each logs what it is waiting for".to_owned(),
         ),
     };
-    let commands = servers.iter().map(|h| rebuild(h)).collect();
+    let commands = servers.iter().map(|h| rebuild_command(h)).collect();
     StepText {
         title,
         reason,
@@ -106,7 +106,7 @@ pub(super) fn bootstrap(servers: &[&Host]) -> StepText {
 }
 
 pub(super) fn start(host: &Host, server: Option<&Server>) -> StepText {
-    let mut commands = vec![rebuild(host), restart(host)];
+    let mut commands = vec![rebuild_command(host), restart(host)];
     if let Some(server) = server {
         let id = &server.id;
         commands.push(format!("# if its disk is lost: floe operator raft remove-peer -peer-id {id}, then ask for a plan again"));
@@ -129,9 +129,9 @@ pub(super) fn tunnels(declared: &DeclaredCluster, existing: &[&Host]) -> StepTex
                 .to_owned(),
         commands: existing
             .iter()
-            .filter_map(|h| tunnel_key(declared, h))
+            .filter_map(|h| copy_tunnel_key(declared, h))
             .chain(prepare)
-            .chain(existing.iter().map(|h| rebuild(h)))
+            .chain(existing.iter().map(|h| rebuild_command(h)))
             .collect(),
         wait: "the hosts reach each other through the tunnels (ping); then remove `prepare`".to_owned(),
     }
@@ -150,7 +150,7 @@ pub(super) fn keep_open(addresses: &[String], extra: &BTreeSet<String>, existing
         ),
         commands: [format!("# {{ services.floe.firewallPeers = [ {} ]; }}", list.join(" "))]
             .into_iter()
-            .chain(existing.iter().map(|(host, old)| rebuild_at(host, *old)))
+            .chain(existing.iter().map(|(host, old)| rebuild_command_at(host, *old)))
             .collect(),
         wait: String::new(),
     }
@@ -162,7 +162,7 @@ fn restart(host: &Host) -> String {
 
 /// `old` is the agent's current endpoint.
 pub(super) fn switch(declared: &DeclaredCluster, host: &Host, changes: &[String], old: Option<&str>) -> StepText {
-    let has = |what: &str| changes.iter().any(|c| c == what);
+    let has = |attribute: &str| changes.iter().any(|c| c == attribute);
     let title = match changes {
         [one] if one == "status" => format!("Restart the agent on {}, whose node is not ready", host.name),
         [] => format!("Switch {}, so that it knows and admits the new hosts", host.name),
@@ -179,7 +179,7 @@ pub(super) fn switch(declared: &DeclaredCluster, host: &Host, changes: &[String]
         wait = format!("{shows}, and {wait}");
     }
     let restart = has("status").then(|| restart(host));
-    let commands = [rebuild_at(host, old.filter(|_| has("address")))].into_iter().chain(restart).collect();
+    let commands = [rebuild_command_at(host, old.filter(|_| has("address")))].into_iter().chain(restart).collect();
     StepText { title, reason: "its agent restarts, and its tasks keep running".to_owned(), commands, wait }
 }
 
@@ -221,11 +221,14 @@ fn token_commands(declared: &DeclaredCluster, host: &Host, flags: &str) -> Vec<S
     let file = format!("{}/{}.token", secrets_directory(declared), host.name);
     let create = format!("(umask 077; floe server token{flags} > {file})    # on a server; valid for one hour");
     let path = declared.cluster.join_token_file.as_deref().unwrap_or("/PATH/OF/services.floe.joinTokenFile");
-    [create_secrets_directory(declared), create, copy_secret(&file, host, path)].into_iter().chain(tunnel_key(declared, host)).collect()
+    [create_secrets_directory(declared), create, copy_secret(&file, host, path)]
+        .into_iter()
+        .chain(copy_tunnel_key(declared, host))
+        .collect()
 }
 
 /// The command that copies a host's WireGuard private key. The inventory has the public key.
-fn tunnel_key(declared: &DeclaredCluster, host: &Host) -> Option<String> {
+fn copy_tunnel_key(declared: &DeclaredCluster, host: &Host) -> Option<String> {
     let path = &host.wireguard.as_ref()?.private_key_file;
     let file = format!("{}/{}.wireguard-key", secrets_directory(declared), host.name);
     Some(format!("{}    # its private key (wg genkey), if it is not there yet", copy_secret(&file, host, path)))
@@ -236,7 +239,7 @@ fn tunnel_key(declared: &DeclaredCluster, host: &Host) -> Option<String> {
 fn rejoin_commands(declared: &DeclaredCluster, host: &Host, flags: &str) -> Vec<String> {
     let target = host.ssh_target();
     let mut commands = token_commands(declared, host, flags);
-    commands.push(rebuild(host).replacen(" switch ", " boot ", 1));
+    commands.push(rebuild_command(host).replacen(" switch ", " boot ", 1));
     commands.push(format!(
         "ssh {target} 'systemctl stop floe && rm -rf /var/lib/floe/identity /var/lib/floe/server /var/lib/floe/client && reboot'"
     ));
@@ -264,7 +267,7 @@ pub(super) fn join_server(declared: &DeclaredCluster, host: &Host, was_client: O
 
 fn join_commands(declared: &DeclaredCluster, host: &Host, flags: &str) -> Vec<String> {
     let mut commands = token_commands(declared, host, flags);
-    commands.push(rebuild(host));
+    commands.push(rebuild_command(host));
     commands
 }
 
@@ -295,7 +298,7 @@ pub(super) fn open_for_clients(hosts: &[&Host]) -> StepText {
     StepText {
         title: format!("Switch the servers, so that they admit the clients: {}", names.join(", ")),
         reason: "only their firewalls change: no agent restarts".to_owned(),
-        commands: hosts.iter().map(|h| rebuild(h)).collect(),
+        commands: hosts.iter().map(|h| rebuild_command(h)).collect(),
         wait: String::new(),
     }
 }
@@ -309,7 +312,7 @@ pub(super) fn refresh(hosts: &[&Host], kept_open: bool) -> StepText {
     StepText {
         title: format!("{title}: {}", names.join(", ")),
         reason,
-        commands: hosts.iter().map(|h| rebuild(h)).collect(),
+        commands: hosts.iter().map(|h| rebuild_command(h)).collect(),
         wait: String::new(),
     }
 }

@@ -42,7 +42,8 @@ fn scenario(from: &str, to: &str) -> Scenario {
     let running = RunningCluster { region: None, servers: before.servers().enumerate().map(member).collect(), nodes };
     let admits = before.hosts.values().map(|h| (h.name.clone(), if h.role.is_server() { "server" } else { "client" }.to_owned()));
     let (current, default, booted) = (old.clone(), old.clone(), old.clone());
-    let joined = Facts { is_installed: true, has_joined: true, admits: admits.collect(), current, default, booted, ..Facts::default() };
+    let joined =
+        Facts { is_installed: true, has_joined: true, admitted_hosts: admits.collect(), current, default, booted, ..Facts::default() };
     let declared = inventory(to);
     let machine = |name: &String| {
         let facts = if before.hosts.contains_key(name) { joined.clone() } else { Facts::default() };
@@ -128,7 +129,7 @@ fn a_wiped_server_rejoins_before_the_others_restart() {
 }
 
 #[test]
-fn only_a_new_kernel_drains_and_the_leader_is_last() {
+fn only_reboots_drain_and_the_leader_is_upgraded_last() {
     let same = || scenario("ABCd", "ABCd");
     assert_eq!(same().target("k1", "u1\nX-Reload-Triggers=new").steps(), "switch-d switch-b switch-c switch-a");
     assert_eq!(same().target("k1", "u2").down("c").steps(), "restart-c restart-d restart-b restart-a");
@@ -143,12 +144,12 @@ fn only_a_new_kernel_drains_and_the_leader_is_last() {
 #[test]
 fn interrupted_run_is_resumed() {
     assert_eq!(scenario("ABC", "ABC").facts("b", |f| f.is_drained = true).steps(), "undrain-b");
-    let on_trial = scenario("ABC", "ABC").target("k1", "u1").facts("c", |f| f.on_trial = Some("new".to_owned()));
-    assert_eq!(on_trial.steps(), "switch-c switch-b switch-a");
+    let unconfirmed = scenario("ABC", "ABC").target("k1", "u1").facts("c", |f| f.unconfirmed_system = Some("new".to_owned()));
+    assert_eq!(unconfirmed.steps(), "switch-c switch-b switch-a");
 }
 
 #[test]
-fn harmful_plans_are_refused() {
+fn unsafe_plans_are_refused() {
     scenario("ABC", "ABC").target("k1", "u2").down("c").skip("c").assert_refused("b: this plan would lose quorum: without it, 1 of 3");
     scenario("ABC", "ABD").target("k1", "u2").down("c").assert_refused("b: this plan would lose quorum");
     scenario("ABC", "BC").down("c").skip("c").assert_refused("a: this plan would lose quorum");
@@ -174,7 +175,7 @@ fn harmful_plans_are_refused() {
 }
 
 #[test]
-fn boot_needs_space_for_a_new_kernel() {
+fn new_kernel_needs_free_space_in_boot_partition() {
     let with_free = |kernel, mib: u64| scenario("A", "A").target(kernel, "u1").facts("a", |f| f.boot_free_bytes = Some(mib << 20));
     assert_eq!(with_free("k2", 51).steps(), "reboot-a");
     with_free("k2", 50).assert_refused("a: /boot has 50 MiB free, and the new generation needs 51 MiB");

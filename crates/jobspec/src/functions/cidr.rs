@@ -33,7 +33,7 @@ impl Cidr {
         if prefix > width {
             return Err(invalid());
         }
-        Ok(Self { bits: bits & !ones(width - prefix), prefix, width })
+        Ok(Self { bits: bits & !low_bits_mask(width - prefix), prefix, width })
     }
 
     fn address(self, bits: u128) -> String {
@@ -51,7 +51,7 @@ impl Cidr {
     fn subnet(self, new_bits: u32, number: u128) -> Result<Self, ValueError> {
         let prefix = self.prefix.checked_add(new_bits).filter(|p| *p <= self.width);
         let prefix = prefix.ok_or_else(|| format!("{} more bits do not fit into /{}", new_bits, self.prefix))?;
-        if number > ones(new_bits) {
+        if number > low_bits_mask(new_bits) {
             return Err(format!("there is no subnet {number} with {new_bits} more bits").into());
         }
         let shifted = number.checked_shl(self.width - prefix).unwrap_or(0);
@@ -59,17 +59,17 @@ impl Cidr {
     }
 }
 
-fn ones(count: u32) -> u128 {
+fn low_bits_mask(count: u32) -> u128 {
     1_u128.checked_shl(count).map_or(u128::MAX, |bit| bit - 1)
 }
 
-fn bits(c: &Call<'_>, i: usize) -> Result<u32, ValueError> {
+fn bit_count_arg(c: &Call<'_>, i: usize) -> Result<u32, ValueError> {
     u32::try_from(c.count(i)?).map_err(|_| c.type_error(i, "a number of bits"))
 }
 
 fn host(c: &Call<'_>) -> FnResult {
     let cidr = Cidr::parse(&c.text(0)?)?;
-    let (number, host_mask) = (c.int(1)?, ones(cidr.width - cidr.prefix));
+    let (number, host_mask) = (c.int(1)?, low_bits_mask(cidr.width - cidr.prefix));
     let magnitude = u128::from(number.unsigned_abs());
     let offset = if number < 0 { host_mask.checked_sub(magnitude - 1) } else { Some(magnitude).filter(|n| *n <= host_mask) };
     match offset {
@@ -83,13 +83,13 @@ fn netmask(c: &Call<'_>) -> FnResult {
     if cidr.width != 32 {
         return Err("only IPv4 has masks; write the prefix length for IPv6".into());
     }
-    c.make_text(cidr.address(ones(32) & !ones(32 - cidr.prefix)))
+    c.make_text(cidr.address(low_bits_mask(32) & !low_bits_mask(32 - cidr.prefix)))
 }
 
 fn subnet(c: &Call<'_>) -> FnResult {
     let cidr = Cidr::parse(&c.text(0)?)?;
     let number = c.count(2)? as u128;
-    c.make_text(cidr.subnet(bits(c, 1)?, number)?.text())
+    c.make_text(cidr.subnet(bit_count_arg(c, 1)?, number)?.text())
 }
 
 fn subnets(c: &Call<'_>) -> FnResult {
@@ -98,18 +98,18 @@ fn subnets(c: &Call<'_>) -> FnResult {
         return Err(ValueError::Limit(format!("cidrsubnets makes more than {MAX_ELEMENTS} elements, the limit")));
     }
     let mut next = cidr.bits;
-    let last = cidr.bits | ones(cidr.width - cidr.prefix);
+    let last = cidr.bits | low_bits_mask(cidr.width - cidr.prefix);
     let mut out = Vec::new();
-    let mut full = false;
+    let mut exhausted = false;
     for i in 1..c.len() {
-        let part = cidr.subnet(bits(c, i)?, 0)?;
-        let size = ones(part.width - part.prefix);
+        let subnet = cidr.subnet(bit_count_arg(c, i)?, 0)?;
+        let size = low_bits_mask(subnet.width - subnet.prefix);
         // Each subnet is aligned to its size.
         let start = next.checked_add(size).map_or(u128::MAX, |n| n & !size);
-        let end = start.checked_add(size).filter(|end| *end <= last && !full);
+        let end = start.checked_add(size).filter(|end| *end <= last && !exhausted);
         let Some(end) = end else { return Err(format!("{} has no address space left for subnet {i}", cidr.text()).into()) };
-        out.push(Cidr { bits: start, ..part }.text());
-        full = end == u128::MAX;
+        out.push(Cidr { bits: start, ..subnet }.text());
+        exhausted = end == u128::MAX;
         next = end.saturating_add(1);
     }
     c.make_text_list(out.into_iter())

@@ -24,12 +24,12 @@ fn namespace(name: &str) -> Result<Vec<u8>, ValueError> {
         "url" => '1',
         "oid" => '2',
         "x500" => '4',
-        other => return unhex(other).ok_or_else(|| "the namespace must be dns, url, oid, x500 or a UUID".into()),
+        other => return parse_uuid(other).ok_or_else(|| "the namespace must be dns, url, oid, x500 or a UUID".into()),
     };
-    unhex(&format!("6ba7b81{digit}-9dad-11d1-80b4-00c04fd430c8")).ok_or_else(|| "the namespace is not a UUID".into())
+    parse_uuid(&format!("6ba7b81{digit}-9dad-11d1-80b4-00c04fd430c8")).ok_or_else(|| "the namespace is not a UUID".into())
 }
 
-fn unhex(uuid: &str) -> Option<Vec<u8>> {
+fn parse_uuid(uuid: &str) -> Option<Vec<u8>> {
     if uuid.len() != 36 || !uuid.is_ascii() {
         return None;
     }
@@ -47,12 +47,12 @@ fn uuid_v5(c: &Call<'_>) -> FnResult {
     uuid(c, 5, hash.finalize().iter().copied().take(16).collect())
 }
 
-fn uuid(c: &Call<'_>, number: u8, mut bytes: Vec<u8>) -> FnResult {
-    if let Some(version) = bytes.get_mut(6) {
-        *version = (*version & 0x0f) | (number << 4);
+fn uuid(c: &Call<'_>, version: u8, mut bytes: Vec<u8>) -> FnResult {
+    if let Some(version_byte) = bytes.get_mut(6) {
+        *version_byte = (*version_byte & 0x0f) | (version << 4);
     }
-    if let Some(variant) = bytes.get_mut(8) {
-        *variant = (*variant & 0x3f) | 0x80;
+    if let Some(variant_byte) = bytes.get_mut(8) {
+        *variant_byte = (*variant_byte & 0x3f) | 0x80;
     }
     let mut text = hex(&bytes);
     for at in [20, 16, 12, 8] {

@@ -18,7 +18,7 @@ fn decode(c: &Call<'_>) -> FnResult {
 
 fn encode(c: &Call<'_>) -> FnResult {
     let mut out = String::new();
-    node(c, c.arg(0), 0, &mut out)?;
+    write_node(c, c.arg(0), 0, &mut out)?;
     out.push_str(if matches!(c.arg(0), Value::Null | Value::Bool(_) | Value::Number(_)) { "\n...\n" } else { "\n" });
     c.make_text(out)
 }
@@ -31,7 +31,7 @@ fn new_line(c: &Call<'_>, indent: usize, out: &mut String) -> Result<(), ValueEr
 }
 
 /// Appends `value` to the current line of `out`. Continuation lines are indented by `indent`.
-fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<(), ValueError> {
+fn write_node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<(), ValueError> {
     c.budget.charge(1)?;
     match value {
         Value::List(list) if !list.items.is_empty() => {
@@ -40,7 +40,7 @@ fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<
                     new_line(c, indent, out)?;
                 }
                 out.push_str("- ");
-                node(c, item, indent + 2, out)?;
+                write_node(c, item, indent + 2, out)?;
             }
         }
         Value::Map(map) if !map.entries.is_empty() => {
@@ -60,10 +60,10 @@ fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<
                 } else {
                     out.push(' ')
                 }
-                node(c, item, inner, out)?;
+                write_node(c, item, inner, out)?;
             }
         }
-        Value::Text(text) if fits_block(text) => block(c, text, indent.max(2), out)?,
+        Value::Text(text) if can_be_block_scalar(text) => write_block_scalar(c, text, indent.max(2), out)?,
         Value::Text(text) => quote(text, out),
         other => out.push_str(&other.to_json().to_string()),
     }
@@ -74,11 +74,11 @@ fn needs_escape(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}'..)
 }
 
-fn fits_block(text: &str) -> bool {
+fn can_be_block_scalar(text: &str) -> bool {
     text.contains('\n') && text.split('\n').all(|line| !line.ends_with(' ') && !line.contains(needs_escape))
 }
 
-fn block(c: &Call<'_>, text: &str, indent: usize, out: &mut String) -> Result<(), ValueError> {
+fn write_block_scalar(c: &Call<'_>, text: &str, indent: usize, out: &mut String) -> Result<(), ValueError> {
     out.push_str(if text.starts_with([' ', '\n']) { "|2" } else { "|" });
     out.push_str(match text.strip_suffix('\n') {
         None => "-",

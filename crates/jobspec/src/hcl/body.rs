@@ -94,7 +94,7 @@ fn declaration<'a>(cx: &Context<'_>, block: &'a HclBlock, unit: SourceUnit<'a>) 
                 declaration.default = Some(cx.eval(&a.value, unit, &Env::EMPTY)?);
             }
             Structure::Attribute(a) if a.key.as_str() == "description" => {}
-            Structure::Block(b) if b.ident.as_str() == "validation" => declaration.validations.push(rule(b, unit)?),
+            Structure::Block(b) if b.ident.as_str() == "validation" => declaration.validations.push(validation(b, unit)?),
             other => {
                 let (name, node) = match other {
                     Structure::Attribute(a) => (a.key.as_str(), unit.at_node(&a.key)),
@@ -121,7 +121,7 @@ pub(crate) fn resolve_default(cx: &Context<'_>, declaration: &mut Declaration<'_
     Ok(())
 }
 
-fn rule<'a>(block: &'a HclBlock, unit: SourceUnit<'a>) -> Fallible<Validation<'a>> {
+fn validation<'a>(block: &'a HclBlock, unit: SourceUnit<'a>) -> Fallible<Validation<'a>> {
     let field = |name: &str| {
         let attribute = block.body.get_attribute(name);
         attribute

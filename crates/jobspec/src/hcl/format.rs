@@ -45,12 +45,12 @@ impl<'a> Line<'a> {
     }
 }
 
-fn bracket(token: &Token<'_>) -> isize {
+fn bracket_delta(token: &Token<'_>) -> isize {
     isize::from(matches!(token.text, "{" | "[" | "(")) - isize::from(matches!(token.text, "}" | "]" | ")"))
 }
 
 fn balance(tokens: &[Token<'_>]) -> isize {
-    tokens.iter().map(bracket).sum()
+    tokens.iter().map(bracket_delta).sum()
 }
 
 /// Returns a line's indentation level. `open` holds the unclosed bracket count per level: a line adds one level however many brackets it
@@ -72,7 +72,7 @@ fn indentation(mut balance: isize, open: &mut Vec<isize>) -> usize {
 fn join(tokens: &[Token<'_>]) -> String {
     let (mut text, mut before, mut left) = (String::new(), None, None);
     for right in tokens {
-        if left.is_some_and(|left| is_spaced(before, left, right)) {
+        if left.is_some_and(|left| needs_space(before, left, right)) {
             text.push(' ');
         }
         text.push_str(right.text);
@@ -81,16 +81,16 @@ fn join(tokens: &[Token<'_>]) -> String {
     text
 }
 
-fn is_spaced(before: Option<&Token<'_>>, left: &Token<'_>, right: &Token<'_>) -> bool {
+fn needs_space(before: Option<&Token<'_>>, left: &Token<'_>, right: &Token<'_>) -> bool {
     match (left.text, right.text) {
         ("." | "::" | "!", _) | (_, "." | "::" | "," | "...") | ("{", "}") => false,
         (_, "(") if left.kind == Kind::Word => false,
         ("in", _) if before.is_some_and(|t| t.kind == Kind::Word) => true,
-        (_, "[") if left.kind == Kind::Word || bracket(left) < 0 => false,
+        (_, "[") if left.kind == Kind::Word || bracket_delta(left) < 0 => false,
         // Put a space after a minus only if it is a binary operator, meaning that it follows an operand.
-        ("-", _) => before.is_some_and(|t| t.kind != Kind::Symbol || bracket(t) < 0),
+        ("-", _) => before.is_some_and(|t| t.kind != Kind::Symbol || bracket_delta(t) < 0),
         ("," | "{", _) | (_, "}") => true,
-        _ => bracket(left) <= 0 && bracket(right) >= 0,
+        _ => bracket_delta(left) <= 0 && bracket_delta(right) >= 0,
     }
 }
 

@@ -56,11 +56,11 @@ fn next(text: &str, depth: usize) -> Option<(Kind, &str)> {
     } else if let Some(rest) = after(&["/*"]) {
         (Kind::Comment, rest.split_once("*/")?.1)
     } else if let Some(rest) = after(&["<<-", "<<"]) {
-        (Kind::Heredoc, after_heredoc(rest)?)
+        (Kind::Heredoc, skip_heredoc(rest)?)
     } else if first == '"' {
-        (Kind::Quoted, after_string(chars.as_str(), depth)?)
+        (Kind::Quoted, skip_string(chars.as_str(), depth)?)
     } else if first.is_ascii_digit() {
-        (Kind::Word, after_number(text))
+        (Kind::Word, skip_number(text))
     } else if first.is_alphabetic() || first == '_' {
         (Kind::Word, text.trim_start_matches(|c: char| c.is_alphanumeric() || !c.is_ascii() || c == '_' || c == '-'))
     } else {
@@ -68,7 +68,7 @@ fn next(text: &str, depth: usize) -> Option<(Kind, &str)> {
     })
 }
 
-fn after_number(text: &str) -> &str {
+fn skip_number(text: &str) -> &str {
     fn digits(text: &str) -> Option<&str> {
         Some(text.trim_start_matches(|c: char| c.is_ascii_digit())).filter(|rest| rest.len() < text.len())
     }
@@ -77,7 +77,7 @@ fn after_number(text: &str) -> &str {
     rest.strip_prefix(['e', 'E']).and_then(|exponent| digits(exponent.trim_start_matches(['+', '-']))).unwrap_or(rest)
 }
 
-fn after_heredoc(text: &str) -> Option<&str> {
+fn skip_heredoc(text: &str) -> Option<&str> {
     let (delimiter, mut rest) = text.split_once('\n')?;
     loop {
         let line = rest.lines().next()?;
@@ -88,7 +88,7 @@ fn after_heredoc(text: &str) -> Option<&str> {
     }
 }
 
-fn after_string(mut rest: &str, depth: usize) -> Option<&str> {
+fn skip_string(mut rest: &str, depth: usize) -> Option<&str> {
     loop {
         let mut chars = rest.chars();
         rest = match chars.next().filter(|_| depth <= MAX_DEPTH)? {
@@ -96,13 +96,13 @@ fn after_string(mut rest: &str, depth: usize) -> Option<&str> {
             '\n' => return None,
             '\\' => chars.next().map(|_| chars.as_str())?,
             _ if rest.starts_with("$${") || rest.starts_with("%%{") => rest.get(3..)?,
-            '$' | '%' if chars.as_str().starts_with('{') => after_interpolation(rest.get(2..)?, depth + 1)?,
+            '$' | '%' if chars.as_str().starts_with('{') => skip_interpolation(rest.get(2..)?, depth + 1)?,
             _ => chars.as_str(),
         };
     }
 }
 
-fn after_interpolation(mut rest: &str, depth: usize) -> Option<&str> {
+fn skip_interpolation(mut rest: &str, depth: usize) -> Option<&str> {
     let mut open = 1_usize;
     while open > 0 {
         open = open + usize::from(rest.starts_with('{')) - usize::from(rest.starts_with('}'));

@@ -223,7 +223,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes an escape or the start of an interpolation, and returns whether there was one.
-    fn marker(&mut self) -> Fallible<bool> {
+    fn eat_template_marker(&mut self) -> Fallible<bool> {
         let rest = self.rest();
         if rest.starts_with("$${") || rest.starts_with("%%{") {
             self.pos += 3;
@@ -237,7 +237,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn heredoc(&mut self, delimiter: &'a str) -> Fallible<()> {
-        if self.marker()? {
+        if self.eat_template_marker()? {
             return Ok(());
         }
         let line_break = self.byte(0) == b'\n';
@@ -249,7 +249,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn quote(&mut self) -> Fallible<()> {
-        if self.marker()? {
+        if self.eat_template_marker()? {
             return Ok(());
         }
         match self.byte(0) {

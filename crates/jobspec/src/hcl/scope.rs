@@ -73,7 +73,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Whether this is the scope of a job without variables and locals.
-    pub(crate) fn is_empty_job(&self) -> bool {
+    pub(crate) fn is_job_without_declarations(&self) -> bool {
         self.is_job && self.variables.is_empty() && self.locals.borrow().is_empty()
     }
 

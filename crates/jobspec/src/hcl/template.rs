@@ -29,7 +29,7 @@ pub(crate) fn string(cx: &Context<'_>, template: &StringTemplate, unit: SourceUn
 /// As [`string`], for a bare template.
 pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
     match template.as_single_element() {
-        Some(Element::Interpolation(i)) if !is_runtime(&i.expr, env) => cx.eval(&i.expr, unit, env),
+        Some(Element::Interpolation(i)) if !is_runtime_reference(&i.expr, env) => cx.eval(&i.expr, unit, env),
         _ => render(cx, template, unit, env, at),
     }
 }
@@ -59,7 +59,7 @@ fn write(
 }
 
 /// Whether the expression is a reference whose root name the job file does not define, and so is meant for the client node or a shell.
-fn is_runtime(expression: &Expression, env: &Env<'_>) -> bool {
+fn is_runtime_reference(expression: &Expression, env: &Env<'_>) -> bool {
     let root = match expression {
         Expression::Variable(name) => name,
         Expression::Traversal(t) => {
@@ -87,8 +87,8 @@ impl Renderer<'_, '_> {
         // depth.
         let elements: Vec<&Element> = template.iter().collect();
         for (i, element) in elements.iter().enumerate() {
-            let before = i.checked_sub(1).and_then(|i| elements.get(i)).is_some_and(|e| strips(e).1);
-            let after = elements.get(i + 1).is_some_and(|e| strips(e).0);
+            let before = i.checked_sub(1).and_then(|i| elements.get(i)).is_some_and(|e| strip_flags(e).1);
+            let after = elements.get(i + 1).is_some_and(|e| strip_flags(e).0);
             self.element(element, (before, after), unit, env)?;
         }
         Ok(())
@@ -112,7 +112,7 @@ impl Renderer<'_, '_> {
                         Some(e) => (Some(&e.template), (e.strip.strip_end(), d.endif_expr.strip.strip_start())),
                         None => (None, (false, false)),
                     };
-                    inner.map_or(Ok(()), |template| self.inner(template, strip, unit, env))
+                    inner.map_or(Ok(()), |template| self.directive_body(template, strip, unit, env))
                 }
                 Directive::For(d) => self.for_directive(d, unit, env),
             },
@@ -128,16 +128,16 @@ impl Renderer<'_, '_> {
             match &intro.key_var {
                 Some(key_var) => {
                     let names = [(intro.value_var.as_str(), value), (key_var.as_str(), key)];
-                    self.inner(&intro.template, strip, unit, &env.with(&names))?;
+                    self.directive_body(&intro.template, strip, unit, &env.with(&names))?;
                 }
-                None => self.inner(&intro.template, strip, unit, &env.with(&[(intro.value_var.as_str(), value)]))?,
+                None => self.directive_body(&intro.template, strip, unit, &env.with(&[(intro.value_var.as_str(), value)]))?,
             }
         }
         Ok(())
     }
 
     /// Renders the body of a directive, trimming its ends according to the directive's strip markers.
-    fn inner(&mut self, template: &Template, strip: (bool, bool), unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
+    fn directive_body(&mut self, template: &Template, strip: (bool, bool), unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         let start = self.text.len();
         self.elements(template, unit, env)?;
         let written = self.text.get(start..).unwrap_or("");
@@ -152,7 +152,7 @@ impl Renderer<'_, '_> {
 
     fn interpolation(&mut self, i: &Interpolation, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         let at = unit.at_node(i);
-        if is_runtime(&i.expr, env) {
+        if is_runtime_reference(&i.expr, env) {
             let verbatim = hcl_edit::Span::span(i).and_then(|range| unit.text.get(range)).filter(|_| strips_nothing(i));
             self.warn_if_typo(&i.expr, &at);
             let text = verbatim.map_or_else(|| format!("${{{}}}", source_text(&i.expr, unit)).into(), Cow::Borrowed);
@@ -190,7 +190,7 @@ impl Renderer<'_, '_> {
 }
 
 /// Whether the element's `~` markers strip whitespace from the literal before it, and from the literal after it.
-fn strips(element: &Element) -> (bool, bool) {
+fn strip_flags(element: &Element) -> (bool, bool) {
     match element {
         Element::Literal(_) => (false, false),
         Element::Interpolation(i) => (i.strip.strip_start(), i.strip.strip_end()),

@@ -11,11 +11,11 @@ pub(crate) static ACL_POLICY_FILE: Schema = Schema {
         by_label("namespace", "Namespaces", "~name", &NAMESPACE),
         by_label("host_volume", "HostVolumes", "~name", &HOST_VOLUME),
         by_label("node_pool", "NodePools", "~name", &HOST_VOLUME),
-        one("agent", "Agent", &COARSE_RULE),
-        one("node", "Node", &COARSE_RULE),
-        one("operator", "Operator", &COARSE_RULE),
-        one("plugin", "Plugin", &COARSE_RULE),
-        one("quota", "Quota", &COARSE_RULE),
+        one("agent", "Agent", &POLICY_ONLY_RULE),
+        one("node", "Node", &POLICY_ONLY_RULE),
+        one("operator", "Operator", &POLICY_ONLY_RULE),
+        one("plugin", "Plugin", &POLICY_ONLY_RULE),
+        one("quota", "Quota", &POLICY_ONLY_RULE),
     ],
     ..EMPTY
 };
@@ -33,7 +33,7 @@ static PATH: Schema = Schema { attrs: &[attr("capabilities", "Capabilities", Kin
 static HOST_VOLUME: Schema =
     Schema { attrs: &[attr("policy", "Policy", LEVEL), attr("capabilities", "Capabilities", Kind::TextList)], ..EMPTY };
 
-static COARSE_RULE: Schema = Schema {
+static POLICY_ONLY_RULE: Schema = Schema {
     attrs: &[
         attr("policy", "Policy", LEVEL),
         attr(

@@ -82,7 +82,7 @@ fn collect_unset(value: &Json, path: &str, out: &mut Vec<String>) {
 }
 
 /// Model fields that the sample job leaves unset: those set by servers and agents, and legacy aliases of other fields.
-const NOT_IN_FILES: &[&str] = &[
+const EXPECTED_UNSET: &[&str] = &[
     ".CreateIndex",
     ".DispatchIdempotencyToken",
     ".Dispatched",
@@ -124,7 +124,7 @@ fn schema_covers_every_model_field() {
     let mut missing = Vec::new();
     collect_unset(&serde_json::to_value(&decoded.value).unwrap(), "", &mut missing);
     missing.retain(|path| {
-        !NOT_IN_FILES.iter().any(|known| {
+        !EXPECTED_UNSET.iter().any(|known| {
             path == known
                 || (path.ends_with(known) && known.matches('.').count() > 1)
                 || (*known == ".DynamicPorts" && path.ends_with(known))

@@ -64,9 +64,9 @@ impl FromStr for Recipient {
             return Err(KeysError::UnsupportedRecipient);
         }
         // Only the lowercase spelling is accepted; otherwise one recipient would have two IDs.
-        let weak = |key: &[u8; KEY_BYTES]| x25519_dalek::x25519([1; KEY_BYTES], *key) == [0; KEY_BYTES];
-        let lower = !text.chars().any(|c| c.is_ascii_uppercase());
-        decode_key(text, RECIPIENT_HRP).filter(|key| lower && !weak(key)).map(|bytes| Self(*bytes)).ok_or(KeysError::Recipient)
+        let is_weak = |key: &[u8; KEY_BYTES]| x25519_dalek::x25519([1; KEY_BYTES], *key) == [0; KEY_BYTES];
+        let is_lowercase = !text.chars().any(|c| c.is_ascii_uppercase());
+        decode_key(text, RECIPIENT_HRP).filter(|key| is_lowercase && !is_weak(key)).map(|bytes| Self(*bytes)).ok_or(KeysError::Recipient)
     }
 }
 
@@ -79,18 +79,18 @@ impl fmt::Display for Recipient {
 
 /// Parses an identity file: one identity per line, skipping empty lines and lines that start with `#`.
 pub(super) fn parse_identities(file: &[u8]) -> Result<Vec<Identity>, KeysError> {
-    let mut found = Vec::new();
+    let mut identities = Vec::new();
     for (number, line) in (1..).zip(file.split(|byte| *byte == b'\n')) {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
-        if found.len() == MAX_KEYS {
+        if identities.len() == MAX_KEYS {
             return Err(KeysError::TooMany);
         }
-        found.push(parse_identity(line, number)?);
+        identities.push(parse_identity(line, number)?);
     }
-    if found.is_empty() { Err(KeysError::NoIdentity) } else { Ok(found) }
+    if identities.is_empty() { Err(KeysError::NoIdentity) } else { Ok(identities) }
 }
 
 fn parse_identity(line: &[u8], number: usize) -> Result<Identity, KeysError> {
@@ -131,9 +131,9 @@ mod tests {
 
     #[test]
     fn parses_age_keygen_output() {
-        let found = parse_identities(FILE.as_bytes()).unwrap();
-        assert_eq!(found.iter().map(|i| i.recipient().to_string()).collect::<Vec<_>>(), [PUBLIC]);
-        assert_eq!(PUBLIC.parse::<Recipient>().unwrap(), *found.first().unwrap().recipient());
+        let identities = parse_identities(FILE.as_bytes()).unwrap();
+        assert_eq!(identities.iter().map(|i| i.recipient().to_string()).collect::<Vec<_>>(), [PUBLIC]);
+        assert_eq!(PUBLIC.parse::<Recipient>().unwrap(), *identities.first().unwrap().recipient());
     }
 
     #[test]

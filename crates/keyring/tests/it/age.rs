@@ -20,12 +20,13 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Output {
 async fn identity_recovers_from_lost_key_file() {
     let dir = tempfile::tempdir().unwrap();
     let key = RootKey::generate().unwrap();
-    let servers = Keks::load(vec![file_config(&write(&dir, "kek", vector_kek(), 0o600)), age_config(&[RECIPIENT], None)], None).unwrap();
-    let wraps = servers.wrap(&key).await.unwrap();
-    assert_eq!(servers.ids(), ["key:e683cb0b67ab4d0b".to_owned(), kek_id()]);
+    let server_keks =
+        Keks::load(vec![file_config(&write(&dir, "kek", vector_kek(), 0o600)), age_config(&[RECIPIENT], None)], None).unwrap();
+    let wraps = server_keks.wrap(&key).await.unwrap();
+    assert_eq!(server_keks.ids(), ["key:e683cb0b67ab4d0b".to_owned(), kek_id()]);
     let identity = write(&dir, "identity", IDENTITY, 0o600);
-    let recovery = Keks::load(vec![inactive(age_config(&[], Some(&identity)))], None).unwrap();
-    assert!(same_key(&key, &recovery.unwrap(key.id(), &wraps).await.unwrap()));
+    let recovery_keks = Keks::load(vec![inactive(age_config(&[], Some(&identity)))], None).unwrap();
+    assert!(same_key(&key, &recovery_keks.unwrap(key.id(), &wraps).await.unwrap()));
     let no_identity = Keks::load(vec![age_config(&[RECIPIENT], None)], None).unwrap();
     let errors = unwrap_failures(&no_identity, key.id(), &wraps[1..]).await;
     assert!(errors.len() == 1 && errors[0].1.contains("there is no identity_file for it here"), "{errors:?}");
@@ -116,6 +117,6 @@ fn config_errors_are_explained() {
     assert!(load_error(age_config(&[], Some(&identity(IDENTITY, 0o600)))).contains("recipients is missing"));
     assert!(load_error(inactive(age_config(&[RECIPIENT], None))).contains("identity_file is missing"));
     assert!(load_error(age_config(&[RECIPIENT; 17], None)).contains("at most 16"));
-    let twice = Keks::load(vec![age_config(&[RECIPIENT], None), age_config(&[RECIPIENT], None)], None).unwrap_err();
-    assert!(twice.to_string().contains("the same key-encryption key as"));
+    let duplicate_error = Keks::load(vec![age_config(&[RECIPIENT], None), age_config(&[RECIPIENT], None)], None).unwrap_err();
+    assert!(duplicate_error.to_string().contains("the same key-encryption key as"));
 }

@@ -60,8 +60,8 @@ fn key_inside_data_dir_is_rejected_via_any_path() {
     let (data, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(data.path().join("sub")).unwrap();
     let inside = write(&data, "sub/kek", vector_kek(), 0o600);
-    let open = |config: KekConfig, data_dir: &Path| Keks::load(vec![config], Some(data_dir)).map(|_| ()).map_err(|e| e.to_string());
-    let is_rejected = |path: &Path, data_dir: &Path| open(file_config(path), data_dir).unwrap_err().contains("is inside data_dir");
+    let load = |config: KekConfig, data_dir: &Path| Keks::load(vec![config], Some(data_dir)).map(|_| ()).map_err(|e| e.to_string());
+    let is_rejected = |path: &Path, data_dir: &Path| load(file_config(path), data_dir).unwrap_err().contains("is inside data_dir");
     assert!(is_rejected(&inside, data.path()));
     symlink(&inside, outside.path().join("link")).unwrap();
     assert!(is_rejected(&outside.path().join("link"), data.path()));
@@ -69,10 +69,10 @@ fn key_inside_data_dir_is_rejected_via_any_path() {
     symlink(data.path(), outside.path().join("data")).unwrap();
     assert!(is_rejected(&inside, &outside.path().join("data")));
     let good = write(&outside, "kek", vector_kek(), 0o600);
-    assert_eq!(open(file_config(&good), data.path()), Ok(()));
-    assert_eq!(open(file_config(&good), Path::new("/nowhere/yet")), Ok(()));
+    assert_eq!(load(file_config(&good), data.path()), Ok(()));
+    assert_eq!(load(file_config(&good), Path::new("/nowhere/yet")), Ok(()));
     let identity = write(&data, "identity", crate::IDENTITY, 0o600);
-    assert!(open(crate::age_config(&[], Some(&identity)), data.path()).unwrap_err().contains("is inside data_dir"));
+    assert!(load(crate::age_config(&[], Some(&identity)), data.path()).unwrap_err().contains("is inside data_dir"));
 }
 
 #[test]
@@ -124,8 +124,8 @@ async fn inactive_key_unwraps_but_does_not_wrap() {
     assert_eq!(new_wraps.iter().map(|w| &w.kek).collect::<Vec<_>>(), both.ids().iter().collect::<Vec<_>>());
     assert!(new_wraps.len() == 1 && new_wraps[0].kek != old_wraps[0].kek);
     assert!(same_key(&key, &Keks::load(vec![file_config(&new)], None).unwrap().unwrap(key.id(), &new_wraps).await.unwrap()));
-    let passive = Keks::load(vec![inactive(file_config(&old))], None).unwrap();
-    assert!(matches!(passive.wrap(&key).await, Err(KekError::NoneActive)) && passive.ids().is_empty());
+    let inactive_only = Keks::load(vec![inactive(file_config(&old))], None).unwrap();
+    assert!(matches!(inactive_only.wrap(&key).await, Err(KekError::NoneActive)) && inactive_only.ids().is_empty());
     assert!(matches!(Keks::load(vec![], None).unwrap().wrap(&key).await, Err(KekError::NoneActive)));
 }
 
@@ -147,6 +147,6 @@ async fn unwrap_error_says_what_to_configure() {
     let error = keks.unwrap(&id, &wraps).await.unwrap_err();
     let text = error.to_string();
     assert!(!error.is_transient() && kinds.iter().all(|kek| text.contains(kek.as_str())) && text.contains(id.as_str()), "{text}");
-    let none = keks.unwrap(&id, &[]).await.unwrap_err().to_string();
-    assert!(none.contains("has no wrapped copy") && none.contains("restore a snapshot"), "{none}");
+    let no_copies_error = keks.unwrap(&id, &[]).await.unwrap_err().to_string();
+    assert!(no_copies_error.contains("has no wrapped copy") && no_copies_error.contains("restore a snapshot"), "{no_copies_error}");
 }

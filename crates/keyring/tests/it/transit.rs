@@ -142,8 +142,8 @@ async fn unresponsive_vault_times_out() {
 #[tokio::test]
 async fn connection_refused_is_reported() {
     let fixture = Fixture::new().await;
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let keks = Keks::load(vec![config(&Transit { address: format!("http://{closed}"), ..fixture.transit.clone() })], None).unwrap();
+    let closed_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let keks = Keks::load(vec![config(&Transit { address: format!("http://{closed_address}"), ..fixture.transit.clone() })], None).unwrap();
     let error = keks.wrap(&RootKey::generate().unwrap()).await.unwrap_err();
     assert!(error.to_string().contains("cannot be reached") && error.to_string().contains("refused") && error.is_transient(), "{error}");
 }
@@ -231,9 +231,9 @@ async fn unwrap_falls_back_when_vault_is_unavailable() {
     // Wrapping fails unless every active key succeeds: otherwise losing a single KEK could lose the root key.
     fixture.vault.script(vec![http_error(503, "Vault is sealed"); 3]);
     assert!(keks.wrap(&key).await.is_err());
-    let passive = Keks::load(vec![inactive(config(&fixture.transit)), file_config(&kek)], None).unwrap();
+    let inactive_transit = Keks::load(vec![inactive(config(&fixture.transit)), file_config(&kek)], None).unwrap();
     fixture.vault.script(vec![http_error(503, "Vault is sealed"); 3]);
-    assert_eq!(passive.wrap(&key).await.unwrap().len(), 1);
+    assert_eq!(inactive_transit.wrap(&key).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -249,12 +249,12 @@ async fn the_namespace_is_sent() {
 #[tokio::test]
 async fn config_errors_are_explained() {
     let fixture = Fixture::new().await;
-    let with = |edit: &dyn Fn(&mut Transit)| {
+    let error_after = |edit: &dyn Fn(&mut Transit)| {
         let mut transit = fixture.transit.clone();
         edit(&mut transit);
         load_error(config(&transit))
     };
-    let address = |address: &str| with(&|t| t.address = address.to_owned());
+    let address = |address: &str| error_after(&|t| t.address = address.to_owned());
     assert!(address("http://vault:8200").contains("is not encrypted"));
     assert!(address("http://192.0.2.1").contains("is not encrypted"));
     assert!(address("https://vault/v1").contains("has a path"));
@@ -263,12 +263,12 @@ async fn config_errors_are_explained() {
     let message = address("https://root:hunter2@vault");
     assert!(message.contains("a username or password") && !message.contains("hunter2"), "{message}");
     for name in ["", "a/b", "..", "a b", "a?b"] {
-        assert!(with(&|t| t.key_name = name.to_owned()).contains("key_name"), "{name}");
+        assert!(error_after(&|t| t.key_name = name.to_owned()).contains("key_name"), "{name}");
     }
     for name in ["", "a/../b", "a//b"] {
-        assert!(with(&|t| t.mount_path = name.to_owned()).contains("mount_path"), "{name}");
+        assert!(error_after(&|t| t.mount_path = name.to_owned()).contains("mount_path"), "{name}");
     }
-    assert!(with(&|t| t.namespace = Some("a\r\nb".to_owned())).contains("namespace"));
+    assert!(error_after(&|t| t.namespace = Some("a\r\nb".to_owned())).contains("namespace"));
     let error = Keks::load(vec![config(&fixture.transit)], Some(fixture.dir.path())).unwrap_err();
     assert!(error.to_string().contains("is inside data_dir"), "{error}");
 }

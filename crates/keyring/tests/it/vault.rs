@@ -77,10 +77,10 @@ impl Vault {
         let key = aead::LessSafeKey::new(aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &key).unwrap());
         let inner = Arc::new(Inner { behaviors: Mutex::default(), calls: Mutex::default(), key, bytes_streamed: AtomicUsize::default() });
         let vault = Vault { address: listener.local_addr().unwrap(), inner };
-        let (acceptor, serving) = (tls.then(acceptor), vault.clone());
+        let (acceptor, server) = (tls.then(acceptor), vault.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (vault, acceptor) = (serving.clone(), acceptor.clone());
+                let (vault, acceptor) = (server.clone(), acceptor.clone());
                 tokio::spawn(async move {
                     match acceptor {
                         Some(acceptor) => vault.serve(acceptor.accept(stream).await?).await,

@@ -234,13 +234,13 @@ mod tests {
 
     #[test]
     fn policies_merge_and_deny_wins() {
-        let some = namespaces(json!({ "default": { "Capabilities": ["read-logs"] } }));
-        let more = namespaces(json!({ "default": { "Policy": "read" }, "prod-*": { "Policy": "write" } }));
-        let less = namespaces(json!({ "default": { "Capabilities": ["deny"] } }));
-        let both = Permissions::from_rules([&some, &more]);
+        let logs_only = namespaces(json!({ "default": { "Capabilities": ["read-logs"] } }));
+        let broad = namespaces(json!({ "default": { "Policy": "read" }, "prod-*": { "Policy": "write" } }));
+        let denial = namespaces(json!({ "default": { "Capabilities": ["deny"] } }));
+        let both = Permissions::from_rules([&logs_only, &broad]);
         assert!(both.allows("default", Capability::ReadLogs) && both.allows("default", Capability::ReadJob));
         assert!(both.allows("prod-1", Capability::SubmitJob) && !both.allows("default", Capability::SubmitJob));
-        assert!(!Permissions::from_rules([&some, &more, &less]).allows("default", Capability::ReadJob));
+        assert!(!Permissions::from_rules([&logs_only, &broad, &denial]).allows("default", Capability::ReadJob));
     }
 
     #[test]

@@ -20,8 +20,8 @@ impl JobAcl {
     /// If a required field is missing, a field is too long, or the namespace is `*`.
     pub fn check(&self) -> Result<(), String> {
         let levels = [("namespace", &self.namespace), ("job", &self.job_id), ("group", &self.group), ("task", &self.task)];
-        for ((outer, above), (inner, below)) in levels.iter().zip(levels.iter().skip(1)) {
-            if above.is_empty() && !below.is_empty() {
+        for ((outer, outer_name), (inner, inner_name)) in levels.iter().zip(levels.iter().skip(1)) {
+            if outer_name.is_empty() && !inner_name.is_empty() {
                 return Err(format!("JobACL: a policy for a {inner} also needs the {outer}"));
             }
         }

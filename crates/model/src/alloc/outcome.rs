@@ -24,7 +24,7 @@ impl BatchOutcome {
     pub fn of(desired: AllocDesiredStatus, description: &str, tasks: &BTreeMap<String, TaskState>) -> Self {
         if description == TIMED_OUT {
             BatchOutcome::TimedOut
-        } else if description.starts_with(INTERRUPTED) || (desired != AllocDesiredStatus::Run && !ended_unprompted(tasks)) {
+        } else if description.starts_with(INTERRUPTED) || (desired != AllocDesiredStatus::Run && !exited_before_stop(tasks)) {
             BatchOutcome::Interrupted
         } else {
             BatchOutcome::Succeeded
@@ -34,7 +34,7 @@ impl BatchOutcome {
 
 /// Whether the tasks exited on their own, before the stop request reached them. This is derived from task events because older clients do
 /// not report [`INTERRUPTED`].
-fn ended_unprompted(tasks: &BTreeMap<String, TaskState>) -> bool {
+fn exited_before_stop(tasks: &BTreeMap<String, TaskState>) -> bool {
     let has = |kind: &str| tasks.values().flat_map(|task| &task.events).any(|e| e.event_type == kind);
     tasks.values().all(|task| task.state == TaskPhase::Dead)
         && (has(event::MAIN_DEAD) || has(event::LEADER_DEAD) || (has(event::TERMINATED) && !has(event::KILLED)))
@@ -55,7 +55,7 @@ mod tests {
     use crate::TaskEvent;
     use event::{KILLED, KILLING, MAIN_DEAD, STARTED, TERMINATED};
 
-    fn after_stop(tasks: &[&[&str]]) -> BatchOutcome {
+    fn outcome_after_stop(tasks: &[&[&str]]) -> BatchOutcome {
         let event = |kind: &&str| TaskEvent { event_type: (*kind).to_owned(), ..TaskEvent::default() };
         let state =
             |kinds: &[&str]| TaskState { state: TaskPhase::Dead, events: kinds.iter().map(event).collect(), ..TaskState::default() };
@@ -66,10 +66,10 @@ mod tests {
     #[test]
     fn a_stopped_allocation_succeeded_only_if_its_tasks_ended_first() {
         let (ended, killed) = (&[STARTED, TERMINATED][..], &[STARTED, KILLING, TERMINATED, KILLED][..]);
-        assert_eq!(after_stop(&[ended]), BatchOutcome::Succeeded);
-        assert_eq!(after_stop(&[ended, &[STARTED, MAIN_DEAD, KILLING, TERMINATED, KILLED]]), BatchOutcome::Succeeded);
-        assert_eq!(after_stop(&[ended, killed]), BatchOutcome::Interrupted);
-        assert_eq!(after_stop(&[&[KILLED]]), BatchOutcome::Interrupted);
-        assert_eq!(after_stop(&[]), BatchOutcome::Interrupted);
+        assert_eq!(outcome_after_stop(&[ended]), BatchOutcome::Succeeded);
+        assert_eq!(outcome_after_stop(&[ended, &[STARTED, MAIN_DEAD, KILLING, TERMINATED, KILLED]]), BatchOutcome::Succeeded);
+        assert_eq!(outcome_after_stop(&[ended, killed]), BatchOutcome::Interrupted);
+        assert_eq!(outcome_after_stop(&[&[KILLED]]), BatchOutcome::Interrupted);
+        assert_eq!(outcome_after_stop(&[]), BatchOutcome::Interrupted);
     }
 }

@@ -13,13 +13,13 @@ const DEFAULT_GRACE: Nanos = Nanos::from_secs(1);
 const DEFAULT_REDIRECT_STATUS: i64 = 308;
 
 /// The values of the placeholders in a service name.
-pub(super) struct Names<'a> {
+pub(super) struct PlaceholderValues<'a> {
     pub job: &'a str,
     pub group: &'a str,
     pub task: &'a str,
 }
 
-pub(super) fn service(s: &mut Service, names: &Names<'_>) {
+pub(super) fn service(s: &mut Service, names: &PlaceholderValues<'_>) {
     default_if_empty(&mut s.name, "${BASE}");
     s.name = expand(&s.name, names);
     default_if_empty(&mut s.provider, PROVIDER_NATIVE);
@@ -35,7 +35,7 @@ pub(super) fn service(s: &mut Service, names: &Names<'_>) {
     }
     s.identity.iter_mut().for_each(super::block::identity);
     for c in &mut s.checks {
-        check(c, &s.name, &s.on_update, s.check_restart.as_ref());
+        fill_check_defaults(c, &s.name, &s.on_update, s.check_restart.as_ref());
     }
     s.connect.iter_mut().for_each(connect::connect);
 }
@@ -60,7 +60,7 @@ fn ingress(block: &mut Ingress) {
     }
 }
 
-fn check(c: &mut ServiceCheck, service: &str, on_update: &str, restart: Option<&CheckRestart>) {
+fn fill_check_defaults(c: &mut ServiceCheck, service: &str, on_update: &str, restart: Option<&CheckRestart>) {
     if c.name.is_empty() {
         c.name = format!("service: {service:?} check");
     }
@@ -80,9 +80,9 @@ fn check_restart(r: &mut CheckRestart) {
 /// Replaces `${JOB}`, `${TASKGROUP}`, `${TASK}` and `${BASE}` (all three, joined by dashes). Other placeholders are left for the client.
 ///
 /// Names that could themselves form a placeholder are not substituted, which keeps the expansion idempotent.
-fn expand(text: &str, names: &Names<'_>) -> String {
-    let inert = |s: &str| !s.is_empty() && !s.contains(['$', '{', '}']);
-    let all_inert = inert(names.job) && inert(names.group) && inert(names.task);
+fn expand(text: &str, names: &PlaceholderValues<'_>) -> String {
+    let is_literal = |s: &str| !s.is_empty() && !s.contains(['$', '{', '}']);
+    let all_literal = is_literal(names.job) && is_literal(names.group) && is_literal(names.task);
     let base = format!("{}-{}-{}", names.job, names.group, names.task);
     let mut out = String::with_capacity(text.len() + base.len());
     let mut rest = text;
@@ -95,10 +95,10 @@ fn expand(text: &str, names: &Names<'_>) -> String {
         };
         let (placeholder, after) = tail.split_at(end + 1);
         out.push_str(match placeholder {
-            "${BASE}" if all_inert => &base,
-            "${JOB}" if inert(names.job) => names.job,
-            "${TASKGROUP}" if inert(names.group) => names.group,
-            "${TASK}" if inert(names.task) => names.task,
+            "${BASE}" if all_literal => &base,
+            "${JOB}" if is_literal(names.job) => names.job,
+            "${TASKGROUP}" if is_literal(names.group) => names.group,
+            "${TASK}" if is_literal(names.task) => names.task,
             other => other,
         });
         rest = after;
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn placeholders_are_replaced_once() {
-        let names = Names { job: "shop", group: "web", task: "nginx" };
+        let names = PlaceholderValues { job: "shop", group: "web", task: "nginx" };
         for (text, want) in [
             ("${BASE}", "shop-web-nginx"),
             ("${JOB}-x", "shop-x"),
@@ -125,7 +125,7 @@ mod tests {
         ] {
             assert_eq!(expand(text, &names), want);
         }
-        let hostile = Names { job: "${TASK}", group: "", task: "t" };
-        assert_eq!(expand("${JOB}/${TASKGROUP}/${TASK}/${BASE}", &hostile), "${JOB}/${TASKGROUP}/t/${BASE}");
+        let with_placeholder = PlaceholderValues { job: "${TASK}", group: "", task: "t" };
+        assert_eq!(expand("${JOB}/${TASKGROUP}/${TASK}/${BASE}", &with_placeholder), "${JOB}/${TASKGROUP}/t/${BASE}");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     block, default_if_empty,
-    service::{Names, service},
+    service::{PlaceholderValues, service},
 };
 use crate::{
     Nanos, Task,
@@ -23,7 +23,7 @@ const DEFAULT_PLUGIN_TIMEOUT: Nanos = Nanos::from_secs(30);
 
 /// Fills in a task's defaults. `restart` is the group's effective policy, which the task's own overrides field by field.
 pub(super) fn task(task: &mut Task, job: &str, group: &str, restart: &RestartPolicy) {
-    let names = Names { job, group, task: &task.name };
+    let names = PlaceholderValues { job, group, task: &task.name };
     task.services.iter_mut().for_each(|s| service(s, &names));
     task.constraints.iter_mut().for_each(block::constraint);
     task.affinities.iter_mut().for_each(block::affinity);

@@ -52,7 +52,7 @@ impl Request {
     }
 
     /// The first added capability that is not in the allow-list. An `allowed` of `None` means the default allow-list.
-    pub fn denied(&self, allowed: Option<&str>) -> Option<&str> {
+    pub fn first_denied(&self, allowed: Option<&str>) -> Option<&str> {
         self.add.iter().map(String::as_str).find(|name| *name != ALL && !(is_known(name) && self.allows(allowed, name)))
     }
 
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn the_allow_list_bounds_added_and_default_capabilities() {
         let vpn = Request::new(&["cap_net_admin"], &[], false);
-        assert_eq!((vpn.denied(None), vpn.denied(Some("ALL"))), (Some("NET_ADMIN"), None));
+        assert_eq!((vpn.first_denied(None), vpn.first_denied(Some("ALL"))), (Some("NET_ADMIN"), None));
         assert_eq!(vpn.grant(Some("KILL,NET_ADMIN")), Grant { names: vec!["KILL".into(), "NET_ADMIN".into()], host_users: true });
         assert_eq!(Request::default().grant(Some("ALL")).names, DEFAULT_CAPABILITIES);
         assert_eq!(Request::new(&["chown", "net_bind_service"], &["all"], false).grant(None).names, ["CHOWN"]);
@@ -93,9 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn host_users_allow_five_more_but_never_mknod() {
+    fn host_userns_allows_extra_capabilities_but_never_mknod() {
         let names = Request::new(&["all", "mknod"], &[], true).grant(None).names;
         assert!(names.join(" ").ends_with("SYS_CHROOT NET_BIND_SERVICE IPC_LOCK NET_ADMIN NET_RAW SYS_NICE"), "{names:?}");
-        assert_eq!(Request::new(&["sys_admin"], &[], true).denied(None), Some("SYS_ADMIN"));
+        assert_eq!(Request::new(&["sys_admin"], &[], true).first_denied(None), Some("SYS_ADMIN"));
     }
 }

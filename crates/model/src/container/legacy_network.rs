@@ -1,6 +1,6 @@
 //! Rewrites older and engine-specific network settings into a group network and `ports`.
 
-use super::{blocks, setting, strings};
+use super::{blocks, config_strings, image_setting};
 use crate::{
     Task, TaskGroup, Value,
     network::NetworkResource,
@@ -18,9 +18,9 @@ pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
         return warnings;
     }
     for task in &mut group.tasks {
-        let own = task.resources.as_mut().map(|resources| std::mem::take(&mut resources.networks)).unwrap_or_default();
-        let had_network = !own.is_empty();
-        own.into_iter().for_each(|network| move_to_group(network, task, &mut group.networks));
+        let legacy_networks = task.resources.as_mut().map(|resources| std::mem::take(&mut resources.networks)).unwrap_or_default();
+        let had_network = !legacy_networks.is_empty();
+        legacy_networks.into_iter().for_each(|network| move_to_group(network, task, &mut group.networks));
         if apply_port_map(task, group.networks.first_mut()) || had_network {
             warnings.push(format!(
                 "task {}: resources.network and port_map are deprecated, and mbits has no effect; \
@@ -37,7 +37,7 @@ fn resolve_mode_aliases(group: &mut TaskGroup) {
         let declared = task.config.get("network_mode")?.as_str().filter(|_| runs_images(&task.driver))?;
         // Resolve Podman's `task:NAME` to the named task's mode: containers in a group that have the same mode share a network namespace.
         let mode = match declared.strip_prefix("task:") {
-            Some(name) => setting(group.task(name)?, "network_mode").unwrap_or_default(),
+            Some(name) => image_setting(group.task(name)?, "network_mode").unwrap_or_default(),
             None => declared,
         };
         Some(if matches!(mode, "default" | "slirp4netns" | "pasta") { "bridge" } else { mode }.to_owned())
@@ -52,19 +52,19 @@ fn resolve_mode_aliases(group: &mut TaskGroup) {
     }
 }
 
-fn move_to_group(mut own: NetworkResource, task: &mut Task, networks: &mut Vec<NetworkResource>) {
-    own.mbits = None;
-    own.ports().for_each(|port| publish(task, &port.label));
+fn move_to_group(mut task_network: NetworkResource, task: &mut Task, networks: &mut Vec<NetworkResource>) {
+    task_network.mbits = None;
+    task_network.ports().for_each(|port| add_published_port(task, &port.label));
     // Drop the mode, which has no effect on a task-level network.
-    own.mode.clear();
-    if let Some(shared) = networks.first_mut() {
-        shared.reserved_ports.append(&mut own.reserved_ports);
-        shared.dynamic_ports.append(&mut own.dynamic_ports);
-    } else if own != NetworkResource::default() {
-        networks.push(std::mem::take(&mut own));
+    task_network.mode.clear();
+    if let Some(group_network) = networks.first_mut() {
+        group_network.reserved_ports.append(&mut task_network.reserved_ports);
+        group_network.dynamic_ports.append(&mut task_network.dynamic_ports);
+    } else if task_network != NetworkResource::default() {
+        networks.push(std::mem::take(&mut task_network));
     }
-    if own != NetworkResource::default() {
-        task.resources.get_or_insert_default().networks.push(own);
+    if task_network != NetworkResource::default() {
+        task.resources.get_or_insert_default().networks.push(task_network);
     }
 }
 
@@ -80,14 +80,14 @@ fn apply_port_map(task: &mut Task, network: Option<&mut NetworkResource>) -> boo
     for (label, to) in entries {
         let ports = network.reserved_ports.iter_mut().chain(&mut network.dynamic_ports);
         ports.filter(|port| port.label == label).for_each(|port| port.to = to.into());
-        publish(task, &label);
+        add_published_port(task, &label);
     }
     task.config.remove("port_map").is_some()
 }
 
-fn publish(task: &mut Task, label: &str) {
+fn add_published_port(task: &mut Task, label: &str) {
     if runs_images(&task.driver)
-        && !strings(task, "ports").contains(&label)
+        && !config_strings(task, "ports").contains(&label)
         && let Value::Array(ports) = task.config.entry("ports".to_owned()).or_insert(Value::Array(Vec::new()))
     {
         ports.push(label.into());

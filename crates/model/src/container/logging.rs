@@ -40,8 +40,8 @@ impl Logging {
         }
         let logging = match kind {
             "" | "json-file" | "local" | "k8s-file" | "nomad" => Self::Files {
-                max_files: limit(&mut options, "max-file")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX)),
-                max_bytes: limit(&mut options, "max-size")?,
+                max_files: take_limit(&mut options, "max-file")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX)),
+                max_bytes: take_limit(&mut options, "max-size")?,
             },
             "none" => Self::Discard,
             "journald" | "syslog" if !options.contains_key("syslog-address") => {
@@ -58,7 +58,7 @@ impl Logging {
     }
 }
 
-fn limit(options: &mut StringMap, key: &str) -> Result<Option<u64>, String> {
+fn take_limit(options: &mut StringMap, key: &str) -> Result<Option<u64>, String> {
     let parse =
         |text: String| parse_bytes(&text).filter(|n| *n > 0).ok_or_else(|| format!("{key} {} is not a positive amount", quoted(&text)));
     options.remove(key).filter(|text| text != "-1").map(parse).transpose()

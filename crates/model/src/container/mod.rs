@@ -13,12 +13,12 @@ pub fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The non-empty strings of a `config` key that holds one string or a list.
-pub fn strings<'a>(task: &'a Task, key: &str) -> Vec<&'a str> {
+pub fn config_strings<'a>(task: &'a Task, key: &str) -> Vec<&'a str> {
     task.config.get(key).into_iter().flat_map(blocks).filter_map(Value::as_str).filter(|text| !text.is_empty()).collect()
 }
 
 /// A non-empty string from the `config` of a task that runs a container image.
-pub fn setting<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
+pub fn image_setting<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
     task.config.get(key)?.as_str().filter(|text| !text.is_empty() && runs_images(&task.driver))
 }
 
@@ -58,16 +58,16 @@ impl SecurityOption {
 
     /// Whether the task has this option.
     pub fn is_set(self, task: &Task) -> bool {
-        strings(task, "security_opt").into_iter().any(|text| Self::parse(text) == Some(self))
+        config_strings(task, "security_opt").into_iter().any(|text| Self::parse(text) == Some(self))
     }
 }
 
 /// The cores that `cpuset_cpus` restricts the task to; empty if it is not set.
 pub fn cpuset(task: &Task) -> Vec<u16> {
-    setting(task, "cpuset_cpus").and_then(|list| crate::node::parse_core_list(list).ok()).unwrap_or_default()
+    image_setting(task, "cpuset_cpus").and_then(|list| crate::node::parse_core_list(list).ok()).unwrap_or_default()
 }
 
 /// Whether the task selects GPUs through `NVIDIA_VISIBLE_DEVICES`, without a reservation by the scheduler.
 pub fn uses_unreserved_gpus(task: &Task) -> bool {
-    setting(task, "runtime") == Some("nvidia") && task.resources.as_ref().is_none_or(|resources| resources.devices.is_empty())
+    image_setting(task, "runtime") == Some("nvidia") && task.resources.as_ref().is_none_or(|resources| resources.devices.is_empty())
 }

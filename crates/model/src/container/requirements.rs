@@ -1,6 +1,6 @@
 //! The node attributes that container settings require, and the settings that older agents do not support.
 
-use super::{SecurityOption, blocks, capabilities::Request, logging::Logging, setting, strings, uses_unreserved_gpus};
+use super::{SecurityOption, blocks, capabilities::Request, config_strings, image_setting, logging::Logging, uses_unreserved_gpus};
 use crate::{
     Task, TaskGroup, Value,
     bind_mount::BindMount,
@@ -30,7 +30,7 @@ pub fn allow_caps(driver: &str) -> (&'static str, &'static str) {
 
 /// The capabilities that the task adds, as far as they are known before interpolation.
 pub fn added_capabilities(task: &Task) -> Option<Request> {
-    let mut names = strings(task, "cap_add");
+    let mut names = config_strings(task, "cap_add");
     names.retain(|name| !name.contains("${"));
     let applies = !names.is_empty() && !task.is_privileged() && BUILTIN_DRIVERS.contains(&task.driver.as_str());
     applies.then(|| Request::new(&names, &[], task.wants_host_users()))
@@ -39,10 +39,10 @@ pub fn added_capabilities(task: &Task) -> Option<Request> {
 /// The node attributes that must be `true` for the task, each with a description.
 pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     let is_confined = runs_images(&task.driver) && !task.is_privileged();
-    let weakens = [SecurityOption::NoSeccomp, SecurityOption::Unmasked].iter().any(|option| option.is_set(task));
+    let weakens_sandbox = [SecurityOption::NoSeccomp, SecurityOption::Unmasked].iter().any(|option| option.is_set(task));
     let all = [
-        (is_confined && weakens, UNCONFINED, "permission for an unconfined security_opt (client.images.allow_unconfined)"),
-        (is_confined && setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
+        (is_confined && weakens_sandbox, UNCONFINED, "permission for an unconfined security_opt (client.images.allow_unconfined)"),
+        (is_confined && image_setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
         (uses_unreserved_gpus(task), NVIDIA_RUNTIME, "runtime \"nvidia\" for tasks without a device block (client.images.allow_runtimes)"),
         (matches!(Logging::of(task), Some(Logging::Journal(_))), JOURNALD, "journald for the task's logging block"),
     ];
@@ -101,24 +101,24 @@ fn task_feature(task: &Task) -> Option<&str> {
     if task.volume_mounts.iter().any(|mount| mount.propagation_mode == "bidirectional") {
         return Some("propagation_mode \"bidirectional\"");
     }
-    let is_new = |key: &str, value: &Value| match key {
+    let needs_version_13 = |key: &str, value: &Value| match key {
         "cap_add" => {
             BUILTIN_DRIVERS.contains(&task.driver.as_str()) && {
-                let mut names = strings(task, key);
+                let mut names = config_strings(task, key);
                 names.retain(|name| !name.contains("${"));
-                Request::new(&names, &[], task.wants_host_users()).denied(None).is_some()
+                Request::new(&names, &[], task.wants_host_users()).first_denied(None).is_some()
             }
         }
         "denied_envvars" => task.driver == "raw_exec",
         _ if !runs_images(&task.driver) => false,
         "tty" | "interactive" => *value == Value::Bool(true),
         "cgroupns" => value == "host",
-        "security_opt" => strings(task, key).iter().any(|option| !option.starts_with("no-new-privileges")),
-        "volumes" => strings(task, key).into_iter().any(BindMount::is_shared),
+        "security_opt" => config_strings(task, key).iter().any(|option| !option.starts_with("no-new-privileges")),
+        "volumes" => config_strings(task, key).into_iter().any(BindMount::is_shared),
         "mount" | "mounts" => blocks(value).any(|mount| is_volume(mount) || propagation(mount).ends_with("shared")),
         _ => VERSION_13_KEYS.contains(&key),
     };
-    task.config.iter().find(|(key, value)| !value.is_null() && is_new(key, value)).map(|(key, _)| key.as_str())
+    task.config.iter().find(|(key, value)| !value.is_null() && needs_version_13(key, value)).map(|(key, _)| key.as_str())
 }
 
 /// Whether a `mount` block is a named or anonymous volume.

@@ -25,7 +25,7 @@ pub use types::{DesiredUpdates, DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDi
 use crate::{Job, change::clear_server_fields};
 use pairs::pairs;
 use serde_json::{Map, Value};
-use values::{Context, Differences, diff_order};
+use values::{Differences, UnchangedFields, diff_order};
 
 /// Fields excluded from the diff: those that the server sets (see [`clear_server_fields`]), and the ID, which both jobs share.
 const NOT_COMPARED: &[&str] = &[
@@ -109,9 +109,9 @@ impl JsonObject {
     }
     fn compare(&self, new: &JsonObject) -> Differences {
         let empty = Map::new();
-        let context = if self.0.is_some() && new.0.is_some() { Context::Omit } else { Context::OneSided };
+        let unchanged = if self.0.is_some() && new.0.is_some() { UnchangedFields::Omit } else { UnchangedFields::OneSided };
         let [old, new] = [self, new].map(|object| object.0.as_ref().unwrap_or(&empty));
-        values::diff_members(old, new, context)
+        values::diff_members(old, new, unchanged)
     }
     fn diff_type(&self, new: &JsonObject, changed: bool) -> DiffType {
         match (&self.0, &new.0) {

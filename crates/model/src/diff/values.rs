@@ -41,7 +41,7 @@ const SINGULAR: &[(&str, &str)] = &[
 
 /// How unchanged fields are reported.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Context {
+pub(super) enum UnchangedFields {
     /// Omit them.
     Omit,
     /// Include them, with the type `None`.
@@ -64,17 +64,17 @@ impl Differences {
 }
 
 /// Compares two objects, key by key.
-pub(super) fn diff_members(old: &Map<String, Value>, new: &Map<String, Value>, context: Context) -> Differences {
+pub(super) fn diff_members(old: &Map<String, Value>, new: &Map<String, Value>, unchanged: UnchangedFields) -> Differences {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let mut out = Differences::default();
     for key in keys {
         let [a, b] = [old, new].map(|map| map.get(key).unwrap_or(&Value::Null));
-        if a == b && (context != Context::Show || !is_scalar(a)) {
+        if a == b && (unchanged != UnchangedFields::Show || !is_scalar(a)) {
             continue;
         }
         let mut changes = Differences::default();
-        diff_value(&mut changes, key, a, b, context);
-        if a != b && changes.is_empty() && context != Context::OneSided {
+        diff_value(&mut changes, key, a, b, unchanged);
+        if a != b && changes.is_empty() && unchanged != UnchangedFields::OneSided {
             // Fall back to the whole values, so that no difference goes unreported.
             changes.fields = vec![field(DiffType::Edited, key, a.to_string(), b.to_string())];
         }
@@ -84,10 +84,10 @@ pub(super) fn diff_members(old: &Map<String, Value>, new: &Map<String, Value>, c
     out
 }
 
-fn diff_value(out: &mut Differences, key: &str, old: &Value, new: &Value, context: Context) {
+fn diff_value(out: &mut Differences, key: &str, old: &Value, new: &Value, unchanged: UnchangedFields) {
     match (old, new) {
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if old.is_object() || new.is_object() => {
-            diff_map(out, key, old.as_object(), new.as_object(), context);
+            diff_map(out, key, old.as_object(), new.as_object(), unchanged);
         }
         (Value::Array(_) | Value::Null, Value::Array(_) | Value::Null) if old.is_array() || new.is_array() => {
             let [a, b] = [old, new].map(|v| v.as_array().map(Vec::as_slice).unwrap_or_default());
@@ -97,11 +97,11 @@ fn diff_value(out: &mut Differences, key: &str, old: &Value, new: &Value, contex
                 diff_scalar_lists(out, key, a, b)
             }
         }
-        _ if is_scalar(old) && is_scalar(new) => out.fields.extend(diff_scalar(key, old, new, context)),
+        _ if is_scalar(old) && is_scalar(new) => out.fields.extend(diff_scalar(key, old, new, unchanged)),
         // The value changed its JSON type: report a deletion and an addition.
         _ => {
-            diff_value(out, key, old, &Value::Null, context);
-            diff_value(out, key, &Value::Null, new, context);
+            diff_value(out, key, old, &Value::Null, unchanged);
+            diff_value(out, key, &Value::Null, new, unchanged);
         }
     }
 }
@@ -111,17 +111,17 @@ fn is_scalar(value: &Value) -> bool {
 }
 
 /// Diffs two scalars.
-fn diff_scalar(name: &str, old: &Value, new: &Value, context: Context) -> Option<FieldDiff> {
+fn diff_scalar(name: &str, old: &Value, new: &Value, unchanged: UnchangedFields) -> Option<FieldDiff> {
     let [a, b] = [old, new].map(text);
     let diff_type = match (a.is_empty(), b.is_empty()) {
         _ if old == new => DiffType::None,
-        (true, true) if context == Context::OneSided => return None,
+        (true, true) if unchanged == UnchangedFields::OneSided => return None,
         (true, false) => DiffType::Added,
         (true, true) if old.is_null() => DiffType::Added,
         (_, true) => DiffType::Deleted,
         (false, false) => DiffType::Edited,
     };
-    let shown = diff_type != DiffType::None || (context == Context::Show && !a.is_empty());
+    let shown = diff_type != DiffType::None || (unchanged == UnchangedFields::Show && !a.is_empty());
     shown.then(|| field(diff_type, name, a, b))
 }
 
@@ -142,13 +142,19 @@ fn singular(key: &str) -> &str {
     SINGULAR.iter().find(|(plural, _)| *plural == key).map_or(key, |(_, one)| one)
 }
 
-fn diff_map(out: &mut Differences, key: &str, old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, context: Context) {
+fn diff_map(
+    out: &mut Differences,
+    key: &str,
+    old: Option<&Map<String, Value>>,
+    new: Option<&Map<String, Value>>,
+    unchanged: UnchangedFields,
+) {
     let empty = Map::new();
     let [a, b] = [old, new].map(|map| map.unwrap_or(&empty));
     if MAPS.contains(&key) {
         for name in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
             let [x, y] = [a, b].map(|map| map.get(name).unwrap_or(&Value::Null));
-            diff_value(out, &format!("{key}[{name}]"), x, y, context);
+            diff_value(out, &format!("{key}[{name}]"), x, y, unchanged);
         }
     } else if LABELLED.contains(&key) {
         for label in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
@@ -162,11 +168,11 @@ fn diff_map(out: &mut Differences, key: &str, old: Option<&Map<String, Value>>, 
 
 /// Diffs a block that exists in one or both versions; `None` if it is unchanged.
 fn diff_block(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<ObjectDiff> {
-    let (diff_type, context) = match (old, new) {
+    let (diff_type, unchanged) = match (old, new) {
         (a, b) if a == b => return None,
-        (None, _) => (DiffType::Added, Context::OneSided),
-        (_, None) => (DiffType::Deleted, Context::OneSided),
-        _ => (DiffType::Edited, Context::Show),
+        (None, _) => (DiffType::Added, UnchangedFields::OneSided),
+        (_, None) => (DiffType::Deleted, UnchangedFields::OneSided),
+        _ => (DiffType::Edited, UnchangedFields::Show),
     };
     let map = |value: Option<&Value>| match value {
         Some(Value::Object(map)) if OPAQUE.contains(&name) => flatten_map(map),
@@ -174,7 +180,7 @@ fn diff_block(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Ob
         Some(other) => Map::from_iter([(name.to_owned(), other.clone())]),
         None => Map::new(),
     };
-    let mut changes = diff_members(&map(old), &map(new), context);
+    let mut changes = diff_members(&map(old), &map(new), unchanged);
     if diff_type == DiffType::Edited && changes.is_empty() {
         let [a, b] = [old, new].map(|v| v.map(Value::to_string).unwrap_or_default());
         changes.fields.push(field(DiffType::Edited, name, a, b));

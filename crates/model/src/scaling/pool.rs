@@ -34,7 +34,7 @@ pub enum PoolMetric {
     NodesNeeded,
 }
 
-pub(super) fn query(text: &str) -> Result<Query, String> {
+pub(super) fn parse_query(text: &str) -> Result<Query, String> {
     match text.strip_prefix("node_").unwrap_or(text) {
         "percentage-allocated_cpu" => Ok(Query::Pool(PoolMetric::Cpu)),
         "percentage-allocated_memory" => Ok(Query::Pool(PoolMetric::Memory)),
@@ -132,7 +132,7 @@ impl PoolPolicy {
 
     fn with_target(name: &str, (min, max): (usize, usize), policy: Policy, kind: &str, mut block: Block) -> Result<PoolPolicy, String> {
         let target = match kind {
-            "hcloud" => Target::Hcloud(Box::new(hcloud(&mut block)?)),
+            "hcloud" => Target::Hcloud(Box::new(parse_hcloud_target(&mut block)?)),
             "exec" => {
                 let command = block.text("command")?.filter(|path| path.starts_with('/')).ok_or("command must be an absolute path")?;
                 Target::Exec { command, args: block.list("args")? }
@@ -142,7 +142,7 @@ impl PoolPolicy {
         let selector = block.text("node_selector_strategy")?.unwrap_or_default();
         let second = Nanos::from_secs(1);
         let parsed = PoolPolicy {
-            pool: pool_name(block.text("node_pool")?.unwrap_or_else(|| name.to_owned()))?,
+            pool: validate_pool_name(block.text("node_pool")?.unwrap_or_else(|| name.to_owned()))?,
             min,
             max,
             policy,
@@ -160,7 +160,7 @@ impl PoolPolicy {
     }
 }
 
-fn pool_name(name: String) -> Result<String, String> {
+fn validate_pool_name(name: String) -> Result<String, String> {
     let has_valid_chars =
         name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') && name.trim_matches(['-', '_']) == name;
     if has_valid_chars && (1..=MAX_POOL_NAME_BYTES).contains(&name.len()) && name != ALL_NODE_POOL {
@@ -172,7 +172,7 @@ fn pool_name(name: String) -> Result<String, String> {
     ))
 }
 
-fn hcloud(block: &mut Block) -> Result<HcloudTarget, String> {
+fn parse_hcloud_target(block: &mut Block) -> Result<HcloudTarget, String> {
     let mut required = |name: &str| Some(block.list(name)?).filter(|list| !list.is_empty()).ok_or_else(|| format!("{name} is missing"));
     let (server_types, locations) = (required("server_types")?, required("locations")?);
     let image = <[String; 1]>::try_from(required("image")?).map_err(|_| "image: expected one name or ID")?;

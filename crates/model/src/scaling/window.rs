@@ -8,7 +8,7 @@ const MAX_DURATION: Nanos = Nanos::from_hours(31 * 24);
 
 /// The recurring period in which a policy or check has effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Window {
+pub struct ScheduleWindow {
     /// A cron expression.
     pub start: String,
     /// When the period ends.
@@ -17,7 +17,7 @@ pub struct Window {
     pub time_zone: String,
 }
 
-/// The end of a [`Window`].
+/// The end of a [`ScheduleWindow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WindowEnd {
     /// At the next match of a cron expression.
@@ -26,14 +26,14 @@ pub enum WindowEnd {
     After(Nanos),
 }
 
-impl Window {
+impl ScheduleWindow {
     /// Takes the `schedule` block out of `parent`.
-    pub(super) fn take(parent: &mut Block) -> Result<Option<Window>, String> {
+    pub(super) fn take(parent: &mut Block) -> Result<Option<ScheduleWindow>, String> {
         let Some(value) = parent.fields.remove("schedule").filter(|value| !value.is_null()) else { return Ok(None) };
         Block::from_value(value).and_then(Self::parse).map(Some).map_err(|error| format!("schedule: {error}"))
     }
 
-    fn parse(mut block: Block) -> Result<Window, String> {
+    fn parse(mut block: Block) -> Result<ScheduleWindow, String> {
         let start = block.text("start")?.filter(|text| !text.is_empty()).ok_or("start is missing: set a cron expression")?;
         let end = match (block.text("end")?.filter(|text| !text.is_empty()), block.text("duration")?) {
             (Some(cron), None) if cron == start => return Err("start and end must differ".to_owned()),
@@ -46,6 +46,6 @@ impl Window {
         };
         let time_zone = block.text("time_zone")?.unwrap_or_default();
         block.finish()?;
-        Ok(Window { start, end, time_zone })
+        Ok(ScheduleWindow { start, end, time_zone })
     }
 }

@@ -57,9 +57,10 @@ pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
     if group.services.iter().all(|service| service.connect.is_none()) {
         return BTreeSet::new();
     }
-    let fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0).map(|port| port.label.as_str());
-    let open = group_services(group).filter(|service| service.connect.is_none() || service.all_hostnames().next().is_some());
-    fixed.chain(open.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
+    let static_labels =
+        group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0).map(|port| port.label.as_str());
+    let public_services = group_services(group).filter(|service| service.connect.is_none() || service.all_hostnames().next().is_some());
+    static_labels.chain(public_services.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
 }
 
 /// The ports in the allocation's network that are reachable only through `connect`.

@@ -15,9 +15,9 @@ pub const INGRESS_EXPIRING: &str = "unique.ingress.expiring";
 pub const INGRESS_WARNING: &str = "unique.ingress.warning";
 
 /// Path prefix of the variables that hold certificates, in the default namespace.
-const CERTIFICATES: &str = "floe/ingress/";
+const CERTIFICATE_PREFIX: &str = "floe/ingress/";
 /// Maximum length of a host name, so that its certificate variable's path fits.
-pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATES.len();
+pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATE_PREFIX.len();
 
 /// Whether `text` is a lowercase DNS name with at least two labels, and not an IP address. A leading `*.` is allowed.
 pub fn is_hostname(text: &str) -> bool {
@@ -47,12 +47,12 @@ pub fn claims(job: &Job) -> impl Iterator<Item = (&str, &str)> {
 
 /// The key of the variable that holds a host's certificate. Dots and asterisks are replaced, because variable paths cannot contain them.
 pub fn certificate_key(host: &str) -> VariableKey {
-    VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATES}{}", host.replace('.', "~").replace('*', "_")) }
+    VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATE_PREFIX}{}", host.replace('.', "~").replace('*', "_")) }
 }
 
 /// The inverse of [`certificate_key`]: the host name for a variable path in the default namespace.
 pub fn certificate_host(path: &str) -> Option<String> {
-    Some(path.strip_prefix(CERTIFICATES)?.replace('~', ".").replace('_', "*")).filter(|host| is_hostname(host))
+    Some(path.strip_prefix(CERTIFICATE_PREFIX)?.replace('~', ".").replace('_', "*")).filter(|host| is_hostname(host))
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_name_has_no_proxy_syntax_and_fits_a_variable() {
+    fn hostnames_exclude_proxy_syntax_and_fit_in_variable_paths() {
         let longest = format!("{}.{}", "a".repeat(63), "b".repeat(MAX_HOSTNAME_BYTES - 64));
         for good in ["shop.example.com", "xn--bcher-kva.example", "app.localhost", "*.a.com", &longest] {
             assert!(is_hostname(good) && crate::variable::check_path(&certificate_key(good).path).is_ok(), "{good}");

@@ -27,33 +27,33 @@ pub fn uses_ipv6(group: &TaskGroup) -> bool {
 }
 
 fn service_feature(s: &Service) -> Option<&'static str> {
-    first([
+    first_used([
         (s.provider == PROVIDER_CONSUL, "service provider \"consul\""),
         (!s.meta.is_empty() || !s.canary_meta.is_empty(), "service meta"),
         (!s.tagged_addresses.is_empty(), "service tagged_addresses"),
         (s.connect.is_some(), "connect"),
         (!s.hostnames.is_empty(), "service hostnames"),
         (s.weights.is_some(), "service weights"),
-        (is_new_mode(&s.address_mode), "this service address_mode"),
+        (is_version_13_mode(&s.address_mode), "this service address_mode"),
     ])
 }
 
 fn check_feature(c: &ServiceCheck) -> Option<&'static str> {
-    first([
+    first_used([
         (c.check_type == "grpc", "a grpc check"),
         (c.check_type == "script", "a script check"),
         (c.protocol == "https", "an https check"),
-        (is_new_mode(&c.address_mode), "this check address_mode"),
+        (is_version_13_mode(&c.address_mode), "this check address_mode"),
         (!c.initial_status.is_empty(), "check initial_status"),
         (c.success_before_passing != 0 || c.failures_before_critical != 0 || c.failures_before_warning != 0, "a check threshold"),
         (c.on_update.starts_with("ignore"), "check on_update"),
     ])
 }
 
-fn is_new_mode(mode: &str) -> bool {
+fn is_version_13_mode(mode: &str) -> bool {
     matches!(mode, "driver" | "alloc_ipv6")
 }
 
-fn first<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {
+fn first_used<const N: usize>(features: [(bool, &'static str); N]) -> Option<&'static str> {
     features.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 /// The first cluster version in which jobs may have `ingress` blocks and wildcard host names, and in which a job's older versions keep
 /// their routes reserved.
-pub const INGRESS_ROUTES: u32 = 14;
+pub const INGRESS_ROUTES_SINCE: u32 = 14;
 /// Node attribute set by ingress nodes that support `ingress` blocks and wildcard host names.
 pub const SERVES_ROUTES: &str = "floe.ingress_routes";
 /// The path prefix that covers every request.
@@ -82,7 +82,7 @@ impl Service {
     }
 
     /// Whether both services handle the requests of a shared route identically.
-    pub fn has_settings_of(&self, other: &Self) -> bool {
+    pub fn has_same_settings(&self, other: &Self) -> bool {
         let settings_of = |service: &Self| Ingress { paths: Vec::new(), ..service.request_settings() };
         self.ingress == other.ingress || settings_of(self) == settings_of(other)
     }
@@ -100,8 +100,8 @@ impl Service {
         (hostnames, exposure)
     }
 
-    /// Whether the service needs cluster version [`INGRESS_ROUTES`].
-    pub fn needs_routes(&self) -> bool {
+    /// Whether the service needs cluster version [`INGRESS_ROUTES_SINCE`].
+    pub fn uses_ingress_routes(&self) -> bool {
         self.ingress.is_some() || self.hostnames.iter().any(|host| super::ingress::is_wildcard(host))
     }
 }

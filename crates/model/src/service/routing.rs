@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_leads_only_to_the_instances_own_ports() {
+    fn route_targets_only_the_instances_own_ports() {
         let sidecar = json!({ "SidecarService": {} });
         for (mode, services, expected) in [
             ("bridge", json!([{ "PortLabel": "to" }]), "8080 > 10.0.0.1:20000 (8080)"),

@@ -19,9 +19,8 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init" | "privileged"
         | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" | "ports" | "interactive" | "tty" | "load" | "memory_reservation" | "arch" | "container_exists_attempts" => {}
-        "auth" => {
-            blocks(value).for_each(|block| r.within(key, |r| only_keys(r, block, &["username", "password", "server_address", "email"])))
-        }
+        "auth" => blocks(value)
+            .for_each(|block| r.within(key, |r| refuse_unknown_keys(r, block, &["username", "password", "server_address", "email"]))),
         "volumes" => {
             let literal = blocks(value).filter_map(Value::as_str).filter(|text| !text.contains("${"));
             literal.filter_map(|text| BindMount::parse(text).err()).for_each(|error| r.refuse_if(true, key, &error));
@@ -35,7 +34,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         "mount" | "mounts" => blocks(value).for_each(|block| r.within(key, |r| mount(r, block))),
         "devices" => blocks(value)
             .filter(|block| !block.is_string())
-            .for_each(|block| r.within(key, |r| only_keys(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
+            .for_each(|block| r.within(key, |r| refuse_unknown_keys(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
         "network_mode" => network_mode(r, group, value.as_str().unwrap_or_default()),
         "ipv4_address" | "ipv6_address" | "static_ips" | "mac_address" | "static_mac" | "network_aliases" => {
             let is_set = blocks(value).any(|item| item != "");
@@ -104,14 +103,14 @@ fn volume(r: &mut Report, block: &Value) {
     let is_valid = source.is_empty() || source.contains("${") || is_valid_name(source);
     r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
-        r.within("volume_options", |r| only_keys(r, options, &["no_copy", "driver_config"]));
+        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config"]));
         let mut driver = options.get("driver_config").into_iter().flat_map(blocks).filter_map(Value::as_object).flatten();
         let is_local = driver.all(|(key, value)| value.is_null() || (key == "name" && value == "local"));
         r.refuse_if(!is_local, "driver_config", "named volumes are local directories; use the group's volume and a volume_mount");
     }
 }
 
-fn only_keys(r: &mut Report, block: &Value, keys: &[&str]) {
+fn refuse_unknown_keys(r: &mut Report, block: &Value, keys: &[&str]) {
     let fields = block.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     fields.filter(|(key, _)| !keys.contains(&key.as_str())).for_each(|(key, _)| r.refuse_if(true, &quoted_key(key), "remove it"));
 }
@@ -126,11 +125,11 @@ fn mount(r: &mut Report, block: &Value) {
         }
         Some(other) => return r.refuse_if(true, &format!("type {}", quoted(other)), "use \"bind\", \"volume\" or \"tmpfs\""),
     };
-    only_keys(r, block, allowed_keys);
+    refuse_unknown_keys(r, block, allowed_keys);
     let is_empty = block.get("type") == Some(&Value::from("tmpfs")) && block.get("readonly") == Some(&Value::Bool(true));
     r.refuse_if(is_empty, "readonly", "a read-only tmpfs would always be empty; remove it");
     for options in block.get("bind_options").into_iter().flat_map(blocks) {
-        r.within("bind_options", |r| only_keys(r, options, &["propagation"]));
+        r.within("bind_options", |r| refuse_unknown_keys(r, options, &["propagation"]));
         let is_host_path = block.get("source").and_then(Value::as_str).is_some_and(|source| source.starts_with(['/', '$']));
         let is_supported = match propagation(block) {
             "shared" | "rshared" => is_host_path,
@@ -139,6 +138,6 @@ fn mount(r: &mut Report, block: &Value) {
         r.refuse_if(!is_supported, "propagation", "use rprivate, rslave or, for a host path, rshared");
     }
     for options in block.get("tmpfs_options").into_iter().flat_map(blocks) {
-        r.within("tmpfs_options", |r| only_keys(r, options, &["size", "mode"]));
+        r.within("tmpfs_options", |r| refuse_unknown_keys(r, options, &["size", "mode"]));
     }
 }

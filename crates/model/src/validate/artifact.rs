@@ -44,7 +44,8 @@ fn destination(report: &mut Report, path: &str, driver: &str) {
     }
     let unmounted = task_path::unmounted_entry(path);
     let has_parent_ref = !path.starts_with("${") && path.split('/').any(|part| part == "..");
-    let is_custom_entry = !has_parent_ref && unmounted.is_some_and(|entry| !entry.is_empty() && !task_path::RESERVED.contains(&entry));
+    let is_custom_entry =
+        !has_parent_ref && unmounted.is_some_and(|entry| !entry.is_empty() && !task_path::RESERVED_ENTRIES.contains(&entry));
     if is_custom_entry && super::runs_images(driver) {
         report.warn(task_path::mount_hint(path));
     } else if has_parent_ref || (unmounted.is_some() && !(is_custom_entry && driver == "raw_exec")) {

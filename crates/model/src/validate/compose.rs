@@ -4,7 +4,7 @@ use super::runs_images;
 use crate::{
     Task, TaskGroup,
     bind_mount::BindMount,
-    container::{is_valid_name, setting, strings},
+    container::{config_strings, image_setting, is_valid_name},
     report::{Report, quoted},
     task_path::unmounted_entry,
 };
@@ -16,21 +16,24 @@ pub(super) fn config(report: &mut Report, group: &TaskGroup, task: &Task) {
     }
     report.within("config", |r| {
         let is_declared = |label: &str| group.networks.iter().flat_map(|network| network.ports()).any(|port| port.label == label);
-        strings(task, "ports").into_iter().filter(|label| !is_declared(label)).for_each(|text| undeclared_port(r, text));
-        strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok()).for_each(|mount| volume(r, task, &mount));
+        config_strings(task, "ports").into_iter().filter(|label| !is_declared(label)).for_each(|text| undeclared_port(r, text));
+        config_strings(task, "volumes")
+            .into_iter()
+            .filter_map(|text| BindMount::parse(text).ok())
+            .for_each(|mount| volume(r, task, &mount));
     });
 }
 
 fn undeclared_port(report: &mut Report, text: &str) {
     let mut numbers = text.split('/').next().unwrap_or_default().rsplit(':').map(|part| part.parse::<u16>().ok());
-    let (inner, outer) = (numbers.next().flatten(), numbers.next().flatten());
-    if inner.is_some() || (text.contains(':') && !text.contains("${")) {
-        let fixed = outer.map(|port| format!("static = {port}, ")).unwrap_or_default();
+    let (container_port, host_port) = (numbers.next().flatten(), numbers.next().flatten());
+    if container_port.is_some() || (text.contains(':') && !text.contains("${")) {
+        let static_setting = host_port.map(|port| format!("static = {port}, ")).unwrap_or_default();
         report.error(format_args!(
-            "ports: {} is not a port label; in the group's network block, add port \"http\" {{ {fixed}to = {} }} with each setting on its \
+            "ports: {} is not a port label; in the group's network block, add port \"http\" {{ {static_setting}to = {} }} with each setting on its \
              own line, and write ports = [\"http\"]",
             quoted(text),
-            inner.unwrap_or(80)
+            container_port.unwrap_or(80)
         ));
     } else if !text.contains("${") {
         report.warn(format_args!("ports: the group's network has no port {}, so the task cannot start; add a port block", quoted(text)));
@@ -40,7 +43,7 @@ fn undeclared_port(report: &mut Report, text: &str) {
 /// Warns about a relative source that no template or artifact populates, because it would be an empty directory in the allocation.
 fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
     let source = mount.source.as_str();
-    let is_named = setting(task, "volume_driver").is_some() && is_valid_name(source);
+    let is_named = image_setting(task, "volume_driver").is_some() && is_valid_name(source);
     if is_named || source.starts_with(['/', '$']) || source.starts_with("..") || unmounted_entry(source).is_none() {
         return;
     }

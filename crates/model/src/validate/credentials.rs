@@ -6,7 +6,7 @@ use crate::{
     identity::{API_AUDIENCE, DEFAULT_NAME, MAX_PER_TASK, MAX_TTL, MIN_TTL, VAULT_NAME},
     report::{Report, labelled, quoted},
     task::{ChangeMode, Secret, Vault, WorkloadIdentity},
-    task_path::RESERVED,
+    task_path::RESERVED_ENTRIES,
 };
 
 /// Maximum total size of an identity's audiences, in bytes: a token must fit into an HTTP header.
@@ -84,7 +84,11 @@ fn file_path(report: &mut Report, identity: &WorkloadIdentity) {
         report.error("filepath needs file = true");
     }
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    if path.contains('\0') || path.ends_with('/') || parts.contains(&"..") || parts.first().is_none_or(|first| RESERVED.contains(first)) {
+    if path.contains('\0')
+        || path.ends_with('/')
+        || parts.contains(&"..")
+        || parts.first().is_none_or(|first| RESERVED_ENTRIES.contains(first))
+    {
         report.error(format_args!("filepath {} must name a file in the task's directory, such as \"secrets/token.jwt\"", quoted(path)));
     }
 }

@@ -37,8 +37,10 @@ pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task
         report.error("connect needs a name and a port without runtime variables; write them out");
     }
     let number = s.port_label.parse::<i64>().ok();
-    let mut fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0);
-    if let Some(port) = fixed.find(|port| port.label == s.port_label || number == Some(if port.to > 0 { port.to } else { port.value })) {
+    let mut static_ports = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0);
+    if let Some(port) =
+        static_ports.find(|port| port.label == s.port_label || number == Some(if port.to > 0 { port.to } else { port.value }))
+    {
         report.warn(format_args!("static port {} stays open to callers without an upstream; remove static to close it", port.value));
     }
     let Some(proxy) = &sidecar.proxy else { return };

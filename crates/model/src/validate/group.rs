@@ -1,6 +1,6 @@
 //! Validates a task group.
 
-use super::{MAX_TASKS, constraint, job::system_preferences, names, network, order, policy, service, task};
+use super::{MAX_TASKS, constraint, job::reject_system_preferences, names, network, order, policy, service, task};
 use crate::{
     Job, JobType, Nanos, TaskGroup,
     group::EphemeralDisk,
@@ -49,7 +49,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     constraint::constraints(report, constraints);
     constraint::affinities(report, affinities);
     constraint::spreads(report, spreads);
-    system_preferences(report, job_type, !affinities.is_empty(), !spreads.is_empty());
+    reject_system_preferences(report, job_type, !affinities.is_empty(), !spreads.is_empty());
     restart_policy.iter().for_each(|p| report.within("restart", |r| policy::group_restart(r, p)));
     reschedule_policy.iter().for_each(|p| report.within("reschedule", |r| policy::reschedule(r, job_type, p)));
     update.iter().for_each(|u| report.within("update", |r| policy::update(r, job_type, u)));

@@ -61,7 +61,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
     constraint::constraints(report, constraints);
     constraint::affinities(report, affinities);
     constraint::spreads(report, spreads);
-    system_preferences(report, *job_type, !affinities.is_empty(), !spreads.is_empty());
+    reject_system_preferences(report, *job_type, !affinities.is_empty(), !spreads.is_empty());
     if let Some(update) = update {
         report.within("update", |r| policy::update(r, *job_type, update));
     }
@@ -106,7 +106,7 @@ fn job_id(report: &mut Report, id: &str) {
 }
 
 /// Rejects placement preferences in jobs that run on every node.
-pub(super) fn system_preferences(report: &mut Report, job_type: JobType, affinity: bool, spread: bool) {
+pub(super) fn reject_system_preferences(report: &mut Report, job_type: JobType, affinity: bool, spread: bool) {
     if affinity && job_type == JobType::System {
         report.error("affinity is not allowed for jobs of type system: they run on every node; use constraint");
     }

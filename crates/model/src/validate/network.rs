@@ -44,7 +44,7 @@ fn container_ports(report: &mut Report, group: &TaskGroup) {
     let remapped: BTreeMap<&str, &Port> = remapped.map(|port| (port.label.as_str(), port)).collect();
     let mut listeners = BTreeMap::new();
     for task in group.tasks.iter().filter(|task| super::runs_images(&task.driver)) {
-        for port in crate::container::strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
+        for port in crate::container::config_strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
             let (name, to) = (quoted(&task.name), port.to);
             if !crate::container_network::is_isolated(group, task) {
                 if to != port.value {
@@ -102,11 +102,11 @@ fn network(report: &mut Report, n: &NetworkResource) {
 
 fn ports(report: &mut Report, n: &NetworkResource) {
     let mut taken: BTreeMap<(&str, i64), &str> = BTreeMap::new();
-    let fixed = n.reserved_ports.iter().map(|p| (p, true));
-    for (i, (p, is_fixed)) in fixed.chain(n.dynamic_ports.iter().map(|p| (p, false))).enumerate() {
+    let static_ports = n.reserved_ports.iter().map(|p| (p, true));
+    for (i, (p, is_static)) in static_ports.chain(n.dynamic_ports.iter().map(|p| (p, false))).enumerate() {
         report.within(labelled("port", &p.label, i), |r| {
-            port(r, p, is_fixed);
-            let is_exclusive = is_fixed && !p.ignore_collision;
+            port(r, p, is_static);
+            let is_exclusive = is_static && !p.ignore_collision;
             if let Some(other) = is_exclusive.then(|| taken.insert((&p.host_network, p.value), &p.label)).flatten() {
                 r.error(format_args!("static port {} is also port {}; choose another", p.value, quoted(other)));
             }
@@ -114,14 +114,14 @@ fn ports(report: &mut Report, n: &NetworkResource) {
     }
 }
 
-fn port(report: &mut Report, p: &Port, is_fixed: bool) {
+fn port(report: &mut Report, p: &Port, is_static: bool) {
     let Port { label, value, to, host_network, ignore_collision: _, protocol } = p;
     if !protocol.is_empty() {
         report.one_of("protocol", protocol, &["tcp", "udp", "both"]);
     }
     names::name(report, "label", label);
     names::name(report, "host_network", host_network);
-    if is_fixed {
+    if is_static {
         report.between("static", *value, 1, MAX_PORT, "");
     } else if *value != 0 {
         report.error(format_args!("a dynamic port has no number (it is {value}); set static instead"));

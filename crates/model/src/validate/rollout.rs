@@ -16,7 +16,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     for dependency in &group.depends_on {
         let problem = match (dependency.job.as_str(), dependency.group.as_str()) {
             ("", "") => Some("set job, group or both".to_owned()),
-            ("", _) => dependency.problem(job),
+            ("", _) => dependency.unsatisfiable_reason(job),
             (id, _) => (job.id == id).then(|| "it names its own job; set only group".to_owned()),
         };
         if let Some(problem) = problem {

@@ -90,7 +90,7 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         for (i, c) in checks.iter().enumerate() {
             report.within(labelled("check", &c.name, i), |r| {
                 check(r, group, s, c);
-                check_task(r, group, task, s, c);
+                script_check_task(r, group, task, s, c);
                 check_combinations(r, c);
             });
         }
@@ -195,7 +195,7 @@ fn require_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
 }
 
 /// Checks that a script check has a task to run in.
-fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service, c: &ServiceCheck) {
+fn script_check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service, c: &ServiceCheck) {
     if c.check_type != "script" {
         return;
     }

@@ -76,7 +76,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     own.for_each(|p| report.within("restart", |r| policy::restart(r, p)));
     report.min_duration("shutdown_delay", Some(*shutdown_delay), Nanos::ZERO);
     names::signal(report, "kill_signal", kill_signal);
-    timeout(report, group, kill_timeout.unwrap_or_default());
+    check_kill_timeout(report, group, kill_timeout.unwrap_or_default());
     log_config.iter().for_each(|l| report.within("logs", |r| logs(r, group, l)));
     credentials::credentials(report, task);
     template::templates(report, templates);
@@ -109,7 +109,7 @@ fn task_name(report: &mut Report, name: &str) {
     }
 }
 
-fn timeout(report: &mut Report, group: &TaskGroup, kill_timeout: Nanos) {
+fn check_kill_timeout(report: &mut Report, group: &TaskGroup, kill_timeout: Nanos) {
     report.min_duration("kill_timeout", Some(kill_timeout), Nanos::ZERO);
     let rolling = group.update.as_ref().filter(|u| u.max_parallel != Some(0));
     let deadline = rolling.and_then(|u| u.progress_deadline).unwrap_or_default();

@@ -12,7 +12,7 @@ pub(super) const TASK_DIRECTORIES: &[&str] = &["${NOMAD_TASK_DIR}", "${NOMAD_SEC
 /// The highest valid file mode.
 const MAX_PERMS: u32 = 0o7777;
 /// The highest user or group ID: the next value means "none" to the kernel.
-const MAX_OWNER: i64 = u32::MAX as i64 - 1;
+const MAX_OWNER_ID: i64 = u32::MAX as i64 - 1;
 
 pub(super) fn templates(report: &mut Report, templates: &[Template]) {
     if !report.check_len("templates", templates.len()) {
@@ -69,8 +69,8 @@ fn template(report: &mut Report, t: &Template) {
     if !u32::from_str_radix(perms, 8).is_ok_and(|p| p <= MAX_PERMS) {
         report.error(format_args!("perms {} is not octal permissions; write for example \"0644\"", quoted(perms)));
     }
-    report.between("uid", uid.unwrap_or(0), 0, MAX_OWNER, "");
-    report.between("gid", gid.unwrap_or(0), 0, MAX_OWNER, "");
+    report.between("uid", uid.unwrap_or(0), 0, MAX_OWNER_ID, "");
+    report.between("gid", gid.unwrap_or(0), 0, MAX_OWNER_ID, "");
     report.required("left_delimiter", left_delim, "write for example \"{{\"");
     report.required("right_delimiter", right_delim, "write for example \"}}\"");
     if let Some(WaitConfig { min, max }) = wait {

@@ -15,7 +15,7 @@ const TASK: &str = "/TaskGroups/0/Tasks/0";
 
 /// Sets the `given` values in the basic test job, canonicalizes it, and returns the value at the JSON pointer `at`.
 fn canonical_value(job_type: JobType, given: &[(&str, Value)], at: &str) -> Value {
-    let mut job = generate::ordinary(job_type);
+    let mut job = generate::basic(job_type);
     for (pointer, value) in given {
         set(&mut job, pointer, value.clone());
     }
@@ -64,9 +64,9 @@ fn absent_fields_have_the_defaults_of_the_job_language() {
 }
 
 #[test]
-fn policies_depend_on_the_type() {
+fn default_policies_depend_on_job_type() {
     for job_type in JobType::ALL {
-        let job = canonical(generate::ordinary(*job_type));
+        let job = canonical(generate::basic(*job_type));
         let (group, task) = (&job.task_groups[0], &job.task_groups[0].tasks[0]);
         let updates = matches!(job_type, JobType::Service | JobType::System).then(default_update);
         assert_eq!((&job.update, &group.update), (&updates, &updates), "{job_type}");
@@ -191,7 +191,7 @@ fn service_names_derive_from_job_group_and_task() {
 
 #[test]
 fn task_meta_overrides_group_and_job_meta() {
-    let job = generate::changed(&[
+    let job = generate::job_with(&[
         ("/Meta", json!({"a": "job", "b": "job", "c": "job"})),
         ("/TaskGroups/0/Meta", json!({"b": "group", "c": "group"})),
         ("/TaskGroups/0/Tasks/0/Meta", json!({"c": "task"})),
@@ -202,9 +202,9 @@ fn task_meta_overrides_group_and_job_meta() {
 }
 
 #[test]
-fn an_ordinary_job_of_each_type_is_valid_and_supported() {
+fn basic_job_of_each_type_is_valid_and_supported() {
     for job_type in JobType::ALL {
-        let job = canonical(generate::ordinary(*job_type));
+        let job = canonical(generate::basic(*job_type));
         assert_eq!(validate(&job).unwrap().0, Vec::<String>::new(), "{job_type}");
         assert_eq!(unsupported(&job), Vec::<String>::new(), "{job_type}");
     }

@@ -1,6 +1,6 @@
 //! Which job changes are in-place updates, and which replace allocations.
 
-use crate::generate::{self, canonical, changed};
+use crate::generate::{self, canonical, job_with};
 use floe_model::{
     JobType,
     canonical::canonicalize,
@@ -9,8 +9,8 @@ use floe_model::{
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-fn reason(pointer: &str, value: Value) -> Option<String> {
-    needs_replacement(&changed(&[]), &changed(&[(pointer, value)]), "front")
+fn replacement_reason(pointer: &str, value: Value) -> Option<String> {
+    needs_replacement(&job_with(&[]), &job_with(&[(pointer, value)]), "front")
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn startup_settings_require_replacement() {
         ("/TaskGroups/0/Name", json!("back"), "group \"front\" is not in both versions"),
     ];
     for (pointer, value, want) in table {
-        assert_eq!(reason(pointer, value).as_deref(), Some(want), "{pointer}");
+        assert_eq!(replacement_reason(pointer, value).as_deref(), Some(want), "{pointer}");
     }
 }
 
@@ -86,8 +86,8 @@ fn other_changes_update_in_place() {
         ("/TaskGroups/0/Consul", json!({})),
     ];
     for (pointer, value) in table {
-        assert_eq!(reason(pointer, value.clone()), None, "{pointer}");
-        assert!(spec_changed(&changed(&[]), &changed(&[(pointer, value)])), "{pointer}");
+        assert_eq!(replacement_reason(pointer, value.clone()), None, "{pointer}");
+        assert!(spec_changed(&job_with(&[]), &job_with(&[(pointer, value)])), "{pointer}");
     }
 }
 
@@ -95,8 +95,8 @@ fn other_changes_update_in_place() {
 fn port_and_task_order_is_ignored() {
     let ports = "/TaskGroups/0/Networks/0/DynamicPorts";
     let (a, b) = (json!({"Label": "a"}), json!({"Label": "b"}));
-    let old = changed(&[(ports, json!([a, b])), ("/TaskGroups/0/Tasks/1", json!({"Name": "z"}))]);
-    let mut new = changed(&[(ports, json!([b, a])), ("/TaskGroups/0/Tasks/1", json!({"Name": "z"}))]);
+    let old = job_with(&[(ports, json!([a, b])), ("/TaskGroups/0/Tasks/1", json!({"Name": "z"}))]);
+    let mut new = job_with(&[(ports, json!([b, a])), ("/TaskGroups/0/Tasks/1", json!({"Name": "z"}))]);
     new.task_groups[0].tasks.reverse();
     assert_eq!(needs_replacement(&old, &new, "front"), None);
 }
@@ -128,7 +128,7 @@ fn server_fields_are_not_a_change_but_stop_is() {
     let mut running = full.clone();
     running.stop = false;
     assert!(spec_changed(&full, &running));
-    assert!(!spec_changed(&canonical(generate::ordinary(JobType::Batch)), &canonical(generate::ordinary(JobType::Batch))));
+    assert!(!spec_changed(&canonical(generate::basic(JobType::Batch)), &canonical(generate::basic(JobType::Batch))));
 }
 
 proptest! {

@@ -1,28 +1,28 @@
 //! Tests of declared jobs, which are managed from job files by a named owner: ownership marks and reconciliation steps.
 
-use crate::generate::changed;
+use crate::generate::job_with;
 use floe_model::{
     JobId,
-    declared::{ExistingJob, Leftovers, MAX_OWNER_BYTES, OWNER_KEY, Owner, ReservedMetaKey, Step, owner_of, plan_steps},
+    declared::{ExistingJob, MAX_OWNER_BYTES, OWNER_KEY, Owner, PrunePolicy, ReservedMetaKey, Step, owner_of, plan_steps},
 };
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-fn me() -> Owner {
+fn test_owner() -> Owner {
     Owner::new("me").unwrap()
 }
 
-fn present(id: &str, owner: Option<&str>, stop: bool) -> ExistingJob {
+fn existing_job(id: &str, owner: Option<&str>, stop: bool) -> ExistingJob {
     ExistingJob { id: id.into(), index: 7, owner: owner.map(str::to_owned), stop }
 }
 
 #[test]
 fn only_floe_sets_the_owner() {
-    let mut job = changed(&[]);
+    let mut job = job_with(&[]);
     assert_eq!(owner_of(&job.meta), None);
-    me().mark(&mut job).unwrap();
+    test_owner().mark(&mut job).unwrap();
     assert_eq!(owner_of(&job.meta), Some("me"));
-    assert_eq!(me().mark(&mut job), Err(ReservedMetaKey));
+    assert_eq!(test_owner().mark(&mut job), Err(ReservedMetaKey));
     assert!(ReservedMetaKey.to_string().contains(OWNER_KEY));
     for good in ["a", "nixos-1.prod_x", &"x".repeat(MAX_OWNER_BYTES)] {
         assert_eq!(Owner::new(good).unwrap().name(), good);
@@ -35,17 +35,17 @@ fn only_floe_sets_the_owner() {
 #[test]
 fn each_job_has_one_step() {
     let existing = [
-        present("same", Some("me"), false),
-        present("back", Some("me"), true),
-        present("foreign", Some("you"), false),
-        present("by-hand", None, false),
-        present("old", Some("me"), false),
-        present("old-and-over", Some("me"), true),
-        present("others", Some("you"), false),
+        existing_job("same", Some("me"), false),
+        existing_job("back", Some("me"), true),
+        existing_job("foreign", Some("you"), false),
+        existing_job("by-hand", None, false),
+        existing_job("old", Some("me"), false),
+        existing_job("old-and-over", Some("me"), true),
+        existing_job("others", Some("you"), false),
     ];
     let declared: Vec<JobId> = ["new", "same", "back", "foreign", "by-hand", "twice", "twice"].map(JobId::new).to_vec();
-    let describe = |leftovers| {
-        let lines = plan_steps(&me(), &declared, &existing, leftovers).into_iter().map(|s| match s {
+    let describe = |prune_policy| {
+        let lines = plan_steps(&test_owner(), &declared, &existing, prune_policy).into_iter().map(|s| match s {
             Step::Submit { id, index } => format!("submit {id} at {index}"),
             Step::Refuse { id, reason } => format!("refuse {id}: {}", reason.split([':', ' ']).take(3).collect::<Vec<_>>().join(" ")),
             Step::Prune { id, index } => format!("prune {id} at {index}"),
@@ -62,8 +62,8 @@ fn each_job_has_one_step() {
         "refuse twice: several files declare",
         "refuse twice: several files declare",
     ];
-    assert_eq!(describe(Leftovers::Prune), [common.as_slice(), &["prune old at 7"]].concat());
-    assert_eq!(describe(Leftovers::Keep), [common.as_slice(), &["keep old"]].concat());
+    assert_eq!(describe(PrunePolicy::Prune), [common.as_slice(), &["prune old at 7"]].concat());
+    assert_eq!(describe(PrunePolicy::Keep), [common.as_slice(), &["keep old"]].concat());
 }
 
 /// The cluster's jobs after applying the steps.
@@ -105,27 +105,27 @@ proptest! {
                 ExistingJob { id: id(n), index: *index, owner, stop: *stop }
             })
             .collect();
-        let leftovers = if prune { Leftovers::Prune } else { Leftovers::Keep };
-        let planned = plan_steps(&me(), &declared, &existing, leftovers);
+        let prune_policy = if prune { PrunePolicy::Prune } else { PrunePolicy::Keep };
+        let planned = plan_steps(&test_owner(), &declared, &existing, prune_policy);
         prop_assert!(declared.iter().zip(&planned).all(|(id, step)| step.id() == id), "one step each, in order");
 
         let wanted: BTreeSet<&JobId> = declared.iter().collect();
         let is_duplicate = |id: &JobId| declared.iter().filter(|d| *d == id).count() > 1;
-        let result = apply_steps(&me(), &existing, &planned);
+        let result = apply_steps(&test_owner(), &existing, &planned);
         for job in &result {
             let before = existing.iter().find(|p| p.id == job.id);
             if before.is_some_and(|p| p.owner.as_deref() != Some("me")) {
-                prop_assert_eq!(Some(job), before, "not ours");
+                prop_assert_eq!(Some(job), before, "a job of another owner must not change");
             } else if wanted.contains(&job.id) && !is_duplicate(&job.id) {
                 prop_assert!(!job.stop);
             } else if prune && !is_duplicate(&job.id) {
-                prop_assert!(job.stop, "{} is declared no longer", job.id);
+                prop_assert!(job.stop, "{} is no longer declared", job.id);
             } else {
                 prop_assert_eq!(Some(job), before);
             }
         }
         // A second run has nothing to prune or create.
-        let again = plan_steps(&me(), &declared, &result, leftovers);
+        let again = plan_steps(&test_owner(), &declared, &result, prune_policy);
         let is_noop = |s: &Step| !matches!(s, Step::Prune { .. } | Step::Submit { index: 0, .. });
         prop_assert!(again.iter().all(is_noop), "{:?}", again);
         prop_assert_eq!(planned.iter().filter(|s| matches!(s, Step::Refuse { .. })).count(), again.iter().filter(|s| matches!(s, Step::Refuse { .. })).count());

@@ -1,6 +1,6 @@
 //! Job diffs, in the format that API clients receive.
 
-use crate::generate::{self, canonical, changed, full, ordinary, set};
+use crate::generate::{self, basic, canonical, full, job_with, set};
 use floe_model::{
     Job, JobType,
     canonical::canonicalize,
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn base() -> Job {
-    changed(&[])
+    job_with(&[])
 }
 
 /// Every field and object that differs, as lines: `group front -> task server -> Env[A]: Added "" "1"`.
@@ -51,7 +51,7 @@ fn push_fields(out: &mut Vec<String>, prefix: &str, fields: &[FieldDiff], object
 }
 
 fn diff_of(changes: &[(&str, Value)]) -> Vec<String> {
-    lines(&diff(Some(&base()), Some(&changed(changes))))
+    lines(&diff(Some(&base()), Some(&job_with(changes))))
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn each_change_appears_only_at_its_path() {
 }
 
 #[test]
-fn lists_are_sets_until_only_their_order_differs() {
-    let job = |list: Value| changed(&[("/Datacenters", list)]);
+fn lists_are_compared_as_sets_unless_only_order_differs() {
+    let job = |list: Value| job_with(&[("/Datacenters", list)]);
     let diff_of = |a: Value, b: Value| lines(&diff(Some(&job(a)), Some(&job(b))));
     assert_eq!(
         diff_of(json!(["a", "b"]), json!(["b", "c"])),
@@ -115,7 +115,7 @@ fn blocks_are_matched_by_name() {
     let job = |services: &[&str]| {
         let list: Vec<Value> =
             services.iter().map(|text| json!({"Name": text.trim_end_matches('!'), "Tags": [text.len().to_string()]})).collect();
-        changed(&[("/TaskGroups/0/Services", json!(list))])
+        job_with(&[("/TaskGroups/0/Services", json!(list))])
     };
     let diff_of = |a: &[&str], b: &[&str]| lines(&diff(Some(&job(a)), Some(&job(b))));
     assert_eq!(
@@ -138,7 +138,7 @@ fn blocks_are_matched_by_name() {
 
 #[test]
 fn changed_constraint_is_deleted_and_added() {
-    let job = |value: &str| changed(&[("/Constraints", json!([{"LTarget": "${attr.kernel.name}", "RTarget": value, "Operand": "="}]))]);
+    let job = |value: &str| job_with(&[("/Constraints", json!([{"LTarget": "${attr.kernel.name}", "RTarget": value, "Operand": "="}]))]);
     let types: Vec<_> = diff(Some(&job("linux")), Some(&job("plan9"))).objects.iter().map(|o| (o.name.clone(), o.diff_type)).collect();
     assert_eq!(types, [("Constraint".to_owned(), DiffType::Deleted), ("Constraint".to_owned(), DiffType::Added)]);
 }
@@ -161,7 +161,7 @@ fn new_and_removed_objects_are_added_and_deleted_whole() {
     assert!(!all.iter().any(|l| l.ends_with(r#""" """#)), "empty fields are not added: {all:#?}");
     let deleted = diff(Some(&base()), None);
     assert_eq!((deleted.diff_type, deleted.id.as_str()), (DiffType::Deleted, "web"));
-    let mut two = ordinary(JobType::Service);
+    let mut two = basic(JobType::Service);
     set(
         &mut two,
         "/TaskGroups/1",
@@ -177,7 +177,7 @@ fn new_and_removed_objects_are_added_and_deleted_whole() {
 
 /// Applies the changes, and returns the first task's annotations, the count's annotations and the group's updates.
 fn annotations(changes: &[(&str, Value)], desired: DesiredUpdates) -> (Vec<String>, Vec<String>, BTreeMap<String, u64>) {
-    let (old, new) = (base(), changed(changes));
+    let (old, new) = (base(), job_with(changes));
     let mut found = diff(Some(&old), Some(&new));
     annotate(&mut found, Some(&old), &new, &BTreeMap::from([("front".to_owned(), desired)]));
     let group = &found.task_groups[0];
@@ -210,10 +210,10 @@ fn changes_are_annotated_with_their_effect() {
 }
 
 /// Collects the JSON pointers of all scalars in a document.
-fn scalars(value: &Value, path: &str, found: &mut Vec<String>) {
+fn collect_scalars(value: &Value, path: &str, found: &mut Vec<String>) {
     match value {
-        Value::Object(map) => map.iter().for_each(|(k, v)| scalars(v, &format!("{path}/{}", k.replace('/', "~1")), found)),
-        Value::Array(items) => items.iter().enumerate().for_each(|(i, v)| scalars(v, &format!("{path}/{i}"), found)),
+        Value::Object(map) => map.iter().for_each(|(k, v)| collect_scalars(v, &format!("{path}/{}", k.replace('/', "~1")), found)),
+        Value::Array(items) => items.iter().enumerate().for_each(|(i, v)| collect_scalars(v, &format!("{path}/{i}"), found)),
         _ => found.push(path.to_owned()),
     }
 }
@@ -222,7 +222,7 @@ fn scalars(value: &Value, path: &str, found: &mut Vec<String>) {
 fn every_changed_field_appears_by_name() {
     let document = full();
     let mut all = Vec::new();
-    scalars(&document, "", &mut all);
+    collect_scalars(&document, "", &mut all);
     let (old, mut tested) = (floe_model::wire::from_value::<Job>(document.clone()).unwrap().value, 0);
     // Test each kind of field once, because repeated fields are compared in the same way. The ID identifies the job and is skipped.
     let mut kinds = BTreeSet::new();
@@ -273,7 +273,7 @@ proptest! {
     }
 
     #[test]
-    fn no_task_forces_a_replacement_that_its_group_does_not_need(mut new in generate::job()) {
+    fn destructive_annotation_implies_needs_replacement(mut new in generate::job()) {
         let old = base();
         canonicalize(&mut new);
         new.id = old.id.clone();

@@ -10,7 +10,7 @@ pub(crate) fn full() -> Value {
 }
 
 /// A basic job that is valid and uses only supported fields.
-pub(crate) fn ordinary(job_type: JobType) -> Value {
+pub(crate) fn basic(job_type: JobType) -> Value {
     json!({"ID": "web", "Type": job_type.as_str(), "TaskGroups": [{
         "Name": "front",
         "Networks": [{
@@ -64,8 +64,8 @@ pub(crate) fn set(job: &mut Value, pointer: &str, value: Value) {
 }
 
 /// The basic service job with these changes applied, canonicalized.
-pub(crate) fn changed(changes: &[(&str, Value)]) -> Job {
-    let mut job = ordinary(JobType::Service);
+pub(crate) fn job_with(changes: &[(&str, Value)]) -> Job {
+    let mut job = basic(JobType::Service);
     changes.iter().for_each(|(pointer, value)| set(&mut job, pointer, value.clone()));
     canonical(job)
 }
@@ -172,7 +172,7 @@ pub(crate) fn job() -> impl Strategy<Value = Job> {
         Some(JobType::Sysbatch),
     ]);
     let edits = proptest::collection::vec((any::<Index>(), change()).prop_map(|(position, change)| Edit { position, change }), 0..24);
-    (kind, edits).prop_map(|(kind, edits)| decode_edited(kind.map_or_else(full, ordinary), &edits))
+    (kind, edits).prop_map(|(kind, edits)| decode_edited(kind.map_or_else(full, basic), &edits))
 }
 
 /// Decodes the edited document, dropping edits from the end until it is decodable.

@@ -55,8 +55,8 @@ const PROBES: &[(&str, &str)] = &[
 ];
 
 /// The basic test job with one field set. It is a service job, because that type allows the most fields.
-fn job_with(pointer: &str, value: Value) -> Result<Job, String> {
-    let mut json = generate::ordinary(JobType::Service);
+fn job_with_field(pointer: &str, value: Value) -> Result<Job, String> {
+    let mut json = generate::basic(JobType::Service);
     set(&mut json, pointer, value);
     if let Some((network, _)) = pointer.split_once("/CNI/") {
         set(&mut json, &format!("{network}/Mode"), json!("cni/test"));
@@ -69,12 +69,12 @@ fn job_with(pointer: &str, value: Value) -> Result<Job, String> {
     Ok(job)
 }
 
-fn kind(pointer: &str, sample: &Value) -> String {
+fn field_type(pointer: &str, sample: &Value) -> String {
     match sample {
         Value::Bool(_) => "boolean".into(),
-        Value::Number(_) if job_with(pointer, json!("1s")).is_ok() => "duration".into(),
+        Value::Number(_) if job_with_field(pointer, json!("1s")).is_ok() => "duration".into(),
         Value::Number(_) => "number".into(),
-        Value::String(_) => match job_with(pointer, json!("?")) {
+        Value::String(_) => match job_with_field(pointer, json!("?")) {
             Err(e) => {
                 let variants = e.split("expected one of: ").nth(1).unwrap_or_else(|| panic!("{pointer}: {e}")).split(", ");
                 let usable = variants.filter(|variant| is_usable(pointer, variant));
@@ -92,9 +92,9 @@ fn kind(pointer: &str, sample: &Value) -> String {
 
 /// Whether a value of an enumeration is accepted in this field.
 fn is_usable(pointer: &str, variant: &str) -> bool {
-    let job = job_with(pointer, json!(variant)).unwrap();
+    let job = job_with_field(pointer, json!(variant)).unwrap();
     let is_invalid = pointer.ends_with("/HealthCheck") && floe_model::validate::validate(&job).is_err();
-    !is_invalid && refusal(&job).is_none()
+    !is_invalid && unsupported_reason(&job).is_none()
 }
 
 fn format_default(kind: &str, value: &Value) -> String {
@@ -113,7 +113,7 @@ fn format_default(kind: &str, value: &Value) -> String {
 fn default(pointer: &str, kind: &str) -> String {
     let (block, field) = pointer.rsplit_once('/').unwrap();
     let default_for = |job_type: JobType| {
-        let mut json = generate::ordinary(job_type);
+        let mut json = generate::basic(job_type);
         set(&mut json, &format!("{block}/{field}"), Value::Null);
         let job = serde_json::to_value(canonical(json)).unwrap();
         format_default(kind, job.pointer(pointer).unwrap_or(&Value::Null))
@@ -134,7 +134,7 @@ fn default(pointer: &str, kind: &str) -> String {
 }
 
 /// The job's first unsupported-field message, without the path.
-fn refusal(job: &Job) -> Option<String> {
+fn unsupported_reason(job: &Job) -> Option<String> {
     let lines = unsupported(job);
     let line = lines.first()?;
     // Strip the path first, because block names may contain colons.
@@ -147,12 +147,12 @@ fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String
     let value = match (kind, PROBES.iter().find(|(n, _)| *n == name)) {
         (_, Some((_, json))) => serde_json::from_str(json).unwrap(),
         // Blocks in the basic test job are known to be supported.
-        ("block" | "blocks", _) if generate::ordinary(JobType::Service).pointer(pointer).is_some() => return None,
+        ("block" | "blocks", _) if generate::basic(JobType::Service).pointer(pointer).is_some() => return None,
         ("block", _) => json!({}),
         ("blocks", _) => json!([{}]),
         _ => sample.clone(),
     };
-    refusal(&job_with(pointer, value).unwrap())
+    unsupported_reason(&job_with_field(pointer, value).unwrap())
 }
 
 /// Renders one section of the source, and adds any mismatch with the code to `errors`.
@@ -167,7 +167,7 @@ fn section(source: &str, server_pointers: &[String], errors: &mut Vec<String>) -
         let (name, json) = (format!("{}.{}", path.rsplit('.').next().unwrap(), row[0]), row[1]);
         let pointer = format!("{block}/{json}");
         let sample = fields.remove(json).unwrap_or_else(|| panic!("{pointer} is not a field"));
-        let kind = kind(&pointer, &sample);
+        let kind = field_type(&pointer, &sample);
         let label = if row[0].starts_with('(') { row[0].to_owned() } else { format!("`{name}`") };
         match (row.get(2), probe(&name, &pointer, &kind, &sample)) {
             (Some(meaning), None) if kind.starts_with("block") && !links_to_section(meaning) => {
@@ -206,19 +206,19 @@ fn server_fields() -> Vec<String> {
     clear_server_fields(&mut cleared);
     let (before, after) = (serde_json::to_value(full).unwrap(), serde_json::to_value(cleared).unwrap());
     let mut found = Vec::new();
-    differing("", &before, &after, &mut found);
+    collect_differences("", &before, &after, &mut found);
     found
 }
 
 /// Collects the JSON pointers of the differing fields, descending as far as both sides have them.
-fn differing(name: &str, before: &Value, after: &Value, found: &mut Vec<String>) {
+fn collect_differences(name: &str, before: &Value, after: &Value, found: &mut Vec<String>) {
     match (before, after) {
         (Value::Object(a), Value::Object(b)) if !b.is_empty() => {
             let inside = |key: &str| format!("{name}/{key}");
-            a.iter().for_each(|(key, value)| differing(&inside(key), value, b.get(key).unwrap_or(&Value::Null), found));
+            a.iter().for_each(|(key, value)| collect_differences(&inside(key), value, b.get(key).unwrap_or(&Value::Null), found));
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
-            a.iter().zip(b).for_each(|(a, b)| differing(&format!("{name}/0"), a, b, found));
+            a.iter().zip(b).for_each(|(a, b)| collect_differences(&format!("{name}/0"), a, b, found));
         }
         _ if before != after => found.push(name.to_owned()),
         _ => {}
@@ -234,7 +234,7 @@ fn page() -> String {
 }
 
 #[test]
-fn page_is_current() {
+fn job_reference_is_current() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/jobs.md");
     let generated = page();
     if std::env::var_os("ACCEPT").is_some() {

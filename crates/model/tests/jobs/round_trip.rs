@@ -47,7 +47,7 @@ fn every_leaf_of_the_full_job_is_read() {
     let full = generate::full();
     let complete = wire::from_value::<Job>(full.clone()).unwrap().value;
     let mut leaves = Vec::new();
-    collect("", &full, &mut leaves);
+    collect_leaves("", &full, &mut leaves);
     assert!(leaves.len() > 500, "{} leaves", leaves.len());
     for pointer in leaves {
         let mut reduced = full.clone();
@@ -65,11 +65,11 @@ fn remove(document: &mut Value, pointer: &str) {
     }
 }
 
-fn collect(pointer: &str, value: &Value, leaves: &mut Vec<String>) {
+fn collect_leaves(pointer: &str, value: &Value, leaves: &mut Vec<String>) {
     match value {
-        Value::Array(items) => items.iter().enumerate().for_each(|(i, v)| collect(&format!("{pointer}/{i}"), v, leaves)),
+        Value::Array(items) => items.iter().enumerate().for_each(|(i, v)| collect_leaves(&format!("{pointer}/{i}"), v, leaves)),
         Value::Object(map) if !map.is_empty() => {
-            map.iter().for_each(|(k, v)| collect(&format!("{pointer}/{}", k.replace('/', "~1")), v, leaves));
+            map.iter().for_each(|(k, v)| collect_leaves(&format!("{pointer}/{}", k.replace('/', "~1")), v, leaves));
         }
         Value::Object(_) => {}
         _ => leaves.push(pointer.to_owned()),

@@ -1,25 +1,25 @@
 //! Rejection of unsupported fields.
 
-use crate::generate::{self, canonical, changed, set};
+use crate::generate::{self, canonical, job_with, set};
 use floe_model::{JobType, canonical::canonicalize, support::unsupported};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-fn refusals(changes: &[(&str, Value)]) -> Vec<String> {
-    unsupported(&changed(changes)).into_iter().map(|l| l.strip_prefix("not supported yet: ").unwrap().to_owned()).collect()
+fn unsupported_fields(changes: &[(&str, Value)]) -> Vec<String> {
+    unsupported(&job_with(changes)).into_iter().map(|l| l.strip_prefix("not supported yet: ").unwrap().to_owned()).collect()
 }
 
 /// A test case: a JSON pointer, the value to set there, and the expected location and start of the single error line.
-type Refused<'a> = (&'a str, Value, &'a str, &'a str);
+type UnsupportedCase<'a> = (&'a str, Value, &'a str, &'a str);
 
-fn refuses_each(table: &[Refused<'_>]) {
+fn assert_unsupported(table: &[UnsupportedCase<'_>]) {
     for (pointer, value, location, want) in table {
-        let lines = refusals(&[(pointer, value.clone())]);
+        let lines = unsupported_fields(&[(pointer, value.clone())]);
         let [line] = lines.as_slice() else { panic!("{pointer}: {lines:#?}") };
         let rest = line.strip_prefix(location).unwrap_or_else(|| panic!("{pointer}: {line}"));
         // If the expected text ends with a colon, a reason must follow it; otherwise the line must end there.
-        let named = if want.ends_with(": ") { rest.len() > want.len() && rest.starts_with(want) } else { rest == *want };
-        assert!(named, "{pointer}: {line}");
+        let is_match = if want.ends_with(": ") { rest.len() > want.len() && rest.starts_with(want) } else { rest == *want };
+        assert!(is_match, "{pointer}: {line}");
     }
 }
 
@@ -28,7 +28,7 @@ fn unsupported_fields_are_refused_by_name() {
     let g = "group \"front\" -> ";
     let t = "group \"front\" -> task \"server\" -> ";
     let s = "group \"front\" -> service \"front\" -> ";
-    let table: &[Refused<'_>] = &[
+    let table: &[UnsupportedCase<'_>] = &[
         ("/Multiregion", json!({}), "", "multiregion: "),
         ("/Payload", json!("eA=="), "", "payload: "),
         ("/ParentID", json!("x"), "", "parent_id: "),
@@ -76,13 +76,13 @@ fn unsupported_fields_are_refused_by_name() {
         ("/TaskGroups/0/Tasks/0/LogConfig", json!({"Enabled": true, "Disabled": false}), t, "logs -> enabled: "),
         ("/TaskGroups/0/Tasks/0/Templates/0/VaultGrace", json!("1s"), t, "template \"local/a.conf\" -> vault_grace: "),
     ];
-    refuses_each(table);
+    assert_unsupported(table);
 }
 
 #[test]
 fn a_vault_block_is_supported() {
     let vault = json!({"Role": "web", "Namespace": "team", "ChangeMode": "noop"});
-    assert_eq!(refusals(&[("/TaskGroups/0/Tasks/0/Vault", vault)]), Vec::<String>::new());
+    assert_eq!(unsupported_fields(&[("/TaskGroups/0/Tasks/0/Vault", vault)]), Vec::<String>::new());
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn checks_are_accepted_except_for_proxy_settings() {
     let refused = |edit: serde_json::Value| {
         let mut check = json!({"Name": "c", "Type": "http", "Path": "/", "Interval": "5s", "Timeout": "1s", "Method": "HEAD", "Body": "x"});
         check.as_object_mut().unwrap().extend(edit.as_object().unwrap().clone());
-        refusals(&[("/TaskGroups/0/Services/0/Checks", json!([check]))])
+        unsupported_fields(&[("/TaskGroups/0/Services/0/Checks", json!([check]))])
     };
     let limit = json!({"Limit": 3, "Grace": "5s"});
     for accepted in [
@@ -117,26 +117,26 @@ fn checks_are_accepted_except_for_proxy_settings() {
         ("/TaskGroups/0/Services/0/TaskName", json!("server")),
         ("/TaskGroups/0/Services/0/Checks", check),
     ];
-    assert_eq!(refusals(&service_fields), Vec::<String>::new());
-    let [alone] = refusals(&service_fields[..2]).try_into().unwrap();
+    assert_eq!(unsupported_fields(&service_fields), Vec::<String>::new());
+    let [alone] = unsupported_fields(&service_fields[..2]).try_into().unwrap();
     assert!(alone.ends_with("-> check_restart without a check: add a check, or remove it"), "{alone}");
 }
 
 #[test]
-fn raw_exec_has_its_own_keys() {
+fn raw_exec_config_keys_are_checked() {
     let raw = ("/TaskGroups/0/Tasks/0/Driver", json!("raw_exec"));
     for key in ["cgroup_v2_override", "cgroup_v1_override"] {
-        let lines = refusals(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), json!(1))]);
+        let lines = unsupported_fields(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), json!(1))]);
         assert_eq!(lines, [format!("group \"front\" -> task \"server\" -> config -> {key}: remove it")]);
     }
     for (key, value) in [("work_dir", json!("/srv")), ("oom_score_adj", json!(500))] {
-        assert_eq!(refusals(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), value)]), Vec::<String>::new());
+        assert_eq!(unsupported_fields(&[raw.clone(), (&format!("/TaskGroups/0/Tasks/0/Config/{key}"), value)]), Vec::<String>::new());
     }
-    let lines = refusals(&[raw.clone(), ("/TaskGroups/0/Tasks/0/VolumeMounts", json!([{"Volume": "v", "Destination": "/v"}]))]);
+    let lines = unsupported_fields(&[raw.clone(), ("/TaskGroups/0/Tasks/0/VolumeMounts", json!([{"Volume": "v", "Destination": "/v"}]))]);
     let want = "group \"front\" -> task \"server\" -> volume_mount \"v\" -> driver raw_exec: it uses the host file system directly; use \
         exec, or the host path";
     assert_eq!(lines, [want]);
-    let lines = refusals(&[raw, ("/TaskGroups/0/Tasks/0/Resources/Devices", json!([{"Name": "gpu"}]))]);
+    let lines = unsupported_fields(&[raw, ("/TaskGroups/0/Tasks/0/Resources/Devices", json!([{"Name": "gpu"}]))]);
     let want = "group \"front\" -> task \"server\" -> resources -> device \"gpu\": driver raw_exec sees all devices of the node; use exec";
     assert_eq!(lines, [want]);
 }
@@ -145,7 +145,7 @@ fn raw_exec_has_its_own_keys() {
 fn unsupported_volume_fields_are_refused_by_name() {
     let g = "group \"front\" -> ";
     let t = "group \"front\" -> task \"server\" -> ";
-    refuses_each(&[
+    assert_unsupported(&[
         (
             "/TaskGroups/0/Volumes",
             json!({"data": {"AttachmentMode": "block-device"}}),
@@ -181,17 +181,19 @@ fn host_volumes_are_supported() {
         {"Volume": "own", "Destination": "own", "ReadOnly": true, "PropagationMode": "private"},
         {"Volume": "own", "Destination": "/later", "PropagationMode": "host-to-task"},
     ]);
-    let set =
-        |mounts: &Value| refusals(&[("/TaskGroups/0/Volumes", volumes.clone()), ("/TaskGroups/0/Tasks/0/VolumeMounts", mounts.clone())]);
+    let set = |mounts: &Value| {
+        unsupported_fields(&[("/TaskGroups/0/Volumes", volumes.clone()), ("/TaskGroups/0/Tasks/0/VolumeMounts", mounts.clone())])
+    };
     assert_eq!(set(&mounts), Vec::<String>::new());
     let inherited = set(&json!([{"Volume": "data", "Destination": "/x", "PropagationMode": "host-to-task"}]));
     assert!(inherited.len() == 1 && inherited[0].contains("remove read_only"), "{inherited:?}");
 }
 
 #[test]
-fn nix_driver_has_its_own_keys() {
-    let lines =
-        |config: serde_json::Value| refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!("nix")), ("/TaskGroups/0/Tasks/0/Config", config)]);
+fn nix_config_keys_are_checked() {
+    let lines = |config: serde_json::Value| {
+        unsupported_fields(&[("/TaskGroups/0/Tasks/0/Driver", json!("nix")), ("/TaskGroups/0/Tasks/0/Config", config)])
+    };
     let accepted = json!({ "packages": ["nixpkgs#hello"], "command": "hello", "args": ["x"], "work_dir": "/local", "fetch_timeout": "10m",
                            "pid_mode": "host", "cap_add": ["chown", "CAP_KILL"], "cap_drop": ["all"], "ulimit": { "nofile": "1:2" },
                            "cpu_hard_limit": true, "cpu_cfs_period": 5_000, "oom_score_adj": 5 });
@@ -206,7 +208,7 @@ fn nix_driver_has_its_own_keys() {
 #[test]
 fn only_built_in_drivers_support_devices_and_cores() {
     let resources = ("/TaskGroups/0/Tasks/0/Resources", json!({"Devices": [{"Name": "gpu"}], "Cores": 1}));
-    let lines = |driver: &str| refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), resources.clone()]);
+    let lines = |driver: &str| unsupported_fields(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), resources.clone()]);
     let found = lines("firecracker");
     let wanted = [
         "cores: only built-in drivers pin a task to cores; use cpu",
@@ -217,9 +219,9 @@ fn only_built_in_drivers_support_devices_and_cores() {
 }
 
 #[test]
-fn java_qemu_and_wasm_have_their_own_keys() {
+fn java_qemu_and_wasm_config_keys_are_accepted() {
     let lines = |driver: &str, config: serde_json::Value| {
-        refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
+        unsupported_fields(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
     };
     let java =
         json!({ "jar_path": "x", "class": "y", "class_path": "z", "jvm_options": [], "args": [], "work_dir": "/", "pid_mode": "private" });
@@ -230,9 +232,9 @@ fn java_qemu_and_wasm_have_their_own_keys() {
 }
 
 #[test]
-fn container_drivers_have_their_own_keys() {
+fn container_config_keys_are_checked() {
     let lines = |driver: &str, config: serde_json::Value| {
-        refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
+        unsupported_fields(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
     };
     let at = "group \"front\" -> task \"server\" -> config -> ";
     let accepted = json!({
@@ -276,8 +278,8 @@ fn container_drivers_have_their_own_keys() {
             assert!(found.len() == 1 && found[0].starts_with(&format!("{at}{refused}")), "{driver}: {found:?}");
         }
     }
-    let vpn = |users: &str| lines("docker", json!({ "image": "x", "cap_add": ["NET_ADMIN"], "userns_mode": users }));
-    assert!(vpn("private").is_empty() && vpn("host").is_empty());
+    let with_net_admin = |users: &str| lines("docker", json!({ "image": "x", "cap_add": ["NET_ADMIN"], "userns_mode": users }));
+    assert!(with_net_admin("private").is_empty() && with_net_admin("host").is_empty());
     assert_eq!(lines("docker", json!({ "image": "x", "working_dir": "/" })), [format!("{at}working_dir: driver docker calls it work_dir")]);
     assert_eq!(lines("docker", json!({ "image": "x", "dns": [] })), [format!("{at}dns: driver docker calls it dns_servers")]);
     assert_eq!(lines("podman", json!({ "image": "x", "dns": [] })), Vec::<String>::new());
@@ -333,26 +335,26 @@ fn supported_fields_are_accepted() {
         ("/TaskGroups/0/Tasks/0/Driver", json!("docker")),
     ];
     for (pointer, value) in table {
-        assert_eq!(refusals(&[(pointer, value)]), Vec::<String>::new(), "{pointer}");
+        assert_eq!(unsupported_fields(&[(pointer, value)]), Vec::<String>::new(), "{pointer}");
     }
 }
 
 #[test]
-fn networks_are_refused_by_their_mode() {
+fn network_fields_are_refused_depending_on_mode() {
     let host = ("/TaskGroups/0/Networks/0/Mode", json!("host"));
     let line = |lines: Vec<String>| lines.into_iter().map(|l| l.split(": ").next().unwrap().to_owned()).collect::<Vec<_>>();
     let raw = ("/TaskGroups/0/Tasks/0/Driver", json!("raw_exec"));
-    let dns = refusals(&[raw.clone(), host.clone(), ("/TaskGroups/0/Networks/0/DNS", json!({}))]);
+    let dns = unsupported_fields(&[raw.clone(), host.clone(), ("/TaskGroups/0/Networks/0/DNS", json!({}))]);
     assert_eq!(line(dns), ["group \"front\" -> network -> dns in host mode"]);
-    let hostname = refusals(&[raw, host, ("/TaskGroups/0/Networks/0/Hostname", json!("h"))]);
+    let hostname = unsupported_fields(&[raw, host, ("/TaskGroups/0/Networks/0/Hostname", json!("h"))]);
     assert_eq!(line(hostname), ["group \"front\" -> network -> hostname in host mode"]);
-    let ports = refusals(&[("/TaskGroups/0/Networks", json!([{"Mode": "none", "DynamicPorts": [{"Label": "http"}]}]))]);
+    let ports = unsupported_fields(&[("/TaskGroups/0/Networks", json!([{"Mode": "none", "DynamicPorts": [{"Label": "http"}]}]))]);
     assert_eq!(line(ports), ["group \"front\" -> network -> port \"http\" -> ports in mode \"none\""]);
 }
 
 #[test]
 fn a_system_job_takes_an_update_block_with_canaries() {
-    let mut job = generate::ordinary(JobType::System);
+    let mut job = generate::basic(JobType::System);
     assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
     set(&mut job, "/Update", json!({"MaxParallel": 2}));
     assert_eq!(unsupported(&canonical(job.clone())), Vec::<String>::new());
@@ -383,6 +385,6 @@ proptest! {
 #[test]
 fn a_csi_plugin_needs_a_driver_with_mounts() {
     let plugin = ("/TaskGroups/0/Tasks/0/CSIPluginConfig", json!({"ID": "p", "Type": "node"}));
-    let refused = |driver: &str| format!("{:?}", refusals(&[plugin.clone(), ("/TaskGroups/0/Tasks/0/Driver", json!(driver))]));
+    let refused = |driver: &str| format!("{:?}", unsupported_fields(&[plugin.clone(), ("/TaskGroups/0/Tasks/0/Driver", json!(driver))]));
     assert!(refused("raw_exec").contains("csi_plugin") && !refused("exec").contains("csi_plugin"));
 }

@@ -8,7 +8,7 @@ mod order;
 mod policies;
 mod tasks;
 
-use crate::generate::changed;
+use crate::generate::job_with;
 use floe_model::{Job, validate::validate};
 use serde_json::Value;
 
@@ -17,16 +17,16 @@ fn problems(job: &Job) -> Vec<String> {
 }
 
 /// Asserts that each change to the basic test job causes exactly the given error.
-fn expect(rows: &[(&str, Value, &str)]) {
-    for (pointer, value, want) in rows {
-        let found = problems(&changed(&[(pointer, value.clone())]));
+fn assert_invalid(cases: &[(&str, Value, &str)]) {
+    for (pointer, value, want) in cases {
+        let found = problems(&job_with(&[(pointer, value.clone())]));
         assert_eq!(found, [*want], "{pointer} = {}", value.to_string().chars().take(80).collect::<String>());
     }
 }
 
-fn accept(rows: &[(&str, Value)]) {
-    for (pointer, value) in rows {
-        let found = problems(&changed(&[(pointer, value.clone())]));
+fn assert_valid(cases: &[(&str, Value)]) {
+    for (pointer, value) in cases {
+        let found = problems(&job_with(&[(pointer, value.clone())]));
         assert_eq!(found, Vec::<String>::new(), "{pointer} = {}", value.to_string().chars().take(80).collect::<String>());
     }
 }

@@ -63,7 +63,7 @@ pub(super) struct Rule {
 /// A base chain and the chains that it can reach.
 #[derive(Debug)]
 pub(super) struct Filter {
-    pub(super) entry: String,
+    pub(super) base_chain: String,
     pub(super) policy_drops: bool,
     pub(super) chains: BTreeMap<String, Vec<Rule>>,
 }
@@ -125,7 +125,7 @@ enum Match {
 
 impl Condition {
     /// Converts an iptables match extension, which both iptables backends store in the same layout. Returns `None` if it always matches.
-    pub(super) fn of_extension(name: &str, revision: u32, data: &[u8]) -> Option<Self> {
+    pub(super) fn from_extension(name: &str, revision: u32, data: &[u8]) -> Option<Self> {
         // Offsets and flags of `xt_conntrack_mtinfo2` and `xt_conntrack_mtinfo3`.
         const MATCH_FLAGS: usize = 146;
         const INVERT_FLAGS: usize = 148;
@@ -166,7 +166,7 @@ impl Condition {
 
 impl Verdict {
     /// Converts an iptables target extension. Returns `None` if evaluation continues after it, as after `LOG` or `MARK`.
-    pub(super) fn of_extension(name: &str) -> Option<Self> {
+    pub(super) fn from_extension(name: &str) -> Option<Self> {
         match name {
             "REJECT" => Some(Self::Drop),
             "NFQUEUE" | "SYNPROXY" => Some(Self::Accept),
@@ -186,7 +186,7 @@ enum Outcome {
 impl Filter {
     /// Whether the packet is dropped regardless of its unknown fields.
     pub(super) fn drops(&self, packet: &Packet<'_>) -> bool {
-        match self.walk(&self.entry, packet, &mut BTreeMap::new(), 0) {
+        match self.walk(&self.base_chain, packet, &mut BTreeMap::new(), 0) {
             Outcome::Dropped => true,
             Outcome::Returned => self.policy_drops,
             Outcome::Accepted => false,
@@ -197,7 +197,7 @@ impl Filter {
         if let Some(outcome) = seen.get(chain).copied().or((depth > MAX_DEPTH).then_some(Outcome::Accepted)) {
             return outcome;
         }
-        let (mut best, mut at_end) = (Outcome::Dropped, Outcome::Returned);
+        let (mut most_permissive, mut fallthrough) = (Outcome::Dropped, Outcome::Returned);
         for rule in self.chains.get(chain).into_iter().flatten() {
             let matches = rule.conditions.iter().map(|condition| condition.test(packet)).min().unwrap_or(Match::Yes);
             let outcome = match &rule.verdict {
@@ -211,12 +211,12 @@ impl Filter {
                     other => other,
                 },
             };
-            best = best.max(outcome);
+            most_permissive = most_permissive.max(outcome);
             if matches == Match::Yes {
-                at_end = Outcome::Dropped;
+                fallthrough = Outcome::Dropped;
                 break;
             }
         }
-        *seen.entry(chain).or_insert(best.max(at_end))
+        *seen.entry(chain).or_insert(most_permissive.max(fallthrough))
     }
 }

@@ -49,15 +49,15 @@ pub(crate) fn read() -> Result<(Option<Firewall>, usize), KernelError> {
         return Ok((None, 0));
     }
     let refused = |errno| KernelError::refused("read the iptables-legacy filter table", errno);
-    let info = get(GET_INFO, 0, INFO_BYTES).map_err(refused)?;
+    let info = get_sockopt(GET_INFO, 0, INFO_BYTES).map_err(refused)?;
     let [start, policy, size] = [INFO_FORWARD_START, INFO_FORWARD_POLICY, INFO_SIZE].map(|at| u32_ne(&info, at).unwrap_or(0));
-    let table = get(GET_ENTRIES, size, ENTRIES_START + size as usize).map_err(refused)?;
+    let table = get_sockopt(GET_ENTRIES, size, ENTRIES_START + size as usize).map_err(refused)?;
     let filter = table.get(ENTRIES_START..).and_then(|entries| parse(entries, start as usize, policy as usize));
     Ok((filter.map(|filter| Firewall { origin: Origin::Legacy, filter }), table.len()))
 }
 
 #[allow(unsafe_code, reason = "these socket options take their request in the result buffer, which nix has no wrapper for")]
-fn get(option: i32, table_size: u32, buffer_bytes: usize) -> nix::Result<Vec<u8>> {
+fn get_sockopt(option: i32, table_size: u32, buffer_bytes: usize) -> nix::Result<Vec<u8>> {
     let mut buffer = b"filter".to_vec();
     buffer.resize(NAME_BYTES, 0);
     buffer.extend(table_size.to_ne_bytes());
@@ -78,21 +78,21 @@ struct Extension<'a> {
 
 /// Parses the extension at the start of `bytes`, and returns it with the remaining bytes.
 fn extension(bytes: &[u8]) -> Option<(Extension<'_>, &[u8])> {
-    let (own, rest) = bytes.split_at_checked(u16_ne(bytes, 0)?.into())?;
-    let ([_, _, name @ .., revision], data) = own.split_first_chunk::<32>()?;
+    let (record, rest) = bytes.split_at_checked(u16_ne(bytes, 0)?.into())?;
+    let ([_, _, name @ .., revision], data) = record.split_first_chunk::<32>()?;
     Some((Extension { name: text(name), revision: *revision, data }, rest))
 }
 
 /// Parses the table's entries. Each chain is named after the offset of its first rule, because jumps refer to chains by offset.
 fn parse(entries: &[u8], start: usize, policy: usize) -> Option<Filter> {
-    let mut filter = Filter { entry: start.to_string(), policy_drops: false, chains: BTreeMap::new() };
+    let mut filter = Filter { base_chain: start.to_string(), policy_drops: false, chains: BTreeMap::new() };
     let (mut offset, mut chain) = (0, 0);
     while let Some(entry) = entries.get(offset..).filter(|rest| !rest.is_empty()) {
         let entry = entry.get(..usize::from(u16_ne(entry, ENTRY_LENGTH)?))?;
         let (head, target) = entry.split_at_checked(u16_ne(entry, ENTRY_TARGET)?.into())?;
         let ((target, _), next) = (extension(target)?, offset + entry.len());
         let verdict = match u32_ne(target.data, 0).filter(|_| target.name.is_empty()).map(u32::cast_signed) {
-            None => Verdict::of_extension(&target.name),
+            None => Verdict::from_extension(&target.name),
             Some(VERDICT_DROP) => Some(Verdict::Drop),
             Some(VERDICT_RETURN) => Some(Verdict::Return),
             Some(..0) => Some(Verdict::Accept),
@@ -132,7 +132,7 @@ fn conditions(head: &[u8]) -> Option<Vec<Condition>> {
     }
     let mut matches = head.get(ENTRY_MATCHES..)?;
     while let Some((found, rest)) = extension(matches) {
-        conditions.extend(Condition::of_extension(&found.name, found.revision.into(), found.data));
+        conditions.extend(Condition::from_extension(&found.name, found.revision.into(), found.data));
         matches = rest;
     }
     Some(conditions)

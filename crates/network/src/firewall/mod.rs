@@ -28,8 +28,9 @@ impl Firewall {
     /// uplink's name is treated as unknown.
     pub(crate) fn problem(&self, config: &NetworkConfig, uplinks: &[String]) -> Option<String> {
         let blocks = |direction| {
-            let on = |uplink: Option<&str>| Packet::handshake(config, uplink, direction).iter().any(|packet| self.filter.drops(packet));
-            if uplinks.is_empty() { on(None) } else { uplinks.iter().all(|uplink| on(Some(uplink))) }
+            let drops_on =
+                |uplink: Option<&str>| Packet::handshake(config, uplink, direction).iter().any(|packet| self.filter.drops(packet));
+            if uplinks.is_empty() { drops_on(None) } else { uplinks.iter().all(|uplink| drops_on(Some(uplink))) }
         };
         let effect = match (blocks(Direction::Inbound), blocks(Direction::Outbound)) {
             (true, true) => "other machines cannot reach mapped ports and tasks cannot reach other machines",
@@ -38,14 +39,14 @@ impl Firewall {
             (false, false) => return None,
         };
         let location = match &self.origin {
-            Origin::Nftables { family, table } => format!("chain {} of nftables table {family} {table}", self.filter.entry),
+            Origin::Nftables { family, table } => format!("chain {} of nftables table {family} {table}", self.filter.base_chain),
             Origin::Legacy => "chain FORWARD of iptables-legacy".to_owned(),
         };
-        Some(format!("{location} drops forwarded packets, so {effect}: {}", self.remedy(&config.bridge)))
+        Some(format!("{location} drops forwarded packets, so {effect}: {}", self.fix_instructions(&config.bridge)))
     }
 
-    fn remedy(&self, bridge: &str) -> String {
-        let chain = &self.filter.entry;
+    fn fix_instructions(&self, bridge: &str) -> String {
+        let chain = &self.filter.base_chain;
         let iptables = |program: &str| {
             format!(
                 "run `{program} -I FORWARD -i {bridge} -j ACCEPT` and \

@@ -36,11 +36,11 @@ pub(crate) fn read(kernel: &mut Kernel) -> Result<Vec<Firewall>, KernelError> {
     for (family, keyword) in [(TableFamily::Ip, "ip"), (TableFamily::Inet, "inet")] {
         let tables = kernel.list(family, Listing::Tables)?;
         for chain in kernel.list(family, Listing::Chains)? {
-            let (table, entry) = (name(&chain, TABLE), name(&chain, NAME));
+            let (table, base_chain) = (name(&chain, TABLE), name(&chain, NAME));
             let is_forward = find(&chain, HOOK).and_then(|hook| number(hook, HOOK_NUMBER)) == Some(HOOK_FORWARD);
             if is_forward && !tables.iter().any(|t| name(t, TABLE) == table && is_dormant(t)) {
-                let chains = Table { kernel, family, name: &table }.reachable_from(&entry)?;
-                let filter = Filter { entry, policy_drops: number(&chain, POLICY) == Some(POLICY_DROP), chains };
+                let chains = Table { kernel, family, name: &table }.reachable_from(&base_chain)?;
+                let filter = Filter { base_chain, policy_drops: number(&chain, POLICY) == Some(POLICY_DROP), chains };
                 found.push(Firewall { origin: Origin::Nftables { family: keyword, table }, filter });
             }
         }
@@ -55,7 +55,7 @@ struct Table<'a> {
 }
 
 /// The field that was last loaded into a register.
-struct Loaded {
+struct LoadedField {
     register: u32,
     field: Field,
     mask: Vec<u8>,
@@ -91,7 +91,7 @@ impl Table<'_> {
 
     /// Translates an nftables rule into one rule per verdict that it can reach; a verdict map yields several.
     fn translate(&mut self, expressions: &[u8]) -> Result<Vec<Rule>, KernelError> {
-        let (mut conditions, mut loaded) = (Vec::new(), None::<Loaded>);
+        let (mut conditions, mut loaded) = (Vec::new(), None::<LoadedField>);
         for (_, expression) in attributes(expressions) {
             let (kind, data) = (name(expression, 1), find(expression, 2).unwrap_or_default());
             let previous = loaded.take();
@@ -102,9 +102,9 @@ impl Table<'_> {
                 "bitwise" => loaded = previous.and_then(|previous| apply_mask(previous, data)),
                 "cmp" => conditions.push(previous.and_then(|previous| compare(&previous, data)).unwrap_or(Condition::Unknown)),
                 "lookup" if number(data, LOOKUP_DESTINATION) == Some(0) => return self.verdict_map(previous, data, &conditions),
-                "lookup" => conditions.push(self.membership(previous, data)?),
+                "lookup" => conditions.push(self.set_condition(previous, data)?),
                 "match" => conditions.extend(match_extension(data)),
-                "target" => verdict = Verdict::of_extension(&name(data, 1)),
+                "target" => verdict = Verdict::from_extension(&name(data, 1)),
                 "immediate" => verdict = find(data, 2).and_then(parse_verdict),
                 "reject" => verdict = Some(Verdict::Drop),
                 "queue" | "synproxy" => verdict = Some(Verdict::Accept),
@@ -117,19 +117,19 @@ impl Table<'_> {
         Ok(Vec::new())
     }
 
-    fn membership(&mut self, loaded: Option<Loaded>, lookup: &[u8]) -> Result<Condition, KernelError> {
+    fn set_condition(&mut self, loaded: Option<LoadedField>, lookup: &[u8]) -> Result<Condition, KernelError> {
         // Treat address sets as unknown instead of reading them: they can be block lists with millions of entries.
-        let loaded = loaded.filter(|l| l.is_in(lookup, LOOKUP_SOURCE) && !matches!(l.field, Field::Source | Field::Destination));
+        let loaded = loaded.filter(|l| l.is_source_of(lookup, LOOKUP_SOURCE) && !matches!(l.field, Field::Source | Field::Destination));
         let Some(loaded) = loaded else { return Ok(Condition::Unknown) };
         let keys: Option<Vec<_>> = self.elements(lookup)?.into_iter().map(|element| element.key).collect();
         Ok(keys.map_or(Condition::Unknown, |keys| loaded.one_of(keys, number(lookup, LOOKUP_FLAGS) == Some(1))))
     }
 
-    fn verdict_map(&mut self, loaded: Option<Loaded>, lookup: &[u8], before: &[Condition]) -> Result<Vec<Rule>, KernelError> {
-        let loaded = loaded.filter(|l| l.is_in(lookup, LOOKUP_SOURCE));
+    fn verdict_map(&mut self, loaded: Option<LoadedField>, lookup: &[u8], before: &[Condition]) -> Result<Vec<Rule>, KernelError> {
+        let loaded = loaded.filter(|l| l.is_source_of(lookup, LOOKUP_SOURCE));
         let rule = |element: Element| {
-            let own = loaded.as_ref().zip(element.key).map_or(Condition::Unknown, |(loaded, key)| loaded.one_of(vec![key], false));
-            Some(Rule { conditions: before.iter().cloned().chain([own]).collect(), verdict: element.verdict? })
+            let key_matches = loaded.as_ref().zip(element.key).map_or(Condition::Unknown, |(loaded, key)| loaded.one_of(vec![key], false));
+            Some(Rule { conditions: before.iter().cloned().chain([key_matches]).collect(), verdict: element.verdict? })
         };
         Ok(self.elements(lookup)?.into_iter().filter_map(rule).collect())
     }
@@ -151,9 +151,9 @@ const LOOKUP_SOURCE: u16 = 2;
 const LOOKUP_DESTINATION: u16 = 3;
 const LOOKUP_FLAGS: u16 = 5;
 
-impl Loaded {
+impl LoadedField {
     /// Whether the expression's `source` attribute names this register. False for a concatenation, which starts in an earlier register.
-    fn is_in(&self, expression: &[u8], source: u16) -> bool {
+    fn is_source_of(&self, expression: &[u8], source: u16) -> bool {
         number(expression, source) == Some(self.register)
     }
 
@@ -162,7 +162,7 @@ impl Loaded {
     }
 }
 
-fn load(kind: &str, data: &[u8]) -> Option<Loaded> {
+fn load(kind: &str, data: &[u8]) -> Option<LoadedField> {
     const NETWORK_HEADER: u32 = 1;
     let (register, key_or_base, offset) = (number(data, 1)?, number(data, 2)?, number(data, 3));
     let field = match (kind, key_or_base, offset) {
@@ -176,24 +176,24 @@ fn load(kind: &str, data: &[u8]) -> Option<Loaded> {
         ("ct", 2, _) => Field::Status,
         _ => return None,
     };
-    Some(Loaded { register, field, mask: Vec::new() })
+    Some(LoadedField { register, field, mask: Vec::new() })
 }
 
-fn apply_mask(loaded: Loaded, data: &[u8]) -> Option<Loaded> {
+fn apply_mask(loaded: LoadedField, data: &[u8]) -> Option<LoadedField> {
     let (register, mask, xor) = (number(data, 2)?, value(data, 4)?, value(data, 5)?);
-    let is_plain = loaded.is_in(data, 1) && loaded.mask.is_empty() && xor.iter().all(|byte| *byte == 0);
-    is_plain.then_some(Loaded { register, field: loaded.field, mask })
+    let is_plain = loaded.is_source_of(data, 1) && loaded.mask.is_empty() && xor.iter().all(|byte| *byte == 0);
+    is_plain.then_some(LoadedField { register, field: loaded.field, mask })
 }
 
-fn compare(loaded: &Loaded, data: &[u8]) -> Option<Condition> {
+fn compare(loaded: &LoadedField, data: &[u8]) -> Option<Condition> {
     const NOT_EQUAL: u32 = 1;
     let (operator, operand) = (number(data, 2)?, value(data, 3)?);
-    (loaded.is_in(data, 1) && operator <= NOT_EQUAL).then(|| loaded.one_of(vec![operand], operator == NOT_EQUAL))
+    (loaded.is_source_of(data, 1) && operator <= NOT_EQUAL).then(|| loaded.one_of(vec![operand], operator == NOT_EQUAL))
 }
 
 fn match_extension(data: &[u8]) -> Option<Condition> {
     let (extension, revision, info) = (name(data, 1), number(data, 2).unwrap_or(0), find(data, 3).unwrap_or_default());
-    Condition::of_extension(&extension, revision, info)
+    Condition::from_extension(&extension, revision, info)
 }
 
 fn parse_verdict(data: &[u8]) -> Option<Verdict> {

@@ -202,14 +202,14 @@ pub(super) fn is_neighbour_discovery() -> Vec<Expression> {
     const ICMPV6: u8 = 58;
     const SOLICITATION: u8 = 135;
     const ADVERTISEMENT: u8 = 136;
-    const AT_MOST: u32 = 3;
-    const AT_LEAST: u32 = 5;
+    const CMP_LTE: u32 = 3;
+    const CMP_GTE: u32 = 5;
     vec![
         load_protocol(Register::Reg1),
         compare(Operator::Equal, &[ICMPV6]),
         payload(TRANSPORT_HEADER, 0, 1, Register::Reg1),
-        compare(AT_LEAST.into(), &[SOLICITATION]),
-        compare(AT_MOST.into(), &[ADVERTISEMENT]),
+        compare(CMP_GTE.into(), &[SOLICITATION]),
+        compare(CMP_LTE.into(), &[ADVERTISEMENT]),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use netlink_packet_netfilter::nftables::{InetHookNumber, MetaKey, Operator, Register};
 
-use super::{Ruleset, expression as step};
+use super::{Ruleset, expression as expr};
 use crate::netlink::Request;
 
 const CHAIN: &str = "input";
@@ -10,9 +10,9 @@ const CHAIN: &str = "input";
 /// Builds the requests that create the table for one address family.
 pub(crate) fn write(table: Ruleset<'_>, ports: &[u16]) -> Vec<Request> {
     let close = |port: &u16| {
-        let is_port = vec![step::load_destination_port(Register::Reg1), step::compare(Operator::Equal, &port.to_be_bytes())];
-        let from_outside = step::interface_is(MetaKey::Iifname, Operator::NotEqual, "lo");
-        table.rule(CHAIN, vec![from_outside, step::is_tcp(), is_port, vec![step::drop_packet()]])
+        let is_port = vec![expr::load_destination_port(Register::Reg1), expr::compare(Operator::Equal, &port.to_be_bytes())];
+        let from_outside = expr::interface_is(MetaKey::Iifname, Operator::NotEqual, "lo");
+        table.rule(CHAIN, vec![from_outside, expr::is_tcp(), is_port, vec![expr::drop_packet()]])
     };
     [table.create_table(), table.chain(CHAIN, "filter", InetHookNumber::LocalIn, 0)].into_iter().chain(ports.iter().map(close)).collect()
 }

@@ -8,7 +8,7 @@ use netlink_packet_netfilter::nftables::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::element::{Element, add_elements, delete_elements};
-use super::expression::{self as step, Expression};
+use super::expression::{self as expr, Expression};
 use super::request;
 use crate::attributes::{netfilter_attributes, text};
 use crate::config::Subnet;
@@ -20,11 +20,11 @@ pub(super) const MAP_ONE_ADDRESS: &str = "ports_on_address";
 /// Map of ports published on every address: protocol and port to address and port.
 pub(super) const MAP_ALL_ADDRESSES: &str = "ports";
 
-const GUARD: &str = "guard";
-const ARRIVING: &str = "arriving";
-const LOCAL: &str = "local";
-const LEAVING: &str = "leaving";
-const CHAINS: [&str; 4] = [GUARD, ARRIVING, LOCAL, LEAVING];
+const GUARD_CHAIN: &str = "guard";
+const PREROUTING_CHAIN: &str = "arriving";
+const OUTPUT_CHAIN: &str = "local";
+const POSTROUTING_CHAIN: &str = "leaving";
+const CHAINS: [&str; 4] = [GUARD_CHAIN, PREROUTING_CHAIN, OUTPUT_CHAIN, POSTROUTING_CHAIN];
 /// How many chains and rules an intact table has.
 pub(crate) const CHAINS_AND_RULES: usize = CHAINS.len() + 8;
 
@@ -60,7 +60,8 @@ impl Ruleset<'_> {
     }
 
     fn loopback(&self) -> Subnet<IpAddr> {
-        self.family().pick(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).any(), Subnet::new(Ipv6Addr::LOCALHOST, 128).any())
+        self.family()
+            .pick(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).to_any_family(), Subnet::new(Ipv6Addr::LOCALHOST, 128).to_any_family())
     }
 
     /// The transaction that creates the table or rewrites its rules in place, deletes the `stale` elements and adds the `missing` ones. The
@@ -116,10 +117,10 @@ impl Ruleset<'_> {
 
     fn chains(&self) -> [Request; 4] {
         [
-            self.chain(GUARD, "filter", InetHookNumber::PreRouting, PRIORITY_RAW),
-            self.chain(ARRIVING, "nat", InetHookNumber::PreRouting, PRIORITY_DESTINATION_NAT),
-            self.chain(LOCAL, "nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
-            self.chain(LEAVING, "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
+            self.chain(GUARD_CHAIN, "filter", InetHookNumber::PreRouting, PRIORITY_RAW),
+            self.chain(PREROUTING_CHAIN, "nat", InetHookNumber::PreRouting, PRIORITY_DESTINATION_NAT),
+            self.chain(OUTPUT_CHAIN, "nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
+            self.chain(POSTROUTING_CHAIN, "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
         ]
     }
 
@@ -146,33 +147,33 @@ impl Ruleset<'_> {
     }
 
     fn rules(&self) -> Vec<Request> {
-        let subnet = || step::source_is_in(self.subnet);
-        let leaves = |operator| step::interface_is(MetaKey::Oifname, operator, self.bridge);
-        let masquerade = || vec![step::masquerade()];
-        let mut rules = vec![self.guard()];
-        for chain in [ARRIVING, LOCAL] {
+        let subnet = || expr::source_is_in(self.subnet);
+        let output_is_bridge = |operator| expr::interface_is(MetaKey::Oifname, operator, self.bridge);
+        let masquerade = || vec![expr::masquerade()];
+        let mut rules = vec![self.loopback_guard()];
+        for chain in [PREROUTING_CHAIN, OUTPUT_CHAIN] {
             rules.push(self.rule(chain, vec![published_on_one_address(self.family())]).needs(FEATURE_DNAT));
             rules.push(self.rule(chain, vec![published_on_all_addresses(self.family())]).needs(FEATURE_DNAT));
         }
         // Masquerade traffic from the host's loopback, because another namespace cannot reply to 127.0.0.1.
-        let from_loopback = step::source_is_in(self.loopback());
-        let parts = vec![from_loopback, leaves(Operator::Equal), masquerade()];
-        rules.push(self.rule(LEAVING, parts).needs(FEATURE_MASQUERADE));
+        let from_loopback = expr::source_is_in(self.loopback());
+        let parts = vec![from_loopback, output_is_bridge(Operator::Equal), masquerade()];
+        rules.push(self.rule(POSTROUTING_CHAIN, parts).needs(FEATURE_MASQUERADE));
         // Masquerade hairpin traffic, from an allocation to its own or another's published port. The reply must return through the host, or
         // it would have the wrong source.
-        let parts = vec![step::connection_was_translated(), leaves(Operator::Equal), subnet(), masquerade()];
-        rules.push(self.rule(LEAVING, parts).needs(FEATURE_CONNTRACK));
-        let parts = vec![subnet(), leaves(Operator::NotEqual), masquerade()];
-        rules.push(self.rule(LEAVING, parts).needs(FEATURE_MASQUERADE));
+        let parts = vec![expr::connection_was_translated(), output_is_bridge(Operator::Equal), subnet(), masquerade()];
+        rules.push(self.rule(POSTROUTING_CHAIN, parts).needs(FEATURE_CONNTRACK));
+        let parts = vec![subnet(), output_is_bridge(Operator::NotEqual), masquerade()];
+        rules.push(self.rule(POSTROUTING_CHAIN, parts).needs(FEATURE_MASQUERADE));
         rules
     }
 
     /// Drops packets from allocations to the host's loopback addresses. `route_localnet`, which lets the host reach published ports through
     /// 127.0.0.1, would otherwise allow them.
-    fn guard(&self) -> Request {
-        let arrives = step::interface_is(MetaKey::Iifname, Operator::Equal, self.bridge);
-        let to_loopback = step::destination_is_in(self.loopback());
-        self.rule(GUARD, vec![arrives, to_loopback, vec![step::drop_packet()]]).needs(FEATURE_TABLES)
+    fn loopback_guard(&self) -> Request {
+        let from_bridge = expr::interface_is(MetaKey::Iifname, Operator::Equal, self.bridge);
+        let to_loopback = expr::destination_is_in(self.loopback());
+        self.rule(GUARD_CHAIN, vec![from_bridge, to_loopback, vec![expr::drop_packet()]]).needs(FEATURE_TABLES)
     }
 
     pub(super) fn rule(&self, chain: &str, parts: Vec<Vec<Expression>>) -> Request {
@@ -188,31 +189,31 @@ impl Ruleset<'_> {
 }
 
 fn published_on_one_address(family: IpFamily) -> Vec<Expression> {
-    let mut steps = step::destination_is_local();
-    steps.extend([
-        step::load_destination_address(family),
-        step::load_protocol(family.pick(Register::Reg32_01, Register::Reg32_04)),
-        step::load_destination_port(family.pick(Register::Reg32_02, Register::Reg32_05)),
-        step::look_up(MAP_ONE_ADDRESS),
-        step::translate_destination(family),
+    let mut exprs = expr::destination_is_local();
+    exprs.extend([
+        expr::load_destination_address(family),
+        expr::load_protocol(family.pick(Register::Reg32_01, Register::Reg32_04)),
+        expr::load_destination_port(family.pick(Register::Reg32_02, Register::Reg32_05)),
+        expr::look_up(MAP_ONE_ADDRESS),
+        expr::translate_destination(family),
     ]);
-    steps
+    exprs
 }
 
 fn published_on_all_addresses(family: IpFamily) -> Vec<Expression> {
-    let mut steps = step::destination_is_local();
+    let mut exprs = expr::destination_is_local();
     if family == IpFamily::V6 {
         // Skip ::1, because a translated connection from it would hang. It is refused instead, so clients of `localhost` fall back to
         // 127.0.0.1.
-        steps.extend([step::load_destination_address(family), step::compare(Operator::NotEqual, &Ipv6Addr::LOCALHOST.octets())]);
+        exprs.extend([expr::load_destination_address(family), expr::compare(Operator::NotEqual, &Ipv6Addr::LOCALHOST.octets())]);
     }
-    steps.extend([
-        step::load_protocol(Register::Reg1),
-        step::load_destination_port(Register::Reg32_01),
-        step::look_up(MAP_ALL_ADDRESSES),
-        step::translate_destination(family),
+    exprs.extend([
+        expr::load_protocol(Register::Reg1),
+        expr::load_destination_port(Register::Reg32_01),
+        expr::look_up(MAP_ALL_ADDRESSES),
+        expr::translate_destination(family),
     ]);
-    steps
+    exprs
 }
 
 /// Deletes the table and its contents.
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn rules_have_the_expected_expressions() {
         let outline: Vec<String> =
-            requests().iter().filter_map(outline).map(|(chain, steps)| format!("{chain}: {}", steps.join(" "))).collect();
+            requests().iter().filter_map(outline).map(|(chain, exprs)| format!("{chain}: {}", exprs.join(" "))).collect();
         assert_eq!(CHAINS.len() + outline.len(), CHAINS_AND_RULES);
         assert_eq!(
             outline,

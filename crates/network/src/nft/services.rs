@@ -11,8 +11,8 @@ use netlink_packet_netfilter::nftables::{
 
 use super::element::ELEMENTS_PER_MESSAGE;
 use super::ruleset::{PRIORITY_DESTINATION_NAT, TYPE_IPV4, TYPE_SERVICE};
-use super::{Ruleset, expression as step, request};
-use crate::balance::{SIZES, first_bucket};
+use super::{Ruleset, expression as expr, request};
+use crate::balance::{BUCKET_COUNTS, first_bucket};
 use crate::netlink::Request;
 use crate::subnet::IpFamily::V4;
 
@@ -38,32 +38,32 @@ pub(crate) struct Bucket {
 pub(crate) fn reset(table: Ruleset<'_>) -> Vec<Request> {
     let mut requests = vec![table.create_table(), table.map(1, MAP, &[TYPE_IPV4, TYPE_SERVICE, TYPE_MARK])];
     requests.push(request(V4, "empty the map of service addresses", NfTablesMessage::DeleteSetElement(message(table.table, None)), 0));
-    let skip = |chain, condition| table.rule(chain, vec![condition, vec![step::accept()]]);
+    let skip = |chain, condition| table.rule(chain, vec![condition, vec![expr::accept()]]);
     for (chain, hook) in [("arriving", InetHookNumber::PreRouting), ("local", InetHookNumber::LocalOut)] {
         requests.extend([table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT), table.flush(chain)]);
-        requests.push(skip(chain, step::destination_is_not_in(table.subnet)));
+        requests.push(skip(chain, expr::destination_is_not_in(table.subnet)));
         if chain == "arriving" {
             // Skip packets that do not come from the bridge: other machines must not reach private ports through this node.
-            requests.push(skip(chain, step::interface_is(MetaKey::Iifname, Operator::NotEqual, table.bridge)));
+            requests.push(skip(chain, expr::interface_is(MetaKey::Iifname, Operator::NotEqual, table.bridge)));
         }
         let pick = |size: u32| {
             let key = vec![
-                step::load_destination_address(V4),
-                step::load_destination_port(Register::Reg32_01),
-                step::load_random(Register::Reg32_02, first_bucket(size), size),
+                expr::load_destination_address(V4),
+                expr::load_destination_port(Register::Reg32_01),
+                expr::load_random(Register::Reg32_02, first_bucket(size), size),
             ];
-            table.rule(chain, vec![key, vec![step::look_up(MAP), step::translate_destination(V4)]]).needs(FEATURE_BALANCE)
+            table.rule(chain, vec![key, vec![expr::look_up(MAP), expr::translate_destination(V4)]]).needs(FEATURE_BALANCE)
         };
-        requests.extend(SIZES.repeat(PASSES).into_iter().map(pick));
+        requests.extend(BUCKET_COUNTS.repeat(PASSES).into_iter().map(pick));
     }
     for (chain, hook) in [("unrouted", InetHookNumber::Forward), ("unrouted_local", InetHookNumber::LocalOut)] {
         requests.extend([
             table.chain(chain, "filter", hook, 0),
             table.flush(chain),
-            skip(chain, step::destination_is_not_in(table.subnet)),
+            skip(chain, expr::destination_is_not_in(table.subnet)),
         ]);
-        requests.push(table.rule(chain, vec![step::is_tcp(), vec![step::reject(true)]]).needs(FEATURE_REJECT));
-        requests.push(table.rule(chain, vec![vec![step::reject(false)]]).needs(FEATURE_REJECT));
+        requests.push(table.rule(chain, vec![expr::is_tcp(), vec![expr::reject(true)]]).needs(FEATURE_REJECT));
+        requests.push(table.rule(chain, vec![vec![expr::reject(false)]]).needs(FEATURE_REJECT));
     }
     requests
 }

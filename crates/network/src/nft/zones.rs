@@ -11,7 +11,7 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::ruleset::{TYPE_IPV4, TYPE_IPV6};
-use super::{Ruleset, expression as step, request};
+use super::{Ruleset, expression as expr, request};
 use crate::netlink::Request;
 use crate::subnet::octets;
 
@@ -21,27 +21,27 @@ const CHAIN: &str = "forward";
 /// their count stays bounded.
 pub(crate) fn write(table: Ruleset<'_>, zones: &BTreeMap<&str, Vec<IpAddr>>, previous_zones: usize) -> Vec<Request> {
     let family = table.family();
-    let accept = |condition| table.rule(CHAIN, vec![condition, vec![step::accept()]]);
+    let accept = |condition| table.rule(CHAIN, vec![condition, vec![expr::accept()]]);
     let mut requests = vec![table.create_table(), table.chain(CHAIN, "filter", InetHookNumber::Forward, 0), table.flush(CHAIN)];
-    requests.extend([MetaKey::Iifname, MetaKey::Oifname].map(|key| accept(step::interface_is(key, Operator::NotEqual, table.bridge))));
+    requests.extend([MetaKey::Iifname, MetaKey::Oifname].map(|key| accept(expr::interface_is(key, Operator::NotEqual, table.bridge))));
     // Published ports are open to every zone, as they are to other machines.
-    requests.push(accept(step::connection_was_translated()));
+    requests.push(accept(expr::connection_was_translated()));
     for (id, members) in (1..).zip(zones.values()) {
         let name = format!("zone{id}");
         requests.extend(set(table, id, &name, members.iter().copied().filter(|address| table.subnet.contains(*address))));
         requests.push(accept(vec![
-            step::load_source_address(family),
-            step::is_member(&name),
-            step::load_destination_address(family),
-            step::is_member(&name),
+            expr::load_source_address(family),
+            expr::is_member(&name),
+            expr::load_destination_address(family),
+            expr::is_member(&name),
         ]));
     }
     for id in (1..).take(previous_zones).skip(zones.len()) {
         let [create, flush, _] = set(table, id, &format!("zone{id}"), std::iter::empty());
         requests.extend([create, flush]);
     }
-    requests.extend(family.pick(None, Some(step::is_neighbour_discovery())).map(accept));
-    requests.push(table.rule(CHAIN, vec![vec![step::drop_packet()]]));
+    requests.extend(family.pick(None, Some(expr::is_neighbour_discovery())).map(accept));
+    requests.push(table.rule(CHAIN, vec![vec![expr::drop_packet()]]));
     requests
 }
 

@@ -16,12 +16,12 @@ fn dual_stack() -> World {
 }
 
 fn listen(netns: &Path) -> TcpListener {
-    inside(netns, || TcpListener::bind("[::]:80").unwrap())
+    in_netns(netns, || TcpListener::bind("[::]:80").unwrap())
 }
 
 fn dial(from: &Path, to: &str, millis: u64) -> std::io::Result<TcpStream> {
     let to = to.parse().unwrap();
-    inside(from, move || TcpStream::connect_timeout(&to, Duration::from_millis(millis)))
+    in_netns(from, move || TcpStream::connect_timeout(&to, Duration::from_millis(millis)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,7 +33,7 @@ async fn ports_are_mapped_in_both_families() {
     let (host, outside) = (world.host(), world.outside());
     let (server, remote) = (listen(&a.netns), listen(&outside));
     for _ in 0..2 {
-        for (from, to, listener, seen) in [
+        for (from, to, listener, expected_source) in [
             (&outside, "[2001:db8::1]:8080", &server, "2001:db8::9"),
             (&outside, "[2001:db8::1]:8081", &server, "2001:db8::9"),
             (&outside, "192.0.2.1:8080", &server, "::ffff:192.0.2.9"),
@@ -42,7 +42,7 @@ async fn ports_are_mapped_in_both_families() {
             (&a.netns, "[2001:db8::9]:80", &remote, "2001:db8::1"),
         ] {
             dial(from, to, 5000).unwrap_or_else(|e| panic!("{from:?} to {to}: {e}"));
-            assert_eq!(listener.accept().unwrap().1.ip(), seen.parse::<IpAddr>().unwrap(), "{to}");
+            assert_eq!(listener.accept().unwrap().1.ip(), expected_source.parse::<IpAddr>().unwrap(), "{to}");
         }
         world.nft("delete table ip6 floe");
         network.maintain(Vec::new()).await.unwrap();
@@ -62,7 +62,7 @@ async fn ports_are_mapped_in_both_families() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zones_reach_each_other_only_through_published_ports() {
+async fn isolation_zones_reach_each_other_only_through_published_ports() {
     let mut world = dual_stack();
     world.config.isolate = true;
     run_in(&world.host(), "echo 0 | tee /proc/sys/net/bridge/bridge-nf-call-ip*tables");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::world::*;
 use floe_network::{Attachment, Network, Protocol};
 
-async fn serving(world: &World) -> (Network, Attachment) {
+async fn start_servers(world: &World) -> (Network, Attachment) {
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[tcp(8080), udp(8080)])).await.unwrap();
     serve(&a.netns, "a", 80);
@@ -21,7 +21,7 @@ async fn problems(network: &Network) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_damage_is_repaired_and_an_intact_table_is_not_written() {
     let world = World::new();
-    let (network, a) = serving(&world).await;
+    let (network, a) = start_servers(&world).await;
     let listed = || {
         let mut tokens: Vec<String> = world.nft("list table ip floe").split([' ', ',', '\n', '\t']).map(str::to_owned).collect();
         tokens.sort();
@@ -61,17 +61,17 @@ async fn every_kind_of_damage_is_repaired_and_an_intact_table_is_not_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn udp_flows_that_began_without_the_table_recover() {
     let world = World::new();
-    let (network, a) = serving(&world).await;
+    let (network, a) = start_servers(&world).await;
     world.nft("flush table ip floe");
     // Keeps connection tracking on, as a stateful firewall does.
     world.nft("add table ip fw { chain c { type filter hook input priority 0; ct state established accept; }; }");
     let flows = [(world.outside(), (HOST, 8080)), (a.netns.clone(), (OUTSIDE, 90))]
-        .map(|(netns, to)| (inside(&netns, || UdpSocket::bind("0.0.0.0:0").unwrap()), to));
+        .map(|(netns, to)| (in_netns(&netns, || UdpSocket::bind("0.0.0.0:0").unwrap()), to));
     for (socket, to) in &flows {
         assert!(udp_request(socket, *to, Duration::from_millis(100)).is_err());
     }
     problems(&network).await;
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     for (socket, to) in &flows {
         udp_request(socket, *to, Duration::from_secs(10)).unwrap();
     }
@@ -79,23 +79,23 @@ async fn udp_flows_that_began_without_the_table_recover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ports_move_to_another_address_unless_it_is_taken() {
+async fn port_mappings_can_move_to_a_free_host_address() {
     let world = World::new();
-    let (network, _) = serving(&world).await;
+    let (network, _) = start_servers(&world).await;
     let on = |ip| [port(Some(ip), 8080, 80, Protocol::Tcp)];
-    network.republish(request("a", &on(Ipv4Addr::LOCALHOST))).await.unwrap();
+    network.update_port_mappings(request("a", &on(Ipv4Addr::LOCALHOST))).await.unwrap();
     assert_unreachable(&world.outside(), (HOST, 8080));
     network.attach(request("b", &on(HOST))).await.unwrap();
-    network.republish(request("a", &[tcp(8080)])).await.unwrap_err();
+    network.update_port_mappings(request("a", &[tcp(8080)])).await.unwrap_err();
     tcp_from(&world.host(), (Ipv4Addr::LOCALHOST, 8080)).unwrap();
     close(&world, &network).await;
 }
 
 /// Runs each case's firewall commands, then checks that the reported problems and real connections both match the expected `[inbound,
 /// outbound]` reachability, and that the suggested fix restores traffic.
-async fn compare(cases: Vec<(String, [bool; 2])>) {
+async fn check_firewall_cases(cases: Vec<(String, [bool; 2])>) {
     let world = World::new();
-    let (network, a) = serving(&world).await;
+    let (network, a) = start_servers(&world).await;
     let paths = [(world.outside(), (HOST, 8080)), (a.netns.clone(), (OUTSIDE, 90))];
     let check_traffic = |works: [bool; 2], rules: &str| {
         for ((from, to), works) in paths.iter().zip(works) {
@@ -115,7 +115,7 @@ async fn compare(cases: Vec<(String, [bool; 2])>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nftables_firewalls_are_judged_as_the_kernel_does() {
+async fn nftables_firewall_detection_matches_real_traffic() {
     let nixos = "policy drop; ct state vmap { invalid : drop, established : accept, related : accept, new : jump allow };";
     let cases = [
         ("", "policy drop;", [false, false]),
@@ -134,11 +134,11 @@ async fn nftables_firewalls_are_judged_as_the_kernel_does() {
         let chains = format!("chain allow {{ {allow} }}; chain forward {{ type filter hook forward priority 0; {forward} }};");
         format!("nft flush ruleset && nft 'table inet fw {{ {chains} }}'")
     };
-    compare(cases.map(|(allow, forward, works)| (load(allow, forward), works)).to_vec()).await;
+    check_firewall_cases(cases.map(|(allow, forward, works)| (load(allow, forward), works)).to_vec()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_iptables_backends_are_judged_as_the_kernel_does() {
+async fn iptables_firewall_detection_matches_real_traffic() {
     let docker = "-N USER; -A USER -j RETURN; -A FORWARD -j USER; -A FORWARD -o docker0 -m conntrack --ctstate ESTABLISHED -j ACCEPT; \
                   -A FORWARD -i docker0 ! -o docker0 -j ACCEPT; -A FORWARD -p icmp -j ACCEPT; -A FORWARD -i floe";
     let cases = [
@@ -151,6 +151,6 @@ async fn both_iptables_backends_are_judged_as_the_kernel_does() {
     ];
     for program in ["iptables-nft", "iptables-legacy"] {
         let load = |rules: &str| format!("{program} -F; -X; -P FORWARD DROP; {rules}").replace(';', &format!(" && {program}"));
-        compare(cases.iter().map(|(rules, works)| (load(rules), *works)).collect()).await;
+        check_firewall_cases(cases.iter().map(|(rules, works)| (load(rules), *works)).collect()).await;
     }
 }

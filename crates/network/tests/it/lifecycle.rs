@@ -9,7 +9,7 @@ use floe_network::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attach_and_detach_leave_nothing() {
+async fn attach_and_detach_leak_nothing() {
     let world = World::new();
     let (network, report) = world.open(&[]).await;
     assert_eq!(report, floe_network::OpenReport::default());
@@ -20,17 +20,17 @@ async fn attach_and_detach_leave_nothing() {
         }
         let audit = network.audit().await.unwrap();
         assert!(audit.is_clean(), "round {round}: {audit:?}");
-        assert_eq!(audit.inventory.links.len() - audit.retiring.len(), 5);
+        assert_eq!(audit.inventory.links.len() - audit.deleting_links.len(), 5);
         assert_eq!(audit.inventory.port_maps.len(), 10);
         for n in 0..5 {
             network.detach(&format!("a{n}")).await.unwrap();
         }
     }
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let audit = network.audit().await.unwrap();
     let bare = Inventory { bridge: true, table: true, ..Inventory::default() };
     assert_eq!(audit.inventory, bare);
-    assert!(audit.is_clean() && audit.retiring.is_empty());
+    assert!(audit.is_clean() && audit.deleting_links.is_empty());
     assert!(world.mounts().is_empty());
     close(&world, &network).await;
 }
@@ -72,7 +72,7 @@ async fn an_id_can_be_attached_again_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_namespace_still_loses_its_link() {
+async fn detach_deletes_the_link_of_a_namespace_that_is_still_open() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[])).await.unwrap();
@@ -80,21 +80,21 @@ async fn held_namespace_still_loses_its_link() {
     network.detach("a").await.unwrap();
     let audit = network.audit().await.unwrap();
     assert!(audit.is_clean(), "{audit:?}");
-    assert_eq!(audit.retiring, [a.link.as_ref().unwrap().host_interface.as_str()]);
-    network.settle().await.unwrap();
+    assert_eq!(audit.deleting_links, [a.link.as_ref().unwrap().host_interface.as_str()]);
+    network.wait_for_cleanup().await.unwrap();
     assert!(network.audit().await.unwrap().inventory.links.is_empty());
     drop(held);
     close(&world, &network).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ports_that_are_taken_are_refused_with_their_holder() {
+async fn port_conflict_error_names_the_holder() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     network.attach(request("a", &[tcp(8080)])).await.unwrap();
     let error = network.attach(request("b", &[udp(8080), tcp(8080)])).await.unwrap_err();
     assert_eq!(error.to_string(), "port 8080/tcp is already in use by allocation a");
-    let listener = inside(&world.host(), || std::net::TcpListener::bind("127.0.0.1:9000").unwrap());
+    let listener = in_netns(&world.host(), || std::net::TcpListener::bind("127.0.0.1:9000").unwrap());
     let error = network.attach(request("b", &[tcp(9000)])).await.unwrap_err();
     let AttachError::PortInUse { holder: PortHolder::Process { pid, .. }, .. } = &error else { panic!("{error:?}") };
     assert_eq!(*pid, std::process::id());
@@ -130,7 +130,7 @@ async fn a_full_subnet_is_a_clear_error() {
         "no address is left in subnet 172.26.64.0/29: all 5 are taken; stop allocations or configure a larger subnet"
     );
     network.detach("a3").await.unwrap();
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let retried = network.attach(request("one-more", &[tcp(8080)])).await.unwrap();
     assert_eq!(address(&retried).octets(), [172, 26, 64, 5]);
     assert_clean(&network).await;
@@ -151,14 +151,14 @@ async fn a_full_bridge_is_a_clear_error() {
     let error = network.attach(request("one-more", &[tcp(8081)])).await.unwrap_err();
     assert_eq!(error.to_string(), "bridge floe is full: the kernel allows 1023 ports; place the allocation on another node");
     network.detach("last").await.unwrap();
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     network.attach(request("one-more", &[tcp(8080), tcp(8081)])).await.unwrap();
     assert_clean(&network).await;
     close(&world, &network).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failure_in_the_middle_undoes_everything() {
+async fn failed_attach_is_rolled_back() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let before = world.inventory().await;
@@ -167,7 +167,7 @@ async fn a_failure_in_the_middle_undoes_everything() {
     let error = network.attach(request("a", &[tcp(8081), tcp(8080)])).await.unwrap_err();
     assert!(matches!(error, AttachError::Kernel(_)), "{error:?}");
     world.nft("delete element ip floe ports { tcp . 8080 }");
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     assert_eq!(world.inventory().await, before);
     // The first step fails: the namespace file already exists.
     let path = world.config.netns_dir.join("b");
@@ -177,7 +177,7 @@ async fn a_failure_in_the_middle_undoes_everything() {
     // A step in the middle fails: there is no bridge.
     world.ip("link del floe");
     assert!(network.attach(request("c", &[tcp(8080)])).await.is_err());
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let after = world.inventory().await;
     assert_eq!(after, Inventory { bridge: false, ..before });
     let (network, _) = world.open(&[]).await;
@@ -201,7 +201,7 @@ async fn abandoned_attachment_is_rolled_back() {
     }
     // Commands are handled in order, so this one runs after the attach.
     assert!(network.attachments().await.unwrap().is_empty());
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let inventory = network.audit().await.unwrap().inventory;
     assert!(inventory.links.is_empty() && inventory.namespaces.is_empty(), "{inventory:?}");
     close(&world, &network).await;
@@ -297,7 +297,7 @@ async fn leftovers_of_a_killed_agent_are_removed() {
     let (network, report) = world.open(std::slice::from_ref(&kept)).await;
     assert_eq!(report.removed.len(), 5, "{report:?}");
     assert!(report.broken.is_empty() && report.repaired.is_empty());
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let audit = network.audit().await.unwrap();
     assert!(audit.is_clean(), "{audit:?}");
     assert_eq!(audit.inventory.namespaces, ["kept"]);
@@ -331,16 +331,16 @@ async fn damage_is_repaired_without_restarting_the_allocation() {
     let a = network.attach(request("a", &[tcp(8080), udp(8080)])).await.unwrap();
     drop(network);
     serve(&a.netns, "a", 80);
-    let outer = a.link.as_ref().unwrap().host_interface.clone();
+    let host_end = a.link.as_ref().unwrap().host_interface.clone();
     type Damage<'a> = (&'a str, Box<dyn Fn() + 'a>);
     let damages: [Damage; 8] = [
         ("its link was not in the bridge", Box::new(|| drop(world.ip("link del floe")))),
-        ("its link was not in the bridge", Box::new(|| drop(world.ip(&format!("link set {outer} nomaster"))))),
-        ("an interface was down", Box::new(|| drop(world.ip(&format!("link set {outer} down"))))),
-        ("its bridge port was not configured", Box::new(|| drop(world.ip(&format!("link set {outer} type bridge_slave hairpin off"))))),
+        ("its link was not in the bridge", Box::new(|| drop(world.ip(&format!("link set {host_end} nomaster"))))),
+        ("an interface was down", Box::new(|| drop(world.ip(&format!("link set {host_end} down"))))),
+        ("its bridge port was not configured", Box::new(|| drop(world.ip(&format!("link set {host_end} type bridge_slave hairpin off"))))),
         ("its address was missing", Box::new(|| drop(run_in(&a.netns, "ip addr flush dev eth0")))),
         ("its default route was missing", Box::new(|| drop(run_in(&a.netns, "ip route del default")))),
-        ("its link to the bridge was missing", Box::new(|| drop(world.ip(&format!("link del {outer}"))))),
+        ("its link to the bridge was missing", Box::new(|| drop(world.ip(&format!("link del {host_end}"))))),
         ("", Box::new(|| drop(world.nft("delete table ip floe")))),
     ];
     for (problem, damage) in &damages {
@@ -383,7 +383,7 @@ async fn subnet_change_breaks_old_attachments_but_allows_new_ones() {
     world.config.subnet = "10.44.0.0/24".parse().unwrap();
     let (network, report) = world.open(&[a]).await;
     assert!(matches!(report.broken[0].reason, BrokenReason::OutsideSubnet { .. }));
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     let retried = network.attach(request("a", &[tcp(8080)])).await.unwrap();
     serve(&retried.netns, "a", 80);
     assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
@@ -413,7 +413,7 @@ async fn other_firewalls_are_reported_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closing_restores_forwarding_and_ends_the_service() {
+async fn close_restores_ip_forward_and_rejects_later_requests() {
     let world = World::new();
     let forwarding = || run_in(&world.host(), "cat /proc/sys/net/ipv4/ip_forward").trim().to_owned();
     run_in(&world.host(), "echo 0 > /proc/sys/net/ipv4/ip_forward");
@@ -466,7 +466,7 @@ async fn a_thousand_port_maps_are_rebuilt_in_one_transaction() {
 fn the_host_is_the_namespace_in_which_the_network_was_opened() {
     let world = World::new();
     let config = NetworkConfig { host_netns: None, ..world.config.clone() };
-    let opened = inside(&world.host(), move || {
+    let opened = in_netns(&world.host(), move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
             let (network, _) = Network::open(config.clone(), &[]).await.unwrap();
@@ -488,7 +488,7 @@ fn the_host_is_the_namespace_in_which_the_network_was_opened() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_namespace_that_does_not_exist_is_named() {
+async fn missing_host_namespace_error_names_the_path() {
     let config = NetworkConfig { host_netns: Some("/nowhere/netns".into()), ..NetworkConfig::default() };
     let error = Network::open(config, &[]).await.unwrap_err();
     assert_eq!(error.to_string(), "cannot enter the network namespace /nowhere/netns");

@@ -72,7 +72,7 @@ async fn an_allocation_does_not_reach_the_loopback_of_the_host() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[])).await.unwrap();
-    let listener = inside(&world.host(), || UdpSocket::bind("127.0.0.1:7000").unwrap());
+    let listener = in_netns(&world.host(), || UdpSocket::bind("127.0.0.1:7000").unwrap());
     listener.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     // A malicious allocation routes 127.0.0.1 through the bridge.
     run_in(&a.netns, "ip route del local 127.0.0.0/8 dev lo table local");
@@ -80,7 +80,7 @@ async fn an_allocation_does_not_reach_the_loopback_of_the_host() {
     run_in(&a.netns, "ip route add 127.0.0.1 via 172.26.64.1 dev eth0 src 172.26.64.2");
     run_in(&a.netns, "echo 1 > /proc/sys/net/ipv4/conf/eth0/route_localnet");
     let send = || {
-        inside(&a.netns, || {
+        in_netns(&a.netns, || {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.send_to(b"?", (LOOPBACK, 7000)).unwrap();
         });
@@ -126,15 +126,15 @@ async fn a_udp_client_follows_the_port_to_another_allocation() {
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[udp(5300)])).await.unwrap();
     serve(&a.netns, "a", 80);
-    let client = inside(&world.outside(), || UdpSocket::bind("0.0.0.0:0").unwrap());
+    let client = in_netns(&world.outside(), || UdpSocket::bind("0.0.0.0:0").unwrap());
     let timeout = Duration::from_secs(5);
     assert_eq!(udp_request(&client, (HOST, 5300), timeout), Ok(format!("a sees {OUTSIDE}")));
     network.detach("a").await.unwrap();
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     assert!(udp_request(&client, (HOST, 5300), Duration::from_millis(300)).is_err());
     let b = network.attach(request("b", &[udp(5300)])).await.unwrap();
     serve(&b.netns, "b", 80);
-    network.settle().await.unwrap();
+    network.wait_for_cleanup().await.unwrap();
     assert_eq!(udp_request(&client, (HOST, 5300), timeout), Ok(format!("b sees {OUTSIDE}")));
     close(&world, &network).await;
 }
@@ -145,8 +145,8 @@ async fn the_mtu_is_set_on_both_ends_and_the_bridge() {
     world.config.mtu = Some(1400);
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[])).await.unwrap();
-    let outer = &a.link.as_ref().unwrap().host_interface;
-    for output in [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&a.netns, "ip link show eth0")] {
+    let host_end = &a.link.as_ref().unwrap().host_interface;
+    for output in [world.ip("link show floe"), world.ip(&format!("link show {host_end}")), run_in(&a.netns, "ip link show eth0")] {
         assert!(output.contains(" mtu 1400 "), "{output}");
     }
     close(&world, &network).await;
@@ -162,9 +162,9 @@ async fn the_mtu_follows_the_smallest_uplink_also_for_running_allocations() {
         network.maintain(["lo", "up0", "gone"].map(str::to_owned).to_vec()).await.unwrap();
         attached.push(network.attach(request(&format!("at{uplink_mtu}"), &[])).await.unwrap());
         for attachment in &attached {
-            let outer = &attachment.link.as_ref().unwrap().host_interface;
+            let host_end = &attachment.link.as_ref().unwrap().host_interface;
             for output in
-                [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&attachment.netns, "ip link show eth0")]
+                [world.ip("link show floe"), world.ip(&format!("link show {host_end}")), run_in(&attachment.netns, "ip link show eth0")]
             {
                 assert!(output.contains(&format!(" mtu {expected} ")), "{output}");
             }

@@ -7,8 +7,8 @@ use crate::syntax::Symbol;
 use crate::value::{ThunkId, Value};
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
-    builtin("builtins.all", 2, |evaluator, call| quantify(evaluator, call, false)),
-    builtin("builtins.any", 2, |evaluator, call| quantify(evaluator, call, true)),
+    builtin("builtins.all", 2, |evaluator, call| any_or_all(evaluator, call, false)),
+    builtin("builtins.any", 2, |evaluator, call| any_or_all(evaluator, call, true)),
     builtin("builtins.concatLists", 1, concat_lists),
     builtin("builtins.concatMap", 2, concat_map),
     builtin("builtins.elem", 2, elem),
@@ -99,7 +99,7 @@ fn elem(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 }
 
 /// Implements `any` (`stop_at` is true) and `all` (`stop_at` is false), stopping at the first predicate result equal to `stop_at`.
-fn quantify(evaluator: &mut Evaluator<'_>, call: &Call<'_>, stop_at: bool) -> Fallible<Value> {
+fn any_or_all(evaluator: &mut Evaluator<'_>, call: &Call<'_>, stop_at: bool) -> Fallible<Value> {
     for &item in call.list(evaluator, 1)?.iter() {
         if call.predicate(evaluator, 0, &[item])? == stop_at {
             return Ok(Value::Bool(stop_at));

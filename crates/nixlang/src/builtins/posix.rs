@@ -10,7 +10,7 @@ use regex::{Regex, RegexBuilder};
 use crate::limits::MAX_REGEX_BYTES;
 
 /// The memory limit for a compiled regex, and separately for its cache.
-pub(super) const PROGRAM_BYTES: usize = 256 << 10;
+pub(super) const MAX_COMPILED_BYTES: usize = 256 << 10;
 
 /// Compiles `pattern`. If `anchored`, it must match the whole text.
 pub(super) fn compile(pattern: &str, anchored: bool) -> Result<Regex, String> {
@@ -20,7 +20,7 @@ pub(super) fn compile(pattern: &str, anchored: bool) -> Result<Regex, String> {
     let body = translate(pattern)?;
     let full = if anchored { format!(r"\A(?:{body})\z") } else { body };
     let mut builder = RegexBuilder::new(&full);
-    builder.dot_matches_new_line(true).size_limit(PROGRAM_BYTES).dfa_size_limit(PROGRAM_BYTES);
+    builder.dot_matches_new_line(true).size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES);
     builder.build().map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => "it is too large".into(),
         _ => "its parentheses or ranges do not fit together".into(),

@@ -152,7 +152,7 @@ fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fall
         return Ok(Rc::clone(regex));
     }
     evaluator.consume_fuel(COMPILE_FUEL, call.site)?;
-    evaluator.charge_memory(2 * posix::PROGRAM_BYTES as u64, call.site)?;
+    evaluator.charge_memory(2 * posix::MAX_COMPILED_BYTES as u64, call.site)?;
     match posix::compile(&pattern, anchored) {
         Ok(regex) => {
             let regex = Rc::new(regex);

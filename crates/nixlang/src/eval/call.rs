@@ -63,7 +63,7 @@ impl Evaluator<'_> {
 
     fn bind_param(&mut self, lambda: &Lambda, env: EnvId, arg: ThunkId, site: ExprId) -> Fallible<EnvId> {
         match &lambda.param {
-            Param::Name(_) => self.open_env(env, &[arg], site),
+            Param::Name(_) => self.new_env(env, &[arg], site),
             Param::Pattern(pattern) => self.bind_pattern(lambda, pattern, env, arg, site),
         }
     }
@@ -103,7 +103,7 @@ impl Evaluator<'_> {
         site: ExprId,
     ) -> Fallible<EnvId> {
         // Defaults can refer to all arguments, so they are evaluated in the new environment.
-        let inner = self.open_env(env, &[], site)?;
+        let inner = self.new_env(env, &[], site)?;
         self.charge_memory((found.len() as u64 + 1) * crate::heap::SLOT_BYTES, site)?;
         for (&(_, default), &value) in pattern.formals.iter().zip(found) {
             let thunk = match (value, default) {

@@ -51,7 +51,7 @@ impl Evaluator<'_> {
     pub(crate) fn coerce_strict(&mut self, value: Value, site: ExprId) -> Fallible<Rc<str>> {
         match value {
             Value::Str(text) => Ok(text),
-            Value::Attrs(_) => match self.string_of_set(&value, site)? {
+            Value::Attrs(_) => match self.coerce_set(&value, site)? {
                 Some(inner) => self.nested(site, |evaluator| evaluator.coerce_strict(inner, site)),
                 None => Err(self.not_a_string(&value, site)),
             },
@@ -76,7 +76,7 @@ impl Evaluator<'_> {
     }
 
     /// The result of a set's `__toString` or `outPath`, if it has either.
-    pub(crate) fn string_of_set(&mut self, value: &Value, site: ExprId) -> Fallible<Option<Value>> {
+    pub(crate) fn coerce_set(&mut self, value: &Value, site: ExprId) -> Fallible<Option<Value>> {
         let Value::Attrs(attrs) = value else {
             return Ok(None);
         };
@@ -97,7 +97,7 @@ impl Evaluator<'_> {
             Value::Int(int) => Ok(int.to_string().into()),
             Value::Float(float) => Ok(format_float(float).into()),
             Value::List(items) => self.nested(site, |evaluator| evaluator.coerce_list(&items, site)),
-            Value::Attrs(_) => match self.string_of_set(&value, site)? {
+            Value::Attrs(_) => match self.coerce_set(&value, site)? {
                 Some(inner) => self.nested(site, |evaluator| evaluator.coerce_lenient(inner, site)),
                 None => Err(self.not_a_string(&value, site)),
             },

@@ -17,7 +17,7 @@ const DEFAULT_FILE: &str = "default.nix";
 const LIBRARY_NAME: &str = "<floe lib>";
 
 /// A generous estimate of the memory that parsed expressions use per source byte.
-const PARSED_BYTES_PER_BYTE: u64 = 32;
+const AST_BYTES_PER_SOURCE_BYTE: u64 = 32;
 
 /// The import cache, and the stack of files currently being evaluated.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Evaluator<'_> {
     }
 
     fn parse(&mut self, name: String, source: &str, dir: NixPath) -> Fallible<ExprId> {
-        self.charge_memory(source.len() as u64 * PARSED_BYTES_PER_BYTE, NO_SITE)?;
+        self.charge_memory(source.len() as u64 * AST_BYTES_PER_SOURCE_BYTE, NO_SITE)?;
         let file = self.program.add_source(name, source.into());
         let mut program = std::mem::take(&mut self.program);
         let unit = SourceUnit { file, text: source, dir };

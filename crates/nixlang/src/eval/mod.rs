@@ -290,7 +290,7 @@ impl<'a> Evaluator<'a> {
                     id = body;
                 }
                 Expr::With(namespace, body) => {
-                    env = self.open_with(namespace, env, id)?;
+                    env = self.new_with_env(namespace, env, id)?;
                     id = body;
                 }
                 other => return self.eval_node(other, id, env),

@@ -10,18 +10,18 @@ use crate::value::{Attrs, EnvId, ThunkId, Value};
 
 impl Evaluator<'_> {
     /// Creates a child environment of `parent` whose slots are `thunks`.
-    pub(super) fn open_env(&mut self, parent: EnvId, thunks: &[ThunkId], site: ExprId) -> Fallible<EnvId> {
+    pub(super) fn new_env(&mut self, parent: EnvId, thunks: &[ThunkId], site: ExprId) -> Fallible<EnvId> {
         self.charge_memory(ENV_BYTES + thunks.len() as u64 * SLOT_BYTES, site)?;
-        let env = self.heap.open_env(parent);
+        let env = self.heap.new_env(parent);
         for &thunk in thunks {
             self.heap.push_slot(thunk);
         }
         Ok(env)
     }
 
-    pub(super) fn open_with(&mut self, namespace: ExprId, env: EnvId, site: ExprId) -> Fallible<EnvId> {
+    pub(super) fn new_with_env(&mut self, namespace: ExprId, env: EnvId, site: ExprId) -> Fallible<EnvId> {
         let namespace = self.delay(namespace, env)?;
-        self.open_env(env, &[namespace], site)
+        self.new_env(env, &[namespace], site)
     }
 
     /// Creates the environment for recursive bindings.
@@ -33,7 +33,7 @@ impl Evaluator<'_> {
     fn bind_fields(&mut self, bindings: &Bindings, outer: EnvId, site: ExprId) -> Fallible<(EnvId, Vec<(Symbol, ThunkId)>)> {
         // Recursive values refer to the new environment, so allocate its ID first and fill its slots below.
         self.charge_memory(ENV_BYTES + bindings.fields.len() as u64 * SLOT_BYTES, site)?;
-        let env = if bindings.recursive { self.heap.open_env(outer) } else { outer };
+        let env = if bindings.recursive { self.heap.new_env(outer) } else { outer };
         let mut sources = Vec::with_capacity(bindings.inherit_from.len());
         for &source in &bindings.inherit_from {
             sources.push(self.alloc(Thunk::Pending(Pending::Expr(source, env)), source)?);

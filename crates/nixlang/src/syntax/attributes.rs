@@ -54,8 +54,8 @@ impl Parser<'_> {
             return Err(Failure::new(ErrorKind::Limit, span, message));
         }
         if !self.next_if(Kind::TOKEN_ASSIGN) {
-            let is_body = end == Kind::TOKEN_IN;
-            return Err(self.unexpected(if is_body { "'=' (or is 'in' missing before this name?)" } else { "'='" }));
+            let is_let = end == Kind::TOKEN_IN;
+            return Err(self.unexpected(if is_let { "'=' (or is 'in' missing before this name?)" } else { "'='" }));
         }
         let value = self.expr()?;
         if !self.next_if(Kind::TOKEN_SEMICOLON) {

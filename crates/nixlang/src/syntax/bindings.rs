@@ -156,27 +156,27 @@ impl SetBuilder {
         body: impl FnOnce(&mut Lowering<'_>) -> Fallible<T>,
     ) -> Fallible<(Bindings, T)> {
         self.fields.sort_by_key(|field| field.name);
-        let mut outside = Vec::with_capacity(self.fields.len());
+        let mut inherited = Vec::with_capacity(self.fields.len());
         for field in &self.fields {
-            outside.push(match field.value {
-                FieldValue::Inherit => Some(inherited(lowering, field)?),
+            inherited.push(match field.value {
+                FieldValue::Inherit => Some(resolve_inherited(lowering, field)?),
                 _ => None,
             });
         }
         let names: Vec<Symbol> = self.fields.iter().map(|field| field.name).collect();
         let recursive = self.recursive;
         let inner = |lowering: &mut Lowering<'_>| {
-            let bindings = self.lower_inside(lowering, outside)?;
+            let bindings = self.lower_inside(lowering, inherited)?;
             Ok((bindings, body(lowering)?))
         };
         if recursive { lowering.scope(&names, inner) } else { inner(lowering) }
     }
 
-    fn lower_inside(self, lowering: &mut Lowering<'_>, outside: Vec<Option<ExprId>>) -> Fallible<Bindings> {
+    fn lower_inside(self, lowering: &mut Lowering<'_>, inherited: Vec<Option<ExprId>>) -> Fallible<Bindings> {
         let inherit_from = lowering.exprs(&self.inherit_from)?;
         let mut fields = Vec::with_capacity(self.fields.len());
-        for (field, outside) in self.fields.into_iter().zip(outside) {
-            let value = match (field.value, outside) {
+        for (field, inherited) in self.fields.into_iter().zip(inherited) {
+            let value = match (field.value, inherited) {
                 (_, Some(expr)) => BindValue::Inherit(expr),
                 (FieldValue::InheritFrom(source), None) => {
                     let site = lowering.program.add(Expr::Const(Value::Null), field.span);
@@ -223,7 +223,7 @@ impl FieldValue {
 }
 
 /// Resolves the variable of `inherit name` in the enclosing scope.
-fn inherited(lowering: &mut Lowering<'_>, field: &Field) -> Fallible<ExprId> {
+fn resolve_inherited(lowering: &mut Lowering<'_>, field: &Field) -> Fallible<ExprId> {
     let variable = lowering.variable(field.name, field.span)?;
     Ok(lowering.program.add(variable, field.span))
 }

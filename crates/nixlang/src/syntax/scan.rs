@@ -10,7 +10,7 @@ use crate::limits::{MAX_SOURCE_NESTING, MAX_SOURCE_TOKENS};
 /// The tokenizer's look-ahead budget, in steps per source byte, on top of [`BASE_LOOK_AHEAD`]. A budget is needed because at every token in
 /// a run of path characters, the tokenizer scans ahead to the end of the run. Normal sources need about ten steps per byte.
 const LOOK_AHEAD_PER_BYTE: usize = 64;
-const FREE_LOOK_AHEAD: usize = 1 << 16;
+const BASE_LOOK_AHEAD: usize = 1 << 16;
 
 /// A token other than whitespace or a comment, with its byte range.
 #[derive(Debug, Clone, Copy)]
@@ -154,21 +154,21 @@ struct LookAhead<'a> {
     text: &'a str,
     steps_left: usize,
     plain_end: usize,
-    search_end: usize,
+    search_path_end: usize,
 }
 
 impl<'a> LookAhead<'a> {
     fn new(text: &'a str) -> Self {
-        let steps_left = text.len().saturating_mul(LOOK_AHEAD_PER_BYTE).saturating_add(FREE_LOOK_AHEAD);
-        Self { text, steps_left, plain_end: 0, search_end: 0 }
+        let steps_left = text.len().saturating_mul(LOOK_AHEAD_PER_BYTE).saturating_add(BASE_LOOK_AHEAD);
+        Self { text, steps_left, plain_end: 0, search_path_end: 0 }
     }
 
     fn charge(&mut self, offset: usize) -> bool {
         let rest = self.text.get(offset..).unwrap_or("");
-        let is_search = rest.starts_with('<');
-        let end = if is_search { &mut self.search_end } else { &mut self.plain_end };
+        let is_search_path = rest.starts_with('<');
+        let end = if is_search_path { &mut self.search_path_end } else { &mut self.plain_end };
         if *end <= offset {
-            let run = rest.bytes().take_while(|&byte| is_path_byte(byte) || (is_search && matches!(byte, b'<' | b'/')));
+            let run = rest.bytes().take_while(|&byte| is_path_byte(byte) || (is_search_path && matches!(byte, b'<' | b'/')));
             *end = offset + run.count();
         }
         match self.steps_left.checked_sub(*end - offset) {

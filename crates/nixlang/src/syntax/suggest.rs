@@ -15,7 +15,7 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
         .take(MAX_CANDIDATES)
         .filter(|candidate| candidate.len().abs_diff(name.len()) <= allowed)
         .map(|candidate| (edit_distance(name.as_bytes(), candidate.as_bytes()), candidate))
-        .filter(|&(edit_distance, _)| edit_distance <= allowed);
+        .filter(|&(distance, _)| distance <= allowed);
     matches.min().map(|(_, candidate)| candidate)
 }
 

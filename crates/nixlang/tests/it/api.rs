@@ -5,12 +5,12 @@ use std::sync::Mutex;
 use floe_nixlang::{ErrorKind, EvalError, Files, FilesError, Limits, MemoryFiles, NixPath, Request, eval_file, eval_with_args, evaluate};
 use serde_json::{Map, Value, json};
 
-fn with_files(source: &str, files: &[(&str, &str)]) -> Result<Value, EvalError> {
+fn eval_with_files(source: &str, files: &[(&str, &str)]) -> Result<Value, EvalError> {
     let files = MemoryFiles::new(files.iter().copied()).unwrap();
     eval_file("job.nix", source, &files, &Limits::default())
 }
 
-fn with_args(source: &str, args: Value) -> Result<Value, EvalError> {
+fn eval_with_json_args(source: &str, args: Value) -> Result<Value, EvalError> {
     let Value::Object(args) = args else { panic!("arguments are an object") };
     eval_with_args("job.nix", source, &MemoryFiles::default(), &Limits::default(), &args)
 }
@@ -23,7 +23,7 @@ fn imports_are_relative_to_the_file_that_imports() {
         ("b/two.nix", "import ./. + 1"),
         ("b/default.nix", "40"),
     ];
-    let value = with_files("import ./a/one.nix", &files).unwrap();
+    let value = eval_with_files("import ./a/one.nix", &files).unwrap();
     assert_eq!(value, json!({ "two": 41, "text": "hello\n" }));
 }
 
@@ -48,9 +48,9 @@ fn source_names_outside_the_directory_are_rejected() {
 fn paths_can_be_built() {
     let files = [("conf/a.txt", "A"), ("conf/b.nix", "x: x + 1")];
     let source = r#"let n = "a"; d = ./conf; in [ (builtins.readFile ./conf/${n}.txt) (builtins.readFile (d + "/a.txt")) (import (d + "/b.nix") 1) (builtins.pathExists ./conf) (builtins.pathExists ./no) (builtins.baseNameOf (dirOf ./conf/a.txt)) ]"#;
-    assert_eq!(with_files(source, &files).unwrap(), json!(["A", "A", 2, true, false, "conf"]));
+    assert_eq!(eval_with_files(source, &files).unwrap(), json!(["A", "A", 2, true, false, "conf"]));
     let escape = r#"let n = "../../x"; in builtins.readFile ./conf/${n}"#;
-    assert_eq!(with_files(escape, &files).unwrap_err().kind, ErrorKind::File);
+    assert_eq!(eval_with_files(escape, &files).unwrap_err().kind, ErrorKind::File);
 }
 
 /// Records every path that is read.
@@ -87,8 +87,8 @@ fn a_file_is_evaluated_once_and_reported() {
 #[test]
 fn import_cycle_fails_only_when_forced() {
     let files = [("a.nix", "{ x = (import ./b.nix).y; z = 1; }"), ("b.nix", "{ y = (import ./a.nix).z; }")];
-    assert_eq!(with_files("(import ./a.nix).x", &files).unwrap(), 1);
-    let error = with_files("import ./job.nix", &[("job.nix", "1")]).unwrap_err();
+    assert_eq!(eval_with_files("(import ./a.nix).x", &files).unwrap(), 1);
+    let error = eval_with_files("import ./job.nix", &[("job.nix", "1")]).unwrap_err();
     assert!(error.message.contains("import cycle: job.nix -> job.nix"), "{error}");
 }
 
@@ -120,11 +120,11 @@ fn read_errors_are_reported() {
 #[test]
 fn a_function_is_called_with_arguments() {
     let source = "{ name, count ? 1, ... }@all: { inherit name count; given = builtins.attrNames all; }";
-    let value = with_args(source, json!({ "name": "web", "extra": [1, { "a": null }] })).unwrap();
+    let value = eval_with_json_args(source, json!({ "name": "web", "extra": [1, { "a": null }] })).unwrap();
     assert_eq!(value, json!({ "name": "web", "count": 1, "given": ["extra", "name"] }));
-    assert_eq!(with_args("args: args.a ++ [ 1.5 ]", json!({ "a": [true] })).unwrap(), json!([true, 1.5]));
-    assert_eq!(with_args("{ }: 1", json!({})).unwrap(), 1);
-    assert_eq!(with_args("1", json!({})).unwrap(), 1);
+    assert_eq!(eval_with_json_args("args: args.a ++ [ 1.5 ]", json!({ "a": [true] })).unwrap(), json!([true, 1.5]));
+    assert_eq!(eval_with_json_args("{ }: 1", json!({})).unwrap(), 1);
+    assert_eq!(eval_with_json_args("1", json!({})).unwrap(), 1);
 }
 
 #[test]
@@ -134,26 +134,26 @@ fn argument_errors_name_the_argument() {
         ("{ name }: name", json!({ "name": 1, "nmae": 2 }), "the file is called with the unexpected argument 'nmae'; did you mean 'name'?"),
         ("{ a = 1; }", json!({ "b": 2 }), "the argument 'b' is given, but the file is not a function"),
     ] {
-        assert_eq!(with_args(source, args).unwrap_err().message, expected);
+        assert_eq!(eval_with_json_args(source, args).unwrap_err().message, expected);
     }
-    let error = with_files("x: x", &[]).unwrap_err();
+    let error = eval_with_files("x: x", &[]).unwrap_err();
     assert!(error.message.contains("the file is a function of 'x'"), "{error}");
 }
 
 #[test]
 fn huge_numbers_in_arguments_are_refused() {
-    let error = with_args("{ n }: n", json!({ "n": u64::MAX })).unwrap_err();
+    let error = eval_with_json_args("{ n }: n", json!({ "n": u64::MAX })).unwrap_err();
     assert!(error.message.contains("does not fit"), "{error}");
 }
 
 #[test]
 fn lib_is_passed_only_if_declared() {
-    assert_eq!(with_files("{ lib }: lib.toUpper \"a\"", &[]).unwrap(), "A");
-    assert_eq!(with_files("{ lib, ... }@all: builtins.attrNames all", &[]).unwrap(), json!(["lib"]));
-    assert_eq!(with_args("{ lib }: lib", json!({ "lib": "mine" })).unwrap(), "mine");
-    assert_eq!(with_files("{ ... }@all: all", &[]).unwrap(), json!({}));
+    assert_eq!(eval_with_files("{ lib }: lib.toUpper \"a\"", &[]).unwrap(), "A");
+    assert_eq!(eval_with_files("{ lib, ... }@all: builtins.attrNames all", &[]).unwrap(), json!(["lib"]));
+    assert_eq!(eval_with_json_args("{ lib }: lib", json!({ "lib": "mine" })).unwrap(), "mine");
+    assert_eq!(eval_with_files("{ ... }@all: all", &[]).unwrap(), json!({}));
     let files = [("part.nix", "{ lib }: lib.optional true 1")];
-    assert_eq!(with_files("{ lib }: import ./part.nix { inherit lib; }", &files).unwrap(), json!([1]));
+    assert_eq!(eval_with_files("{ lib }: import ./part.nix { inherit lib; }", &files).unwrap(), json!([1]));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn realistic_job_file_evaluates() {
         };
       }
     "#;
-    let job = with_files(source, &files).unwrap();
+    let job = eval_with_files(source, &files).unwrap();
     assert_eq!(
         job,
         json!({ "job": { "shop": {

@@ -27,7 +27,7 @@ fn errors_match_golden_file() {
     for case in golden.split_inclusive("\n===\n") {
         let (source, _) = case.split_once("\n---\n").unwrap_or_else(|| panic!("no --- in {case}"));
         let error = match eval_file("job.nix", source, &files(), &Limits::default()) {
-            Ok(value) => panic!("{source}\nis no error: {value}"),
+            Ok(value) => panic!("{source}\nshould fail but evaluated to: {value}"),
             Err(error) => error,
         };
         assert_ne!(error.kind, ErrorKind::Internal, "{source}");

@@ -3,7 +3,7 @@
 use floe_nixlang::{Limits, MemoryFiles, eval_file};
 use serde_json::{Value, json};
 
-const CHECK: &str = include_str!("../../../../nix/lib/inventory.nix");
+const VALIDATOR: &str = include_str!("../../../../nix/lib/inventory.nix");
 const SHIPPED: [(&str, &str, usize); 3] = [
     ("single", include_str!("../../../../hosts/single.nix"), 1),
     ("trio", include_str!("../../../../hosts/trio.nix"), 3),
@@ -12,7 +12,7 @@ const SHIPPED: [(&str, &str, usize); 3] = [
 
 /// Validates an inventory with `nix/lib/inventory.nix`.
 fn validate(inventory: &str) -> Value {
-    let files = MemoryFiles::new([("inventory.nix", CHECK), ("hosts.nix", inventory)]).unwrap();
+    let files = MemoryFiles::new([("inventory.nix", VALIDATOR), ("hosts.nix", inventory)]).unwrap();
     eval_file("check.nix", "import ./inventory.nix (import ./hosts.nix)", &files, &Limits::default()).unwrap_or_else(|e| panic!("{e}"))
 }
 

@@ -203,29 +203,29 @@ fn eval_to_error(name: &str, source: &str) -> EvalError {
 }
 
 #[test]
-fn hostile_sources_are_refused_by_the_parser() {
-    let half = 99_000;
+fn parser_rejects_pathological_sources() {
+    let half_token_limit = 99_000;
     for (name, source) in [
         ("parentheses", "(".repeat(100_000)),
         ("lists", "[".repeat(100_000)),
         ("sets", "{a=".repeat(60_000)),
         ("interpolations", "\"${".repeat(60_000)),
-        ("minuses", format!("{}1", "- ".repeat(half))),
-        ("nots", format!("{}true", "! ".repeat(half))),
-        ("concatenations", format!("{}[]", "[]++".repeat(half / 2))),
-        ("updates", format!("{}{{}}", "{}//".repeat(half / 2))),
-        ("implications", format!("{}a", "a->".repeat(half))),
-        ("sums", format!("{}1", "1+ ".repeat(half))),
-        ("applications", "a ".repeat(half)),
-        ("selections", format!("[{}]", "a.a or ".repeat(half / 2))),
-        ("has", format!("a{}", " ? a".repeat(half / 2))),
-        ("lambdas", format!("{}1", "a: ".repeat(half))),
-        ("patterns", format!("{}1", "{}: ".repeat(half / 2))),
-        ("lets", format!("{}1", "let a=1; in ".repeat(half / 6))),
-        ("withs", format!("{}1", "with a; ".repeat(half / 3))),
-        ("asserts", format!("{}1", "assert a; ".repeat(half / 3))),
-        ("ifs", format!("{}1", "if a then a else ".repeat(half / 5))),
-        ("conditions", "if ".repeat(half)),
+        ("minuses", format!("{}1", "- ".repeat(half_token_limit))),
+        ("nots", format!("{}true", "! ".repeat(half_token_limit))),
+        ("concatenations", format!("{}[]", "[]++".repeat(half_token_limit / 2))),
+        ("updates", format!("{}{{}}", "{}//".repeat(half_token_limit / 2))),
+        ("implications", format!("{}a", "a->".repeat(half_token_limit))),
+        ("sums", format!("{}1", "1+ ".repeat(half_token_limit))),
+        ("applications", "a ".repeat(half_token_limit)),
+        ("selections", format!("[{}]", "a.a or ".repeat(half_token_limit / 2))),
+        ("has", format!("a{}", " ? a".repeat(half_token_limit / 2))),
+        ("lambdas", format!("{}1", "a: ".repeat(half_token_limit))),
+        ("patterns", format!("{}1", "{}: ".repeat(half_token_limit / 2))),
+        ("lets", format!("{}1", "let a=1; in ".repeat(half_token_limit / 6))),
+        ("withs", format!("{}1", "with a; ".repeat(half_token_limit / 3))),
+        ("asserts", format!("{}1", "assert a; ".repeat(half_token_limit / 3))),
+        ("ifs", format!("{}1", "if a then a else ".repeat(half_token_limit / 5))),
+        ("conditions", "if ".repeat(half_token_limit)),
         ("defaults", "{a?".repeat(60_000)),
         ("inherits", "{inherit(".repeat(40_000)),
         ("keys", "{${".repeat(60_000)),

@@ -99,7 +99,7 @@ const TOKENS: [&str; 63] = [
     "|>",
 ];
 
-fn token_soup() -> impl Strategy<Value = String> {
+fn random_tokens() -> impl Strategy<Value = String> {
     prop::collection::vec(prop::sample::select(TOKENS.to_vec()), 0..40).prop_map(|tokens| tokens.join(" "))
 }
 
@@ -189,7 +189,7 @@ proptest! {
     }
 
     #[test]
-    fn random_tokens_never_crash(text in token_soup()) {
+    fn random_tokens_never_crash(text in random_tokens()) {
         assert_no_crash(&text);
     }
 

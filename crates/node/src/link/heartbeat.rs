@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The heartbeat timeout, after which the next server is tried. Short enough that timing out on two servers still fits within the lease and
 /// its grace period.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum backoff after a failed heartbeat. A new leader waits only seconds for each node.
-const MAX_LEASE_RETRY: Duration = Duration::from_secs(1);
+const MAX_HEARTBEAT_RETRY: Duration = Duration::from_secs(1);
 /// After the first failure with each server, only one in this many consecutive failed heartbeats is logged.
 const LOG_EVERY_NTH: usize = 15;
 /// How long a stopping agent tries to announce its restart.
@@ -40,7 +40,7 @@ impl Link {
             // Use a longer timeout once every server has failed: the network or the leader's disk may just be slow.
             let timeout = match servers {
                 0 | 1 => RESPONSE_TIMEOUT,
-                _ if failures < servers => LEASE_TIMEOUT,
+                _ if failures < servers => HEARTBEAT_TIMEOUT,
                 _ => RESPONSE_TIMEOUT / 2,
             };
             let lease: Result<Lease, LinkError> = if is_registered {
@@ -75,7 +75,7 @@ impl Link {
                         tracing::warn!(%error, "failed to contact the servers");
                     }
                     failures += 1;
-                    next_backoff(&mut retry).min(MAX_LEASE_RETRY)
+                    next_backoff(&mut retry).min(MAX_HEARTBEAT_RETRY)
                 }
             };
             let changed = async {
@@ -97,7 +97,7 @@ impl Link {
         let body = Heartbeat { node_id: self.node_id.clone() };
         let deadline = tokio::time::Instant::now() + ANNOUNCE_TIMEOUT;
         for untried in (0..self.servers.all().len()).rev() {
-            let timeout = deadline.saturating_duration_since(tokio::time::Instant::now()).min(LEASE_TIMEOUT);
+            let timeout = deadline.saturating_duration_since(tokio::time::Instant::now()).min(HEARTBEAT_TIMEOUT);
             let Err(error) = self.post_with_timeout("announce the restart", rpc::RESTARTING, &body, timeout).await else { return };
             if untried == 0 || tokio::time::Instant::now() >= deadline {
                 tracing::warn!(%error, "no restart grace: this node's allocations may be replaced while the agent is stopped");

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 /// The secret 00 01 02 .. 1f in the original text format.
 const GOLDEN: &str = "floe-bootstrap-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh-17enU";
 
-fn id() -> AgentId {
+fn new_agent_id() -> AgentId {
     Keypair::generate().id()
 }
 
@@ -45,7 +45,7 @@ fn invalid_secret_is_rejected_without_being_quoted() {
 
 #[test]
 fn messages_decrypt_only_with_the_secret() {
-    let (secret, sender, responder) = (BootstrapSecret::generate(), id(), id());
+    let (secret, sender, responder) = (BootstrapSecret::generate(), new_agent_id(), new_agent_id());
     let request = secret.encrypt_request(sender, b"who are you?");
     assert_eq!(secret.decrypt_request(&request).unwrap(), b"who are you?");
     let response = secret.encrypt_response(responder, &request, b"one of yours");
@@ -57,7 +57,7 @@ fn messages_decrypt_only_with_the_secret() {
 
 #[test]
 fn response_is_bound_to_its_request() {
-    let (secret, sender, responder) = (BootstrapSecret::generate(), id(), id());
+    let (secret, sender, responder) = (BootstrapSecret::generate(), new_agent_id(), new_agent_id());
     let request = secret.encrypt_request(sender, b"?");
     let response = secret.encrypt_response(responder, &request, b"!");
     let assert_rejected =
@@ -76,7 +76,7 @@ fn response_is_bound_to_its_request() {
 
 #[test]
 fn size_is_checked_before_decryption() {
-    let (secret, sender) = (BootstrapSecret::generate(), id());
+    let (secret, sender) = (BootstrapSecret::generate(), new_agent_id());
     let longest = secret.encrypt_request(sender, &[0; MAX_CIPHERTEXT_BYTES - 16]);
     assert!(secret.decrypt_request(&longest).is_ok());
     assert_eq!(secret.decrypt_request(&secret.encrypt_request(sender, &[0; MAX_CIPHERTEXT_BYTES - 15])), Err(DecryptError::TooLarge));
@@ -84,13 +84,13 @@ fn size_is_checked_before_decryption() {
 
 #[test]
 fn initial_server_has_one_token_per_cluster() {
-    let (secret, server) = (BootstrapSecret::generate(), id());
+    let (secret, server) = (BootstrapSecret::generate(), new_agent_id());
     let cluster = Fingerprint([7; 32]);
     let token = secret.join_token(cluster, server);
     assert_eq!(token, secret.join_token(cluster, server));
     assert_eq!(token.fingerprint(), cluster);
     let others = [
-        secret.join_token(cluster, id()),
+        secret.join_token(cluster, new_agent_id()),
         secret.join_token(Fingerprint([8; 32]), server),
         BootstrapSecret::generate().join_token(cluster, server),
     ];
@@ -101,7 +101,7 @@ proptest! {
     #[test]
     fn tampering_is_detected(at in 0usize..64, bit in 0u8..8) {
         let secret = BootstrapSecret::generate();
-        let mut request = secret.encrypt_request(id(), b"the question is sixteen or more bytes long, so that each has its place");
+        let mut request = secret.encrypt_request(new_agent_id(), b"the question is sixteen or more bytes long, so that each has its place");
         let mut bytes = request.salt.iter_mut().chain(request.ciphertext.iter_mut());
         *bytes.nth(at).unwrap() ^= 1 << bit;
         prop_assert_eq!(secret.decrypt_request(&request), Err(DecryptError::WrongSecret));

@@ -65,10 +65,10 @@ fn expired_ca_neither_issues_nor_verifies() {
     for now in [before(DAY), after(DAY)] {
         assert!(matches!(ca.issue(&request, Role::Client, now, DAY), Err(CaError::NotValidNow { .. })));
     }
-    let outliving = forge(&ca, &key, |_| ());
+    let outlives_ca = forge(&ca, &key, |_| ());
     let late = after(Nanos::from_hours(2));
-    assert!(trust(&[&ca]).verify(std::slice::from_ref(&outliving), NOW).is_ok());
-    assert!(matches!(trust(&[&ca]).verify(&[outliving], late), Err(PeerError::CaNotValidNow { .. })));
+    assert!(trust(&[&ca]).verify(std::slice::from_ref(&outlives_ca), NOW).is_ok());
+    assert!(matches!(trust(&[&ca]).verify(&[outlives_ca], late), Err(PeerError::CaNotValidNow { .. })));
 }
 
 #[test]
@@ -279,9 +279,9 @@ fn both_cas_are_trusted_during_rotation() {
     let by_new = [certify(&new, &Keypair::generate(), "two", Role::Server)];
     let both = trust(&[&old, &new]);
     assert!(both.verify(&by_old, NOW).is_ok() && both.verify(&by_new, NOW).is_ok());
-    let after = trust(&[&new]);
-    assert!(after.verify(&by_new, NOW).is_ok());
-    assert!(matches!(after.verify(&by_old, NOW), Err(PeerError::UnknownCa { .. })));
+    let new_only = trust(&[&new]);
+    assert!(new_only.verify(&by_new, NOW).is_ok());
+    assert!(matches!(new_only.verify(&by_old, NOW), Err(PeerError::UnknownCa { .. })));
 }
 
 #[test]

@@ -22,9 +22,9 @@ type ServerEnd = io::Result<server::TlsStream<DuplexStream>>;
 /// the alert then.
 async fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (ClientEnd, ServerEnd) {
     let (client_end, server_end) = tokio::io::duplex(64 << 10);
-    let both =
+    let handshakes =
         async { tokio::join!(TlsConnector::from(client).connect(server_name(), client_end), TlsAcceptor::from(server).accept(server_end)) };
-    let (mut client, server) = tokio::time::timeout(Duration::from_secs(20), both).await.unwrap();
+    let (mut client, server) = tokio::time::timeout(Duration::from_secs(20), handshakes).await.unwrap();
     if let (Ok(stream), Err(_)) = (&mut client, &server) {
         client = Err(stream.read_u8().await.unwrap_err());
     }
@@ -41,7 +41,7 @@ async fn connect(
 }
 
 /// The verification error of the end that rejected the handshake.
-fn reason<T>(end: io::Result<T>) -> PeerError {
+fn peer_error<T>(end: io::Result<T>) -> PeerError {
     let error = end.err().unwrap();
     PeerError::find_in(&error).unwrap_or_else(|| unreachable!("{error}")).clone()
 }
@@ -125,10 +125,10 @@ async fn untrusted_ca_is_rejected_by_either_end() {
     let ours = agent(&ca, "server-1", Role::Server);
     let unknown = PeerError::UnknownCa { name: "strange".parse().unwrap() };
     let (client_end, server_end) = handshake(ours.client_config(), outsider.server_config()).await;
-    assert_eq!(reason(client_end), unknown);
+    assert_eq!(peer_error(client_end), unknown);
     assert!(received_alert(server_end));
     let (client_end, server_end) = handshake(outsider.client_config(), ours.server_config()).await;
-    assert_eq!(reason(server_end), unknown);
+    assert_eq!(peer_error(server_end), unknown);
     assert!(received_alert(client_end));
 }
 
@@ -137,7 +137,7 @@ async fn wrong_cluster_error_names_both_clusters() {
     let (ca, other) = (new_cluster(), new_cluster());
     let (ours, theirs) = (agent(&ca, "server-1", Role::Server), agent(&other, "server-1", Role::Server));
     let (client_end, _) = handshake(ours.client_config(), theirs.server_config()).await;
-    assert_eq!(reason(client_end), PeerError::WrongCluster { theirs: other.cluster(), ours: ca.cluster() });
+    assert_eq!(peer_error(client_end), PeerError::WrongCluster { theirs: other.cluster(), ours: ca.cluster() });
 }
 
 #[tokio::test]
@@ -151,10 +151,10 @@ async fn expiry_is_checked_against_each_ends_clock() {
     let expired = |name: &str| PeerError::Expired { name: name.parse().unwrap(), not_after: after(DAY), now: late };
     drop(connect(client_config.clone(), server_config.clone()).await);
     client_clock.set(late);
-    assert_eq!(reason(handshake(client_config.clone(), server_config.clone()).await.0), expired("server-1"));
+    assert_eq!(peer_error(handshake(client_config.clone(), server_config.clone()).await.0), expired("server-1"));
     client_clock.set(after(Nanos::ZERO));
     server_clock.set(late);
-    assert_eq!(reason(handshake(client_config.clone(), server_config.clone()).await.1), expired("client-1"));
+    assert_eq!(peer_error(handshake(client_config.clone(), server_config.clone()).await.1), expired("client-1"));
     server_clock.set(after(DAY));
     drop(connect(client_config, server_config).await);
 }
@@ -165,7 +165,7 @@ async fn not_yet_valid_certificate_is_rejected() {
     let clock = TestClock::new();
     let (server, client) = (agent(&ca, "server-1", Role::Server), agent_with_clock(&ca, "client-1", Role::Client, &clock));
     clock.set(before(DAY));
-    assert!(matches!(reason(handshake(client.client_config(), server.server_config()).await.0), PeerError::NotYetValid { .. }));
+    assert!(matches!(peer_error(handshake(client.client_config(), server.server_config()).await.0), PeerError::NotYetValid { .. }));
 }
 
 #[tokio::test]
@@ -173,9 +173,9 @@ async fn client_cannot_impersonate_server() {
     let ca = new_cluster();
     let (fake_server, client) = (agent(&ca, "client-1", Role::Client), agent(&ca, "client-2", Role::Client));
     let wrong = PeerError::WrongRole { name: "client-1".parse().unwrap(), actual: Role::Client, expected: Role::Server };
-    assert_eq!(reason(handshake(client.client_config(), fake_server.server_config()).await.0), wrong);
+    assert_eq!(peer_error(handshake(client.client_config(), fake_server.server_config()).await.0), wrong);
     let joining = pinned_client_config(ca.fingerprint(), &TestClock::new().clock());
-    assert_eq!(reason(handshake(joining, fake_server.server_config()).await.0), wrong);
+    assert_eq!(peer_error(handshake(joining, fake_server.server_config()).await.0), wrong);
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn agent_config_accepts_only_that_agent() {
     connect(server.agent_config(node.me().id), node.server_config()).await;
     let other = agent(&ca, "node-2", Role::Client);
     let wrong = PeerError::WrongAgent { name: "node-2".parse().unwrap(), actual: other.me().id, expected: node.me().id };
-    assert_eq!(reason(handshake(server.agent_config(node.me().id), other.server_config()).await.0), wrong);
+    assert_eq!(peer_error(handshake(server.agent_config(node.me().id), other.server_config()).await.0), wrong);
 }
 
 #[tokio::test]
@@ -223,15 +223,15 @@ async fn ca_rotation_keeps_agents_connected() {
         }
     }
     let key = Keypair::generate();
-    let late =
+    let stale_certificate_agent =
         Credentials::new(key.clone(), certify(&old, &key, "late", Role::Client), trust(&[&old, &new]), TestClock::new().clock()).unwrap();
     assert_eq!(
-        reason(handshake(late.client_config(), server_config.clone()).await.1),
+        peer_error(handshake(stale_certificate_agent.client_config(), server_config.clone()).await.1),
         PeerError::UnknownCa { name: "late".parse().unwrap() }
     );
-    let unaware = agent(&old, "unaware", Role::Client);
+    let stale_trust_agent = agent(&old, "unaware", Role::Client);
     assert_eq!(
-        reason(handshake(unaware.client_config(), server_config).await.0),
+        peer_error(handshake(stale_trust_agent.client_config(), server_config).await.0),
         PeerError::UnknownCa { name: "server-1".parse().unwrap() }
     );
 }
@@ -285,7 +285,7 @@ async fn joining_agent_rejects_other_ca() {
     let (ca, other) = (new_cluster(), new_cluster());
     let server = agent(&other, "server-1", Role::Server);
     let (client_end, _) = handshake(pinned_client_config(ca.fingerprint(), &TestClock::new().clock()), server.server_config()).await;
-    assert_eq!(reason(client_end), PeerError::WrongCa { pinned: ca.fingerprint(), presented: other.fingerprint() });
+    assert_eq!(peer_error(client_end), PeerError::WrongCa { pinned: ca.fingerprint(), presented: other.fingerprint() });
 }
 
 #[tokio::test]
@@ -295,7 +295,7 @@ async fn joining_agent_rejects_impostor_presenting_pinned_ca() {
     let key = Keypair::generate();
     let server = custom_server(vec![certify(&impostor, &key, "one", Role::Server), ca.certificate().clone()], &key);
     let (client_end, _) = handshake(pinned_client_config(ca.fingerprint(), &TestClock::new().clock()), server).await;
-    assert_eq!(reason(client_end), PeerError::UnknownCa { name: "one".parse().unwrap() });
+    assert_eq!(peer_error(client_end), PeerError::UnknownCa { name: "one".parse().unwrap() });
 }
 
 #[tokio::test]
@@ -406,27 +406,27 @@ async fn unpinned_client_accepts_any_server_holding_its_key() {
 async fn clock_lag_is_detected_from_trusted_certificates() {
     let ca = new_cluster();
     let clock = TestClock::new();
-    let (late, other) = (agent_with_clock(&ca, "late", Role::Server, &clock), agent(&ca, "other", Role::Server));
-    connect(late.client_config(), other.server_config()).await;
-    assert_eq!(late.clock_lag(), None);
+    let (lagging, other) = (agent_with_clock(&ca, "late", Role::Server, &clock), agent(&ca, "other", Role::Server));
+    connect(lagging.client_config(), other.server_config()).await;
+    assert_eq!(lagging.clock_lag(), None);
     clock.set(before(Nanos::from_mins(6)));
     // A certificate from an untrusted CA is no evidence about clocks.
     let outsider = agent(&new_ca(ca.cluster()), "stranger", Role::Server);
-    let (rejected, _) = handshake(late.client_config(), outsider.server_config()).await;
-    assert!(matches!(reason(rejected), PeerError::NotYetValid { .. }));
-    assert_eq!(late.clock_lag(), None);
+    let (rejected, _) = handshake(lagging.client_config(), outsider.server_config()).await;
+    assert!(matches!(peer_error(rejected), PeerError::NotYetValid { .. }));
+    assert_eq!(lagging.clock_lag(), None);
     for round in 0..2 {
         let (client_config, server_config) = match round {
-            0 => (other.client_config(), late.server_config()),
-            _ => (late.client_config(), other.server_config()),
+            0 => (other.client_config(), lagging.server_config()),
+            _ => (lagging.client_config(), other.server_config()),
         };
         assert!(handshake(client_config, server_config).await.1.is_err());
-        let lag = late.clock_lag().unwrap();
+        let lag = lagging.clock_lag().unwrap();
         assert_eq!((lag.name.as_str(), lag.offset()), ("other", Nanos::from_mins(6)));
         assert_eq!(other.clock_lag(), None, "the rejected end gets only an alert");
-        assert_eq!(late.clock_lag_to_log().is_some(), round == 0, "once a minute");
+        assert_eq!(lagging.clock_lag_to_log().is_some(), round == 0, "once a minute");
     }
     clock.set(after(Nanos::from_mins(1)));
-    assert_eq!(late.clock_lag(), None, "the clock was set");
-    connect(other.client_config(), late.server_config()).await;
+    assert_eq!(lagging.clock_lag(), None, "the clock was set");
+    connect(other.client_config(), lagging.server_config()).await;
 }

@@ -1,6 +1,6 @@
 //! Authentication of callers and servers, with real sockets and handshakes.
 
-use crate::support::{Host, TIMEOUT, agent, agent_trusting, call, clock, lagging_agent, new_ca, new_cluster, text, wait_for};
+use crate::support::{Host, TIMEOUT, agent, agent_trusting, call, clock, get_text, lagging_agent, new_ca, new_cluster, wait_for};
 use floe_model::Nanos;
 use floe_pki::{Role, pinned_client_config};
 use floe_rpc::{Channels, Security};
@@ -11,7 +11,7 @@ async fn member_is_identified_by_certificate() {
     let host = Host::start(Security::Tls(agent(&cluster, Role::Server)));
     for role in [Role::Server, Role::Client] {
         let caller = agent(&cluster, role);
-        let body = text(&Channels::new(Security::Tls(caller.clone())), &host, "/who").await;
+        let body = get_text(&Channels::new(Security::Tls(caller.clone())), &host, "/who").await;
         assert_eq!(body, format!("{role} {}", caller.me().id));
     }
 }
@@ -21,13 +21,13 @@ async fn caller_without_certificate_is_anonymous() {
     let cluster = new_cluster();
     let host = Host::start(Security::Tls(agent(&cluster, Role::Server)));
     let joining = Channels::with_config(pinned_client_config(cluster.fingerprint(), &clock()));
-    assert_eq!(text(&joining, &host, "/who").await, "stranger");
+    assert_eq!(get_text(&joining, &host, "/who").await, "stranger");
 }
 
 #[tokio::test]
 async fn plaintext_callers_are_trusted() {
     let host = Host::start(Security::Plain);
-    assert_eq!(text(&Channels::new(Security::Plain), &host, "/who").await, "trusted");
+    assert_eq!(get_text(&Channels::new(Security::Plain), &host, "/who").await, "trusted");
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn invalid_certificate_is_rejected_rather_than_anonymous() {
     // The intruder trusts both CAs, so only the host rejects the handshake.
     let intruder = agent_trusting(&impostor, &[&cluster, &impostor], Role::Server);
     assert!(call(&Channels::new(Security::Tls(intruder)), &host.address, "/who", TIMEOUT).await.is_err());
-    wait_for("the refusal", || host.failed_handshakes() > 0).await;
+    wait_for("the handshake failure", || host.failed_handshakes() > 0).await;
     assert_eq!(host.requests(), 0);
 }
 
@@ -79,15 +79,15 @@ async fn tls_and_plaintext_do_not_interoperate() {
 #[tokio::test]
 async fn clock_lag_is_detected_on_outgoing_and_incoming_calls() {
     let cluster = new_cluster();
-    let late = || Security::Tls(lagging_agent(&cluster, Nanos::from_mins(30), Role::Server));
+    let lagging = || Security::Tls(lagging_agent(&cluster, Nanos::from_mins(30), Role::Server));
     let on_time = Security::Tls(agent(&cluster, Role::Server));
-    let (channels, late_security) = (Channels::new(late()), late());
+    let (channels, lagging_security) = (Channels::new(lagging()), lagging());
     let host = Host::start(on_time.clone());
     assert!(call(&channels, &host.address, "/who", TIMEOUT).await.is_err());
     assert_eq!(channels.clock_lag().unwrap().offset(), Nanos::from_mins(30));
-    let late_host = Host::start(late_security.clone());
-    assert!(call(&Channels::new(on_time.clone()), &late_host.address, "/who", TIMEOUT).await.is_err());
-    wait_for("the refusal", || late_host.failed_handshakes() > 0).await;
-    assert_eq!(late_security.clock_lag().unwrap().offset(), Nanos::from_mins(30));
+    let lagging_host = Host::start(lagging_security.clone());
+    assert!(call(&Channels::new(on_time.clone()), &lagging_host.address, "/who", TIMEOUT).await.is_err());
+    wait_for("the handshake failure", || lagging_host.failed_handshakes() > 0).await;
+    assert_eq!(lagging_security.clock_lag().unwrap().offset(), Nanos::from_mins(30));
     assert_eq!(on_time.clock_lag(), None);
 }

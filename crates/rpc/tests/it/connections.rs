@@ -1,6 +1,6 @@
 //! Connection sharing, failure and reconnection.
 
-use crate::support::{Host, TIMEOUT, agent, call, ms, new_cluster, text, wait_for};
+use crate::support::{Host, TIMEOUT, agent, call, get_text, ms, new_cluster, wait_for};
 use floe_pki::Role;
 use floe_rpc::{CallError, Channels, Security};
 use futures::future::join_all;
@@ -15,8 +15,8 @@ async fn calls_share_one_connection_to_an_address() {
     let cluster = new_cluster();
     let host = Host::start(Security::Tls(agent(&cluster, Role::Server)));
     let channels = Channels::new(Security::Tls(agent(&cluster, Role::Server)));
-    join_all((0..100).map(|_| text(&channels, &host, "/who"))).await;
-    text(&channels.clone(), &host, "/who").await;
+    join_all((0..100).map(|_| get_text(&channels, &host, "/who"))).await;
+    get_text(&channels.clone(), &host, "/who").await;
     assert_eq!((host.connections(), host.requests()), (1, 101));
 }
 
@@ -25,7 +25,7 @@ async fn timed_out_call_keeps_connection_open() {
     let host = Host::start(PLAIN);
     let channels = Channels::new(PLAIN);
     call(&channels, &host.address, "/never", ms(50)).await.unwrap_err();
-    text(&channels, &host, "/who").await;
+    get_text(&channels, &host, "/who").await;
     assert_eq!(host.connections(), 1);
 }
 
@@ -35,11 +35,11 @@ async fn reconnects_after_server_restart() {
     let (server, caller) = (Security::Tls(agent(&cluster, Role::Server)), Security::Tls(agent(&cluster, Role::Server)));
     let channels = Channels::new(caller);
     let first = Host::start(server.clone());
-    text(&channels, &first, "/who").await;
+    get_text(&channels, &first, "/who").await;
     let second = Host::start_at(server, &first.kill());
     // Let the client notice that the old connection closed.
     tokio::time::sleep(ms(50)).await;
-    text(&channels, &second, "/who").await;
+    get_text(&channels, &second, "/who").await;
     assert_eq!((second.connections(), second.requests()), (1, 1));
 }
 
@@ -55,9 +55,9 @@ async fn restart(host: Host) -> Host {
 async fn unsent_request_is_retried_on_new_connection() {
     let channels = Channels::new(PLAIN);
     let first = Host::start(PLAIN);
-    text(&channels, &first, "/who").await;
+    get_text(&channels, &first, "/who").await;
     let second = restart(first).await;
-    text(&channels, &second, "/who").await;
+    get_text(&channels, &second, "/who").await;
     assert_eq!((second.connections(), second.requests()), (1, 1));
 }
 
@@ -65,9 +65,9 @@ async fn unsent_request_is_retried_on_new_connection() {
 async fn calls_that_lose_their_connection_together_share_the_next_one() {
     let channels = Channels::new(PLAIN);
     let first = Host::start(PLAIN);
-    text(&channels, &first, "/who").await;
+    get_text(&channels, &first, "/who").await;
     let second = restart(first).await;
-    join_all((0..20).map(|_| text(&channels, &second, "/who"))).await;
+    join_all((0..20).map(|_| get_text(&channels, &second, "/who"))).await;
     assert_eq!((second.connections(), second.requests()), (1, 20));
 }
 
@@ -75,7 +75,7 @@ async fn calls_that_lose_their_connection_together_share_the_next_one() {
 async fn reconnects_at_most_once_per_call() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (accepted, mut hung_up) = tokio::sync::watch::channel(0);
+    let (accepted, mut connection_count) = tokio::sync::watch::channel(0);
     let host = tokio::spawn(async move {
         while listener.accept().await.is_ok() {
             accepted.send_modify(|count| *count += 1);
@@ -83,7 +83,7 @@ async fn reconnects_at_most_once_per_call() {
     });
     let error = call(&Channels::new(PLAIN), &address, "/who", TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CallError::Broken { .. }), "{error:?}");
-    let seen = *hung_up.borrow_and_update();
+    let seen = *connection_count.borrow_and_update();
     assert!((1..=2).contains(&seen), "{seen} connections");
     host.abort();
 }
@@ -139,6 +139,6 @@ async fn connection_attempt_outlives_timed_out_call() {
     let error = call(&channels, &address, "/who", ms(50)).await.unwrap_err();
     assert!(matches!(&error, CallError::Timeout { .. }) && error.is_certainly_unsent(), "{error:?}");
     let host = Host::start_on(Security::Tls(agent(&cluster, Role::Server)), listener);
-    text(&channels, &host, "/who").await;
+    get_text(&channels, &host, "/who").await;
     assert_eq!((host.connections(), host.requests()), (1, 1));
 }

@@ -9,7 +9,7 @@ use tokio::{
     time::Instant,
 };
 
-const LONG: Duration = Duration::from_secs(3600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A port where the kernel accepts connections, but nothing ever responds.
 fn silent_listener() -> (std::net::TcpListener, String) {
@@ -22,7 +22,7 @@ fn silent_listener() -> (std::net::TcpListener, String) {
 async fn connect_to_silent_server_times_out_after_five_seconds() {
     let ((_silent, address), started) = (silent_listener(), Instant::now());
     let channels = Channels::new(Security::Tls(agent(&new_cluster(), Role::Server)));
-    let error = call(&channels, &address, "/who", LONG).await.unwrap_err();
+    let error = call(&channels, &address, "/who", LONG_TIMEOUT).await.unwrap_err();
     assert_eq!(started.elapsed().as_secs(), 5);
     assert!(matches!(&error, CallError::Connect { .. }) && error.is_certainly_unsent(), "{error:?}");
     assert_eq!(error.to_string(), format!("connect to {address}: not connected in 5s"));
@@ -32,19 +32,19 @@ async fn connect_to_silent_server_times_out_after_five_seconds() {
 async fn calls_waiting_for_one_connection_time_out_together() {
     let ((_silent, address), started) = (silent_listener(), Instant::now());
     let channels = Channels::new(Security::Tls(agent(&new_cluster(), Role::Server)));
-    let all = [(); 3].map(|()| call(&channels, &address, "/who", LONG));
+    let all = [(); 3].map(|()| call(&channels, &address, "/who", LONG_TIMEOUT));
     for result in futures::future::join_all(all).await {
         assert_eq!(result.unwrap_err().to_string(), format!("connect to {address}: not connected in 5s"));
     }
     assert_eq!(started.elapsed().as_secs(), 5);
-    call(&channels, &address, "/who", LONG).await.unwrap_err();
+    call(&channels, &address, "/who", LONG_TIMEOUT).await.unwrap_err();
     assert_eq!(started.elapsed().as_secs(), 10, "a later call makes a new attempt");
 }
 
 #[tokio::test(start_paused = true)]
 async fn keepalive_closes_silent_connection() {
     let ((_silent, address), started) = (silent_listener(), Instant::now());
-    let error = call(&Channels::new(Security::Plain), &address, "/who", LONG).await.unwrap_err();
+    let error = call(&Channels::new(Security::Plain), &address, "/who", LONG_TIMEOUT).await.unwrap_err();
     assert!(started.elapsed() <= 2 * PING_TIMEOUT, "{:?}", started.elapsed());
     assert!(matches!(&error, CallError::Broken { .. }) && !error.is_certainly_unsent(), "{error:?}");
 }

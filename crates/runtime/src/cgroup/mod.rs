@@ -29,9 +29,9 @@ use crate::spec::Resources;
 /// How long cleanup waits for killed processes to disappear. A process in an uninterruptible system call cannot be killed.
 pub(crate) const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a killed process may take to exit after it has left its cgroup's process list.
-const DYING_TIMEOUT: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval while a cgroup empties: v1 has no event for the exit of the last process.
-const KILL_POLL: Duration = Duration::from_millis(2);
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Pidfds of a cgroup's processes. Cgroup v2 stops listing a process once it starts to exit, so waiting for one requires a pidfd opened
 /// earlier.
@@ -133,11 +133,11 @@ impl Cgroup {
                 _ => {}
             }
         }
-        self.protecting_parent().map_or(Ok(()), |parent| protection::update(&parent))
+        self.memory_low_parent().map_or(Ok(()), |parent| protection::update(&parent))
     }
 
     /// The parent's directory, if this cgroup sets `memory.low` (v2 only), so that the parent's `memory.low` must be updated as well.
-    fn protecting_parent(&self) -> Option<PathBuf> {
+    fn memory_low_parent(&self) -> Option<PathBuf> {
         let Layout::V2 { root } = self.layout else { return None };
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty())?;
         (protection::protected_bytes(&root.join(&self.path)) > 0).then(|| root.join(parent))
@@ -157,7 +157,7 @@ impl Cgroup {
     }
 
     /// In the v1 hierarchies where this cgroup was not created, such as `devices`, moves a process into the parent cgroup.
-    pub(crate) fn join_parent_elsewhere(&self, pid: u32) -> Result<(), SystemError> {
+    pub(crate) fn join_parent_in_other_hierarchies(&self, pid: u32) -> Result<(), SystemError> {
         let (Layout::V1 { .. }, Some(parent)) = (self.layout, self.path.parent()) else { return Ok(()) };
         let created = self.tracked_v1_dirs();
         let others = self.layout.roots().into_iter().filter(|root| !created.contains(&root.join(&self.path))).map(|root| root.join(parent));
@@ -257,11 +257,11 @@ impl Cgroup {
                     io::Error::from(io::ErrorKind::TimedOut),
                 ));
             }
-            std::thread::sleep(KILL_POLL);
+            std::thread::sleep(KILL_POLL_INTERVAL);
         }
         // Wait on the pidfds as well: cgroup v2 stops listing a process when it starts to exit, shortly before its memory and files are
         // released.
-        let deadline = Instant::now() + DYING_TIMEOUT;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         for pidfd in tracked.0.values() {
             process::wait_for_exit(pidfd.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
         }
@@ -275,14 +275,14 @@ impl Cgroup {
     /// If it still contains processes.
     pub fn remove(&self) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
-        let parent = self.protecting_parent();
+        let parent = self.memory_low_parent();
         for dir in self.dirs() {
             // The kernel briefly returns EBUSY after the last process has exited.
             while let Err(error) = remove_tree(&dir) {
                 if error.raw_os_error() != Some(libc::EBUSY) || Instant::now() >= deadline {
                     return Err(SystemError::new(format!("remove cgroup {}", dir.display()), error));
                 }
-                std::thread::sleep(KILL_POLL);
+                std::thread::sleep(KILL_POLL_INTERVAL);
             }
         }
         // Lower the parent's `memory.low`. Errors are ignored: the next update corrects a value that is too high.

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | the agent | [`ExternalDriver::fingerprint`] | every ten seconds |
 //! | a task's shim (`shim::external`) | start, wait, signal, remove | over the task's lifetime |
-//! | cleanup after a shim that exited without removing its task | remove | while [`RECORD`] exists |
+//! | cleanup after a shim that exited without removing its task | remove | while [`RECORD_FILE`] exists |
 //!
 //! A driver is as powerful as root, so the listening process must run as root.
 
@@ -33,7 +33,7 @@ use crate::volumes::Volume;
 use http::{HttpError, HttpResponse, PendingRequest};
 
 /// Written by the shim before it first sends a task to a driver, and deleted once the driver has removed the task.
-pub(crate) const RECORD: &str = "driver.json";
+pub(crate) const RECORD_FILE: &str = "driver.json";
 /// Timeout for requests that involve little work.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for starting a task. The agent allows one minute for the entire start.
@@ -331,7 +331,7 @@ fn error_message(body: &[u8]) -> Option<String> {
 /// Retries driver-side removal for tasks below `root` (one shim directory each) whose shims have exited. Records of unconfirmed removals
 /// are kept.
 pub fn clean_up_external_tasks(root: &Path) {
-    for dir in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|dir| dir.join(RECORD).exists()) {
+    for dir in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|dir| dir.join(RECORD_FILE).exists()) {
         let has_exited = TaskHandle::load(&dir).ok().flatten().is_some_and(|handle| !handle.shim.is_running());
         if let Some(error) = has_exited.then(|| clean_up(&dir).err()).flatten() {
             tracing::warn!(error = %chain(&error), "a driver may still hold resources of a finished task");
@@ -344,7 +344,7 @@ pub fn clean_up_external_tasks(root: &Path) {
 /// # Errors
 /// If the driver does not confirm the removal. The record is kept for the next attempt.
 pub(crate) fn clean_up(dir: &Path) -> Result<(), SystemError> {
-    let path = dir.join(RECORD);
+    let path = dir.join(RECORD_FILE);
     let Some((driver, id)) = records::read::<(ExternalDriver, String)>(&path)? else { return Ok(()) };
     let operation = || format!("end task {id:?}");
     driver.remove(&id).map_err(|error| SystemError::new(operation(), io::Error::other(error.to_string())))?;

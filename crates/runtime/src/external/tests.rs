@@ -8,7 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::thread::{JoinHandle, spawn};
 
 /// Starts a stub driver that serves `responses`, one per connection, and then exits. Its thread returns the requests it received.
-fn driver(responses: &'static [&'static str]) -> (tempfile::TempDir, ExternalDriver, JoinHandle<Vec<String>>) {
+fn stub_driver(responses: &'static [&'static str]) -> (tempfile::TempDir, ExternalDriver, JoinHandle<Vec<String>>) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("s");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -30,7 +30,7 @@ fn driver(responses: &'static [&'static str]) -> (tempfile::TempDir, ExternalDri
 
 #[test]
 fn fingerprint_reports_state_and_errors() {
-    let (_dir, driver, requests) = driver(&[
+    let (_dir, driver, requests) = stub_driver(&[
         r#"200 {"version": "2", "attributes": {"a": "b"}, "later": 1}"#,
         r#"200 {"problem": "no disk"}"#,
         "404 ",
@@ -50,7 +50,7 @@ fn fingerprint_reports_state_and_errors() {
 
 #[test]
 fn world_writable_socket_is_untrusted() {
-    let (_dir, driver, requests) = driver(&[]);
+    let (_dir, driver, requests) = stub_driver(&[]);
     requests.join().unwrap();
     let (_dir, open, _listener) = {
         let dir = tempfile::tempdir().unwrap();
@@ -64,7 +64,7 @@ fn world_writable_socket_is_untrusted() {
 
 #[test]
 fn a_task_is_started_waited_for_signalled_and_removed() {
-    let (dir, driver, requests) = driver(&[
+    let (dir, driver, requests) = stub_driver(&[
         "200 {}",
         r#"200 {"state": "running"}"#,
         r#"200 {"state": "exited", "exit_code": 3}"#,
@@ -114,9 +114,9 @@ fn a_task_is_started_waited_for_signalled_and_removed() {
 
 #[test]
 fn record_is_kept_until_the_driver_confirms_removal() {
-    let (dir, driver, requests) = driver(&["500 ", "200 {}"]);
+    let (dir, driver, requests) = stub_driver(&["500 ", "200 {}"]);
     clean_up(dir.path()).unwrap();
-    records::write(&dir.path().join(RECORD), &(&driver, "x.y")).unwrap();
+    records::write(&dir.path().join(RECORD_FILE), &(&driver, "x.y")).unwrap();
     assert!(clean_up(dir.path()).is_err());
     clean_up(dir.path()).unwrap();
     clean_up(dir.path()).unwrap();
@@ -127,7 +127,7 @@ fn record_is_kept_until_the_driver_confirms_removal() {
 fn response_size_is_limited() {
     let response = |bytes: usize| -> &'static str { format!("200 {{\"problem\": \"{}\"}}", "x".repeat(bytes)).leak() };
     let half = http::MAX_RESPONSE_BYTES / 2;
-    let (_dir, driver, _asked) = driver(vec![response(half), response(http::MAX_RESPONSE_BYTES)].leak());
+    let (_dir, driver, _requests) = stub_driver(vec![response(half), response(http::MAX_RESPONSE_BYTES)].leak());
     assert_eq!(driver.fingerprint().unwrap().problem.len(), half);
     assert!(driver.fingerprint().unwrap_err().to_string().contains("more than 262144 bytes"));
 }

@@ -56,23 +56,23 @@ impl Filter {
         builder.load(OFFSET_NUMBER);
         builder.if_greater(number(profile::NEWEST_KNOWN), NOT_IMPLEMENTED);
         for call in capabilities.iter().flat_map(|name| profile::allowed_by(name)) {
-            builder.if_equal(number(*call), &[(Test::Always, ALLOW)]);
+            builder.if_equal(number(*call), &[(Condition::Always, ALLOW)]);
         }
         // Fail clone3 with ENOSYS, because a filter cannot inspect its argument struct. C libraries then fall back to clone.
-        builder.if_equal(number(libc::SYS_clone3), &[(Test::Always, NOT_IMPLEMENTED)]);
-        builder.if_equal(number(libc::SYS_clone), &[(Test::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Test::Always, ALLOW)]);
+        builder.if_equal(number(libc::SYS_clone3), &[(Condition::Always, NOT_IMPLEMENTED)]);
+        builder.if_equal(number(libc::SYS_clone), &[(Condition::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Condition::Always, ALLOW)]);
         // Deny two socket families. vsock reaches the hypervisor regardless of the network namespace. AF_ALG has let processes modify the
         // page cache of read-only files (CVE-2026-31431), and `exec` tasks can read the host's executables.
-        let deny = |family: i32| (Test::Equal(family.unsigned_abs()), NOT_PERMITTED);
-        builder.if_equal(number(libc::SYS_socket), &[deny(libc::AF_VSOCK), deny(libc::AF_ALG), (Test::Always, ALLOW)]);
-        let mut personalities: Vec<(Test, u32)> = PERSONALITIES.iter().map(|value| (Test::Equal(*value), ALLOW)).collect();
-        personalities.push((Test::Always, NOT_PERMITTED));
+        let deny = |family: i32| (Condition::Equal(family.unsigned_abs()), NOT_PERMITTED);
+        builder.if_equal(number(libc::SYS_socket), &[deny(libc::AF_VSOCK), deny(libc::AF_ALG), (Condition::Always, ALLOW)]);
+        let mut personalities: Vec<(Condition, u32)> = PERSONALITIES.iter().map(|value| (Condition::Equal(*value), ALLOW)).collect();
+        personalities.push((Condition::Always, NOT_PERMITTED));
         builder.if_equal(number(libc::SYS_personality), &personalities);
         for (low, high) in ranges(&profile::allowed()) {
             builder.if_less(low, NOT_PERMITTED);
             builder.unless_greater(high, ALLOW);
         }
-        builder.finish(NOT_PERMITTED);
+        builder.ret(NOT_PERMITTED);
         Self { program: builder.program }
     }
 
@@ -107,7 +107,7 @@ fn ranges(sorted: &[libc::c_long]) -> Vec<(u32, u32)> {
 
 /// A condition on a call's first argument.
 #[derive(Debug, Clone, Copy)]
-enum Test {
+enum Condition {
     Always,
     Equal(u32),
     AnyBit(u32),
@@ -129,7 +129,7 @@ impl Builder {
         self.push(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset, 0, 0);
     }
 
-    fn finish(&mut self, verdict: u32) {
+    fn ret(&mut self, verdict: u32) {
         self.push(libc::BPF_RET | libc::BPF_K, verdict, 0, 0);
     }
 
@@ -139,36 +139,36 @@ impl Builder {
 
     fn unless_equal(&mut self, k: u32, verdict: u32) {
         self.compare(libc::BPF_JEQ, k, 1, 0);
-        self.finish(verdict);
+        self.ret(verdict);
     }
 
     fn if_greater(&mut self, k: u32, verdict: u32) {
         self.compare(libc::BPF_JGT, k, 0, 1);
-        self.finish(verdict);
+        self.ret(verdict);
     }
 
     fn unless_greater(&mut self, k: u32, verdict: u32) {
         self.compare(libc::BPF_JGT, k, 1, 0);
-        self.finish(verdict);
+        self.ret(verdict);
     }
 
     fn if_less(&mut self, k: u32, verdict: u32) {
         self.compare(libc::BPF_JGE, k, 1, 0);
-        self.finish(verdict);
+        self.ret(verdict);
     }
 
     /// Emits the rules for one system call; the first matching condition decides. The last condition must be `Always`, because the call
     /// number is no longer loaded afterwards.
-    fn if_equal(&mut self, call: u32, tests: &[(Test, u32)]) {
+    fn if_equal(&mut self, call: u32, rules: &[(Condition, u32)]) {
         let mut block = Self::default();
         block.load(OFFSET_FIRST_ARGUMENT);
-        for (test, verdict) in tests {
-            match *test {
-                Test::Always => {}
-                Test::Equal(value) => block.compare(libc::BPF_JEQ, value, 0, 1),
-                Test::AnyBit(bits) => block.compare(libc::BPF_JSET, bits, 0, 1),
+        for (condition, verdict) in rules {
+            match *condition {
+                Condition::Always => {}
+                Condition::Equal(value) => block.compare(libc::BPF_JEQ, value, 0, 1),
+                Condition::AnyBit(bits) => block.compare(libc::BPF_JSET, bits, 0, 1),
             }
-            block.finish(*verdict);
+            block.ret(*verdict);
         }
         let length = u8::try_from(block.program.len()).expect("invariant: a call has a handful of tests");
         self.compare(libc::BPF_JEQ, call, 0, length);

@@ -40,7 +40,7 @@ const COMMUNICATION: &[libc::c_long] = numbers! {
 
 /// Legacy calls that newer architectures replaced with more general ones.
 #[cfg(target_arch = "x86_64")]
-const OLD: &[libc::c_long] = numbers! {
+const LEGACY: &[libc::c_long] = numbers! {
     SYS_access SYS_chmod SYS_chown SYS_creat SYS_dup2 SYS_futimesat SYS_getdents SYS_inotify_init SYS_lchown SYS_link SYS_lstat SYS_mkdir SYS_mknod SYS_open SYS_readlink SYS_rename SYS_renameat SYS_rmdir SYS_stat SYS_symlink SYS_sync_file_range SYS_unlink SYS_utime SYS_utimes SYS_alarm SYS_arch_prctl SYS_fork SYS_get_thread_area SYS_getpgrp SYS_getrlimit SYS_modify_ldt SYS_pause SYS_set_thread_area SYS_setrlimit SYS_signalfd SYS_time SYS_vfork SYS_epoll_create SYS_epoll_ctl_old SYS_epoll_wait SYS_epoll_wait_old SYS_eventfd SYS_pipe SYS_poll SYS_select
 };
 /// `renameat`, `sync_file_range`, `getrlimit` and `setrlimit`, which aarch64 kept. Its C libraries implement `rename` with `renameat`.
@@ -50,7 +50,7 @@ const OLD: &[libc::c_long] = &[38, 84, 163, 164];
 const OLD: &[libc::c_long] = &[];
 
 /// Calls that the libc crate has no constants for. From 424 on, numbers are the same on every architecture.
-const NEW: &[libc::c_long] = &[
+const RECENT: &[libc::c_long] = &[
     #[cfg(target_arch = "aarch64")]
     292, // io_pgetevents
     #[cfg(target_arch = "x86_64")]
@@ -96,7 +96,7 @@ pub(super) fn allowed_by(capability: &str) -> &'static [libc::c_long] {
 
 /// All calls that are allowed regardless of their arguments, sorted.
 pub(super) fn allowed() -> Vec<libc::c_long> {
-    let mut all: Vec<libc::c_long> = [FILES, MEMORY, PROCESSES, TIME, COMMUNICATION, OLD, NEW].concat();
+    let mut all: Vec<libc::c_long> = [FILES, MEMORY, PROCESSES, TIME, COMMUNICATION, LEGACY, RECENT].concat();
     all.sort_unstable();
     all
 }

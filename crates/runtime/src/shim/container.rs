@@ -19,7 +19,7 @@ use oci_spec::runtime::{
 use super::devices::{self, CreatedNode};
 use super::init::{InitExecutor, Plan};
 use super::link::{ExecOutcome, Link};
-use super::low_ports::{self, Broker};
+use super::low_ports::{self, BindBroker};
 use super::rootfs::{self, BUNDLE, Rootfs, STATE};
 use super::{RunningTask, StartError, privileged};
 use crate::cgroup::Cgroup;
@@ -70,13 +70,13 @@ pub(super) fn start(
     cgroup.set_limits(&spec.resources)?;
     let shared_mounts = super::shared_mounts::clone_sources(spec)?;
     let Rootfs { root, identity, user_namespace, overlays } = rootfs::build(spec, cgroup)?;
-    let mut spec = with_home(spec, &identity);
+    let mut spec = with_image_env(spec, &identity);
     privileged::expand_dirs(&mut spec.devices.nodes)?;
     if spec.is_privileged() {
         privileged::add_devices(&mut spec.devices.nodes)?;
     }
     let spec = &spec;
-    allow_ulimits(spec)?;
+    prepare_ulimits(spec)?;
     let program = command::prepare(spec, |path| rootfs::probe(&root, path))?;
     // Check in advance, because libcontainer gives no details about failures inside the container.
     if let Some(dir) = spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
@@ -105,7 +105,7 @@ pub(super) fn start(
     container.start()?;
     let init = container.pid().ok_or(StartError::NoInit)?.as_raw();
 
-    let slot = low_ports::listener_slot(spec, link.init_ends());
+    let listener_fd = low_ports::listener_fd_number(spec, link.init_ends());
     let link = link.connected();
     if spec.options.terminal {
         output.read_terminal(link.terminal()?);
@@ -113,7 +113,9 @@ pub(super) fn start(
     let pid = link.program_pid()?;
     super::shared_mounts::attach(shared_mounts, pid)?;
     let task = ProcessId::of(pid)?;
-    let broker = slot.map_or(Ok(None), |slot| Broker::take(pid, slot)).context(|| "allow the task to bind its ports below 1024")?;
+    let broker = listener_fd
+        .map_or(Ok(None), |listener_fd| BindBroker::take(pid, listener_fd))
+        .context(|| "allow the task to bind its ports below 1024")?;
     match link.start_program()? {
         ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, exit_pipe: None }),
         ExecOutcome::Failed(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
@@ -122,7 +124,7 @@ pub(super) fn start(
 
 /// Adds `HOSTNAME` and `HOME`, which programs in images expect, to an image task's environment. This happens here because the home
 /// directory comes from the image.
-fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
+fn with_image_env(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     let mut spec = spec.clone();
     if spec.image.is_some() {
         let hostname = spec.container_hostname();
@@ -134,7 +136,7 @@ fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
 
 /// Raises the shim's hard limits where needed, and rejects ulimits that cannot be set, because libcontainer would report only a generic
 /// failure.
-fn allow_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
+fn prepare_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
     for limit in &spec.ulimits {
         let resource = ulimit(&limit.name).ok_or_else(|| StartError::UnknownUlimit(limit.name.clone()))?;
         let number = rlimit_number(resource);
@@ -178,7 +180,7 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         envp: super::envp(spec)?,
         link,
         failure,
-        bind_listener: low_ports::listener_slot(spec, (link, failure)),
+        bind_listener: low_ports::listener_fd_number(spec, (link, failure)),
         filter: Filter::of(spec),
         terminal: spec.options.terminal,
         is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
@@ -300,18 +302,18 @@ fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxName
 /// mounted.
 fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciSpecError> {
     let shm = format!("size={}", spec.image.as_ref().map_or(DEFAULT_SHM_BYTES, |image| image.shm_bytes));
-    let plain = ["nosuid", "nodev", "noexec"];
+    let default_options = ["nosuid", "nodev", "noexec"];
     let host_bind = ("bind", &["rbind", "nosuid", "nodev", "noexec"][..]);
     let HostNamespaces { pid, ipc, .. } = spec.host_namespaces;
     // A task in its own user namespace cannot mount the file system of a namespace that it shares with the host, so it gets a recursive
     // bind of the host's mount instead. A task with host root must not get that bind mount, because it could write there (binfmt_misc).
     let is_remapped = spec.has_user_namespace();
     let fixed: &[(&str, (&str, &[&str]))] = &[
-        ("/proc", if pid && is_remapped { host_bind } else { ("proc", &plain) }),
+        ("/proc", if pid && is_remapped { host_bind } else { ("proc", &default_options) }),
         ("/dev", ("tmpfs", &["nosuid", "noexec", "strictatime", "mode=755", "size=64k"])),
         ("/dev/pts", ("devpts", &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"])),
         ("/dev/shm", if ipc { host_bind } else { ("tmpfs", &["nosuid", "nodev", "noexec", "mode=1777", &shm]) }),
-        ("/dev/mqueue", if ipc && is_remapped { host_bind } else { ("mqueue", &plain) }),
+        ("/dev/mqueue", if ipc && is_remapped { host_bind } else { ("mqueue", &default_options) }),
     ];
     let available = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
     // If there are device hooks, /dev and its devices were already mounted before the hooks ran.

@@ -65,9 +65,9 @@ pub(super) fn start(
     streams: [OwnedFd; 2],
     ready: &mut Option<OwnedFd>,
 ) -> Result<RunningTask, StartError> {
-    let task = spec.external.as_ref().expect("invariant: a validated external task says who runs it");
+    let task = spec.external.as_ref().expect("invariant: a validated external task names its driver");
     cgroup.set_limits(&spec.resources)?;
-    records::write(&dir.join(external::RECORD), &(&task.driver, &spec.id))?;
+    records::write(&dir.join(external::RECORD_FILE), &(&task.driver, &spec.id))?;
     let output_path = |name| if spec.logs.disabled { PathBuf::from("/dev/null") } else { dir.join(name) };
     let plan = Plan { spec, task, cgroup, stdout: output_path("stdout"), stderr: output_path("stderr"), streams };
     let pipe = || pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe");

@@ -69,7 +69,7 @@ impl Executor for InitExecutor {
         // The task must not outlive its shim: its exit status and output would be lost.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(|errno| failed("tie the task to its shim", errno))?;
         if self.plan.terminal {
-            super::enter::terminal::become_console(self.plan.link)
+            super::enter::terminal::set_up_console(self.plan.link)
                 .map_err(|error| ExecutorError::Other(format!("create a terminal: {error}")))?;
         }
         self.plan.filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;

@@ -22,8 +22,11 @@ impl Journal {
     pub(super) fn open(spec: &JournalSpec, priority: &str) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-        let fields =
-            spec.fields.iter().flat_map(|(name, value)| field(name, value.as_bytes())).chain(field("PRIORITY", priority.as_bytes()));
+        let fields = spec
+            .fields
+            .iter()
+            .flat_map(|(name, value)| encode_field(name, value.as_bytes()))
+            .chain(encode_field("PRIORITY", priority.as_bytes()));
         Ok(Self { socket, path: spec.socket.clone(), fields: fields.collect(), line: Vec::new() })
     }
 
@@ -39,7 +42,7 @@ impl Journal {
     }
 
     fn send(&mut self) {
-        let entry = [self.fields.clone(), field("MESSAGE", self.line.strip_suffix(b"\r").unwrap_or(&self.line))].concat();
+        let entry = [self.fields.clone(), encode_field("MESSAGE", self.line.strip_suffix(b"\r").unwrap_or(&self.line))].concat();
         let failed = self.socket.send_to(&entry, &self.path).is_err();
         // After a failed send, make the socket non-blocking until a send succeeds, so that a stalled journal delays the task only once.
         drop(self.socket.set_nonblocking(failed));
@@ -56,7 +59,7 @@ impl Drop for Journal {
 }
 
 /// Encodes a journal field in the length-prefixed form, which is safe for any value.
-fn field(name: &str, value: &[u8]) -> Vec<u8> {
+fn encode_field(name: &str, value: &[u8]) -> Vec<u8> {
     let name: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }).collect();
     [name.trim_start_matches('_').as_bytes(), b"\n", &(value.len() as u64).to_le_bytes(), value, b"\n"].concat()
 }

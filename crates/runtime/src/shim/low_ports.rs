@@ -24,25 +24,25 @@ const FLAG_CONTINUE: u32 = 1;
 
 /// The descriptor number at which the task's process holds the seccomp listener until it execs, chosen above init's other descriptors.
 /// Returns `None` if the task needs no listener.
-pub(super) fn listener_slot(spec: &TaskSpec, (link, failure): (RawFd, RawFd)) -> Option<RawFd> {
+pub(super) fn listener_fd_number(spec: &TaskSpec, (link, failure): (RawFd, RawFd)) -> Option<RawFd> {
     (!spec.low_ports.is_empty() && spec.netns.is_none() && spec.has_user_namespace()).then(|| link.max(failure) + 1)
 }
 
 /// Runs in the task's process. Installs a seccomp filter for `bind`, and puts its listener at descriptor `listener_fd`. On failure that
-/// descriptor stays closed, which [`Broker::take`] reports.
-pub(super) fn install(slot: RawFd) {
-    let step = |code: u32, k: u32, jf: u8| libc::sock_filter { code: u16::try_from(code).unwrap_or(u16::MAX), jt: 0, jf, k };
+/// descriptor stays closed, which [`BindBroker::take`] reports.
+pub(super) fn install(listener_fd: RawFd) {
+    let instruction = |code: u32, k: u32, jf: u8| libc::sock_filter { code: u16::try_from(code).unwrap_or(u16::MAX), jt: 0, jf, k };
     // There is no architecture check here; the task's main seccomp filter does that.
-    let mut steps = [
-        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, u32::try_from(libc::SYS_bind).unwrap_or(u32::MAX), 1),
-        step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_USER_NOTIF, 0),
-        step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
+    let mut instructions = [
+        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, u32::try_from(libc::SYS_bind).unwrap_or(u32::MAX), 1),
+        instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_USER_NOTIF, 0),
+        instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
     ];
-    let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
+    let program = libc::sock_fprog { len: 4, filter: instructions.as_mut_ptr() };
     // Reserve the descriptor number first, because a filter whose listener is lost would fail every `bind`.
     // SAFETY: nothing owns `listener_fd`.
-    if unsafe { libc::dup3(0, slot, libc::O_CLOEXEC) } < 0 {
+    if unsafe { libc::dup3(0, listener_fd, libc::O_CLOEXEC) } < 0 {
         return;
     }
     // Try WAIT_KILLABLE_RECV (Linux 5.19) first: it keeps a signal from restarting a call that the shim has already performed.
@@ -55,21 +55,21 @@ pub(super) fn install(slot: RawFd) {
     // SAFETY: nothing owns these descriptors, and the exec closes both.
     unsafe {
         match listener {
-            Some(listener) => libc::dup3(listener, slot, libc::O_CLOEXEC),
-            None => libc::close(slot),
+            Some(listener) => libc::dup3(listener, listener_fd, libc::O_CLOEXEC),
+            None => libc::close(listener_fd),
         };
     }
 }
 
 /// Receives the task's `bind` calls from the seccomp listener, and performs those for assigned ports.
-pub(super) struct Broker {
+pub(super) struct BindBroker {
     listener: OwnedFd,
 }
 
-impl Broker {
+impl BindBroker {
     /// Copies the listener from the task's process, which is waiting to exec. Returns `None` if the kernel refused the filter.
-    pub(super) fn take(pid: i32, slot: RawFd) -> io::Result<Option<Self>> {
-        match copy_descriptor(pid, slot) {
+    pub(super) fn take(pid: i32, listener_fd: RawFd) -> io::Result<Option<Self>> {
+        match copy_descriptor(pid, listener_fd) {
             Err(error) if error.raw_os_error() == Some(libc::EBADF) => {
                 super::log_error("seccomp notifications are not available, so the task cannot bind ports below 1024");
                 Ok(None)

@@ -50,7 +50,7 @@ use nix::unistd::setsid;
 use crate::cgroup::{Cgroup, TrackedProcesses};
 use crate::error::{Context, SystemError, chain};
 use crate::process::ProcessId;
-use crate::records::{self, EXIT, ExitStatus, HANDLE, STARTED, Started, TASK, TaskHandle};
+use crate::records::{self, EXIT_FILE, ExitStatus, HANDLE_FILE, STARTED_FILE, Started, TASK_FILE, TaskHandle};
 use crate::spec::{Driver, SHIMS_CGROUP, SpecError, TaskSpec};
 use crate::user::UserError;
 use crate::volumes::VolumeError;
@@ -132,7 +132,7 @@ struct RunningTask {
     /// Connection over which init reports the program's wait status.
     link: Option<link::ConnectedLink>,
     /// Binds privileged ports for the task.
-    broker: Option<low_ports::Broker>,
+    broker: Option<low_ports::BindBroker>,
     /// Pipe over which the proxy process of an external task reports the exit status.
     exit_pipe: Option<File>,
 }
@@ -180,13 +180,13 @@ fn set_up(dir: &Path) -> Result<(TaskSpec, Cgroup), StartError> {
     setsid().context(|| "start a session")?;
     nix::sys::prctl::set_child_subreaper(true).context(|| "become a subreaper")?;
     nix::sys::prctl::set_name(c"floe-shim").context(|| "name the shim")?;
-    let spec: TaskSpec = records::read(&dir.join(TASK))?.ok_or_else(|| {
-        SystemError::new(format!("read {}", dir.join(TASK).display()), std::io::Error::from(std::io::ErrorKind::NotFound))
+    let spec: TaskSpec = records::read(&dir.join(TASK_FILE))?.ok_or_else(|| {
+        SystemError::new(format!("read {}", dir.join(TASK_FILE).display()), std::io::Error::from(std::io::ErrorKind::NotFound))
     })?;
     spec.validate()?;
     let cgroup = Cgroup::new(spec.cgroup())?;
     let shim = ProcessId::of(own_pid())?;
-    records::write(&dir.join(HANDLE), &TaskHandle { id: spec.id.clone(), shim, dir: dir.to_owned(), cgroup: spec.cgroup() })?;
+    records::write(&dir.join(HANDLE_FILE), &TaskHandle { id: spec.id.clone(), shim, dir: dir.to_owned(), cgroup: spec.cgroup() })?;
     leave_unit(&spec)?;
     Ok((spec, cgroup))
 }
@@ -215,7 +215,7 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
     };
     set_oom_score(SHIM_OOM_SCORE);
     let started = Started { task: task.task.clone(), shim: ProcessId::of(own_pid())?, started_at_ns: records::now_ns() };
-    records::write(&dir.join(STARTED), &started)?;
+    records::write(&dir.join(STARTED_FILE), &started)?;
     *ready = None;
     Ok(supervise::supervise(spec, task, cgroup, output, &signals)?)
 }
@@ -251,7 +251,7 @@ fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
 }
 
 fn record_exit(dir: &Path, status: &ExitStatus) -> ExitCode {
-    match records::write_exit(&dir.join(EXIT), status) {
+    match records::write_exit(&dir.join(EXIT_FILE), status) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             log_error(&format!("{}: the status was {status:?}", chain(&error)));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, fstatvfs};
 
-use super::rootfs::PRIVATE;
+use super::rootfs::SHIM_TMPFS;
 use crate::error::{Context, SystemError};
 use crate::mount::{DetachedTree, Root, fd_path, mount_new};
 use crate::mountinfo::MountInfo;
@@ -37,7 +37,7 @@ impl Overlays {
         if !fstatvfs(&dir).context(operation)?.flags().contains(FsFlags::ST_RDONLY) {
             return Ok(());
         }
-        let scratch = Path::new(PRIVATE).join(format!("over{}", self.0.len()));
+        let scratch = Path::new(SHIM_TMPFS).join(format!("over{}", self.0.len()));
         let (lower, upper, work) = (fd_path(&dir), scratch.join("upper"), scratch.join("work"));
         fs::create_dir_all(&upper).and_then(|()| fs::create_dir(&work)).context(operation)?;
         fs::set_permissions(&upper, fs::Permissions::from_mode(0o755)).context(operation)?;

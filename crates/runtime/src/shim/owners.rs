@@ -2,7 +2,7 @@
 
 use super::{
     StartError,
-    rootfs::{Builder, PRIVATE},
+    rootfs::{Builder, SHIM_TMPFS},
 };
 use crate::{
     error::{Context, SystemError},
@@ -21,7 +21,7 @@ impl Builder<'_> {
     ///
     /// The kernel ID-maps a tree either entirely or not at all. If that fails, each mount is mapped individually. An unmappable directory
     /// is rejected if it is writable, and an unmappable mount below it becomes read-only.
-    pub(super) fn mount_host_path(&self, source: &Path, name: &Path, destination: &Path, access: Access) -> Result<(), StartError> {
+    pub(super) fn mount_host_path(&self, source: &Path, host_path: &Path, destination: &Path, access: Access) -> Result<(), StartError> {
         let tree = DetachedTree::clone_of(source)?;
         tree.restrict(access)?;
         if self.map_ids(&tree)? {
@@ -32,18 +32,19 @@ impl Builder<'_> {
             return Ok(self.attach(tree, source, destination)?);
         }
         if !is_mapped && !access.read_only {
-            let dir = Root::open(source)?.find(Path::new("/")).context(|| format!("open {}", name.display()))?;
-            if !mounts.of(&dir)?.is_some_and(MountInfo::is_volatile) {
-                return Err(StartError::UnmappableMount(name.display().to_string()));
+            let dir = Root::open(source)?.find(Path::new("/")).context(|| format!("open {}", host_path.display()))?;
+            if !mounts.of(&dir)?.is_some_and(MountInfo::is_virtual) {
+                return Err(StartError::UnmappableMount(host_path.display().to_string()));
             }
         }
         self.attach(tree, source, destination)?;
         let attached = self.root.find(destination).context(|| format!("find {}", destination.display()))?;
         let attached = Root::open(&fd_path(&attached))?;
         // Skip mounts that need no change. A network share is then not even looked up, because its server may hang.
-        let is_kept = |mount: &MountInfo| mount.is_volatile() || mount.point.starts_with(PRIVATE) || (access.read_only && mount.is_share());
-        for mount in mounts.below(name).into_iter().filter(|mount| !is_kept(mount)) {
-            self.map_submount(&attached, mount.point.strip_prefix(name).unwrap_or(&mount.point), access)?;
+        let needs_no_change =
+            |mount: &MountInfo| mount.is_virtual() || mount.point.starts_with(SHIM_TMPFS) || (access.read_only && mount.is_network_share());
+        for mount in mounts.below(host_path).into_iter().filter(|mount| !needs_no_change(mount)) {
+            self.map_submount(&attached, mount.point.strip_prefix(host_path).unwrap_or(&mount.point), access)?;
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ use crate::user::{self, Identity};
 pub(super) const ROOTFS: &str = "/run/floe/shim/rootfs";
 /// Mount point of the shim's private tmpfs, which holds all of these paths. That includes libcontainer's configuration and state, which the
 /// task cannot see. They contain the task's environment, and need no cleanup because the tmpfs disappears with the shim's mount namespace.
-pub(super) const PRIVATE: &str = "/run/floe/shim";
+pub(super) const SHIM_TMPFS: &str = "/run/floe/shim";
 /// Mount point of an image's scratch directory.
 pub(super) const SCRATCH: &str = "/run/floe/shim/u";
 /// libcontainer's configuration.
@@ -45,7 +45,7 @@ pub(super) const STATE: &str = "/run/floe/shim/state";
 /// The dynamic linker's cache. Device hooks rewrite it, which a bind mount would prevent.
 const LIBRARY_CACHE: &str = "/etc/ld.so.cache";
 /// The tmpfs holds only mount points and a few small files; a job cannot fill it.
-const PRIVATE_OPTIONS: &str = "mode=0755,size=32m,nr_inodes=32768";
+const SHIM_TMPFS_OPTIONS: &str = "mode=0755,size=32m,nr_inodes=32768";
 
 /// A task's file system, ready for device hooks.
 pub(super) struct Rootfs {
@@ -93,7 +93,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
         mount_cgroup_view(cgroup)?;
     }
     // Stop later host mounts from propagating to the task.
-    set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
+    set_propagation(Path::new(SHIM_TMPFS), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&propagating)?;
     if let Some(dir) = &spec.allocs_mount {
         unmount(dir)?;
@@ -112,10 +112,10 @@ fn empty_root() -> Result<Root, SystemError> {
 /// Enters a new mount namespace. It is a slave, so host unmounts still reach the shim and it does not keep file systems busy.
 fn enter_mount_namespace() -> Result<(), SystemError> {
     let mut builder = fs::DirBuilder::new();
-    builder.recursive(true).mode(0o755).create(PRIVATE).context(|| format!("create {PRIVATE}"))?;
+    builder.recursive(true).mode(0o755).create(SHIM_TMPFS).context(|| format!("create {SHIM_TMPFS}"))?;
     unshare(CloneFlags::CLONE_NEWNS).context(|| "create a mount namespace")?;
     set_propagation(Path::new("/"), MsFlags::MS_SLAVE)?;
-    mount_new("tmpfs", Path::new(PRIVATE), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, PRIVATE_OPTIONS)?;
+    mount_new("tmpfs", Path::new(SHIM_TMPFS), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, SHIM_TMPFS_OPTIONS)?;
     for (path, mode) in [(ROOTFS, 0o755), (BUNDLE, 0o700), (STATE, 0o700)] {
         fs::DirBuilder::new().mode(mode).create(path).context(|| format!("create {path}"))?;
     }
@@ -166,7 +166,7 @@ impl Builder<'_> {
         for path in &self.spec.store_paths {
             let operation = || format!("find {}, which the task needs from the Nix store", path.display());
             if fs::symlink_metadata(path).context(operation)?.is_symlink() {
-                self.link(path, &fs::read_link(path).context(operation)?)?;
+                self.create_symlink(path, &fs::read_link(path).context(operation)?)?;
             } else {
                 self.mount_read_only(path, path)?;
             }
@@ -184,7 +184,7 @@ impl Builder<'_> {
                 image::mount_etc_file(&self.root, self.spec, name, &content)?;
             }
         }
-        self.link(Path::new("/etc/mtab"), Path::new("/proc/mounts"))?;
+        self.create_symlink(Path::new("/etc/mtab"), Path::new("/proc/mounts"))?;
         for tmpfs in &image.tmpfs {
             self.root.ensure_dir(&tmpfs.destination)?;
         }
@@ -215,8 +215,8 @@ impl Builder<'_> {
     fn copy_library_cache(&self, cache: &Path) -> Result<(), SystemError> {
         self.copy(cache, Path::new(LIBRARY_CACHE))?;
         let included = fs::read_dir("/etc/ld.so.conf.d").into_iter().flatten().flatten().map(|entry| entry.path());
-        let is_viewed = |file: &Path| self.spec.host_view.iter().any(|entry| file.starts_with(&entry.container));
-        let mut files = included.chain([PathBuf::from("/etc/ld.so.conf")]).filter(|file| file.is_file() && !is_viewed(file));
+        let is_in_host_view = |file: &Path| self.spec.host_view.iter().any(|entry| file.starts_with(&entry.container));
+        let mut files = included.chain([PathBuf::from("/etc/ld.so.conf")]).filter(|file| file.is_file() && !is_in_host_view(file));
         files.try_for_each(|file| self.copy(&file, &file))
     }
 
@@ -232,11 +232,11 @@ impl Builder<'_> {
         if self.root.find(&target).is_err() {
             return self.mount_read_only(&target, &entry.container);
         }
-        self.link(&entry.container, &target)
+        self.create_symlink(&entry.container, &target)
     }
 
     /// Creates a symlink, unless the path already exists.
-    pub(super) fn link(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
+    pub(super) fn create_symlink(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
         let (Some(parent), Some(name)) = (container.parent(), container.file_name()) else { return Ok(()) };
         let parent = self.root.ensure_dir(parent)?;
         match nix::unistd::symlinkat(target, parent.as_fd(), name) {

@@ -40,7 +40,7 @@ pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)
             return Err(StartError::Exec(format!("the bidirectional mount at {} needs a host path as its source", destination.display())));
         };
         let fd = open_volume(&source)?;
-        if !super::volumes::mount_is(&fd, crate::mountinfo::MountInfo::is_shared)? {
+        if !super::volumes::mount_matches(&fd, crate::mountinfo::MountInfo::is_shared)? {
             return Err(StartError::PrivateVolume(source.display().to_string()));
         }
         let tree = DetachedTree::clone_of(&fd_path(&fd))?;

@@ -71,7 +71,7 @@ pub(super) fn supervise(
 }
 
 fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Result<(), SystemError> {
-    let binds = task.broker.as_ref().map(super::low_ports::Broker::descriptor);
+    let binds = task.broker.as_ref().map(super::low_ports::BindBroker::descriptor);
     let mut fds: Vec<PollFd<'_>> =
         std::iter::once(signals.as_fd()).chain(output.pipes()).chain(binds).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
     match poll(&mut fds, PollTimeout::NONE) {

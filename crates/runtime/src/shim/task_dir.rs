@@ -18,9 +18,9 @@ use crate::mount::{Access, Root, fd_path, mount_new};
 /// updated by a rename, which a bind mount of the file would not follow.
 const MOUNT_POINT: &str = "/run/task";
 /// Subdirectory of the task directory that is private to the agent.
-const PRIVATE: &str = "private";
+const PRIVATE_DIR: &str = "private";
 /// Top-level names with a fixed meaning in an `exec` task's root.
-const RESERVED: [&str; 8] = ["alloc", "dev", "local", PRIVATE, "proc", "secrets", "sys", "tmp"];
+const RESERVED: [&str; 8] = ["alloc", "dev", "local", PRIVATE_DIR, "proc", "secrets", "sys", "tmp"];
 
 impl Builder<'_> {
     /// Exposes the entries of the task directory in the root of an `exec` task, as Nomad's chroot does.
@@ -42,7 +42,7 @@ impl Builder<'_> {
         let exists = self.root.find(&inside).is_ok();
         self.overlays.allow_creating(&self.root, &inside)?;
         if kind.is_symlink() || (kind.is_file() && !exists) {
-            return self.link(&inside, &Path::new(MOUNT_POINT).join(relative));
+            return self.create_symlink(&inside, &Path::new(MOUNT_POINT).join(relative));
         }
         let fd = dir.find_no_follow(relative).context(|| format!("open {} in the task directory", relative.display()))?;
         let source = fd_path(&fd);
@@ -64,7 +64,7 @@ impl Builder<'_> {
         self.sources.push((destination.to_owned(), None));
         for (name, _) in entries(spec.dirs.task())?.into_iter().filter(|(_, kind)| kind.is_dir()) {
             let (host, inside) = (spec.dirs.task().join(&name), destination.join(&name));
-            if name == PRIVATE || spec.image.as_ref().is_some_and(|image| image.scratch == host) {
+            if name == PRIVATE_DIR || spec.image.as_ref().is_some_and(|image| image.scratch == host) {
                 mount_new("tmpfs", &fd_path(&self.root.ensure_dir(&inside)?), MsFlags::MS_RDONLY, "size=4k,mode=755")?;
             } else {
                 self.mount_subdirectory(&host, inside, Access { no_exec: access.no_exec || host == spec.dirs.secrets, ..access })?;

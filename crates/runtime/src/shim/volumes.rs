@@ -20,7 +20,7 @@ pub(super) enum JobMount<'a> {
 }
 
 impl JobMount<'_> {
-    fn follows_node(&self) -> bool {
+    fn receives_host_mounts(&self) -> bool {
         match self {
             JobMount::Bind(bind) => bind.follows_node,
             JobMount::Volume(volume) => volume.follows_node,
@@ -42,7 +42,7 @@ pub(super) fn ordered_mounts(spec: &TaskSpec) -> (Vec<JobMount<'_>>, Vec<JobMoun
     all.sort_by_key(|mount| mount.destination().components().count());
     all.iter().copied().partition(|mount| {
         !mount.destination().starts_with("/sys")
-            && !all.iter().any(|outer| outer.follows_node() && mount.destination().starts_with(outer.destination()))
+            && !all.iter().any(|outer| outer.receives_host_mounts() && mount.destination().starts_with(outer.destination()))
     })
 }
 
@@ -53,7 +53,7 @@ impl Builder<'_> {
                 JobMount::Bind(bind) => self.bind(bind)?,
                 JobMount::Volume(volume) => self.volume(volume)?,
             }
-            if !mount.follows_node() {
+            if !mount.receives_host_mounts() {
                 let mounted = self.root.find(mount.destination()).context(|| format!("find {}", mount.destination().display()))?;
                 set_propagation(&fd_path(&mounted), MsFlags::MS_PRIVATE)?;
             }
@@ -65,7 +65,7 @@ impl Builder<'_> {
         // Kept open until it is mounted, because `source` refers to the descriptor.
         let fd = open_volume_source(&volume.source)?;
         let name = || volume.source.display().to_string();
-        if volume.follows_node && !mount_is(&fd, MountInfo::is_slave)? {
+        if volume.follows_node && !mount_matches(&fd, MountInfo::is_slave)? {
             return Err(StartError::PrivateVolume(name()));
         }
         let source = fd_path(&fd);
@@ -79,6 +79,6 @@ impl Builder<'_> {
 }
 
 /// Applies `test` to the mount that contains `file`.
-pub(super) fn mount_is(file: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
+pub(super) fn mount_matches(file: &OwnedFd, test: fn(&MountInfo) -> bool) -> Result<bool, SystemError> {
     Ok(MountTable::read()?.of(file)?.is_some_and(test))
 }

@@ -15,7 +15,7 @@ use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, fork};
 
 use crate::enter::receive_descriptor;
 use crate::error::{Context, SystemError};
-use crate::records::{self, SHIM_LOG, TASK};
+use crate::records::{self, SHIM_LOG, TASK_FILE};
 use crate::spec::TaskSpec;
 
 /// Maximum length of a shim directory's path.
@@ -43,7 +43,7 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
         // Leave the agent's service unit, so that new shims start outside it. A failure is ignored, because each shim retries and reports
         // the error itself.
         if !has_left_unit {
-            let spec = records::read::<TaskSpec>(&path.join(TASK));
+            let spec = records::read::<TaskSpec>(&path.join(TASK_FILE));
             has_left_unit = matches!(spec, Ok(Some(spec)) if super::leave_unit(&spec).is_ok());
         }
         // Skip the task if the agent has closed its end of the pipe: it has timed out or exited.

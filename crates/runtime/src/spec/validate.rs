@@ -44,7 +44,7 @@ impl TaskSpec {
         if image.layers.len() > MAX_IMAGE_LAYERS {
             return Err(self.invalid("image.layers", format!("are {}, and at most {MAX_IMAGE_LAYERS} are allowed", image.layers.len())));
         }
-        if let Some(path) = image.layers.iter().chain([&image.scratch]).find(|path| !is_plain_absolute(path)) {
+        if let Some(path) = image.layers.iter().chain([&image.scratch]).find(|path| !is_normalized_absolute(path)) {
             return Err(self.invalid("image", format!("{} must be an absolute path without '..'", path.display())));
         }
         if image.shm_bytes == 0 || image.tmpfs.iter().any(|t| t.bytes == Some(0) || t.mode > 0o1777) {
@@ -83,19 +83,19 @@ impl TaskSpec {
     }
 
     fn validate_names(&self) -> Result<(), SpecError> {
-        if !is_name(&self.id) || self.id == SHIMS_CGROUP {
+        if !is_valid_name(&self.id) || self.id == SHIMS_CGROUP {
             return Err(
                 self.invalid("id", format!("must be 1 to {MAX_ID_BYTES} of letters, digits, '.', '_' and '-', not {SHIMS_CGROUP:?}"))
             );
         }
-        if !is_name(&self.cgroup_parent) {
+        if !is_valid_name(&self.cgroup_parent) {
             return Err(self.invalid("cgroup_parent", "must be one path component such as \"floe.slice\""));
         }
-        if !is_name(&self.logs.stem) {
+        if !is_valid_name(&self.logs.stem) {
             return Err(self.invalid("logs.stem", "must be the task's name"));
         }
         if let Some(hostname) = &self.hostname
-            && (!is_name(hostname) || hostname.len() > MAX_HOSTNAME_BYTES)
+            && (!is_valid_name(hostname) || hostname.len() > MAX_HOSTNAME_BYTES)
         {
             return Err(self.invalid("hostname", format!("must be 1 to {MAX_HOSTNAME_BYTES} of letters, digits, '.' and '-'")));
         }
@@ -126,16 +126,16 @@ impl TaskSpec {
             ("logs.dir", &self.logs.dir),
         ];
         for (field, path) in host_paths {
-            if !is_plain_absolute(path) {
+            if !is_normalized_absolute(path) {
                 return Err(self.invalid(field, format!("{} must be an absolute path without '..'", path.display())));
             }
         }
-        if let Some(dir) = self.work_dir.as_ref().filter(|dir| !is_plain_absolute(dir)) {
+        if let Some(dir) = self.work_dir.as_ref().filter(|dir| !is_normalized_absolute(dir)) {
             return Err(self.invalid("work_dir", format!("{} must be an absolute path without '..'", dir.display())));
         }
         for bind in &self.binds {
             // Allow a `/sys` path to be bound at the same path, because monitoring agents mount parts of the host's sysfs that way.
-            if !(bind.source == bind.destination && bind.source.starts_with("/sys") && is_plain_absolute(&bind.source)) {
+            if !(bind.source == bind.destination && bind.source.starts_with("/sys") && is_normalized_absolute(&bind.source)) {
                 self.validate_destination("binds", &bind.destination)?;
             }
             if !bind.source.is_absolute() && bind.below.is_none() {
@@ -144,11 +144,11 @@ impl TaskSpec {
         }
         for volume in &self.volumes {
             self.validate_destination("volumes", &volume.destination)?;
-            if !is_plain_absolute(&volume.source) {
+            if !is_normalized_absolute(&volume.source) {
                 return Err(self.invalid("volumes", format!("source {} must be an absolute path without '..'", volume.source.display())));
             }
         }
-        if let Some(problem) = self.devices.problem(is_plain_absolute) {
+        if let Some(problem) = self.devices.problem(is_normalized_absolute) {
             return Err(self.invalid("devices", problem));
         }
         for entry in &self.host_view {
@@ -165,7 +165,7 @@ impl TaskSpec {
 
     fn validate_destination(&self, field: &'static str, path: &Path) -> Result<(), SpecError> {
         let reserved = ["/proc", "/sys", "/dev"].iter().any(|prefix| path.starts_with(prefix));
-        if !is_plain_absolute(path) || path == Path::new("/") || reserved {
+        if !is_normalized_absolute(path) || path == Path::new("/") || reserved {
             return Err(self
                 .invalid(field, format!("destination {} must be absolute, without '..', and not /, /proc, /sys or /dev", path.display())));
         }
@@ -191,7 +191,7 @@ impl TaskSpec {
                 self.invalid("resources.cpu_quota", "must have a period of 1,000 to 1,000,000 and a quota of at least 1,000 microseconds")
             );
         }
-        if let Some(limit) = self.ulimits.iter().find(|limit| limit.soft > limit.hard || !is_name(&limit.name)) {
+        if let Some(limit) = self.ulimits.iter().find(|limit| limit.soft > limit.hard || !is_valid_name(&limit.name)) {
             return Err(self.invalid("ulimit", format!("{:?} must have a soft limit that is not above the hard one", limit.name)));
         }
         if resources.oom_score_adj > MAX_OOM_SCORE_ADJ {
@@ -250,7 +250,7 @@ fn is_namespaced_sysctl(name: &str) -> bool {
     is_well_formed && is_namespaced && name.len() <= MAX_ID_BYTES
 }
 
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= MAX_ID_BYTES
         && text != "."
@@ -258,7 +258,7 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
 }
 
-fn is_plain_absolute(path: &Path) -> bool {
+fn is_normalized_absolute(path: &Path) -> bool {
     path.is_absolute()
         && path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)))
         && !has_nul(&path.to_string_lossy())

@@ -13,7 +13,7 @@ fn write(fixture: &Fixture, path: &str, content: &str) {
 }
 
 #[test]
-fn a_delivered_command_is_made_executable_but_not_through_a_link() {
+fn command_in_the_task_dir_is_made_executable_unless_it_is_a_link() {
     for driver in [Driver::Exec, Driver::RawExec] {
         let fixture = Fixture::new("chmod");
         for (file, command) in [("web/local/a", "local/a"), ("web/local/b", "b"), ("web/c", "./c"), ("web/bin/d", "bin/d")] {

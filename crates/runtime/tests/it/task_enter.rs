@@ -176,17 +176,17 @@ fn session_ends_on_disconnect_or_task_exit() {
         let fixture = Fixture::new("enter-ends");
         let (_, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", "echo on; while :; do sleep 1; done"]));
         fixture.wait_for_output("on");
-        let marked = |mark: &str| fixture.processes().iter().filter(|p| p.contains(mark)).count();
-        let looped = ["sh", "-c", "trap '' HUP TERM INT; sleep 12345 & while :; do sleep 1; done"];
-        let mut session = enter(&process, &looped, false).unwrap();
-        eventually("the program and its background process to run", || marked("(sleep)") >= 2);
+        let count_processes = |mark: &str| fixture.processes().iter().filter(|p| p.contains(mark)).count();
+        let loop_command = ["sh", "-c", "trap '' HUP TERM INT; sleep 12345 & while :; do sleep 1; done"];
+        let mut session = enter(&process, &loop_command, false).unwrap();
+        eventually("the program and its background process to run", || count_processes("(sleep)") >= 2);
         let before = fixture.cgroup().processes().len();
         session.control.shutdown(std::net::Shutdown::Both).unwrap();
         session.helper.wait().unwrap();
         assert!(fixture.cgroup().processes().len() < before);
         assert!(process.try_exit().is_none(), "the task keeps running");
         // This time the task exits first.
-        let mut session = enter(&process, &looped, true).unwrap();
+        let mut session = enter(&process, &loop_command, true).unwrap();
         process.kill_all();
         assert_eq!(wait_for_exit(&mut session), 137);
         fixture.finish(process.handle());

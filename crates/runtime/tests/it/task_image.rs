@@ -170,7 +170,7 @@ fn files_that_hooks_create_belong_to_the_containers_root() {
 }
 
 #[test]
-fn names_and_limits_follow_the_spec() {
+fn etc_files_work_dir_and_limits_follow_the_spec() {
     let text = output(
         "names",
         "cat /etc/hosts /etc/resolv.conf /etc/hostname; pwd; ulimit -n; df -k /dev/shm; mknod /x c 1 3 2>&1; mount -t tmpfs x /tmp 2>&1; true",

@@ -18,7 +18,7 @@ fn pid_1_has_the_tasks_output_reaps_orphans_and_forwards_signals() {
 }
 
 #[test]
-fn a_task_runs_where_the_init_program_cannot() {
+fn task_runs_even_if_the_init_executable_fails() {
     let fixture = Fixture::new("noinit");
     let mut spec = fixture.exec("readlink /proc/1/exe || exit 7");
     // Under this limit the init executable cannot be written to its memfd. PID 1 then stays a fork of the shim, which the task must not be

@@ -251,7 +251,7 @@ fn only_standard_devices_exist() {
 }
 
 #[test]
-fn task_directories_belong_to_the_task_and_other_users_of_the_allocation() {
+fn task_owns_its_dirs_and_shares_the_alloc_dir_with_other_users() {
     let fixture = Fixture::new("dirs");
     fs::write(fixture.path("web/local/from-agent"), "x").unwrap();
     let script = "set -e; for d in /alloc /alloc/data /alloc/tmp /local /secrets /tmp /var/tmp; do echo hello > $d/f$(id -u); done

@@ -8,7 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use crate::support::{Fixture, TIMEOUT, TestMount, eventually, zygote};
-use floe_runtime::{Attached, Driver, ProcessId, Signal, SignalError, SpawnError, TaskHandle, destroy, reap_leftovers, reattach, spawn};
+use floe_runtime::{
+    Attached, Driver, ProcessId, Signal, SignalError, SpawnError, TaskHandle, destroy, destroy_unknown_tasks, reattach, spawn,
+};
 
 const DRIVERS: [Driver; 2] = [Driver::Exec, Driver::RawExec];
 
@@ -50,7 +52,7 @@ fn a_signal_reaches_a_handler() {
 }
 
 #[test]
-fn a_tree_that_ignores_signals_is_killed_as_a_whole() {
+fn process_tree_that_ignores_signals_is_killed_as_a_whole() {
     for driver in DRIVERS {
         let fixture = Fixture::new("tree");
         let script = "trap '' TERM INT HUP; for i in 1 2 3; do setsid sh -c 'trap \"\" TERM; sleep 1000 & sleep 1000; sleep 1000' & done; echo ready; sleep 1000; sleep 1000";
@@ -122,7 +124,7 @@ fn play_agent() {
 }
 
 #[test]
-fn killing_the_shim_kills_and_loses_the_task() {
+fn killing_the_shim_kills_the_task_and_marks_it_lost() {
     for driver in DRIVERS {
         let fixture = Fixture::new("killed");
         let (handle, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", "setsid sleep 1000 & echo ready; sleep 1000"]));
@@ -220,7 +222,7 @@ fn commands_that_cannot_run_are_explained() {
 }
 
 #[test]
-fn scripts_in_local_run_by_every_kind_of_path() {
+fn scripts_in_local_run_by_relative_path_or_bare_name() {
     for driver in DRIVERS {
         let fixture = Fixture::new("script");
         let path = fixture.path("web/local/app.sh");
@@ -357,7 +359,7 @@ fn destroy_kills_the_task_and_is_idempotent() {
 }
 
 #[test]
-fn leftovers_of_killed_shims_are_reaped_and_known_tasks_are_not() {
+fn unknown_tasks_are_destroyed_and_known_tasks_are_kept() {
     let fixture = Fixture::new("leftovers");
     let root = fixture.path("shims");
     let start = |name: &str| {
@@ -370,16 +372,16 @@ fn leftovers_of_killed_shims_are_reaped_and_known_tasks_are_not() {
     kill(unknown_handle.shim.pid);
     fs::create_dir(root.join("not-ours")).unwrap();
     fs::write(root.join("not-ours/file"), "").unwrap();
-    let found = reap_leftovers(&root, &BTreeSet::from([known])).unwrap();
+    let found = destroy_unknown_tasks(&root, &BTreeSet::from([known])).unwrap();
     assert_eq!((found.destroyed, found.failed), (vec![unknown], vec![]));
     assert!(!root.join("unknown").exists() && root.join("not-ours").exists());
     assert!(matches!(reattach(&known_handle).unwrap(), Attached::Running(_)));
-    assert_eq!(reap_leftovers(&root, &BTreeSet::new()).unwrap().destroyed.len(), 1);
+    assert_eq!(destroy_unknown_tasks(&root, &BTreeSet::new()).unwrap().destroyed.len(), 1);
     // An empty directory, left by an agent that died during cleanup.
     fs::create_dir(root.join("empty")).unwrap();
-    reap_leftovers(&root, &BTreeSet::new()).unwrap();
+    destroy_unknown_tasks(&root, &BTreeSet::new()).unwrap();
     assert!(!root.join("empty").exists());
-    assert!(reap_leftovers(&fixture.path("nowhere"), &BTreeSet::new()).unwrap().destroyed.is_empty());
+    assert!(destroy_unknown_tasks(&fixture.path("nowhere"), &BTreeSet::new()).unwrap().destroyed.is_empty());
 }
 
 #[test]

@@ -183,7 +183,7 @@ async fn handle(
     let fault = position.and_then(|at| state.faults.remove(at)).map(|(_, fault)| fault);
     let verified = signature::verify(&parts, &body, state.clock_ahead);
     let is_head = parts.method == hyper::Method::HEAD;
-    let disconnect = || io::Error::other("the test wants it so");
+    let disconnect = || io::Error::other("injected disconnect");
     let reply = match (verified, fault) {
         (Err(reply), _) => reply,
         (_, Some(Fault::Reject(status, code))) => Reply::error(status, code, "a test wants it so"),

@@ -38,7 +38,7 @@ pub(super) fn requirements(group: &TaskGroup) -> Vec<NodeRequirement<'_>> {
         );
         all.extend(requirements::added_capabilities(task).map(|request| NodeRequirement::Capabilities(&task.driver, request)));
         all.extend(Some(container::cpuset(task)).filter(|cores| !cores.is_empty()).map(NodeRequirement::Cores));
-        all.extend(container::setting(task, "arch").map(NodeRequirement::Architecture));
+        all.extend(container::image_setting(task, "arch").map(NodeRequirement::Architecture));
         all.extend(container::uses_unreserved_gpus(task).then_some(NodeRequirement::NvidiaGpu));
     }
     all
@@ -62,7 +62,7 @@ impl NodeRequirement<'_> {
             Self::Attribute(name, description) => (attribute(name) != Some("true")).then(|| format!("missing {description}")),
             Self::Capabilities(driver, request) => {
                 let (list, key) = requirements::allow_caps(driver);
-                request.denied(attribute(list)).map(|name| format!("missing capability {name} ({key})"))
+                request.first_denied(attribute(list)).map(|name| format!("missing capability {name} ({key})"))
             }
             Self::Cni(name) if resources.networks.iter().any(|network| network.mode.strip_prefix("cni/") == Some(*name)) => None,
             Self::Cni(name) => {

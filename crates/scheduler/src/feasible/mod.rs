@@ -74,17 +74,17 @@ pub(crate) struct Requirements<'a> {
     pub(crate) devices: DeviceRequests<'a>,
     pub(crate) cores: CoreRequests<'a>,
     /// The minimum `change_script` support level that the node must advertise; `None` if no template runs a change script.
-    scripts: Option<&'static str>,
+    min_script_support: Option<&'static str>,
     /// The driver of a privileged task.
-    privileged: Option<&'a str>,
+    privileged_driver: Option<&'a str>,
     /// The driver of a task that mounts host paths.
-    host_paths: Option<&'a str>,
+    host_paths_driver: Option<&'a str>,
     /// Whether a task uses a host namespace.
     host_namespaces: bool,
     /// Whether the group uses `resources.secrets` or a group-level `check_restart`. Older clients ignore both, and are recognized by their
     /// lack of the host namespaces attribute.
     needs_newer_client: bool,
-    is_child: bool,
+    is_child_job: bool,
     container: Vec<container::NodeRequirement<'a>>,
     spec: &'a TaskGroup,
 }
@@ -107,12 +107,12 @@ impl<'a> Requirements<'a> {
         let drivers = drivers.into_iter().map(|d| (d, cache.slot(CheckKey::Driver(d.to_owned())))).collect();
         let network = group.network().map(|n| (n, cache.slot(CheckKey::Network(n.mode.clone()))));
         let with_script = group.tasks.iter().flat_map(|t| &t.templates).filter(|t| t.change_mode == Some(ChangeMode::Script));
-        let scripts = with_script.map(|t| if t.script_at_start().is_some() { SCRIPT_ON_FIRST_RENDER } else { "1" }).max();
-        let privileged = group.tasks.iter().find(|t| t.is_privileged()).map(|t| t.driver.as_str());
-        let host_paths = group.tasks.iter().find(|t| t.wants_host_paths()).map(|t| t.driver.as_str());
+        let min_script_support = with_script.map(|t| if t.script_at_start().is_some() { SCRIPT_ON_FIRST_RENDER } else { "1" }).max();
+        let privileged_driver = group.tasks.iter().find(|t| t.is_privileged()).map(|t| t.driver.as_str());
+        let host_paths_driver = group.tasks.iter().find(|t| t.wants_host_paths()).map(|t| t.driver.as_str());
         let host_namespaces = group.tasks.iter().any(|t| t.wants_host_namespaces());
         let sets_secrets_size = group.tasks.iter().any(|t| t.resources().secrets_mb.is_some_and(|mb| mb > 0));
-        let needs_newer_client = sets_secrets_size || group.services.iter().any(restarts_all);
+        let needs_newer_client = sets_secrets_size || group.services.iter().any(has_group_level_restart);
         let (devices, cores) = (DeviceRequests::new(group), CoreRequests::new(group));
         Self {
             job: job_conditions,
@@ -121,12 +121,12 @@ impl<'a> Requirements<'a> {
             network,
             devices,
             cores,
-            scripts,
-            privileged,
-            host_paths,
+            min_script_support,
+            privileged_driver,
+            host_paths_driver,
             host_namespaces,
             needs_newer_client,
-            is_child: !job.parent_id.is_empty(),
+            is_child_job: !job.parent_id.is_empty(),
             container: container::requirements(group),
             spec: group,
         }
@@ -150,12 +150,13 @@ impl<'a> Requirements<'a> {
             return Some(format!("missing network mode {:?}", network.mode));
         }
         if self
-            .scripts
+            .min_script_support
             .is_some_and(|required| node.attributes.get(CHANGE_SCRIPT_ATTRIBUTE).is_none_or(|supported| supported.as_str() < required))
         {
             return Some("missing change_script support (needs a newer floe)".to_owned());
         }
-        if let Some(driver) = self.privileged.filter(|d| !node.attributes.get(&privileged_attribute(d)).is_some_and(|v| is_true(v))) {
+        if let Some(driver) = self.privileged_driver.filter(|d| !node.attributes.get(&privileged_attribute(d)).is_some_and(|v| is_true(v)))
+        {
             return Some(format!("missing privileged containers of driver {driver:?} (client.images.privileged)"));
         }
         if self.host_namespaces && !node.attributes.get(HOST_NAMESPACES).is_some_and(|v| is_true(v)) {
@@ -164,11 +165,12 @@ impl<'a> Requirements<'a> {
         if self.needs_newer_client && !node.attributes.contains_key(HOST_NAMESPACES) {
             return Some("missing support for resources.secrets or group-level check_restart (needs a newer floe)".to_owned());
         }
-        if self.is_child && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
+        if self.is_child_job && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
             return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
         // Filter only on an explicit false value, because older clients do not set this attribute.
-        if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&host_paths_attribute(d)).is_some_and(|v| !is_true(v))) {
+        if let Some(driver) = self.host_paths_driver.filter(|d| node.attributes.get(&host_paths_attribute(d)).is_some_and(|v| !is_true(v)))
+        {
             return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
         let host_network = crate::host_networks::filter_reason(self.spec, node);
@@ -178,7 +180,7 @@ impl<'a> Requirements<'a> {
 }
 
 /// Whether a check of the service restarts all main tasks of its group.
-fn restarts_all(service: &Service) -> bool {
+fn has_group_level_restart(service: &Service) -> bool {
     let has_no_task = |check: &ServiceCheck| check.task_name.is_empty() && service.task_name.is_empty();
     service.checks.iter().any(|check| has_no_task(check) && check.check_restart.as_ref().is_some_and(|restart| restart.limit > 0))
 }

@@ -17,10 +17,11 @@ impl<'a> Placer<'a> {
         &mut self,
         request: &PlacementRequest,
         first: &DataLocation<'_>,
-        all: &[&DataLocation<'_>],
+        required: &[&DataLocation<'_>],
     ) -> Result<(), Box<AllocationMetric>> {
         let node = self.view.node(first.node);
-        let unmet = all.iter().copied().find(|data| data.node != first.node || node.is_some_and(|node| is_replaced(data, node)));
+        let unmet =
+            required.iter().copied().find(|data| data.node != first.node || node.is_some_and(|node| is_volume_replaced(data, node)));
         let mut stats = SearchStats::default();
         if let Some(position) = self.candidates.position(first.node).filter(|_| unmet.is_none()) {
             if let Some(ranked) = self.candidates.get(position).and_then(|node| self.rank_node(position, node, request, &mut stats)) {
@@ -29,33 +30,33 @@ impl<'a> Placer<'a> {
                 self.commit(request, &ranked, metric);
                 return Ok(());
             }
-            if !request.is_optional && self.preempt(position..position + 1, request) {
+            if !request.forbids_preemption && self.preempt(position..position + 1, request) {
                 return Ok(());
             }
         }
         let others = (self.candidates.len as u64).saturating_sub(stats.evaluated);
         if others > 0 {
             stats.evaluated += others;
-            stats.alloc_filtered.insert(self.describe(unmet.unwrap_or(first)).into(), others);
+            stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first)).into(), others);
         }
         Err(Box::new(self.metric(request.group, stats)))
     }
 
     /// The description of an allocation that starts on `node` while its data is elsewhere; otherwise empty.
     pub(super) fn describe_missing_data(&self, request: &PlacementRequest, node: &Node) -> String {
-        let missing = self.data_locations(request).into_iter().filter(|data| *data.node != node.id || is_replaced(data, node));
+        let missing = self.data_locations(request).into_iter().filter(|data| *data.node != node.id || is_volume_replaced(data, node));
         let missing: Vec<_> = missing.map(|data| format!("{} on node {}", data.volume, data.claim.node_name)).collect();
         if missing.is_empty() { String::new() } else { format!("started without the data in {}", missing.join(" and ")) }
     }
 
-    fn describe(&self, data: &DataLocation<'_>) -> String {
+    fn claim_filter_reason(&self, data: &DataLocation<'_>) -> String {
         let node = self.view.node(data.node);
         let state = match node {
             None => ", which is gone",
             Some(node) if node.status.is_unreachable() => ", which is unreachable",
             Some(node) if node.drain => ", which is draining",
             Some(node) if !node.is_schedulable() => ", which is ineligible",
-            Some(node) if is_replaced(data, node) => ", where the name now belongs to another volume",
+            Some(node) if is_volume_replaced(data, node) => ", where the name now belongs to another volume",
             Some(_) => "",
         };
         let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
@@ -66,6 +67,6 @@ impl<'a> Placer<'a> {
     }
 }
 
-fn is_replaced(data: &DataLocation<'_>, node: &Node) -> bool {
+fn is_volume_replaced(data: &DataLocation<'_>, node: &Node) -> bool {
     !data.volume.is_named && node.host_volumes.get(&data.volume.name).is_some_and(|offered| offered.id != data.claim.volume_id.as_str())
 }

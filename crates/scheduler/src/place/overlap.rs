@@ -20,18 +20,18 @@ impl<'a> Placer<'a> {
 
     /// Excludes an allocation that is about to stop from spread and anti-affinity scores, so that the group is balanced afterwards. The
     /// allocation keeps its resources. Does nothing if the job has `distinct_*` constraints, which are enforced with the same counts.
-    pub(crate) fn discount(&mut self, alloc: &Allocation) {
+    pub(crate) fn exclude_from_scoring(&mut self, alloc: &Allocation) {
         let mut constraints = self.job.constraints.iter().chain(self.rules.iter().flat_map(|rules| &rules.spec.constraints));
-        let must_count = constraints.any(|constraint| constraint.operand.starts_with("distinct_"));
-        if !must_count && !self.proposed.is_stopped(&alloc.id) && self.discounted.insert(alloc.id.clone()) {
+        let has_distinct = constraints.any(|constraint| constraint.operand.starts_with("distinct_"));
+        if !has_distinct && !self.proposed.is_stopped(&alloc.id) && self.unscored.insert(alloc.id.clone()) {
             self.update_tallies(TallyChange::Remove, alloc);
             self.proposed.count_sibling(alloc, false);
         }
     }
 
-    /// Reverts [`Placer::discount`].
-    pub(super) fn recount(&mut self, alloc: &Allocation) {
-        if self.discounted.remove(&alloc.id) {
+    /// Reverts [`Placer::exclude_from_scoring`].
+    pub(super) fn include_in_scoring(&mut self, alloc: &Allocation) {
+        if self.unscored.remove(&alloc.id) {
             self.update_tallies(TallyChange::Add, alloc);
             self.proposed.count_sibling(alloc, true);
         }

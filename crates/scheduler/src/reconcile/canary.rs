@@ -1,7 +1,7 @@
 //! Canaries of a service job. They hold no index until they are promoted, and the rest of the group stays on its previous version.
 
 use super::{
-    Inputs, ReconcileResult, Slots,
+    IndexHolders, Inputs, ReconcileResult,
     class::{AllocClass, classify},
     fallback::earlier_version,
     is_current,
@@ -24,7 +24,11 @@ pub(crate) enum Canary<'a> {
 }
 
 /// How many canaries the group needs before its update continues. A first version and an in-place update need none.
-pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], blocker: &mut dyn FnMut(&Allocation) -> Option<String>) -> usize {
+pub(super) fn desired_count(
+    inputs: &Inputs<'_>,
+    allocs: &[&Arc<Allocation>],
+    blocker: &mut dyn FnMut(&Allocation) -> Option<String>,
+) -> usize {
     let count = inputs.group.canaries();
     if count == 0 || inputs.group.count() == 0 {
         return 0;
@@ -52,7 +56,12 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], blocker:
 }
 
 /// Stops the canaries of outdated and failed deployments, and determines which canaries to place.
-pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
+pub(super) fn plan<'a>(
+    inputs: &Inputs<'a>,
+    canaries: &[&'a Arc<Allocation>],
+    holders: &mut IndexHolders<'a>,
+    result: &mut ReconcileResult<'a>,
+) {
     let deployment = inputs.deployment.active().filter(|_| result.desired_canaries > 0);
     let mut taken = BTreeSet::new();
     for &alloc in canaries {
@@ -68,8 +77,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], sl
                 continue;
             }
             AllocClass::RescheduleNow(delay) => result.canaries.push(Canary::Reschedule(alloc, delay)),
-            AllocClass::RescheduleLater(at) => slots.reschedule_later.push((alloc, at)),
-            AllocClass::LostLater(at) => slots.lost_later.push((alloc, at)),
+            AllocClass::RescheduleLater(at) => holders.reschedule_later.push((alloc, at)),
+            AllocClass::LostLater(at) => holders.lost_later.push((alloc, at)),
             _ => result.ignored += 1,
         }
         taken.extend(alloc.index());
@@ -79,7 +88,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], sl
         return;
     }
     let outdated: BTreeMap<_, _> =
-        slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
+        holders.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
     // Use the indexes of allocations that can be updated in place last, because a promoted canary replaces the allocation with the same
     // name.
     let mut cache = BTreeMap::new();

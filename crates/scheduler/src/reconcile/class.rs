@@ -37,7 +37,8 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     }
     // Keep the pending reschedule of an old version's allocation only while the group cannot be updated. Otherwise the new version replaces
     // the allocation without waiting.
-    let awaits_reschedule = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
+    let awaits_reschedule =
+        !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !is_reschedule_abandoned(inputs, alloc));
     match alloc.client_status {
         _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => AllocClass::Gone,
         AllocClientStatus::Complete if is_batch && alloc.batch_outcome() != Some(BatchOutcome::Interrupted) => AllocClass::Done,
@@ -51,9 +52,9 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
 
 /// Whether the group's update is held back, and the allocation's follow-up evaluation is gone or ended before the job was last modified,
 /// for example because the job was stopped.
-fn was_restarted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
+fn is_reschedule_abandoned(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     let followup = || inputs.view.eval(&alloc.followup_eval_id);
-    inputs.is_held && followup().is_none_or(|eval| eval.is_terminal() && eval.modify_index < inputs.job.job_modify_index)
+    inputs.is_update_held && followup().is_none_or(|eval| eval.is_terminal() && eval.modify_index < inputs.job.job_modify_index)
 }
 
 fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {

@@ -12,7 +12,7 @@ pub(super) fn earlier_version<'a>(alloc: &'a Allocation, job: &Job) -> Option<&'
 /// The fallback version, used to replace failed, lost and drained allocations of earlier versions. `None` unless the update is held back or
 /// has failed.
 pub(super) fn version<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -> Option<&'a Arc<Job>> {
-    if !inputs.is_held && inputs.deployment.failed().is_none() {
+    if !inputs.is_update_held && inputs.deployment.failed().is_none() {
         return None;
     }
     let awaits_replacement = |a: &Allocation| !a.followup_eval_id.is_empty() || is_displaced(a);
@@ -25,15 +25,15 @@ pub(super) fn version<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -
 
 /// Whether the fallback version may be placed at an index that has no predecessor. After a failed update this is unsafe for a group that
 /// must run as a single instance, because the failed version may have changed that index's data.
-pub(super) fn may_fill(inputs: &Inputs<'_>) -> bool {
-    inputs.is_held || inputs.group.singleton_reason().is_none() || inputs.group.update_order() == UpdateOrder::StartFirst
+pub(super) fn may_fill_vacant_index(inputs: &Inputs<'_>) -> bool {
+    inputs.is_update_held || inputs.group.singleton_reason().is_none() || inputs.group.update_order() == UpdateOrder::StartFirst
 }
 
 /// How many allocations the group should have. While an update is held back, a count that it lowers does not apply yet, unless the group
 /// was explicitly scaled since.
-pub(super) fn count(inputs: &Inputs<'_>, fallback: Option<&Arc<Job>>) -> u32 {
+pub(super) fn desired_count(inputs: &Inputs<'_>, fallback: Option<&Arc<Job>>) -> u32 {
     let Inputs { view, job, group, .. } = *inputs;
-    let Some(old) = fallback.filter(|_| inputs.is_held) else { return group.count() };
+    let Some(old) = fallback.filter(|_| inputs.is_update_held) else { return group.count() };
     let key = job.key();
     let superseded_at = Timestamp(view.job_version(&key, old.version + 1).map_or(job.submit_time, |next| next.submit_time));
     if view.scaling_events(&key).and_then(|events| events.last_scaled.get(&group.name)).is_some_and(|at| *at > superseded_at) {

@@ -46,18 +46,18 @@ pub(crate) struct Inputs<'a> {
     /// The group's `depends_on` is unmet.
     pub(crate) waits_for_dependency: bool,
     /// The group stays on its previous job version, because it waits for a dependency or for its canaries to be promoted.
-    pub(crate) is_held: bool,
+    pub(crate) is_update_held: bool,
 }
 
 impl Inputs<'_> {
     fn may_update(&self) -> bool {
-        self.deployment.may_proceed() && !self.is_held
+        self.deployment.may_proceed() && !self.is_update_held
     }
 }
 
 /// Whether the job may use canaries and start-first replacement, where two allocations share an index. This needs a service job and
 /// upgraded servers: an older leader would immediately stop one of the two.
-pub(crate) fn has_rollouts(view: &State, job: &Job) -> bool {
+pub(crate) fn supports_rollouts(view: &State, job: &Job) -> bool {
     job.job_type == JobType::Service && view.cluster_version() >= floe_state::rollout::ROLLOUTS
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct ReconcileResult<'a> {
     /// New allocations: the index and the predecessor, if any.
     pub(crate) place: Vec<(u32, Option<&'a Allocation>)>,
     /// To stop because another allocation with the same name takes over the index.
-    pub(crate) handovers: Vec<overlap::Handover<'a>>,
+    pub(crate) index_transfers: Vec<overlap::IndexTransfer<'a>>,
     /// Old allocations that keep running until their replacements are healthy, by name.
     pub(crate) outgoing: BTreeMap<&'a str, &'a Allocation>,
     /// How many canaries must be promoted before the update continues.
@@ -97,12 +97,12 @@ pub(crate) struct ReconcileResult<'a> {
     /// Number of updates and placements that wait because the deployment cannot proceed.
     pub(crate) held_back: u64,
     /// Whether any allocation, including terminal ones, has the current version.
-    pub(crate) had_current: bool,
+    pub(crate) has_current_version: bool,
 }
 
 /// Allocations that hold an index of the group.
 #[derive(Debug, Default)]
-struct Slots<'a> {
+struct IndexHolders<'a> {
     live: Vec<&'a Allocation>,
     done: Vec<&'a Allocation>,
     awaiting_reconnect: Vec<&'a Allocation>,
@@ -114,7 +114,7 @@ struct Slots<'a> {
     failed_kept: Vec<&'a Allocation>,
 }
 
-impl<'a> Slots<'a> {
+impl<'a> IndexHolders<'a> {
     fn len(&self) -> usize {
         let failed = self.reschedule_now.len() + self.reschedule_later.len() + self.failed_kept.len();
         self.live.len() + self.done.len() + self.awaiting_reconnect.len() + self.migrating.len() + self.lost_later.len() + failed
@@ -151,47 +151,48 @@ pub(crate) fn reconcile<'a>(
     allocs: &[&'a Arc<Allocation>],
     blocker: &mut dyn FnMut(&Allocation) -> Option<String>,
 ) -> ReconcileResult<'a> {
-    let mut result = ReconcileResult { had_current: allocs.iter().any(|a| is_current(a, inputs.job)), ..ReconcileResult::default() };
+    let mut result =
+        ReconcileResult { has_current_version: allocs.iter().any(|a| is_current(a, inputs.job)), ..ReconcileResult::default() };
     let (canaries, allocs): (Vec<&Arc<Allocation>>, Vec<_>) = allocs.iter().copied().partition(|alloc| alloc.is_canary());
-    let has_rollouts = has_rollouts(inputs.view, inputs.job);
-    result.desired_canaries = if has_rollouts { canary::desired(inputs, &allocs, blocker) } else { 0 };
-    let inputs = &Inputs { is_held: inputs.is_held || result.desired_canaries > 0, ..*inputs };
-    result.fallback = fallback::version(inputs, &allocs).filter(|_| has_rollouts);
-    let count = fallback::count(inputs, result.fallback);
-    let mut orphans: BTreeMap<u32, &Allocation> = BTreeMap::new();
-    let mut slots = Slots::default();
-    let mut vacant: Vec<&Allocation> = Vec::new();
+    let supports_rollouts = supports_rollouts(inputs.view, inputs.job);
+    result.desired_canaries = if supports_rollouts { canary::desired_count(inputs, &allocs, blocker) } else { 0 };
+    let inputs = &Inputs { is_update_held: inputs.is_update_held || result.desired_canaries > 0, ..*inputs };
+    result.fallback = fallback::version(inputs, &allocs).filter(|_| supports_rollouts);
+    let count = fallback::desired_count(inputs, result.fallback);
+    let mut displaced: BTreeMap<u32, &Allocation> = BTreeMap::new();
+    let mut holders = IndexHolders::default();
+    let mut to_replace: Vec<&Allocation> = Vec::new();
     let superseded = superseded(&allocs);
     for alloc in allocs {
         if superseded.contains(&alloc.id) {
             continue;
         }
         match classify(inputs, alloc) {
-            AllocClass::Gone => record_orphan(&mut orphans, alloc, inputs.job),
-            AllocClass::Done => slots.done.push(alloc),
-            AllocClass::Live => slots.live.push(alloc),
-            AllocClass::Migrating => slots.migrating.push(alloc),
+            AllocClass::Gone => record_displaced(&mut displaced, alloc, inputs.job),
+            AllocClass::Done => holders.done.push(alloc),
+            AllocClass::Live => holders.live.push(alloc),
+            AllocClass::Migrating => holders.migrating.push(alloc),
             AllocClass::Lost(reason) => result.lost.push((alloc, reason)),
-            AllocClass::LostLater(at) => slots.lost_later.push((alloc, at)),
-            AllocClass::Disconnected => vacant.push(alloc),
-            AllocClass::AwaitingReconnect => slots.awaiting_reconnect.push(alloc),
-            AllocClass::RescheduleNow(delay) => slots.reschedule_now.push((alloc, delay)),
-            AllocClass::RescheduleLater(at) => slots.reschedule_later.push((alloc, at)),
-            AllocClass::FailedKept => slots.failed_kept.push(alloc),
+            AllocClass::LostLater(at) => holders.lost_later.push((alloc, at)),
+            AllocClass::Disconnected => to_replace.push(alloc),
+            AllocClass::AwaitingReconnect => holders.awaiting_reconnect.push(alloc),
+            AllocClass::RescheduleNow(delay) => holders.reschedule_now.push((alloc, delay)),
+            AllocClass::RescheduleLater(at) => holders.reschedule_later.push((alloc, at)),
+            AllocClass::FailedKept => holders.failed_kept.push(alloc),
         }
     }
-    if has_rollouts {
-        overlap::resolve(inputs, &mut slots, &mut result);
+    if supports_rollouts {
+        overlap::resolve(inputs, &mut holders, &mut result);
     }
-    remove_surplus(inputs, count, &mut slots, &mut result);
-    overlap::trim(&slots, &mut result);
+    remove_surplus(inputs, count, &mut holders, &mut result);
+    overlap::stop_surplus_outgoing(&holders, &mut result);
     result.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
-    vacant.extend(result.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
-    vacant.sort_by_key(|a| (a.index(), a.id.clone()));
-    place_missing(inputs, count, &slots, (&vacant, orphans), &mut result);
-    canary::plan(inputs, &canaries, &mut slots, &mut result);
-    updates::plan(inputs, slots, blocker, &mut result);
-    if inputs.is_held && result.fallback.is_none() && (inputs.waits_for_dependency || !inputs.deployment.may_proceed()) {
+    to_replace.extend(result.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
+    to_replace.sort_by_key(|a| (a.index(), a.id.clone()));
+    place_missing(inputs, count, &holders, (&to_replace, displaced), &mut result);
+    canary::plan(inputs, &canaries, &mut holders, &mut result);
+    updates::plan(inputs, holders, blocker, &mut result);
+    if inputs.is_update_held && result.fallback.is_none() && (inputs.waits_for_dependency || !inputs.deployment.may_proceed()) {
         // Place nothing: the current version may not run yet, and there is no earlier version to fall back to.
         result.place.clear();
         result.reschedule_now.clear();
@@ -231,10 +232,10 @@ fn is_displaced(alloc: &Allocation) -> bool {
 }
 
 /// Records a displaced allocation that has no replacement yet, so that its eventual replacement inherits its history.
-fn record_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
+fn record_displaced<'a>(displaced: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
     let is_same_job = alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index);
     if let Some(index) = alloc.index().filter(|_| is_displaced(alloc) && is_same_job && alloc.next_allocation.is_empty()) {
-        let newest = orphans.entry(index).or_insert(alloc);
+        let newest = displaced.entry(index).or_insert(alloc);
         if alloc.create_index > newest.create_index {
             *newest = alloc;
         }
@@ -242,16 +243,16 @@ fn record_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a All
 }
 
 /// Removes allocations beyond `count`: those not running first, then older versions, then the highest indexes.
-fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
-    let surplus = slots.len().saturating_sub(count as usize);
+fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, holders: &mut IndexHolders<'a>, result: &mut ReconcileResult<'a>) {
+    let surplus = holders.len().saturating_sub(count as usize);
     if surplus == 0 {
         return;
     }
     let is_done = |a: &Allocation| inputs.job.job_type == JobType::Batch && a.ran_successfully();
-    let mut order: Vec<&Allocation> = slots.iter().filter(|a| !is_done(a)).collect();
+    let mut order: Vec<&Allocation> = holders.iter().filter(|a| !is_done(a)).collect();
     order.sort_by_key(|a| (class::keep_priority(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
     order.truncate(surplus);
-    slots.remove(&order.iter().map(|a| &a.id).collect());
+    holders.remove(&order.iter().map(|a| &a.id).collect());
     // Skip allocations that await rescheduling, which are already stopped.
     result.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
 }
@@ -260,15 +261,15 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, re
 fn place_missing<'a>(
     inputs: &Inputs<'a>,
     count: u32,
-    slots: &Slots<'a>,
-    (vacant, mut orphans): (&[&'a Allocation], BTreeMap<u32, &'a Allocation>),
+    holders: &IndexHolders<'a>,
+    (to_replace, mut displaced): (&[&'a Allocation], BTreeMap<u32, &'a Allocation>),
     result: &mut ReconcileResult<'a>,
 ) {
-    let mut missing = (count as usize).saturating_sub(slots.len());
-    let mut names = NameIndex::new(slots.iter().filter_map(Allocation::index));
-    let may_grow =
-        (inputs.deployment.may_proceed() || (result.fallback.is_some() && fallback::may_fill(inputs))) && !inputs.waits_for_dependency;
-    for alloc in vacant.iter().take(missing) {
+    let mut missing = (count as usize).saturating_sub(holders.len());
+    let mut names = NameIndex::new(holders.iter().filter_map(Allocation::index));
+    let may_grow = (inputs.deployment.may_proceed() || (result.fallback.is_some() && fallback::may_fill_vacant_index(inputs)))
+        && !inputs.waits_for_dependency;
+    for alloc in to_replace.iter().take(missing) {
         result.place.push((names.take(alloc.index(), count), Some(alloc)));
     }
     missing -= result.place.len();
@@ -276,9 +277,9 @@ fn place_missing<'a>(
         let index = names.next();
         // While the group waits for a dependency, ignore an allocation displaced before the job was last modified, for example stopped. Its
         // replacement must not start ahead of the dependency.
-        let orphan = orphans.remove(&index).filter(|a| !inputs.waits_for_dependency || a.modify_index > inputs.job.job_modify_index);
-        if may_grow || orphan.is_some() {
-            result.place.push((index, orphan));
+        let predecessor = displaced.remove(&index).filter(|a| !inputs.waits_for_dependency || a.modify_index > inputs.job.job_modify_index);
+        if may_grow || predecessor.is_some() {
+            result.place.push((index, predecessor));
         } else {
             result.held_back += 1;
         }

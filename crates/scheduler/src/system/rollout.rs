@@ -145,6 +145,6 @@ pub(super) fn max_parallel(group: &TaskGroup) -> Option<usize> {
 }
 
 /// Whether an allocation may be out of service: its deployment never found it healthy, or it does not run.
-pub(super) fn is_suspect(alloc: &Allocation) -> bool {
+pub(super) fn may_be_unavailable(alloc: &Allocation) -> bool {
     alloc.client_status != AllocClientStatus::Running || (!alloc.deployment_id.is_empty() && !alloc.is_healthy())
 }

@@ -18,10 +18,10 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
         return lines;
     }
     // Remove the update strategy, so that a single scheduler run places every replacement.
-    let mut at_once = Job { update: None, ..job.clone() };
-    at_once.task_groups.iter_mut().for_each(|group| group.update = None);
+    let mut without_rollout = Job { update: None, ..job.clone() };
+    without_rollout.task_groups.iter_mut().for_each(|group| group.update = None);
     // Ignore a refusal here; the real registration reports it.
-    let placed = crate::preview(view, &at_once, now, seed).map(|preview| preview.placed).unwrap_or_default();
+    let placed = crate::preview(view, &without_rollout, now, seed).map(|preview| preview.placed).unwrap_or_default();
     let mut moves = Vec::new();
     for alloc in &placed {
         let Some(group) = job.group(&alloc.task_group) else { continue };
@@ -42,7 +42,7 @@ fn node_name<'a>(view: &'a State, id: &NodeId) -> Option<&'a str> {
 
 fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
     let mut names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
-    names.any(|name| view.data_locations(PendingAlloc { job, group, name: &name }).iter().any(|data| !data.is_binding))
+    names.any(|name| view.data_locations(PendingAlloc { job, group, name: &name }).iter().any(|data| !data.is_required))
 }
 
 /// Warns if the group's `disconnect` block allows failover to another node although the group's data is node-local.

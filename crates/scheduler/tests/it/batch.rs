@@ -2,7 +2,7 @@
 
 use crate::{
     dependencies::with_first_stage,
-    failed_updates::{at_version, force_drain},
+    failed_updates::{at_cluster_version, force_drain},
     rollouts::{submit, tick},
     support::{World, job, key},
 };
@@ -30,49 +30,49 @@ fn complete(w: &mut World, alloc: &Allocation, description: &str) {
 
 fn make_eligible(w: &mut World) {
     w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: "n1".into(), eligible: true })));
-    w.unblock();
+    w.process_blocked_evals();
     tick(w);
 }
 
 #[test]
-fn drained_work_waits_for_a_node() {
+fn drained_batch_allocation_waits_for_an_eligible_node() {
     for job_type in [JobType::Batch, JobType::Sysbatch] {
         let mut w = World::with_nodes(1).upgraded();
         submit(&mut w, &job("web", job_type, 1));
-        let first = w.find("web.g[0]");
+        let first = w.find_alloc("web.g[0]");
         force_drain(&mut w, "n1");
-        w.unblock();
-        assert!(w.live("web").is_empty());
+        w.process_blocked_evals();
+        assert!(w.live_allocs("web").is_empty());
         make_eligible(&mut w);
-        assert_eq!(w.find("web.g[0]").previous_allocation, first.id);
+        assert_eq!(w.find_alloc("web.g[0]").previous_allocation, first.id);
     }
 }
 
 #[test]
-fn work_that_ended_before_the_stop_reached_it_does_not_run_again() {
+fn allocation_that_completes_before_its_stop_is_not_rerun() {
     let mut w = World::with_nodes(1).upgraded();
     submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
-    let first = w.find("web.first[0]");
+    let first = w.find_alloc("web.first[0]");
     w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: "n1".into(), eligible: false })));
     w.run(Command::StopAlloc { id: first.id.clone(), no_shutdown_delay: false });
-    w.settle();
+    w.process_due_evals();
     complete(&mut w, &first, "All tasks have completed");
     make_eligible(&mut w);
-    assert_eq!(w.live("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), ["web.g[0]"]);
+    assert_eq!(w.live_allocs("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), ["web.g[0]"]);
 }
 
 #[test]
-fn unfinished_stages_hold_a_pipeline_from_cluster_version_14() {
-    for (cluster, description, live, status) in [
+fn unfinished_stage_blocks_dependents_from_cluster_version_14() {
+    for (cluster_version, description, live, status) in [
         (14, TIMED_OUT, None, JobStatus::Dead),
         (14, INTERRUPTED, Some("web.first[0]"), JobStatus::Running),
         (13, TIMED_OUT, Some("web.g[0]"), JobStatus::Running),
     ] {
-        let mut w = at_version(1, cluster);
+        let mut w = at_cluster_version(1, cluster_version);
         submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
-        let first = w.find("web.first[0]");
+        let first = w.find_alloc("web.first[0]");
         complete(&mut w, &first, description);
-        assert_eq!(w.live("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), Vec::from_iter(live), "{description}");
+        assert_eq!(w.live_allocs("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), Vec::from_iter(live), "{description}");
         assert_eq!(w.state.job(&key("web")).unwrap().status, status);
     }
 }

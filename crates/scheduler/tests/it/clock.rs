@@ -25,9 +25,9 @@ const HOUR: i64 = 3600;
 fn step_clock(w: &mut World, seconds: i64) {
     let mut watch = ClockWatch::default();
     watch.tick(&w.state, w.now, Nanos::ZERO);
-    w.wait(seconds);
+    w.advance_clock(seconds);
     let change = watch.tick(&w.state, w.now, Nanos::ZERO).unwrap();
-    assert_eq!((change, watch.is_settled()), (ClockChange::Stepped(Nanos::from_secs(seconds)), seconds < 0));
+    assert_eq!((change, watch.can_enforce_deadlines()), (ClockChange::Stepped(Nanos::from_secs(seconds)), seconds < 0));
     let command = change.command(&w.state).unwrap();
     assert_eq!(w.run(command), Outcome::Done);
     assert!(!w.state.has_future_timers(w.now));
@@ -47,8 +47,8 @@ fn periodic(cron: &str) -> World {
 }
 
 /// Advances the clock by `seconds`, and returns whether the periodic job then launches a child.
-fn launches(w: &mut World, seconds: i64) -> bool {
-    w.wait(seconds);
+fn launches_after(w: &mut World, seconds: i64) -> bool {
+    w.advance_clock(seconds);
     let due = Launcher::new(&w.state).due(w.now, w.now);
     due.into_iter().any(|command| matches!(w.run(command), Outcome::Child { .. }))
 }
@@ -58,40 +58,40 @@ fn next_launch_time(w: &World) -> Timestamp {
 }
 
 #[test]
-fn a_schedule_resumes_when_the_clock_is_corrected() {
+fn periodic_job_resumes_when_the_clock_is_corrected() {
     let mut w = periodic("*/5 * * * * * *");
     step_clock(&mut w, HOUR);
-    assert!((0..10).all(|_| launches(&mut w, 5)));
+    assert!((0..10).all(|_| launches_after(&mut w, 5)));
     step_clock(&mut w, -30);
-    assert!(launches(&mut w, 5), "although a child has the name of this time");
+    assert!(launches_after(&mut w, 5), "launches even though a child job with this timestamp exists");
     step_clock(&mut w, -HOUR);
     assert!(next_launch_time(&w) <= w.now.plus(Nanos::from_secs(5)));
-    assert!(launches(&mut w, 5) && !launches(&mut w, 0) && launches(&mut w, 5));
+    assert!(launches_after(&mut w, 5) && !launches_after(&mut w, 0) && launches_after(&mut w, 5));
 }
 
 #[test]
-fn a_clock_that_was_behind_launches_nothing_twice() {
+fn backward_clock_jump_causes_no_duplicate_launch() {
     for has_launched in [false, true] {
         let mut w = periodic("@daily");
-        assert!(!has_launched || launches(&mut w, 24 * HOUR));
+        assert!(!has_launched || launches_after(&mut w, 24 * HOUR));
         let children: Vec<_> = w.state.jobs().filter(|job| !job.parent_id.is_empty()).map(|job| job.id.to_string()).collect();
         children.iter().for_each(|id| w.deregister(id, true));
         step_clock(&mut w, -1000 * HOUR);
-        assert!(!launches(&mut w, 1));
+        assert!(!launches_after(&mut w, 1));
         step_clock(&mut w, 1000 * HOUR);
-        assert!(!launches(&mut w, 0) && launches(&mut w, 24 * HOUR));
+        assert!(!launches_after(&mut w, 0) && launches_after(&mut w, 24 * HOUR));
     }
 }
 
 #[test]
-fn a_time_that_was_launched_early_is_skipped_and_not_announced() {
+fn next_launch_skips_a_time_already_launched_early() {
     let mut w = periodic("@daily");
     let early = next_launch_time(&w);
     step_clock(&mut w, 24 * HOUR);
-    assert!(launches(&mut w, 0));
+    assert!(launches_after(&mut w, 0));
     step_clock(&mut w, -24 * HOUR);
     assert_eq!(next_launch_time(&w), early.plus(Nanos::from_hours(24)));
-    assert!(!launches(&mut w, 24 * HOUR) && launches(&mut w, 24 * HOUR));
+    assert!(!launches_after(&mut w, 24 * HOUR) && launches_after(&mut w, 24 * HOUR));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn timers_neither_expire_early_nor_outlast_their_duration() {
     for steps in [&[HOUR][..], &[-HOUR], &[HOUR, -HOUR], &[-HOUR, HOUR]] {
         let mut w = World::with_nodes(3).upgraded();
         w.register(&service(1));
-        w.settle();
+        w.process_due_evals();
         w.set_node_status("n2", NodeStatus::Down);
         let (ttl, meta) = (Nanos::from_secs(10), floe_model::StringMap::new());
         w.run(Command::Drain(DrainChange::Begin { node: "n3".into(), deadline: ttl, ignore_system_jobs: false, meta }.into()));
@@ -119,23 +119,23 @@ fn timers_neither_expire_early_nor_outlast_their_duration() {
 }
 
 #[test]
-fn a_reschedule_delay_ends_by_the_corrected_clock() {
+fn reschedule_delay_follows_the_corrected_clock() {
     let mut w = World::with_nodes(2).upgraded();
     w.register(&service(1));
-    w.settle();
+    w.process_due_evals();
     w.report("web.g[0]", AllocClientStatus::Failed);
-    w.settle();
+    w.process_due_evals();
     let delayed = |w: &World| w.state.evals().find(|eval| !eval.is_terminal() && !eval.wait_until.is_never()).unwrap().clone();
     let mut broker = Broker::default();
     broker.enqueue(delayed(&w), w.now);
     step_clock(&mut w, -HOUR);
     broker.remove_if_rescheduled(&delayed(&w));
     broker.enqueue(delayed(&w), w.now);
-    w.wait(31);
+    w.advance_clock(31);
     broker.tick(w.now, w.now);
     assert!(broker.dequeue(&[JobType::Service], w.now).is_some());
-    w.settle();
-    assert_eq!(w.live("web").len(), 1, "{}", w.log);
+    w.process_due_evals();
+    assert_eq!(w.live_allocs("web").len(), 1, "{}", w.log);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Checks that random histories of several jobs, with tasks that start, fail and become healthy, converge to the desired state.
 
-use crate::support::{World, changed, job, key, node, with_max_parallel};
+use crate::support::{World, job, key, node, with_max_parallel, with_new_env};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, EvalStatus, Job, JobType, NodeStatus};
 use floe_state::Command;
 use proptest::prelude::*;
@@ -42,7 +42,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 fn job_spec(job_index: usize, count: i64, version: u8) -> Job {
     let (id, job_type) = JOBS[job_index];
     let count = if job_type.is_system() { 1 } else { count };
-    let j = changed(&job(id, job_type, count), &version.to_string());
+    let j = with_new_env(&job(id, job_type, count), &version.to_string());
     if job_type.is_batch() { j } else { with_max_parallel(j, i64::from(version % 3)) }
 }
 
@@ -70,18 +70,18 @@ fn simulate_clients(w: &mut World, rolls: &[u8]) {
 
 fn apply_event(w: &mut World, event: &Event) {
     match event {
-        Event::NodeUp(i) => w.add(node(*i)),
+        Event::NodeUp(i) => w.add_node(node(*i)),
         Event::NodeDown(i) => w.set_node_status(&format!("n{i}"), NodeStatus::Down),
         Event::Change { job, count, version } => w.register(&job_spec(*job, *count, *version)),
         Event::Stop(job_index) => w.deregister(JOBS[*job_index].0, false),
         Event::StopAlloc { job, nth } => {
-            let live = w.live(JOBS[*job].0);
+            let live = w.live_allocs(JOBS[*job].0);
             if let Some(alloc) = live.get(nth % live.len().max(1)) {
                 w.run(Command::StopAlloc { id: alloc.id.clone(), no_shutdown_delay: false });
             }
         }
         Event::ClientReports(rolls) => simulate_clients(w, rolls),
-        Event::Wait(seconds) => w.wait(*seconds),
+        Event::Wait(seconds) => w.advance_clock(*seconds),
     }
 }
 
@@ -92,14 +92,14 @@ fn has_blocked_evals(w: &World) -> bool {
 /// Runs without further faults until the cluster converges: processes evaluations, starts allocations and advances time.
 fn converge(w: &mut World) {
     for _ in 0..60 {
-        w.settle();
+        w.process_due_evals();
         let index = w.state.index();
         simulate_clients(w, &[]);
-        w.settle();
+        w.process_due_evals();
         if has_blocked_evals(w) {
-            w.unblock();
+            w.process_blocked_evals();
         }
-        w.wait(3600);
+        w.advance_clock(3600);
         if w.due_evals().is_empty() && !has_blocked_evals(w) && is_idle_since(w, index) {
             return;
         }
@@ -114,10 +114,10 @@ fn is_idle_since(w: &World, index: u64) -> bool {
 
 fn assert_converged(w: &World, job_index: usize, job: &Job) {
     let (id, job_type) = JOBS[job_index];
-    let row = w.state.job(&key(id)).unwrap();
+    let stored = w.state.job(&key(id)).unwrap();
     let current =
-        |a: &&std::sync::Arc<floe_model::Allocation>| a.job_version() == row.version && a.desired_status == AllocDesiredStatus::Run;
-    let live: Vec<_> = w.live(id);
+        |a: &&std::sync::Arc<floe_model::Allocation>| a.job_version() == stored.version && a.desired_status == AllocDesiredStatus::Run;
+    let live: Vec<_> = w.live_allocs(id);
     assert!(live.iter().all(|a| current(&a)), "{id}: an old version is left over\n{}", w.log);
     match job_type {
         JobType::Service => assert_eq!(live.len(), job.task_groups[0].count() as usize, "{id}\n{}", w.log),
@@ -145,14 +145,14 @@ proptest! {
         }
         for event in &events {
             apply_event(&mut w, event);
-            w.settle();
+            w.process_due_evals();
             if has_blocked_evals(&w) {
-                w.unblock();
+                w.process_blocked_evals();
             }
         }
         w.clear_log();
         for i in 1..=6 {
-            w.add(node(i));
+            w.add_node(node(i));
         }
         let jobs: Vec<Job> = (0..JOBS.len()).map(|job_index| job_spec(job_index, 3, last)).collect();
         for job in &jobs {

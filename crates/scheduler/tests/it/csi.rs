@@ -21,7 +21,7 @@ fn with_plugin(i: usize, in_zone: &str, max_volumes: i64) -> Node {
 }
 
 fn apply_action(w: &mut World, id: &str, action: CsiAction) -> String {
-    match w.run(action.on(("default".into(), id.to_owned()))) {
+    match w.run(action.into_command(("default".into(), id.to_owned()))) {
         Outcome::Refused(refusal) => refusal.to_string(),
         _ => "done".to_owned(),
     }
@@ -56,11 +56,11 @@ fn the_access_mode_limits_allocations() {
         ("multi-node-multi-writer", 3, false),
     ] {
         let mut w = World::default().upgraded();
-        (1..=3).for_each(|i| w.add(with_plugin(i, "a", 0)));
+        (1..=3).for_each(|i| w.add_node(with_plugin(i, "a", 0)));
         register(&mut w, "data", |_| {});
         w.register(&csi_job(3, mode, false));
-        w.settle();
-        let live = w.live("web");
+        w.process_due_evals();
+        let live = w.live_allocs("web");
         assert_eq!((live.len(), live.iter().all(|a| a.node_id == live[0].node_id)), (allocs, one_node), "{mode}");
         live.iter().for_each(|alloc| assert_eq!(claim(&mut w, alloc), "done", "{mode}"));
     }
@@ -69,13 +69,13 @@ fn the_access_mode_limits_allocations() {
 #[test]
 fn topology_and_the_volume_limit_choose_the_node() {
     let mut w = World::default().upgraded();
-    w.add(with_plugin(1, "a", 0));
-    w.add(with_plugin(2, "b", 2));
-    w.add(Node { csi_node_plugins: Default::default(), ..with_plugin(3, "b", 0) });
+    w.add_node(with_plugin(1, "a", 0));
+    w.add_node(with_plugin(2, "b", 2));
+    w.add_node(Node { csi_node_plugins: Default::default(), ..with_plugin(3, "b", 0) });
     (0..3).for_each(|i| register(&mut w, &format!("data[{i}]"), |volume| volume.topologies = vec![zone("b")]));
     w.register(&csi_job(3, "single-node-writer", true));
-    w.settle();
-    assert_eq!(w.live("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), ["n2", "n2"]);
+    w.process_due_evals();
+    assert_eq!(w.live_allocs("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), ["n2", "n2"]);
     for reason in ["limit of 2 volumes per node", "not accessible from the node's topology", "needs a healthy node plugin"] {
         assert!(w.log.contains(reason), "{reason}: {}", w.log);
     }
@@ -84,7 +84,7 @@ fn topology_and_the_volume_limit_choose_the_node() {
 #[test]
 fn concurrent_plans_cannot_exceed_the_volume_limit() {
     let mut w = World::default().upgraded();
-    w.add(with_plugin(1, "a", 2));
+    w.add_node(with_plugin(1, "a", 2));
     for id in ["a", "b", "c"] {
         register(&mut w, id, |_| {});
         let mut job = job(id, JobType::Service, 1);
@@ -95,31 +95,31 @@ fn concurrent_plans_cannot_exceed_the_volume_limit() {
     let plans: Vec<_> = w.due_evals().iter().map(|eval| w.decide(eval).plan).collect();
     let outcomes: Vec<_> = plans.into_iter().map(|plan| w.run(floe_state::Command::Plan(Box::new(plan)))).collect();
     assert_eq!(outcomes, [vec![], vec![], vec!["n1".into()]].map(|rejected| Outcome::Plan { rejected }));
-    w.settle();
-    assert!(w.live("c").is_empty() && w.log.contains("limit of 2 volumes per node"), "{}", w.log);
+    w.process_due_evals();
+    assert!(w.live_allocs("c").is_empty() && w.log.contains("limit of 2 volumes per node"), "{}", w.log);
 }
 
 /// A cluster where a writer allocation claimed its volume on n1, and n1 then went down.
-fn lost_writer(controller_required: bool) -> World {
+fn with_lost_writer(controller_required: bool) -> World {
     let mut w = World::default().upgraded();
-    w.add(with_plugin(1, "a", 0));
+    w.add_node(with_plugin(1, "a", 0));
     register(&mut w, "data", |volume| volume.controller_required = controller_required);
     w.register(&csi_job(1, "single-node-writer", false));
-    w.settle();
-    let first = w.find("web.g[0]");
+    w.process_due_evals();
+    let first = w.find_alloc("web.g[0]");
     assert_eq!(claim(&mut w, &first), "done");
     w.report_alloc(&first, AllocClientStatus::Running, Some(true));
     assert!(apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: true }).contains("is used by allocation"));
-    w.add(with_plugin(2, "a", 0));
+    w.add_node(with_plugin(2, "a", 0));
     w.set_node_status("n1", NodeStatus::Down);
-    w.settle();
+    w.process_due_evals();
     w
 }
 
 #[test]
 fn a_claim_waits_until_the_controller_has_detached_the_volume() {
-    let mut w = lost_writer(true);
-    let second = w.live("web").remove(0);
+    let mut w = with_lost_writer(true);
+    let second = w.live_allocs("web").remove(0);
     assert!(claim(&mut w, &second).contains("is claimed by allocation"));
     apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: false });
     let create_index = w.state.csi_volumes().next().unwrap().attachments["n1"].create_index;
@@ -139,12 +139,12 @@ fn a_claim_waits_until_the_controller_has_detached_the_volume() {
 }
 
 #[test]
-fn without_a_controller_only_the_operator_takes_a_volume_from_a_node() {
-    let mut w = lost_writer(false);
+fn detaching_without_a_controller_requires_force() {
+    let mut w = with_lost_writer(false);
     for force in [false, true] {
         apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force });
-        w.unblock();
-        assert_eq!(w.live("web").len(), usize::from(force), "{}", w.log);
+        w.process_blocked_evals();
+        assert_eq!(w.live_allocs("web").len(), usize::from(force), "{}", w.log);
     }
     assert!(w.log.contains("is held by an unreachable node"), "{}", w.log);
 }
@@ -158,6 +158,9 @@ fn csi_needs_cluster_version_13() {
         enforce_index: None,
         eval_priority: None,
     });
-    assert_eq!([register.since(), CsiAction::Close.on(Default::default()).since()], [13; 2]);
-    assert!(!serde_json::to_string(&node(1)).unwrap().contains("CSI"), "old rows keep their digests");
+    assert_eq!([register.since(), CsiAction::Close.into_command(Default::default()).since()], [13; 2]);
+    assert!(
+        !serde_json::to_string(&node(1)).unwrap().contains("CSI"),
+        "nodes without CSI serialize as before, so their digests do not change"
+    );
 }

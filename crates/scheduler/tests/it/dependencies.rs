@@ -1,9 +1,9 @@
 //! `depends_on` between groups and jobs.
 
 use crate::{
-    failed_updates::at_version,
+    failed_updates::at_cluster_version,
     rollouts::{latest_deployment, report_healthy, submit, tick, versions, with_group_fields},
-    support::{World, changed, job, key, node, service},
+    support::{World, job, key, node, service, with_new_env},
 };
 use floe_control::garbage::{self, Thresholds};
 use floe_model::{
@@ -47,13 +47,13 @@ fn a_batch_pipeline_continues_after_success_and_ends_after_failure() {
         let mut w = World::with_nodes(1).upgraded();
         submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
         for end in [Failed, end] {
-            assert_eq!(w.live("web").len(), 1);
+            assert_eq!(w.live_allocs("web").len(), 1);
             w.report("web.first[0]", end);
             tick(&mut w);
-            w.wait(10);
+            w.advance_clock(10);
             tick(&mut w);
         }
-        assert_eq!((w.live("web").len(), w.state.job(&key("web")).unwrap().status), (placed, status));
+        assert_eq!((w.live_allocs("web").len(), w.state.job(&key("web")).unwrap().status), (placed, status));
     }
 }
 
@@ -64,23 +64,23 @@ fn groups_with_canaries_update_in_dependency_order() {
         let mut w = World::with_nodes(1).upgraded();
         submit(&mut w, &with_first_stage(&base));
         report_healthy(&mut w, 2);
-        submit(&mut w, &with_first_stage(&changed(&base, "1")));
-        assert_eq!(w.find("web.g[0]").job_version(), 0);
+        submit(&mut w, &with_first_stage(&with_new_env(&base, "1")));
+        assert_eq!(w.find_alloc("web.g[0]").job_version(), 0);
         report_healthy(&mut w, 1);
-        assert!(w.find("web.g[0]").is_canary(), "{}", w.log);
+        assert!(w.find_alloc("web.g[0]").is_canary(), "{}", w.log);
         report_healthy(&mut w, 1);
         assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1], DeploymentStatus::Successful));
     }
 }
 
 #[test]
-fn a_waiting_update_keeps_repairing_the_old_version_and_completion_survives_collection() {
+fn blocked_update_keeps_old_version_and_sees_completion_after_gc() {
     let (web, migration) = (with_group_fields(&service(1), json!({"DependsOn": [{"Job": "m"}]})), job("m", JobType::Batch, 1));
     let mut w = World::with_nodes(2).upgraded();
     submit(&mut w, &service(1));
     report_healthy(&mut w, 1);
-    submit(&mut w, &changed(&web, "1"));
-    w.set_node_status(w.find("web.g[0]").node_id.as_str(), NodeStatus::Down);
+    submit(&mut w, &with_new_env(&web, "1"));
+    w.set_node_status(w.find_alloc("web.g[0]").node_id.as_str(), NodeStatus::Down);
     submit(&mut w, &migration);
     assert_eq!(versions(&w), [0]);
     w.report("m.g[0]", Complete);
@@ -92,9 +92,9 @@ fn a_waiting_update_keeps_repairing_the_old_version_and_completion_survives_coll
 }
 
 #[test]
-fn healthy_means_passing_now_from_cluster_version_14() {
+fn healthy_condition_uses_current_checks_from_cluster_version_14() {
     use CheckStatus::{Critical, Passing, Warning};
-    for (health_check, on_update, verdict, check, met_in_13, met_in_14) in [
+    for (health_check, on_update, deployment_health, check, met_in_13, met_in_14) in [
         ("checks", "require_healthy", Some(true), Some(Critical), true, false),
         ("checks", "require_healthy", Some(true), Some(Warning), true, false),
         ("checks", "require_healthy", Some(true), None, true, true),
@@ -105,17 +105,17 @@ fn healthy_means_passing_now_from_cluster_version_14() {
         ("checks", "ignore", Some(true), Some(Critical), true, true),
         ("task_states", "require_healthy", Some(true), Some(Critical), true, true),
     ] {
-        for (cluster, is_met) in [(13, met_in_13), (14, met_in_14)] {
+        for (cluster_version, is_met) in [(13, met_in_13), (14, met_in_14)] {
             let services = json!([{"Name": "db", "Provider": "nomad", "Checks": [{"Type": "tcp", "OnUpdate": on_update}]}]);
-            let (mut w, mut client) = (at_version(0, cluster), node(1));
+            let (mut w, mut client) = (at_cluster_version(0, cluster_version), node(1));
             client.attributes.insert(SERVICE_HEALTH.to_owned(), "true".to_owned());
-            w.add(client);
+            w.add_node(client);
             submit(
                 &mut w,
                 &with_group_fields(&job("db", JobType::Service, 1), json!({"Services": services, "Update": {"HealthCheck": health_check}})),
             );
-            let alloc = w.find("db.g[0]");
-            w.report_alloc(&alloc, Running, verdict);
+            let alloc = w.find_alloc("db.g[0]");
+            w.report_alloc(&alloc, Running, deployment_health);
             let checks =
                 check.map(|status| ("group-g/db//0".to_owned(), CheckState { status, ..CheckState::default() })).into_iter().collect();
             let (id, node_id) = (alloc.id.clone(), alloc.node_id.clone());
@@ -123,7 +123,11 @@ fn healthy_means_passing_now_from_cluster_version_14() {
                 updates: vec![AllocUpdate { id, node_id, client_status: Running, checks, ..AllocUpdate::default() }],
             });
             submit(&mut w, &with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]})));
-            assert_eq!(versions(&w).len(), usize::from(is_met), "{cluster} {health_check} {on_update} {verdict:?} {check:?}");
+            assert_eq!(
+                versions(&w).len(),
+                usize::from(is_met),
+                "{cluster_version} {health_check} {on_update} {deployment_health:?} {check:?}"
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ fn with_gpus(i: usize, n: usize) -> Node {
 
 fn world(gpus: usize) -> World {
     let mut w = World::default().upgraded();
-    w.add(with_gpus(1, gpus));
+    w.add_node(with_gpus(1, gpus));
     w
 }
 
@@ -37,14 +37,14 @@ fn gpu_job(id: &str, count: i64, gpus: u64) -> floe_model::Job {
 fn each_allocation_gets_its_own_device_and_the_rest_queue() {
     let mut w = world(3);
     w.register(&gpu_job("web", 4, 1));
-    w.settle();
+    w.process_due_evals();
     let ids: Vec<_> = devices_in_use(&w).into_iter().map(|(_, id)| id).collect();
     assert_eq!(ids, ["gpu0", "gpu1", "gpu2"]);
     assert!(w.log.contains("Dimension \"device nvidia/gpu\" exhausted on 1 node"), "{}", w.log);
     // One allocation completes, and the queued one gets its device.
     w.report("web.g[1]", AllocClientStatus::Complete);
-    w.settle();
-    w.unblock();
+    w.process_due_evals();
+    w.process_blocked_evals();
     assert_eq!(devices_in_use(&w).len(), 3);
 }
 
@@ -52,13 +52,13 @@ fn each_allocation_gets_its_own_device_and_the_rest_queue() {
 fn missing_device_is_explained() {
     let mut w = world(1);
     w.register(&gpu_job("web", 1, 2));
-    w.settle();
+    w.process_due_evals();
     assert!(w.log.contains("Nodes with missing 2 of device \"nvidia/gpu\": 1 node excluded by filter"), "{}", w.log);
     let mut small = gpu_job("web", 1, 1);
     small.task_groups[0].tasks[0].resources.as_mut().unwrap().devices[0].constraints =
         vec![constraint("${device.attr.memory}", ">", "80 GiB")];
     w.register(&small);
-    w.settle();
+    w.process_due_evals();
     assert!(w.log.contains("Nodes with missing device \"nvidia/gpu\""), "{}", w.log);
     assert!(devices_in_use(&w).is_empty());
 }
@@ -66,12 +66,12 @@ fn missing_device_is_explained() {
 #[test]
 fn devices_wait_until_all_servers_are_upgraded() {
     let mut w = World::default();
-    w.add(with_gpus(1, 1));
+    w.add_node(with_gpus(1, 1));
     w.register(&gpu_job("web", 1, 1));
-    w.settle();
+    w.process_due_evals();
     assert!(w.log.contains("not supported yet: devices, until all servers are upgraded"), "{}", w.log);
     w = w.upgraded();
-    w.unblock();
+    w.process_blocked_evals();
     assert_eq!(devices_in_use(&w).len(), 1);
 }
 
@@ -98,7 +98,7 @@ fn plan_for_a_missing_or_unhealthy_device_is_rejected() {
         let plan = w.decide(&eval).plan;
         let mut changed = node(1);
         changed.node_resources.devices = vec![gpus(2 * factor, false)];
-        w.add(changed);
+        w.add_node(changed);
         let Outcome::Plan { rejected } = w.run(Command::Plan(Box::new(plan))) else { panic!("not a plan") };
         assert_eq!(rejected, ["n1"], "{factor}");
         assert!(devices_in_use(&w).is_empty());
@@ -109,39 +109,39 @@ fn plan_for_a_missing_or_unhealthy_device_is_rejected() {
 fn vanished_device_stays_assigned_and_does_not_block_other_jobs() {
     let mut w = world(1);
     w.register(&gpu_job("web", 1, 1));
-    w.settle();
-    w.add(node(1));
+    w.process_due_evals();
+    w.add_node(node(1));
     w.register(&job("other", JobType::Service, 1));
-    w.settle();
-    assert_eq!((devices_in_use(&w).len(), w.live("other").len()), (1, 1));
+    w.process_due_evals();
+    assert_eq!((devices_in_use(&w).len(), w.live_allocs("other").len()), (1, 1));
     // The device reappears, and is still in use.
-    w.add(with_gpus(1, 1));
+    w.add_node(with_gpus(1, 1));
     w.register(&gpu_job("more", 1, 1));
-    w.settle();
-    assert_eq!((devices_in_use(&w).len(), w.live("more").len()), (1, 0));
+    w.process_due_evals();
+    assert_eq!((devices_in_use(&w).len(), w.live_allocs("more").len()), (1, 0));
 }
 
 #[test]
 fn renamed_device_stays_assigned() {
     let mut w = world(1);
     w.register(&gpu_job("web", 1, 1));
-    w.settle();
+    w.process_due_evals();
     let mut renamed = with_gpus(1, 1);
     renamed.node_resources.devices[0].name = "H100 of a newer driver".to_owned();
-    w.add(renamed);
+    w.add_node(renamed);
     w.register(&gpu_job("more", 1, 1));
-    w.settle();
-    assert_eq!((devices_in_use(&w).len(), w.live("more").len()), (1, 0));
+    w.process_due_evals();
+    assert_eq!((devices_in_use(&w).len(), w.live_allocs("more").len()), (1, 0));
 }
 
 #[test]
 fn system_job_is_placed_when_a_device_appears() {
     let mut w = world(0);
     w.register(&with_devices(job("web", JobType::System, 1), "gpu", 1));
-    w.settle();
+    w.process_due_evals();
     assert!(devices_in_use(&w).is_empty());
-    w.add(with_gpus(1, 1));
-    w.settle();
+    w.add_node(with_gpus(1, 1));
+    w.process_due_evals();
     assert_eq!(devices_in_use(&w).len(), 1);
 }
 
@@ -168,7 +168,7 @@ proptest! {
     #[test]
     fn concurrent_plans_never_assign_a_device_twice(seed in any::<u64>(), events in prop::collection::vec((any_event(), any::<bool>()), 1..30)) {
         let mut w = World::default().seeded(seed).upgraded();
-        (1..4).for_each(|i| w.add(with_gpus(i, 2)));
+        (1..4).for_each(|i| w.add_node(with_gpus(i, 2)));
         for (event, skip_scheduling) in events {
             match event {
                 Event::Job { id, count, gpus } => w.register(&gpu_job(&format!("j{id}"), count, gpus)),
@@ -176,10 +176,10 @@ proptest! {
                 Event::Node { i, gpus: gpu_count, all_healthy } => {
                     let mut n = node(i);
                     n.node_resources.devices = vec![gpus(gpu_count, all_healthy)];
-                    w.add(n);
+                    w.add_node(n);
                 }
                 Event::Complete(nth) => {
-                    let live: Vec<_> = (0..4).flat_map(|id| w.live(&format!("j{id}"))).collect();
+                    let live: Vec<_> = (0..4).flat_map(|id| w.live_allocs(&format!("j{id}"))).collect();
                     if let Some(alloc) = live.get(nth % live.len().max(1)) {
                         w.report_alloc(&alloc.clone(), AllocClientStatus::Complete, None);
                     }
@@ -194,7 +194,7 @@ proptest! {
                 w.run(Command::Plan(Box::new(plan)));
                 let devices_in_use = devices_in_use(&w);
                 let distinct: BTreeSet<_> = devices_in_use.iter().collect();
-                prop_assert_eq!(distinct.len(), devices_in_use.len(), "held twice: {:?}", devices_in_use);
+                prop_assert_eq!(distinct.len(), devices_in_use.len(), "device assigned twice: {:?}", devices_in_use);
             }
         }
         prop_assert!(w.state.job(&key("none")).is_none());

@@ -1,7 +1,7 @@
 //! Nodes that miss their heartbeats and reconnect: the `disconnect` block, and adoption, where a lost allocation that was not replaced
 //! keeps running.
 
-use crate::support::{World, changed, job, key, node, service};
+use crate::support::{World, job, key, node, service, with_new_env};
 use floe_model::{
     AllocClientStatus::{Complete, Failed, Running, Unknown},
     Allocation, Job, JobType, Nanos, Node,
@@ -37,8 +37,8 @@ fn preferring(mut job: Job, node: &str) -> Job {
 /// Schedules, and simulates reachable nodes starting and stopping their allocations. Tasks start when their allocation is created.
 fn converge(w: &mut World) {
     for _ in 0..8 {
-        w.settle();
-        w.unblock();
+        w.process_due_evals();
+        w.process_blocked_evals();
         let is_active = |a: &&Arc<Allocation>| !a.client_status.is_terminal() && !w.state.is_unreachable(&a.node_id);
         for alloc in w.state.allocs().filter(is_active).cloned().collect::<Vec<_>>() {
             let task = floe_model::TaskState { started_at: floe_model::Timestamp(alloc.create_time), ..Default::default() };
@@ -58,17 +58,17 @@ fn converge(w: &mut World) {
 
 fn miss_heartbeat(w: &mut World, node: &str) {
     if !w.state.is_unreachable(&node.into()) {
-        w.set_node_status(node, w.state.status_after(&node.into(), Nanos::ZERO));
+        w.set_node_status(node, w.state.status_after_downtime(&node.into(), Nanos::ZERO));
     }
 }
 
 /// The job runs on `n1`, which has just missed its heartbeat.
 fn after_missed_heartbeat(mut w: World, job: &Job, nodes: usize) -> World {
-    w.add(volume_node(1));
+    w.add_node(volume_node(1));
     w.register(job);
     converge(&mut w);
-    (2..=nodes).for_each(|i| w.add(volume_node(i)));
-    w.wait(10);
+    (2..=nodes).for_each(|i| w.add_node(volume_node(i)));
+    w.advance_clock(10);
     miss_heartbeat(&mut w, "n1");
     w
 }
@@ -88,27 +88,27 @@ fn summary(w: &World) -> String {
 }
 
 fn summary_after(w: &mut World, seconds: i64) -> String {
-    w.wait(seconds);
+    w.advance_clock(seconds);
     w.run(Command::ExpireDisconnected { node: "n1".into() });
     converge(w);
     summary(w)
 }
 
-fn reconnected(w: &mut World) -> String {
+fn reconnect(w: &mut World) -> String {
     // Round-trip the state through a snapshot, to check that nothing is lost.
     w.state = State::decode(&w.state.encode()).unwrap();
-    w.add(volume_node(1));
+    w.add_node(volume_node(1));
     converge(w);
     summary(w)
 }
 
-const BOTH: &str = "disconnected: n1 run/unknown, n2 run/running";
-const ORIGINAL: &str = "ready: n1 run/running, n2 stop/complete";
-const REPLACEMENT: &str = "ready: n1 stop/complete, n2 run/running";
-const REPLACED: &str = "down: n1 stop/lost, n2 run/running";
+const BOTH_KEPT: &str = "disconnected: n1 run/unknown, n2 run/running";
+const ORIGINAL_KEPT: &str = "ready: n1 run/running, n2 stop/complete";
+const REPLACEMENT_KEPT: &str = "ready: n1 stop/complete, n2 run/running";
+const LOST_AND_REPLACED: &str = "down: n1 stop/lost, n2 run/running";
 
 #[test]
-fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
+fn unreplaced_allocation_survives_reconnect_for_every_job_type() {
     for kind in JobType::ALL {
         let plain = job("web", *kind, 1);
         let with_lost_after = with_disconnect(plain.clone(), 60, true, "");
@@ -119,7 +119,7 @@ fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
         ] {
             let mut w = partitioned(job, 1);
             assert_eq!(summary_after(&mut w, elapsed), status, "{kind}");
-            assert_eq!(reconnected(&mut w), "ready: n1 run/running", "{kind}");
+            assert_eq!(reconnect(&mut w), "ready: n1 run/running", "{kind}");
             assert!(w.state.evals().all(|e| e.is_terminal()), "{}", w.log);
         }
     }
@@ -127,10 +127,10 @@ fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
 
 #[test]
 fn a_replaced_or_stopped_allocation_is_not_adopted() {
-    assert_eq!(reconnected(&mut partitioned(&service(1), 2)), "ready: n1 stop/lost, n2 run/running");
+    assert_eq!(reconnect(&mut partitioned(&service(1), 2)), "ready: n1 stop/lost, n2 run/running");
     let mut w = partitioned(&service(1), 1);
     w.deregister("web", false);
-    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost");
+    assert_eq!(reconnect(&mut w), "ready: n1 stop/lost");
     assert!(w.state.allocs().all(|a| !a.is_adoptable()), "its node must stop it");
 }
 
@@ -138,47 +138,47 @@ fn a_replaced_or_stopped_allocation_is_not_adopted() {
 fn reconcile_chooses_between_original_and_replacement() {
     for kind in [JobType::Service, JobType::Batch] {
         for (strategy, best, expected) in [
-            ("keep_original", "node-2", ORIGINAL),
-            ("keep_replacement", "node-1", REPLACEMENT),
-            ("longest_running", "node-2", ORIGINAL),
-            ("best_score", "node-1", ORIGINAL),
-            ("best_score", "node-2", REPLACEMENT),
+            ("keep_original", "node-2", ORIGINAL_KEPT),
+            ("keep_replacement", "node-1", REPLACEMENT_KEPT),
+            ("longest_running", "node-2", ORIGINAL_KEPT),
+            ("best_score", "node-1", ORIGINAL_KEPT),
+            ("best_score", "node-2", REPLACEMENT_KEPT),
         ] {
             let mut w = partitioned(&with_disconnect(preferring(job("web", kind, 1), best), 60, true, strategy), 2);
-            assert_eq!(summary(&w), BOTH);
-            assert_eq!(reconnected(&mut w), expected, "{kind} {strategy} {best}");
+            assert_eq!(summary(&w), BOTH_KEPT);
+            assert_eq!(reconnect(&mut w), expected, "{kind} {strategy} {best}");
         }
     }
 }
 
 #[test]
-fn the_outcome_of_either_copy_and_a_newer_version_outrank_the_strategy() {
+fn terminal_status_or_newer_version_overrides_the_reconcile_strategy() {
     let batch = |strategy| with_disconnect(job("web", JobType::Batch, 1), 60, true, strategy);
     let mut w = partitioned(&batch("keep_original"), 2);
     w.report("web.g[0]", Complete);
-    assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 run/complete");
+    assert_eq!(reconnect(&mut w), "ready: n1 stop/complete, n2 run/complete");
 
     let mut w = partitioned(&batch("keep_replacement"), 2);
     w.report("web.g[0]", Failed);
-    assert_eq!(reconnected(&mut w), "ready: n1 run/running, n2 stop/failed");
+    assert_eq!(reconnect(&mut w), "ready: n1 run/running, n2 stop/failed");
 
     let mut w = partitioned(&batch("keep_original"), 2);
-    w.add(volume_node(1));
+    w.add_node(volume_node(1));
     let original = w.state.allocs().find(|a| a.client_status == Unknown).unwrap().clone();
     w.report_alloc(&original, Failed, None);
     assert_eq!(summary_after(&mut w, 60), "ready: n1 run/failed, n2 run/running");
 
     let mut w = partitioned(&batch("keep_original"), 2);
-    w.register(&changed(&batch("keep_original"), "2"));
+    w.register(&with_new_env(&batch("keep_original"), "2"));
     converge(&mut w);
-    assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 stop/complete, n2 run/running");
+    assert_eq!(reconnect(&mut w), "ready: n1 stop/complete, n2 stop/complete, n2 run/running");
 }
 
 #[test]
-fn lost_after_ends_the_wait() {
+fn allocation_is_lost_once_lost_after_expires() {
     let mut w = partitioned(&with_disconnect(service(1), 60, true, "keep_original"), 2);
-    assert_eq!([summary_after(&mut w, 59), summary_after(&mut w, 2)], [BOTH, REPLACED]);
-    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n2 run/running");
+    assert_eq!([summary_after(&mut w, 59), summary_after(&mut w, 2)], [BOTH_KEPT, LOST_AND_REPLACED]);
+    assert_eq!(reconnect(&mut w), "ready: n1 stop/lost, n2 run/running");
 }
 
 #[test]
@@ -186,8 +186,8 @@ fn replace_false_waits_for_the_node_or_an_operator() {
     let job = with_disconnect(service(1), 60, false, "");
     let mut w = partitioned(&job, 2);
     assert_eq!([summary_after(&mut w, 59), summary_after(&mut w, 86_400)], ["disconnected: n1 run/unknown", "down: n1 run/unknown"]);
-    assert_eq!(reconnected(&mut w), "ready: n1 run/running");
-    let id = w.find("web.g[0]").id.clone();
+    assert_eq!(reconnect(&mut w), "ready: n1 run/running");
+    let id = w.find_alloc("web.g[0]").id.clone();
     for (command, node) in [
         (Command::StopAlloc { id, no_shutdown_delay: false }, "disconnected"),
         (Command::DeleteNodes { ids: vec!["n1".into()] }, "purged"),
@@ -201,26 +201,26 @@ fn replace_false_waits_for_the_node_or_an_operator() {
     let mut w = partitioned(&job, 2);
     assert_eq!(summary_after(&mut w, 61), "down: n1 run/unknown");
     w.run(Command::RefuseClient { id: "n1".to_owned() });
-    assert_eq!(summary_after(&mut w, 0), REPLACED);
+    assert_eq!(summary_after(&mut w, 0), LOST_AND_REPLACED);
 }
 
 #[test]
-fn a_writable_host_volume_delays_replacement_and_outranks_a_score() {
+fn writable_host_volume_delays_replacement_and_overrides_best_score() {
     let database = preferring(with_volume(service(1), false), "node-2");
     let mut w = partitioned(&database, 2);
     assert_eq!(summary_after(&mut w, 599), "disconnected: n1 run/unknown");
-    assert_eq!(reconnected(&mut w), "ready: n1 run/running");
-    assert_eq!(summary_after(&mut partitioned(&database, 2), 601), REPLACED);
-    assert_eq!(reconnected(&mut partitioned(&with_disconnect(database.clone(), 60, true, ""), 2)), ORIGINAL);
-    assert_eq!(summary(&partitioned(&with_disconnect(database, 0, true, ""), 2)), REPLACED);
-    assert_eq!(summary(&partitioned(&with_volume(service(1), true), 2)), REPLACED);
+    assert_eq!(reconnect(&mut w), "ready: n1 run/running");
+    assert_eq!(summary_after(&mut partitioned(&database, 2), 601), LOST_AND_REPLACED);
+    assert_eq!(reconnect(&mut partitioned(&with_disconnect(database.clone(), 60, true, ""), 2)), ORIGINAL_KEPT);
+    assert_eq!(summary(&partitioned(&with_disconnect(database, 0, true, ""), 2)), LOST_AND_REPLACED);
+    assert_eq!(summary(&partitioned(&with_volume(service(1), true), 2)), LOST_AND_REPLACED);
 }
 
 #[test]
 fn a_plan_from_before_the_reconnect_is_rejected() {
     let mut w = after_missed_heartbeat(World::default().upgraded(), &service(1), 2);
     let plan = w.decide(&w.due_evals()[0]).plan;
-    w.add(volume_node(1));
+    w.add_node(volume_node(1));
     assert_eq!(w.run(Command::Plan(Box::new(plan))), Outcome::Plan { rejected: vec!["n1".into()] });
     assert_eq!(summary_after(&mut w, 0), "ready: n1 run/running");
 }
@@ -232,8 +232,8 @@ fn cluster_version_12_neither_keeps_nor_adopts() {
     let mut w = after_missed_heartbeat(w, &with_volume(service(1), false), 1);
     converge(&mut w);
     assert!(w.state.allocs().all(|a| !a.desired_transition.adopt));
-    assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n1 run/running");
-    w.add(Node { restarting: true, ..volume_node(1) });
+    assert_eq!(reconnect(&mut w), "ready: n1 stop/lost, n1 run/running");
+    w.add_node(Node { restarting: true, ..volume_node(1) });
     assert!(w.state.nodes().all(|n| !n.restarting));
     let job = Box::new(with_disconnect(service(1), 60, true, ""));
     let register = Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None });
@@ -246,33 +246,33 @@ fn cluster_version_12_neither_keeps_nor_adopts() {
 fn any_order_of_partitions_ends_with_one_running_allocation_per_name() {
     for seed in 0..60 {
         let mut ids = IdSource::new((seed, 7));
-        let mut below = |n: u8| u8::from_str_radix(&ids.next_uuid()[..2], 16).unwrap() % n;
-        let strategy = ["best_score", "keep_original", "keep_replacement", "longest_running"][usize::from(below(4))];
-        let mut job = with_disconnect(service(3), i64::from(below(3)) * 60, below(4) > 0, strategy);
+        let mut random_below = |n: u8| u8::from_str_radix(&ids.next_uuid()[..2], 16).unwrap() % n;
+        let strategy = ["best_score", "keep_original", "keep_replacement", "longest_running"][usize::from(random_below(4))];
+        let mut job = with_disconnect(service(3), i64::from(random_below(3)) * 60, random_below(4) > 0, strategy);
         let mut w = after_missed_heartbeat(World::default().seeded(seed).upgraded(), &job, 3);
         for step in 0..30 {
-            let i = usize::from(below(3)) + 1;
-            match below(10) {
+            let i = usize::from(random_below(3)) + 1;
+            match random_below(10) {
                 0 | 1 => miss_heartbeat(&mut w, &format!("n{i}")),
-                2 | 3 => w.add(volume_node(i)),
+                2 | 3 => w.add_node(volume_node(i)),
                 4 => _ = summary_after(&mut w, 45),
-                5 => w.settle(),
+                5 => w.process_due_evals(),
                 6 => {
-                    job = if below(2) == 0 { changed(&job, &step.to_string()) } else { job };
-                    job.task_groups[0].count = Some(i64::from(below(4)));
+                    job = if random_below(2) == 0 { with_new_env(&job, &step.to_string()) } else { job };
+                    job.task_groups[0].count = Some(i64::from(random_below(4)));
                     w.register(&job);
                 }
                 _ => converge(&mut w),
             }
         }
-        (1..=3).for_each(|i| w.add(volume_node(i)));
+        (1..=3).for_each(|i| w.add_node(volume_node(i)));
         converge(&mut w);
-        let (live, stored) = (w.live("web"), w.state.job(&key("web")).unwrap());
+        let (live, stored) = (w.live_allocs("web"), w.state.job(&key("web")).unwrap());
         let names: BTreeSet<&str> = live.iter().map(|a| a.name.as_str()).collect();
         let count = job.task_groups[0].count() as usize;
         assert_eq!((live.len(), names.len()), (count, count), "seed {seed}\n{}", w.log);
-        let is_settled =
+        let is_converged =
             |a: &Arc<Allocation>| a.client_status == Running && a.next_allocation.is_empty() && a.job_version() == stored.version;
-        assert!(live.iter().all(is_settled), "seed {seed}\n{}", w.log);
+        assert!(live.iter().all(is_converged), "seed {seed}\n{}", w.log);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests drains with the leader logic, scheduler and state together: which allocations migrate when, and which stay until then.
 
-use crate::support::{World, changed, job, node, service};
+use crate::support::{World, job, node, service, with_new_env};
 use floe_control::drain;
 use floe_model::{
     AllocClientStatus, JobType, Nanos, StringMap,
@@ -36,14 +36,14 @@ fn run_until_idle(w: &mut World, healthy: Option<bool>) {
             return;
         }
         steps.into_iter().for_each(|step| drop(w.run(step)));
-        w.settle();
+        w.process_due_evals();
     }
     panic!("the cluster does not converge:\n{}", w.log);
 }
 
 /// The nodes of a job's live allocations.
 fn node_ids(w: &World, id: &str) -> Vec<String> {
-    let mut node_ids: Vec<String> = w.live(id).iter().map(|a| a.node_id.to_string()).collect();
+    let mut node_ids: Vec<String> = w.live_allocs(id).iter().map(|a| a.node_id.to_string()).collect();
     node_ids.sort();
     node_ids
 }
@@ -59,10 +59,10 @@ fn with_spare_node(jobs: &[floe_model::Job]) -> World {
     for job in jobs {
         w.register(job);
     }
-    w.settle();
+    w.process_due_evals();
     run_until_idle(&mut w, Some(true));
-    w.add(node(2));
-    w.settle();
+    w.add_node(node(2));
+    w.process_due_evals();
     run_until_idle(&mut w, Some(true));
     w
 }
@@ -97,20 +97,20 @@ fn migration_follows_max_parallel() {
 fn unplaceable_allocations_stay_until_the_deadline() {
     let mut w = World::with_nodes(1).upgraded();
     w.register(&service(2));
-    w.settle();
+    w.process_due_evals();
     run_until_idle(&mut w, Some(true));
     start_drain(&mut w, "n1", HOUR);
     run_until_idle(&mut w, Some(true));
-    w.wait(3599);
+    w.advance_clock(3599);
     run_until_idle(&mut w, Some(true));
     assert_eq!(node_ids(&w, "web"), ["n1", "n1"], "the only node keeps its allocations");
-    w.wait(1);
+    w.advance_clock(1);
     run_until_idle(&mut w, Some(true));
     assert!(node_ids(&w, "web").is_empty());
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
     // The service is placed again once there is capacity.
-    w.add(node(2));
-    w.unblock();
+    w.add_node(node(2));
+    w.process_blocked_evals();
     assert_eq!(node_ids(&w, "web"), ["n2", "n2"]);
 }
 
@@ -123,12 +123,12 @@ fn batch_jobs_finish_first_and_system_jobs_stop_last() {
     assert_eq!((node_ids(&w, "report"), node_ids(&w, "logs")), (vec!["n1".to_owned()], vec!["n1".to_owned(), "n2".to_owned()]));
     w.report("report.g[0]", AllocClientStatus::Complete);
     run_until_idle(&mut w, Some(true));
-    assert!(node_ids(&w, "report").is_empty(), "it is done, and not run again");
+    assert!(node_ids(&w, "report").is_empty(), "the completed batch allocation is not rerun");
     assert_eq!(node_ids(&w, "logs"), ["n2"]);
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
     // The node gets work again when an operator makes it eligible.
     apply_drain(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
-    w.settle();
+    w.process_due_evals();
     assert_eq!(node_ids(&w, "logs"), ["n1", "n2"]);
 }
 
@@ -157,7 +157,7 @@ fn ignore_system_jobs_leaves_them_running() {
 fn cancelled_drain_keeps_remaining_allocations() {
     let mut w = World::with_nodes(1).upgraded();
     w.register(&service(1));
-    w.settle();
+    w.process_due_evals();
     run_until_idle(&mut w, Some(true));
     start_drain(&mut w, "n1", HOUR);
     run_until_idle(&mut w, None);
@@ -166,8 +166,8 @@ fn cancelled_drain_keeps_remaining_allocations() {
     apply_drain(&mut w, DrainChange::Cancel { node: "n1".into(), eligible: true, meta: StringMap::new() });
     assert_eq!(status(&w, "n1"), (false, SchedulingEligibility::Eligible, Some(DrainStatus::Canceled)));
     // After the cancellation, a new node does not trigger the migration either.
-    w.add(node(2));
-    w.unblock();
+    w.add_node(node(2));
+    w.process_blocked_evals();
     run_until_idle(&mut w, None);
     assert_eq!(node_ids(&w, "web"), ["n1"]);
 }
@@ -175,19 +175,19 @@ fn cancelled_drain_keeps_remaining_allocations() {
 #[test]
 fn unhealthy_allocation_migrates_without_waiting() {
     let mut w = with_spare_node(&[service(3)]);
-    let unhealthy = w.live("web")[0].clone();
+    let unhealthy = w.live_allocs("web")[0].clone();
     w.report_alloc(&unhealthy, AllocClientStatus::Running, Some(false));
     start_drain(&mut w, "n1", HOUR);
     run_until_idle(&mut w, None);
-    assert!(w.live("web").iter().all(|a| a.id != unhealthy.id));
+    assert!(w.live_allocs("web").iter().all(|a| a.id != unhealthy.id));
     assert_eq!(node_ids(&w, "web"), ["n1", "n1", "n2"], "only the two healthy allocations are serving");
 }
 
 #[test]
-fn marking_during_an_evaluation_creates_another_one() {
+fn migration_during_a_pending_evaluation_creates_another() {
     let mut w = with_spare_node(&[service(2)]);
     start_drain(&mut w, "n1", HOUR);
-    let ids: Vec<_> = w.live("web").iter().map(|a| a.id.clone()).collect();
+    let ids: Vec<_> = w.live_allocs("web").iter().map(|a| a.id.clone()).collect();
     let mut evals = |id: usize| match apply_drain(&mut w, DrainChange::Move { allocs: vec![ids[id].clone()] }) {
         Outcome::Evals(evals) => evals.len(),
         other => panic!("{other:?}"),
@@ -201,12 +201,12 @@ fn marking_during_an_evaluation_creates_another_one() {
 fn update_continues_during_a_drain() {
     let mut w = with_spare_node(&[service(2)]);
     start_drain(&mut w, "n1", HOUR);
-    w.register(&changed(&service(2), "2"));
-    w.settle();
+    w.register(&with_new_env(&service(2), "2"));
+    w.process_due_evals();
     for _ in 0..10 {
         w.report_running("web", Some(true));
         run_until_idle(&mut w, Some(true));
     }
     assert_eq!(node_ids(&w, "web"), ["n2", "n2"]);
-    assert!(w.live("web").iter().all(|a| a.job_version() == 1));
+    assert!(w.live_allocs("web").iter().all(|a| a.job_version() == 1));
 }

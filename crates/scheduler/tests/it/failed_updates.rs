@@ -2,16 +2,16 @@
 
 use crate::{
     rollouts::{
-        advance, apply_action, latest_deployment, of_version, promote, report_healthy, running, submit, tick, updating, versions,
+        advance, alloc_of_version, apply_action, latest_deployment, promote, report_healthy, running, submit, tick, updating, versions,
         with_group_fields,
     },
-    support::{World, changed, key, node, service},
+    support::{World, key, node, service, with_new_env},
 };
 use floe_model::{AllocClientStatus::Failed, Job, JobStatus, Nanos, NodeStatus, deployment::DeploymentStatus};
 use floe_state::{Command, drain::DrainChange, rollout::DeploymentAction, scaling::ScaleJob};
 use serde_json::json;
 
-pub(crate) fn at_version(nodes: usize, version: u32) -> World {
+pub(crate) fn at_cluster_version(nodes: usize, version: u32) -> World {
     let mut w = World::with_nodes(nodes);
     w.run(Command::SetClusterVersion { version });
     w
@@ -26,7 +26,7 @@ pub(crate) fn force_drain(w: &mut World, node: &str) {
 
 /// Crashes an allocation of the version, and lets the deployment miss its progress deadline.
 fn fail_deployment(w: &mut World, version: u64) {
-    w.report_alloc(&of_version(w, version), Failed, Some(false));
+    w.report_alloc(&alloc_of_version(w, version), Failed, Some(false));
     tick(w);
     advance(w, 601);
     assert_eq!(latest_deployment(w).status, DeploymentStatus::Failed);
@@ -37,9 +37,9 @@ fn with_canary(count: i64) -> Job {
 }
 
 #[test]
-fn submitting_again_retries_from_cluster_version_14() {
-    for (cluster, status, retried) in [(13, JobStatus::Running, vec![]), (14, JobStatus::Pending, vec![1])] {
-        let mut w = at_version(1, cluster);
+fn resubmitting_retries_a_failed_deployment_from_cluster_version_14() {
+    for (cluster_version, status, retried) in [(13, JobStatus::Running, vec![]), (14, JobStatus::Pending, vec![1])] {
+        let mut w = at_cluster_version(1, cluster_version);
         submit(&mut w, &service(1));
         fail_deployment(&mut w, 0);
         w.evaluate("web");
@@ -55,40 +55,40 @@ fn submitting_again_retries_from_cluster_version_14() {
 fn a_retry_has_canaries_again() {
     let mut w = updating(1, &with_canary(2));
     fail_deployment(&mut w, 1);
-    submit(&mut w, &changed(&with_canary(2), "1"));
-    assert!(versions(&w) == [0, 0, 2] && of_version(&w, 2).is_canary());
+    submit(&mut w, &with_new_env(&with_canary(2), "1"));
+    assert!(versions(&w) == [0, 0, 2] && alloc_of_version(&w, 2).is_canary());
 }
 
 #[test]
 fn a_retry_keeps_healthy_allocations_and_replaces_a_hung_one() {
     let mut w = updating(1, &service(3));
     report_healthy(&mut w, 1);
-    let (healthy, hung) = (w.find("web.g[0]"), w.find("web.g[1]"));
+    let (healthy, hung) = (w.find_alloc("web.g[0]"), w.find_alloc("web.g[1]"));
     w.report("web.g[1]", floe_model::AllocClientStatus::Running);
     // Give the task a restart, so that its running status does not count as recovery.
-    let mut states = w.find("web.g[1]").task_states.clone();
+    let mut states = w.find_alloc("web.g[1]").task_states.clone();
     states.values_mut().for_each(|task| task.restarts = 1);
     w.report_health("web.g[1]", false);
     let (id, node_id, client_status) = (hung.id.clone(), hung.node_id.clone(), floe_model::AllocClientStatus::Running);
     let update = floe_state::command::AllocUpdate { id, node_id, client_status, task_states: states, ..Default::default() };
     w.run(Command::UpdateAllocs { updates: vec![update] });
     advance(&mut w, 601);
-    submit(&mut w, &changed(&service(3), "1"));
-    assert!(versions(&w) == [0, 2, 2] && w.find("web.g[0]").id == healthy.id && w.find("web.g[1]").id != hung.id, "{}", w.log);
+    submit(&mut w, &with_new_env(&service(3), "1"));
+    assert!(versions(&w) == [0, 2, 2] && w.find_alloc("web.g[0]").id == healthy.id && w.find_alloc("web.g[1]").id != hung.id, "{}", w.log);
     report_healthy(&mut w, 3);
     assert_eq!((versions(&w), latest_deployment(&w).status), (vec![2, 2, 2], DeploymentStatus::Successful));
 }
 
 #[test]
 fn an_unplaced_update_has_a_deadline_from_cluster_version_14() {
-    for (cluster, status) in [(13, DeploymentStatus::Running), (14, DeploymentStatus::Failed)] {
+    for (cluster_version, status) in [(13, DeploymentStatus::Running), (14, DeploymentStatus::Failed)] {
         // Eight allocations fill the node.
-        let mut w = at_version(1, cluster);
+        let mut w = at_cluster_version(1, cluster_version);
         submit(&mut w, &with_canary(8));
         report_healthy(&mut w, 1);
-        submit(&mut w, &changed(&with_canary(8), "1"));
+        submit(&mut w, &with_new_env(&with_canary(8), "1"));
         advance(&mut w, 599);
-        w.unblock();
+        w.process_blocked_evals();
         assert_eq!(latest_deployment(&w).status, DeploymentStatus::Running);
         advance(&mut w, 2);
         assert_eq!((versions(&w), latest_deployment(&w).status), (vec![0; 8], status));
@@ -96,14 +96,14 @@ fn an_unplaced_update_has_a_deadline_from_cluster_version_14() {
 }
 
 #[test]
-fn a_late_placement_gets_the_whole_deadline_and_a_new_job_waits_without_one() {
+fn late_placement_resets_the_progress_deadline_and_new_jobs_have_none() {
     let elsewhere =
         with_group_fields(&service(1), json!({"Constraints": [{"LTarget": "${node.unique.id}", "Operand": "=", "RTarget": "n2"}]}));
     for (mut w, wait) in [(running(1, &service(1)), 599), (World::with_nodes(1).upgraded(), 86_400)] {
         submit(&mut w, &elsewhere);
         advance(&mut w, wait);
-        w.add(node(2));
-        w.unblock();
+        w.add_node(node(2));
+        w.process_blocked_evals();
         advance(&mut w, 599);
         report_healthy(&mut w, 1);
         assert_eq!(latest_deployment(&w).status, DeploymentStatus::Successful);
@@ -111,18 +111,18 @@ fn a_late_placement_gets_the_whole_deadline_and_a_new_job_waits_without_one() {
 }
 
 #[test]
-fn survivors_of_a_failed_update_keep_their_version() {
+fn old_allocations_are_replaced_with_the_old_version_after_a_failed_update() {
     for event in ["crash", "lost", "drained"] {
         let mut w = updating(1, &service(2));
         fail_deployment(&mut w, 1);
         match event {
-            "crash" => w.report_alloc(&of_version(&w, 0), Failed, None),
+            "crash" => w.report_alloc(&alloc_of_version(&w, 0), Failed, None),
             "lost" => w.set_node_status("n1", NodeStatus::Down),
             _ => force_drain(&mut w, "n1"),
         }
         tick(&mut w);
-        w.add(node(2));
-        w.unblock();
+        w.add_node(node(2));
+        w.process_blocked_evals();
         advance(&mut w, 31);
         assert_eq!(versions(&w), [0], "{event}\n{}", w.log);
     }
@@ -132,7 +132,7 @@ fn survivors_of_a_failed_update_keep_their_version() {
 fn old_version_does_not_start_on_the_failed_versions_data() {
     for (is_sticky, after_collection) in [(false, vec![0, 0]), (true, vec![0])] {
         let mut w = updating(1, &with_group_fields(&service(2), json!({"EphemeralDisk": {"Sticky": is_sticky}})));
-        let failed = of_version(&w, 1).id.clone();
+        let failed = alloc_of_version(&w, 1).id.clone();
         fail_deployment(&mut w, 1);
         w.run(Command::Collect { evals: Vec::new(), allocs: vec![failed], jobs: Vec::new(), deployments: Vec::new() });
         w.evaluate("web");
@@ -146,9 +146,9 @@ fn a_second_bad_version_does_not_become_the_fallback() {
     let mut w = updating(1, &service(2));
     w.report_health("web.g[0]", false);
     apply_action(&mut w, DeploymentAction::Fail);
-    submit(&mut w, &changed(&with_canary(2), "2"));
+    submit(&mut w, &with_new_env(&with_canary(2), "2"));
     fail_deployment(&mut w, 2);
-    w.report_alloc(&of_version(&w, 0), Failed, None);
+    w.report_alloc(&alloc_of_version(&w, 0), Failed, None);
     tick(&mut w);
     advance(&mut w, 31);
     assert_eq!(versions(&w), [0, 1]);
@@ -158,7 +158,7 @@ fn a_second_bad_version_does_not_become_the_fallback() {
 fn a_lower_count_applies_at_promotion() {
     for count in [1, 2] {
         let mut w = running(2, &with_canary(4));
-        submit(&mut w, &changed(&with_canary(count), "1"));
+        submit(&mut w, &with_new_env(&with_canary(count), "1"));
         report_healthy(&mut w, 1);
         assert_eq!(versions(&w), [0, 0, 0, 0, 1]);
         assert!(promote(&mut w));
@@ -171,9 +171,9 @@ fn a_lower_count_applies_at_promotion() {
 #[test]
 fn a_failed_canary_keeps_the_old_count_until_the_group_is_scaled() {
     let mut w = running(1, &with_canary(4));
-    submit(&mut w, &changed(&with_canary(2), "1"));
+    submit(&mut w, &with_new_env(&with_canary(2), "1"));
     fail_deployment(&mut w, 1);
-    w.add(node(2));
+    w.add_node(node(2));
     w.set_node_status("n1", NodeStatus::Down);
     tick(&mut w);
     assert_eq!(versions(&w), [0; 4]);

@@ -14,14 +14,14 @@ fn full_disk_node() -> Node {
 fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers() {
     let mut w = World::with_nodes(1).upgraded();
     w.register(&service(1));
-    w.settle();
-    w.add(full_disk_node());
+    w.process_due_evals();
+    w.add_node(full_disk_node());
     w.register(&job("logs", JobType::System, 1));
-    w.settle();
-    assert_eq!((w.live("web").len(), w.live("logs").len()), (1, 0));
-    w.add(node(1));
-    w.settle();
-    assert_eq!(w.live("logs").len(), 1);
+    w.process_due_evals();
+    assert_eq!((w.live_allocs("web").len(), w.live_allocs("logs").len()), (1, 0));
+    w.add_node(node(1));
+    w.process_due_evals();
+    assert_eq!(w.live_allocs("logs").len(), 1);
     let events = w.state.node(&node(1).id).unwrap().events.iter().filter(|event| event.subsystem == "Storage");
     assert_eq!(
         events.map(|event| event.message.as_str()).collect::<Vec<_>>(),
@@ -32,19 +32,19 @@ fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers()
 #[test]
 fn a_failed_placement_counts_the_nodes_with_a_full_disk() {
     let mut w = World::with_nodes(1).upgraded();
-    w.add(full_disk_node());
+    w.add_node(full_disk_node());
     w.register(&service(1));
-    w.settle();
+    w.process_due_evals();
     let metric = w.state.evals_of_job(&service(1).key()).find_map(|eval| eval.failed_tg_allocs.get("g").cloned()).unwrap();
     let lines = floe_scheduler::explain(&metric, "g");
     assert!(lines.contains(&"* Nodes with missing disk space (see floe node status): 1 node excluded by filter".to_owned()), "{lines:?}");
 }
 
 #[test]
-fn storage_problems_wait_for_version_14() {
+fn storage_problems_need_cluster_version_14() {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version: 13 });
-    w.add(full_disk_node());
+    w.add_node(full_disk_node());
     let node = w.state.node(&node(1).id).unwrap();
     assert!(node.is_schedulable() && node.events.len() == 1, "{node:?}");
 }

@@ -3,7 +3,7 @@
 use crate::support::{World, constraint, job, node};
 use floe_control::autoscaler::{
     CheckResult,
-    machines::{Listed, Listing, Round, Step},
+    machines::{ListedServer, Listing, Round, Step},
     pools::{self, PoolScaler},
     schedule,
 };
@@ -29,7 +29,7 @@ fn worker(i: usize) -> Node {
 }
 
 /// A service whose allocations take `tenths` of a node's memory each.
-fn sized(id: &str, count: i64, tenths: i64) -> Job {
+fn sized_job(id: &str, count: i64, tenths: i64) -> Job {
     let mut job = Job { node_pool: POOL.to_owned(), ..job(id, JobType::Service, count) };
     job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = Some(800 * tenths);
     job
@@ -67,9 +67,9 @@ impl Pool {
     /// A pool with `count` joined machines.
     fn with_machines(count: usize) -> Self {
         let mut pool = Self::new((0, 9), fixed_value_check(count as u64));
-        pool.rounds(1);
+        pool.run_rounds(1);
         (1..=count).for_each(|i| pool.join(worker(i)));
-        pool.rounds(1);
+        pool.run_rounds(1);
         pool
     }
 
@@ -77,30 +77,31 @@ impl Pool {
         self.w.state.pool_scaling(POOL).map(|row| (**row).clone()).unwrap_or_default()
     }
 
-    fn change(&mut self, machine: &str, action: MachineAction) -> Outcome {
-        let change = MachineChange { pool: POOL.to_owned(), machine: machine.to_owned(), action, message: String::new(), error: false };
-        self.w.run(Command::Machine(Box::new(change)))
+    fn apply_action(&mut self, machine: &str, action: MachineAction) -> Outcome {
+        let apply_action =
+            MachineChange { pool: POOL.to_owned(), machine: machine.to_owned(), action, message: String::new(), error: false };
+        self.w.run(Command::Machine(Box::new(apply_action)))
     }
 
     fn reserve(&mut self, name: &str, limit: usize) -> Outcome {
         let expires = self.w.now.plus(self.policy.join_timeout);
-        self.change(name, MachineAction::Reserve { limit, token_hash: name.to_owned(), expires })
+        self.apply_action(name, MachineAction::Reserve { limit, token_hash: name.to_owned(), expires })
     }
 
     fn join(&mut self, node: Node) {
         let (hash, id) = (node.id.as_str().replace('n', "m"), node.id.to_string());
         assert_eq!(self.w.run(Command::UseJoinToken { hash, role: JoinRole::Client, id }), Outcome::Done);
-        self.w.add(node);
+        self.w.add_node(node);
     }
 
     fn submit(&mut self, job: &Job) {
         self.w.register(job);
-        self.w.settle();
+        self.w.process_due_evals();
     }
 
     fn plan(&mut self) -> Vec<Step> {
         let (view, now, record) = (&self.w.state, self.w.now, self.record());
-        let servers = self.servers.iter().map(|name| Listed { id: name.clone(), machine: name.clone(), is_foreign: false }).collect();
+        let servers = self.servers.iter().map(|name| ListedServer { id: name.clone(), machine: name.clone(), is_foreign: false }).collect();
         let active = schedule::in_effect(self.policy.policy.clone(), now);
         let extra = extra_nodes(view, POOL, Some(&worker(0)), 20, now);
         let value = |query: &Query| {
@@ -112,19 +113,19 @@ impl Pool {
     }
 
     /// Runs `count` autoscaler rounds, ten seconds apart. Nodes without allocations finish draining in between.
-    fn rounds(&mut self, count: usize) {
+    fn run_rounds(&mut self, count: usize) {
         for _ in 0..count {
-            self.w.wait(10);
+            self.w.advance_clock(10);
             for step in self.plan() {
                 match step {
-                    Step::Change(change) => assert_eq!(self.w.run(Command::Machine(Box::new(change))), Outcome::Done),
+                    Step::Change(apply_action) => assert_eq!(self.w.run(Command::Machine(Box::new(apply_action))), Outcome::Done),
                     Step::Report { message, .. } => self.reports.push(message),
                     Step::Delete(id) => self.servers.retain(|name| *name != id),
                     Step::Create { limit, .. } => {
                         self.created += 1;
                         let name = format!("m{}", self.created);
                         assert_eq!(self.reserve(&name, limit), Outcome::Done);
-                        self.change(&name, MachineAction::Created { server_id: name.clone() });
+                        self.apply_action(&name, MachineAction::Created { server_id: name.clone() });
                         self.servers.push(name);
                     }
                 }
@@ -133,7 +134,7 @@ impl Pool {
         }
     }
 
-    fn reported(&self, text: &str) -> bool {
+    fn has_reported(&self, text: &str) -> bool {
         self.reports.iter().any(|report| report.contains(text))
     }
 }
@@ -141,38 +142,38 @@ impl Pool {
 #[test]
 fn blocked_placements_create_the_needed_machines_once() {
     let mut pool = Pool::new((0, 9), nodes_needed_check());
-    pool.submit(&sized("web", 5, 4));
-    pool.rounds(5);
+    pool.submit(&sized_job("web", 5, 4));
+    pool.run_rounds(5);
     assert_eq!(pool.created, 3);
     // The scheduler has not seen the new nodes yet.
     for i in 1..=3 {
         pool.join(worker(i));
-        pool.rounds(2);
+        pool.run_rounds(2);
     }
-    pool.w.unblock();
-    pool.rounds(3);
-    assert_eq!((pool.created, pool.w.live("web").len(), pool.servers.len()), (3, 5, 3));
+    pool.w.process_blocked_evals();
+    pool.run_rounds(3);
+    assert_eq!((pool.created, pool.w.live_allocs("web").len(), pool.servers.len()), (3, 5, 3));
 }
 
 #[test]
 fn infeasible_work_creates_no_machines() {
     let mut pool = Pool::new((0, 9), nodes_needed_check());
-    pool.submit(&sized("huge", 1, 11));
-    pool.submit(&Job { constraints: vec![constraint("${attr.kernel.name}", "=", "plan9")], ..sized("picky", 1, 1) });
-    pool.submit(&Job { node_pool: "other".to_owned(), ..sized("elsewhere", 1, 1) });
-    pool.submit(&Job { job_type: JobType::System, ..sized("daemon", 1, 3) });
-    pool.submit(&sized("too-big-beside-the-daemon", 1, 8));
-    pool.rounds(2);
+    pool.submit(&sized_job("huge", 1, 11));
+    pool.submit(&Job { constraints: vec![constraint("${attr.kernel.name}", "=", "plan9")], ..sized_job("picky", 1, 1) });
+    pool.submit(&Job { node_pool: "other".to_owned(), ..sized_job("elsewhere", 1, 1) });
+    pool.submit(&Job { job_type: JobType::System, ..sized_job("daemon", 1, 3) });
+    pool.submit(&sized_job("too-big-beside-the-daemon", 1, 8));
+    pool.run_rounds(2);
     assert_eq!(pool.created, 0);
 }
 
 #[test]
 fn allocated_capacity_counts_booting_machines() {
     let mut pool = Pool::with_machines(2);
-    pool.submit(&sized("web", 2, 9));
+    pool.submit(&sized_job("web", 2, 9));
     let check = json!({ "query": "percentage-allocated_memory", "strategy": { "target-value": { "target": 60 } } });
     pool.policy = policy((0, 9), check, json!({}));
-    pool.rounds(5);
+    pool.run_rounds(5);
     assert_eq!(pool.created, 3);
 }
 
@@ -181,27 +182,27 @@ fn max_counts_every_machine_and_unrecorded_server() {
     let mut pool = Pool::new((0, 3), fixed_value_check(9));
     pool.servers.push("by-hand".to_owned());
     pool.reserve("of-an-earlier-leader", 1);
-    pool.rounds(3);
-    assert!(pool.created == 1 && pool.reported("at its max of 3"));
+    pool.run_rounds(3);
+    assert!(pool.created == 1 && pool.has_reported("at its max of 3"));
     assert_eq!(pool.reserve("late", 2), Outcome::Refused(Refusal::Machine(MachineRefusal::Limit(2))));
     // An earlier leader's create request completes after its machine was abandoned.
-    pool.rounds(20);
+    pool.run_rounds(20);
     assert!(!pool.record().machines.contains_key("of-an-earlier-leader"));
     pool.servers.push("of-an-earlier-leader".to_owned());
-    pool.rounds(1);
+    pool.run_rounds(1);
     assert_eq!(pool.servers, ["by-hand", "m1", "m2"]);
 }
 
 #[test]
-fn machines_that_never_join_are_deleted_and_slow_down_the_next() {
+fn machines_that_never_join_are_deleted_and_scale_out_backs_off() {
     let mut pool = Pool::new((1, 1), nodes_needed_check());
-    pool.rounds(63);
-    assert!(pool.servers.is_empty() && pool.w.state.join_token("m1").is_none() && pool.reported("not scaling out for 10m"));
-    pool.rounds(60);
+    pool.run_rounds(63);
+    assert!(pool.servers.is_empty() && pool.w.state.join_token("m1").is_none() && pool.has_reported("not scaling out for 10m"));
+    pool.run_rounds(60);
     assert_eq!(pool.servers, ["m2"]);
     pool.join(Node { node_pool: "default".to_owned(), ..node(2) });
-    pool.rounds(6);
-    assert!(pool.servers.is_empty() && pool.reported("not scaling out for 20m"), "{:?}", pool.reports);
+    pool.run_rounds(6);
+    assert!(pool.servers.is_empty() && pool.has_reported("not scaling out for 20m"), "{:?}", pool.reports);
 }
 
 #[test]
@@ -213,11 +214,11 @@ fn selectors_choose_the_node_to_drain() {
             for n in 1..=3 {
                 pool.w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: worker(n).id, eligible: n == i })));
             }
-            pool.submit(&sized(&format!("job{i}"), 1, tenths));
+            pool.submit(&sized_job(&format!("job{i}"), 1, tenths));
         }
         (1..=3).for_each(|n| drop(pool.w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: worker(n).id, eligible: true })))));
         pool.policy = policy((0, 9), fixed_value_check(2), json!({ "node_selector_strategy": selector }));
-        pool.rounds(3);
+        pool.run_rounds(3);
         let draining: String =
             pool.record().machines.into_iter().filter(|(_, m)| m.state == MachineState::Draining).map(|(n, _)| n).collect();
         assert_eq!((draining.as_str(), pool.servers.len()), (drained, 3), "{selector}");
@@ -227,16 +228,16 @@ fn selectors_choose_the_node_to_drain() {
 #[test]
 fn node_stays_while_its_work_fits_nowhere_else() {
     let mut pool = Pool::with_machines(2);
-    pool.submit(&sized("web", 2, 6));
+    pool.submit(&sized_job("web", 2, 6));
     pool.w.report_running("web", Some(true));
     pool.policy = policy((1, 9), fixed_value_check(0), json!({}));
-    pool.rounds(3);
-    assert!(pool.record().active() == 2 && pool.reported("would not fit"));
+    pool.run_rounds(3);
+    assert!(pool.record().active() == 2 && pool.has_reported("would not fit"));
     pool.w.deregister("web", false);
-    let allocs = pool.w.live("web");
-    pool.w.settle();
+    let allocs = pool.w.live_allocs("web");
+    pool.w.process_due_evals();
     allocs.iter().for_each(|alloc| pool.w.report_alloc(alloc, AllocClientStatus::Complete, None));
-    pool.rounds(6);
+    pool.run_rounds(6);
     assert_eq!((pool.servers.len(), pool.w.state.nodes().count()), (1, 1));
     assert!(pool.w.state.is_agent_revoked("n1"));
 }
@@ -246,34 +247,34 @@ fn a_node_with_a_host_volume_is_never_deleted() {
     let with_volume = Node { host_volumes: [("data".to_owned(), HostVolumeInfo::default())].into(), ..worker(1) };
     let mut pool = Pool::with_machines(1);
     pool.policy = policy((0, 9), fixed_value_check(0), json!({}));
-    pool.rounds(1);
+    pool.run_rounds(1);
     // The volume appears after the drain, while the delete command is in flight.
-    pool.w.add(with_volume);
+    pool.w.add_node(with_volume);
     let refusal = Outcome::Refused(Refusal::Machine(MachineRefusal::HasVolume("data".to_owned())));
-    assert_eq!(pool.change("m1", MachineAction::Delete { timed_out: false }), refusal);
-    pool.rounds(3);
-    assert!(pool.w.state.node(&"n1".into()).unwrap().is_schedulable() && pool.reported("has the host volume"));
+    assert_eq!(pool.apply_action("m1", MachineAction::Delete { timed_out: false }), refusal);
+    pool.run_rounds(3);
+    assert!(pool.w.state.node(&"n1".into()).unwrap().is_schedulable() && pool.has_reported("has the host volume"));
     pool.w.set_node_status("n1", NodeStatus::Down);
-    pool.w.wait(7200);
-    pool.rounds(3);
+    pool.w.advance_clock(7200);
+    pool.run_rounds(3);
     pool.w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
-    pool.rounds(3);
-    assert!(pool.servers == ["m1"] && pool.reported("its host volumes are unknown"));
+    pool.run_rounds(3);
+    assert!(pool.servers == ["m1"] && pool.has_reported("its host volumes are unknown"));
 }
 
 #[test]
 fn down_nodes_are_replaced_and_unlabelled_servers_left_alone() {
     let mut pool = Pool::with_machines(2);
     pool.w.set_node_status("n1", NodeStatus::Down);
-    pool.rounds(3);
+    pool.run_rounds(3);
     assert_eq!(pool.servers, ["m1", "m2", "m3"]);
     pool.join(worker(3));
-    pool.w.wait(3600);
-    pool.rounds(6);
+    pool.w.advance_clock(3600);
+    pool.run_rounds(6);
     assert_eq!(pool.servers, ["m2", "m3"]);
     pool.servers.clear();
     pool.policy = policy((0, 9), fixed_value_check(0), json!({}));
-    pool.rounds(6);
+    pool.run_rounds(6);
     assert_eq!(pool.record().count(&[MachineState::Ready]), 2);
 }
 
@@ -281,13 +282,13 @@ fn down_nodes_are_replaced_and_unlabelled_servers_left_alone() {
 fn a_cancelled_drain_and_a_dry_run_delete_nothing() {
     let mut pool = Pool::with_machines(1);
     pool.policy = policy((0, 9), fixed_value_check(0), json!({ "dry_run": true }));
-    pool.rounds(3);
-    assert!(pool.record().active() == 1 && pool.reported("dry run: would remove m1"));
+    pool.run_rounds(3);
+    assert!(pool.record().active() == 1 && pool.has_reported("dry run: would remove m1"));
     let drain = MachineAction::Drain { keep: 0, deadline: pool.policy.drain_deadline, ignore_system_jobs: false };
-    assert_eq!(pool.change("m1", drain), Outcome::Done);
+    assert_eq!(pool.apply_action("m1", drain), Outcome::Done);
     pool.w.run(Command::Drain(Box::new(DrainChange::Cancel { node: "n1".into(), eligible: false, meta: Default::default() })));
     pool.policy.dry_run = false;
-    pool.rounds(4);
+    pool.run_rounds(4);
     assert!(pool.servers == ["m1"] && pool.record().active() == 1);
 }
 

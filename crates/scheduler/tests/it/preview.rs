@@ -1,6 +1,6 @@
 //! Checks that a preview matches the registration that follows it.
 
-use crate::support::{World, changed, constraint, job, key, node, with_max_parallel};
+use crate::support::{World, constraint, job, key, node, with_max_parallel, with_new_env};
 use floe_model::{AllocClientStatus, Job, JobType, NodeStatus, canonical::canonicalize, change::spec_changed, diff::DiffType};
 use floe_scheduler::{Preview, Request, explanation::Explanation, preview, schedule};
 use floe_state::Command;
@@ -54,12 +54,12 @@ fn counts(predicted: &Preview) -> (u64, u64, u64, u64, u64) {
     (d.place, d.stop, d.in_place_update, d.destructive_update, d.ignore)
 }
 
-fn settled(nodes: usize, job: &Job) -> World {
+fn running(nodes: usize, job: &Job) -> World {
     let mut w = World::with_nodes(nodes);
     w.register(job);
-    w.settle();
+    w.process_due_evals();
     w.report_running(job.id.as_str(), Some(true));
-    w.settle();
+    w.process_due_evals();
     w
 }
 
@@ -73,8 +73,8 @@ fn a_new_job_is_placed() {
 }
 
 #[test]
-fn the_same_job_again_changes_nothing() {
-    let mut w = settled(2, &crate::support::service(3));
+fn resubmitting_the_same_job_changes_nothing() {
+    let mut w = running(2, &crate::support::service(3));
     let predicted = preview_and_register(&mut w, &crate::support::service(3));
     assert_eq!(counts(&predicted), (0, 0, 0, 0, 3));
     assert!(predicted.desired()["g"].is_noop());
@@ -84,13 +84,13 @@ fn the_same_job_again_changes_nothing() {
 #[test]
 fn update_follows_max_parallel() {
     let service = with_max_parallel(crate::support::service(3), 1);
-    let mut w = settled(2, &service);
-    assert_eq!(counts(&preview_and_register(&mut w, &changed(&service, "2"))), (0, 0, 0, 1, 2));
-    let mut w = settled(2, &service);
+    let mut w = running(2, &service);
+    assert_eq!(counts(&preview_and_register(&mut w, &with_new_env(&service, "2"))), (0, 0, 0, 1, 2));
+    let mut w = running(2, &service);
     let mut longer_timeout = service.clone();
     longer_timeout.task_groups[0].tasks[0].kill_timeout = Some(floe_model::Nanos::from_secs(9));
     assert_eq!(counts(&preview_and_register(&mut w, &longer_timeout)), (0, 0, 3, 0, 0));
-    let mut w = settled(2, &service);
+    let mut w = running(2, &service);
     // The remaining allocation is updated in place.
     assert_eq!(counts(&preview_and_register(&mut w, &with_max_parallel(crate::support::service(1), 1))), (0, 2, 1, 0, 0));
 }
@@ -102,8 +102,8 @@ fn unplaceable_allocations_count_as_desired() {
     let predicted = preview_and_register(&mut w, &crate::support::service(10));
     assert_eq!((counts(&predicted).0, predicted.failed["g"].coalesced_failures), (10, 1));
     assert_eq!(predicted.evals.len(), 1, "one blocked evaluation is expected");
-    let mut w = settled(1, &crate::support::service(2));
-    let mut too_big = changed(&crate::support::service(2), "2");
+    let mut w = running(1, &crate::support::service(2));
+    let mut too_big = with_new_env(&crate::support::service(2), "2");
     too_big.task_groups[0].tasks[0].resources.as_mut().unwrap().cpu = Some(9000);
     let predicted = preview_and_register(&mut w, &too_big);
     assert_eq!(counts(&predicted).3, 1, "the old allocation keeps running until there is capacity: {}", predicted.explanation);
@@ -112,12 +112,12 @@ fn unplaceable_allocations_count_as_desired() {
 #[test]
 fn a_stopped_job_is_started_again_and_a_running_one_stopped() {
     let service = crate::support::service(2);
-    let mut w = settled(1, &service);
+    let mut w = running(1, &service);
     w.deregister("web", false);
-    w.settle();
+    w.process_due_evals();
     let predicted = preview_and_register(&mut w, &service);
     assert_eq!(counts(&predicted).0, 2);
-    let mut w = settled(1, &service);
+    let mut w = running(1, &service);
     assert_eq!(counts(&preview_and_register(&mut w, &Job { stop: true, ..service })).1, 2);
 }
 
@@ -126,7 +126,7 @@ fn any_job(job_type: JobType) -> impl Strategy<Value = Job> {
     let cpu = prop_oneof![Just(300i64), Just(1500), Just(3000)];
     (0..7i64, 0..3u8, cpu, 0..4i64, any::<bool>(), any::<bool>()).prop_map(move |(count, version, cpu, max_parallel, linux, stop)| {
         let count = if job_type.is_system() { count.min(1) } else { count };
-        let mut j = changed(&job("web", job_type, count), &version.to_string());
+        let mut j = with_new_env(&job("web", job_type, count), &version.to_string());
         j.task_groups[0].tasks[0].resources.as_mut().unwrap().cpu = Some(cpu);
         if linux {
             j.task_groups[0].constraints.push(constraint("${attr.kernel.name}", "=", "linux"));
@@ -140,20 +140,20 @@ fn any_job(job_type: JobType) -> impl Strategy<Value = Job> {
 fn apply_history(w: &mut World, jobs: &[Job], rolls: &[u8]) {
     for (job, roll) in jobs.iter().zip(rolls) {
         w.register(job);
-        w.settle();
-        for alloc in w.live("web") {
+        w.process_due_evals();
+        for alloc in w.live_allocs("web") {
             let status = if roll % 5 == 0 { AllocClientStatus::Failed } else { AllocClientStatus::Running };
             w.report_alloc(&alloc, status, (roll % 3 == 0).then_some(roll % 2 == 0));
         }
         match roll % 7 {
             0 => w.set_node_status("n1", NodeStatus::Down),
-            1 => w.add(node(4)),
+            1 => w.add_node(node(4)),
             2 => w.deregister("web", false),
-            3 => w.wait(120),
+            3 => w.advance_clock(120),
             _ => {}
         }
         if roll % 2 == 0 {
-            w.settle();
+            w.process_due_evals();
         }
     }
 }
@@ -168,13 +168,13 @@ proptest! {
         let mut w = World::with_nodes(3).seeded(seed);
         apply_history(&mut w, &jobs, &rolls);
         let predicted = preview_and_register(&mut w, &next);
-        prop_assert!(predicted.explanation != Explanation::default() || next.task_groups[0].count() == 0 || next.stop || w.live("web").is_empty());
+        prop_assert!(predicted.explanation != Explanation::default() || next.task_groups[0].count() == 0 || next.stop || w.live_allocs("web").is_empty());
     }
 }
 
 #[test]
 fn other_jobs_are_not_touched() {
-    let mut w = settled(1, &job("other", JobType::Service, 2));
+    let mut w = running(1, &job("other", JobType::Service, 2));
     let predicted = preview_and_register(&mut w, &crate::support::service(1));
     assert_eq!(predicted.desired().keys().collect::<Vec<_>>(), ["g"]);
     assert_eq!(w.state.allocs_of_job(&key("other")).filter(|a| !a.is_terminal()).count(), 2);

@@ -1,6 +1,6 @@
 //! Invariants of every scheduling decision, for arbitrary clusters, jobs and histories.
 
-use crate::support::{World, changed, constraint, gpus, job, key, node, static_port, with_devices};
+use crate::support::{World, constraint, gpus, job, key, node, static_port, with_devices, with_new_env};
 use floe_model::{
     AllocClientStatus, EvalStatus, Evaluation, Job, JobType, NodeStatus,
     group::{Spread, UpdateStrategy},
@@ -17,7 +17,7 @@ enum Event {
     Node { i: usize, cpu: i64, dc2: bool, windows: bool, eligible: bool, gpus: usize, all_healthy: bool },
     Down(usize),
     Purge(usize),
-    Register(Spec),
+    Register(JobParams),
     Stop { purge: bool },
     Report { nth: usize, outcome: u8 },
     StopAlloc(usize),
@@ -28,7 +28,7 @@ enum Event {
 
 /// The parameters of a test job.
 #[derive(Clone, Copy, Debug)]
-struct Spec {
+struct JobParams {
     count: i64,
     version: u8,
     cpu: i64,
@@ -41,10 +41,10 @@ struct Spec {
     gpus: u64,
 }
 
-impl Spec {
+impl JobParams {
     fn job(self, job_type: JobType) -> Job {
         let count = if job_type.is_system() { self.count.min(1) } else { self.count };
-        let mut j = changed(&job("web", job_type, count), &self.version.to_string());
+        let mut j = with_new_env(&job("web", job_type, count), &self.version.to_string());
         let group = &mut j.task_groups[0];
         group.tasks[0].resources.as_mut().unwrap().cpu = Some(self.cpu);
         if self.port {
@@ -72,12 +72,12 @@ impl Spec {
     }
 }
 
-fn any_spec() -> impl Strategy<Value = Spec> {
+fn any_spec() -> impl Strategy<Value = JobParams> {
     let rare = || prop::bool::weighted(0.25);
     let cpu = prop_oneof![Just(300i64), Just(1500), Just(3000)];
     let gpus = prop_oneof![2 => Just(0u64), 1 => 1..3u64];
     ((0..7i64, 0..3u8, cpu, 0..4i64, gpus), (rare(), rare(), any::<bool>(), rare(), any::<bool>())).prop_map(
-        |((count, version, cpu, max_parallel, gpus), (port, distinct, linux, spread, dc1))| Spec {
+        |((count, version, cpu, max_parallel, gpus), (port, distinct, linux, spread, dc1))| JobParams {
             count,
             version,
             cpu,
@@ -118,7 +118,7 @@ fn apply_event(w: &mut World, job_type: JobType, event: &Event) {
             n.datacenter = if *dc2 { "dc2" } else { "dc1" }.to_owned();
             n.attributes.insert("kernel.name".to_owned(), if *windows { "windows" } else { "linux" }.to_owned());
             n.scheduling_eligibility = if *eligible { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
-            w.add(n);
+            w.add_node(n);
         }
         Event::Down(i) => w.set_node_status(&format!("n{i}"), NodeStatus::Down),
         Event::Purge(i) => _ = w.run(Command::DeleteNodes { ids: vec![format!("n{i}").as_str().into()] }),
@@ -137,12 +137,12 @@ fn apply_event(w: &mut World, job_type: JobType, event: &Event) {
             w.report_alloc(&alloc.clone(), status, healthy);
         }
         Event::StopAlloc(nth) => {
-            let live = w.live("web");
+            let live = w.live_allocs("web");
             if let Some(alloc) = live.get(nth % live.len().max(1)) {
                 w.run(Command::StopAlloc { id: alloc.id.clone(), no_shutdown_delay: false });
             }
         }
-        Event::Wait(seconds) => w.wait(*seconds),
+        Event::Wait(seconds) => w.advance_clock(*seconds),
         Event::Unblock => unblock_all(w),
         Event::FailDeployment => {
             let active = w.state.latest_deployment(&key("web")).filter(|d| d.is_active()).map(|d| d.id.clone());
@@ -261,10 +261,10 @@ proptest! {
         let mut w = World::with_nodes(4);
         for count in counts {
             w.register(&crate::support::service(count));
-            w.settle();
+            w.process_due_evals();
             w.report_running("web", Some(true));
-            w.settle();
-            let mut indexes: Vec<_> = w.live("web").iter().map(|a| a.index().unwrap()).collect();
+            w.process_due_evals();
+            let mut indexes: Vec<_> = w.live_allocs("web").iter().map(|a| a.index().unwrap()).collect();
             indexes.sort_unstable();
             prop_assert_eq!(indexes, (0..u32::try_from(count).unwrap()).collect::<Vec<_>>());
         }
@@ -290,13 +290,13 @@ fn giving_up_fails_the_evaluation_and_leaves_a_blocked_one() {
     let queued = |w: &World| w.state.job_summary(&key("web")).unwrap().summary["g"].queued;
     w.run(Command::UpdateEvals { evals });
     assert_eq!(queued(&w), 9, "nothing is placed yet");
-    w.unblock();
-    assert_eq!((w.live("web").len(), queued(&w)), (8, 1));
+    w.process_blocked_evals();
+    assert_eq!((w.live_allocs("web").len(), queued(&w)), (8, 1));
 }
 
 #[test]
 fn a_system_update_continues_when_the_node_of_its_batch_goes_down() {
-    let spec = Spec {
+    let spec = JobParams {
         count: 1,
         version: 0,
         cpu: 300,
@@ -310,13 +310,13 @@ fn a_system_update_continues_when_the_node_of_its_batch_goes_down() {
     };
     let mut w = World::with_nodes(3).upgraded();
     w.register(&spec.job(JobType::System));
-    w.settle();
+    w.process_due_evals();
     w.report_running("web", Some(true));
-    w.register(&Spec { version: 1, ..spec }.job(JobType::System));
-    w.settle();
-    let updated = |w: &World| w.live("web").iter().find(|a| a.job.as_ref().unwrap().version == 1).map(|a| a.node_id.clone());
+    w.register(&JobParams { version: 1, ..spec }.job(JobType::System));
+    w.process_due_evals();
+    let updated = |w: &World| w.live_allocs("web").iter().find(|a| a.job.as_ref().unwrap().version == 1).map(|a| a.node_id.clone());
     let first = updated(&w).unwrap();
     w.set_node_status(first.as_str(), NodeStatus::Down);
-    w.settle();
+    w.process_due_evals();
     assert!(updated(&w).is_some_and(|next| next != first));
 }

@@ -22,14 +22,14 @@ fn running(version: u32, name: &str) -> World {
     let mut w = World::with_nodes(1);
     w.run(Command::SetClusterVersion { version });
     w.register(&web(name));
-    w.settle();
+    w.process_due_evals();
     w.report_running("web", Some(true));
     w
 }
 
 fn report(w: &mut World, values: &[(&str, &str)], events: Vec<TaskEvent>) {
     let update = AllocUpdate {
-        id: w.live("web")[0].id.clone(),
+        id: w.live_allocs("web")[0].id.clone(),
         node_id: "n1".into(),
         client_status: AllocClientStatus::Running,
         task_states: [("task".to_owned(), TaskState { state: TaskPhase::Running, events, ..TaskState::default() })].into(),
@@ -48,15 +48,15 @@ fn service_values_are_dropped_before_version_13() {
     for (version, name, kept) in [(12, "a-${X}", 0), (13, "a-1", 1)] {
         let mut w = running(version, "a-${X}");
         report(&mut w, &[("a-${X}", "a-1")], vec![]);
-        assert_eq!((names(&w), w.live("web")[0].service_values.len()), (vec![name, "task"], kept));
+        assert_eq!((names(&w), w.live_allocs("web")[0].service_values.len()), (vec![name, "task"], kept));
     }
 }
 
 #[test]
-fn an_update_in_place_never_registers_a_placeholder() {
+fn in_place_update_never_registers_an_uninterpolated_name() {
     let mut w = running(13, "a");
     w.register(&web("b-${X}"));
-    w.settle();
+    w.process_due_evals();
     assert_eq!(names(&w), ["a", "task"]);
     report(&mut w, &[("b-${X}", "b-1")], vec![]);
     assert_eq!(names(&w), ["b-1", "task"]);
@@ -66,9 +66,9 @@ fn an_update_in_place_never_registers_a_placeholder() {
 fn services_follow_the_nodes_address_from_version_13() {
     for (version, address) in [(12, "10.0.0.1"), (13, "10.0.0.2")] {
         let mut w = running(version, "a");
-        w.add(floe_model::Node { id: "n1".into(), ..node(2) });
+        w.add_node(floe_model::Node { id: "n1".into(), ..node(2) });
         assert_eq!(w.state.services().map(|s| s.address.as_str()).collect::<Vec<_>>(), [address; 2]);
-        assert_eq!(w.live("web")[0].allocated_resources.shared.ports[0].host_ip, address);
+        assert_eq!(w.live_allocs("web")[0].allocated_resources.shared.ports[0].host_ip, address);
     }
 }
 
@@ -96,21 +96,22 @@ fn a_restart_deregisters_until_the_next_start_from_version_13() {
 fn check_statuses_are_dropped_before_version_13() {
     use CheckStatus::{Critical, Passing, Warning};
     // The cluster version, whether the client reports checks, and the status before and after a report.
-    for (version, is_new, expected) in [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])]
+    for (version, reports_checks, expected) in
+        [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])]
     {
         let mut w = World::with_nodes(1);
         w.run(Command::SetClusterVersion { version });
         let mut n = (**w.state.nodes().next().unwrap()).clone();
-        n.attributes.extend(is_new.then(|| (SERVICE_HEALTH.to_owned(), "1".to_owned())));
-        w.add(n);
+        n.attributes.extend(reports_checks.then(|| (SERVICE_HEALTH.to_owned(), "1".to_owned())));
+        w.add_node(n);
         let mut job = web("a");
         job.task_groups[0].services[0].checks = vec![ServiceCheck { check_type: "tcp".to_owned(), ..ServiceCheck::default() }];
         w.register(&job);
-        w.settle();
+        w.process_due_evals();
         w.report_running("web", Some(true));
         assert_eq!(w.state.services().next().unwrap().routing.is_some(), version == 13);
         let status = |w: &World| w.state.services().next().unwrap().status;
-        let (before, alloc) = (status(&w), w.live("web")[0].clone());
+        let (before, alloc) = (status(&w), w.live_allocs("web")[0].clone());
         let id = job.task_groups[0].services[0].check_id(&format!("group-{}", alloc.task_group), 0);
         let update = AllocUpdate {
             id: alloc.id.clone(),
@@ -121,7 +122,7 @@ fn check_statuses_are_dropped_before_version_13() {
             ..AllocUpdate::default()
         };
         w.run(Command::UpdateAllocs { updates: vec![update.clone()] });
-        assert_eq!(([before, status(&w)], w.live("web")[0].checks.len()), (expected, usize::from(version == 13)));
+        assert_eq!(([before, status(&w)], w.live_allocs("web")[0].checks.len()), (expected, usize::from(version == 13)));
         // Omitting a check from a report, as during an in-place update, leaves the status unchanged.
         w.run(Command::UpdateAllocs { updates: vec![AllocUpdate { checks: Default::default(), ..update }] });
         assert_eq!(status(&w), expected[1]);
@@ -129,7 +130,7 @@ fn check_statuses_are_dropped_before_version_13() {
 }
 
 #[test]
-fn a_dynamic_port_is_port_80_of_the_service_address_from_version_14() {
+fn dynamic_port_maps_to_service_port_80_from_version_14() {
     for (value, to, expected) in [(0, 0, 80), (0, -1, 80), (0, 8080, 8080), (81, 0, 81), (81, 8080, 8080)] {
         let (mut w, mut job) = (World::with_nodes(1), web("a"));
         w.run(Command::SetClusterVersion { version: 13 });
@@ -139,10 +140,10 @@ fn a_dynamic_port_is_port_80_of_the_service_address_from_version_14() {
             network.dynamic_ports = std::mem::take(&mut network.reserved_ports);
         }
         w.register(&job);
-        w.settle();
+        w.process_due_evals();
         w.report_running("web", Some(true));
         let port = |w: &World| i64::from(w.state.services().next().unwrap().routing.as_ref().unwrap().service_port);
-        assert_eq!(port(&w), w.live("web")[0].allocated_resources.shared.ports[0].inner_port());
+        assert_eq!(port(&w), w.live_allocs("web")[0].allocated_resources.shared.ports[0].inner_port());
         w.run(Command::SetClusterVersion { version: 14 });
         assert_eq!(port(&w), expected, "static = {value}, to = {to}");
     }
@@ -154,14 +155,14 @@ fn new_service_settings_are_not_placed_on_older_clients() {
     let mut job = web("a");
     job.task_groups[0].services[0].provider = "consul".to_owned();
     w.register(&job);
-    w.settle();
-    assert!(w.live("web").is_empty());
+    w.process_due_evals();
+    assert!(w.live_allocs("web").is_empty());
 }
 
 #[test]
 fn address_modes_choose_the_allocations_own_addresses() {
     let w = running(13, "a");
-    let (mut alloc, node) = ((*w.live("web")[0]).clone(), w.state.nodes().next().unwrap());
+    let (mut alloc, node) = ((*w.live_allocs("web")[0]).clone(), w.state.nodes().next().unwrap());
     let group = web("a").task_groups.remove(0);
     let endpoint_for = |alloc: &floe_model::Allocation, mode: &str| {
         let service = Service { address_mode: mode.to_owned(), port_label: "81".to_owned(), ..Service::default() };

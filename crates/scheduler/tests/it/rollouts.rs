@@ -1,6 +1,6 @@
 //! Tests canaries, rollbacks and start-first replacement, with the real state, scheduler and leader logic.
 
-use crate::support::{World, changed, job, key, node, service};
+use crate::support::{World, job, key, node, service, with_new_env};
 use floe_control::{deadline, drain};
 use floe_model::{
     AllocClientStatus::{Complete, Failed, Pending, Running},
@@ -23,7 +23,7 @@ pub(crate) fn with_group_fields(job: &Job, fields: Value) -> Job {
     floe_model::wire::from_value(json).unwrap().value
 }
 
-fn web(count: i64, update: Value) -> Job {
+fn web_job(count: i64, update: Value) -> Job {
     let services = json!([{"Name": "www", "Provider": "nomad", "PortLabel": "http", "Tags": ["live"], "CanaryTags": ["next"]}]);
     with_group_fields(&service(count), json!({"Update": update, "Services": services, "Networks": [{"DynamicPorts": [{"Label": "http"}]}]}))
 }
@@ -35,8 +35,8 @@ pub(crate) fn tick(w: &mut World) {
     for command in [deadline::expired(&w.state, w.now), drain::steps(&w.state, w.now)].concat() {
         w.run(command);
     }
-    w.settle();
-    let released = w.state.evals().filter(|e| e.status == floe_model::EvalStatus::Blocked && w.state.is_released(e));
+    w.process_due_evals();
+    let released = w.state.evals().filter(|e| e.status == floe_model::EvalStatus::Blocked && w.state.has_unblocked_group(e));
     released.cloned().collect::<Vec<_>>().iter().for_each(|eval| w.process(eval));
 }
 
@@ -61,18 +61,18 @@ pub(crate) fn running(nodes: usize, job: &Job) -> World {
 
 pub(crate) fn updating(nodes: usize, job: &Job) -> World {
     let mut w = running(nodes, job);
-    submit(&mut w, &changed(job, "1"));
+    submit(&mut w, &with_new_env(job, "1"));
     w
 }
 
 pub(crate) fn versions(w: &World) -> Vec<u64> {
-    let mut versions: Vec<_> = w.live("web").iter().map(|a| a.job_version()).collect();
+    let mut versions: Vec<_> = w.live_allocs("web").iter().map(|a| a.job_version()).collect();
     versions.sort_unstable();
     versions
 }
 
-pub(crate) fn of_version(w: &World, version: u64) -> Arc<Allocation> {
-    w.live("web").into_iter().filter(|a| a.job_version() == version).min_by_key(|a| a.index()).unwrap()
+pub(crate) fn alloc_of_version(w: &World, version: u64) -> Arc<Allocation> {
+    w.live_allocs("web").into_iter().filter(|a| a.job_version() == version).min_by_key(|a| a.index()).unwrap()
 }
 
 pub(crate) fn latest_deployment(w: &World) -> Arc<Deployment> {
@@ -99,13 +99,13 @@ fn set_drain(w: &mut World, node: &str, is_on: bool) {
 }
 
 pub(crate) fn advance(w: &mut World, seconds: i64) {
-    w.wait(seconds);
+    w.advance_clock(seconds);
     tick(w);
 }
 
 #[test]
 fn canaries_wait_for_promotion_with_their_own_tags() {
-    let mut w = updating(2, &web(3, json!({"Canary": 1})));
+    let mut w = updating(2, &web_job(3, json!({"Canary": 1})));
     let next = |w: &World| w.state.services().filter(|s| s.tags == ["next"]).count();
     assert!(!promote(&mut w));
     report_healthy(&mut w, 2);
@@ -120,7 +120,7 @@ fn canaries_wait_for_promotion_with_their_own_tags() {
 #[test]
 fn blue_green_switches_at_once() {
     for canaries in [2, 3] {
-        let mut w = updating(2, &web(2, json!({"Canary": canaries, "AutoPromote": true})));
+        let mut w = updating(2, &web_job(2, json!({"Canary": canaries, "AutoPromote": true})));
         assert_eq!(versions(&w).len(), 2 + canaries);
         report_healthy(&mut w, 1);
         assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1], DeploymentStatus::Successful));
@@ -129,14 +129,14 @@ fn blue_green_switches_at_once() {
 
 #[test]
 fn an_unpromoted_version_never_replaces_a_failed_or_lost_allocation() {
-    let mut w = updating(3, &web(2, json!({"Canary": 1})));
+    let mut w = updating(3, &web_job(2, json!({"Canary": 1})));
     report_healthy(&mut w, 1);
-    w.report_alloc(&of_version(&w, 0), Failed, None);
+    w.report_alloc(&alloc_of_version(&w, 0), Failed, None);
     tick(&mut w);
     advance(&mut w, 31);
     assert_eq!(versions(&w), [0, 0, 1]);
     apply_action(&mut w, DeploymentAction::Fail);
-    w.set_node_status(of_version(&w, 0).node_id.as_str(), NodeStatus::Down);
+    w.set_node_status(alloc_of_version(&w, 0).node_id.as_str(), NodeStatus::Down);
     tick(&mut w);
     assert_eq!(versions(&w), [0, 0]);
 }
@@ -144,23 +144,23 @@ fn an_unpromoted_version_never_replaces_a_failed_or_lost_allocation() {
 #[test]
 fn a_bad_version_never_stops_the_only_instance() {
     for (canary, reverts) in [(0, false), (0, true), (1, false), (1, true)] {
-        let mut w = updating(1, &web(1, json!({"Canary": canary, "AutoRevert": reverts})));
-        let old = of_version(&w, 0);
+        let mut w = updating(1, &web_job(1, json!({"Canary": canary, "AutoRevert": reverts})));
+        let old = alloc_of_version(&w, 0);
         for wait in [31, 600] {
-            w.report_alloc(&of_version(&w, 1), Failed, Some(false));
+            w.report_alloc(&alloc_of_version(&w, 1), Failed, Some(false));
             tick(&mut w);
             advance(&mut w, wait);
         }
         let version = if reverts { 2 } else { 0 };
-        assert_eq!((versions(&w), &of_version(&w, version).id), (vec![version], &old.id), "{}", w.log);
+        assert_eq!((versions(&w), &alloc_of_version(&w, version).id), (vec![version], &old.id), "{}", w.log);
     }
 }
 
 #[test]
 fn a_rollback_finds_the_stable_version_after_many_bad_ones_and_does_not_loop() {
-    let job = web(1, json!({"AutoRevert": true, "Order": "stop_first"}));
+    let job = web_job(1, json!({"AutoRevert": true, "Order": "stop_first"}));
     let mut w = running(1, &job);
-    (1..=9).for_each(|n| submit(&mut w, &changed(&job, &n.to_string())));
+    (1..=9).for_each(|n| submit(&mut w, &with_new_env(&job, &n.to_string())));
     assert_eq!(versions(&w), [9]);
     assert!(matches!(apply_action(&mut w, DeploymentAction::Fail), Outcome::Deployment { reverted_to: Some(0), .. }));
     advance(&mut w, 601);
@@ -170,13 +170,13 @@ fn a_rollback_finds_the_stable_version_after_many_bad_ones_and_does_not_loop() {
 
 #[test]
 fn manual_health_and_pauses_hold_the_update() {
-    let mut w = running(1, &web(2, json!({})));
-    submit(&mut w, &changed(&web(2, json!({"HealthCheck": "manual"})), "1"));
+    let mut w = running(1, &web_job(2, json!({})));
+    submit(&mut w, &with_new_env(&web_job(2, json!({"HealthCheck": "manual"})), "1"));
     report_healthy(&mut w, 2);
     assert_eq!(versions(&w), [0, 0, 1]);
     apply_action(&mut w, DeploymentAction::Pause(true));
-    let verdicts = vec![(of_version(&w, 1).id.clone(), true)];
-    apply_action(&mut w, DeploymentAction::SetHealth(verdicts));
+    let health = vec![(alloc_of_version(&w, 1).id.clone(), true)];
+    apply_action(&mut w, DeploymentAction::SetHealth(health));
     advance(&mut w, 9_999);
     assert_eq!(versions(&w), [0, 1]);
     apply_action(&mut w, DeploymentAction::Pause(false));
@@ -185,14 +185,14 @@ fn manual_health_and_pauses_hold_the_update() {
 
 #[test]
 fn a_full_node_or_a_distinct_constraint_falls_back_to_stopping_first() {
-    assert_eq!(versions(&updating(1, &web(8, json!({})))), [0, 0, 0, 0, 0, 0, 0, 1]);
-    let distinct = with_group_fields(&web(1, json!({})), json!({"Constraints": [{"Operand": "distinct_hosts"}]}));
+    assert_eq!(versions(&updating(1, &web_job(8, json!({})))), [0, 0, 0, 0, 0, 0, 0, 1]);
+    let distinct = with_group_fields(&web_job(1, json!({})), json!({"Constraints": [{"Operand": "distinct_hosts"}]}));
     assert_eq!((versions(&updating(1, &distinct)), versions(&updating(2, &distinct))), (vec![1], vec![0, 1]));
 }
 
 #[test]
 fn singletons_stop_first() {
-    let plain = web(1, json!({}));
+    let plain = web_job(1, json!({}));
     let docker = |config: Value| json!({"Tasks": [{"Name": "task", "Driver": "docker", "Config": config}]});
     for (fields, overlaps) in [
         (json!({"Services": []}), false),
@@ -213,28 +213,28 @@ fn singletons_stop_first() {
         (docker(json!({"volumes": ["/etc/ssl:/ssl:ro", "local/conf:/conf"]})), true),
     ] {
         let job = with_group_fields(&plain, fields.clone());
-        assert_eq!(job.task_groups[0].starts_before(&plain.task_groups[0], false), overlaps, "{fields}");
+        assert_eq!(job.task_groups[0].may_overlap_with(&plain.task_groups[0], false), overlaps, "{fields}");
     }
     let before = with_group_fields(&plain, json!({"Volumes": {"v": {}}}));
-    assert!(!plain.task_groups[0].starts_before(&before.task_groups[0], false));
+    assert!(!plain.task_groups[0].may_overlap_with(&before.task_groups[0], false));
 }
 
 #[test]
-fn starting_first_keeps_a_group_spread() {
-    let job = with_group_fields(&web(3, json!({})), json!({"Spreads": [{"Attribute": "${node.unique.id}"}]}));
+fn start_first_updates_preserve_spread() {
+    let job = with_group_fields(&web_job(3, json!({})), json!({"Spreads": [{"Attribute": "${node.unique.id}"}]}));
     let mut w = running(3, &job);
     for n in 0..5 {
-        submit(&mut w, &changed(&job, &n.to_string()));
+        submit(&mut w, &with_new_env(&job, &n.to_string()));
         report_healthy(&mut w, 3);
-        assert_eq!(w.live("web").iter().map(|a| &a.node_id).collect::<BTreeSet<_>>().len(), 3);
+        assert_eq!(w.live_allocs("web").iter().map(|a| &a.node_id).collect::<BTreeSet<_>>().len(), 3);
     }
 }
 
 #[test]
-fn a_drain_overlaps_until_health_cancellation_or_its_deadline() {
+fn drain_keeps_both_allocations_until_healthy_cancelled_or_deadline() {
     for (end, remains) in [("healthy", "n2"), ("cancelled", "n1"), ("deadline", "n2")] {
-        let mut w = running(1, &web(1, json!({})));
-        w.add(node(2));
+        let mut w = running(1, &web_job(1, json!({})));
+        w.add_node(node(2));
         set_drain(&mut w, "n1", true);
         assert_eq!((versions(&w), drain::steps(&w.state, w.now)), (vec![0, 0], vec![]));
         match end {
@@ -242,7 +242,7 @@ fn a_drain_overlaps_until_health_cancellation_or_its_deadline() {
             "cancelled" => set_drain(&mut w, "n1", false),
             _ => advance(&mut w, 360_000),
         }
-        assert_eq!(w.live("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), [remains], "{end}");
+        assert_eq!(w.live_allocs("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), [remains], "{end}");
     }
 }
 
@@ -251,7 +251,7 @@ fn system_jobs_have_canaries_stagger_and_rollbacks() {
     let update = json!({"Canary": 20, "MaxParallel": 2, "AutoRevert": true, "Stagger": "60s"});
     let mut w = updating(4, &with_group_fields(&job("web", JobType::System, 1), json!({"Update": update})));
     report_healthy(&mut w, 2);
-    assert!(of_version(&w, 1).is_canary() && promote(&mut w));
+    assert!(alloc_of_version(&w, 1).is_canary() && promote(&mut w));
     assert_eq!(versions(&w), [0, 0, 0, 1]);
     advance(&mut w, 60);
     assert_eq!(versions(&w), [0, 1, 1, 1]);
@@ -281,7 +281,7 @@ fn version_tags_are_limited() {
     use floe_state::rollout::{MAX_VERSION_TAGS, VersionAction};
     let mut w = World::default().upgraded();
     for n in 0..=MAX_VERSION_TAGS {
-        w.register(&changed(&service(1), &n.to_string()));
+        w.register(&with_new_env(&service(1), &n.to_string()));
         let tag = VersionAction::Tag { name: n.to_string(), description: String::new() };
         let outcome = w.run(Command::Rollout(Box::new(RolloutChange::Version(key("web"), None, tag))));
         assert_eq!(matches!(outcome, Outcome::Refused(_)), n == MAX_VERSION_TAGS);
@@ -292,12 +292,12 @@ fn version_tags_are_limited() {
 fn rollouts_need_cluster_version_13() {
     let mut w = World::with_nodes(1);
     w.run(Command::SetClusterVersion { version: 12 });
-    submit(&mut w, &web(1, json!({})));
+    submit(&mut w, &web_job(1, json!({})));
     report_healthy(&mut w, 1);
-    submit(&mut w, &changed(&web(1, json!({})), "1"));
+    submit(&mut w, &with_new_env(&web_job(1, json!({})), "1"));
     assert_eq!(versions(&w), [1]);
     let updates = [json!({"Canary": 1}), json!({"AutoRevert": true}), json!({"HealthCheck": "manual"}), json!({"Order": "auto"})];
-    for job in updates.map(|u| web(1, u)).into_iter().chain([with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]}))]) {
+    for job in updates.map(|u| web_job(1, u)).into_iter().chain([with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]}))]) {
         let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
         assert_eq!(Command::RegisterJob(request).since(), 13);
     }
@@ -306,11 +306,11 @@ fn rollouts_need_cluster_version_13() {
 
 /// Applies one random event. Returns whether the event may reduce the number of running instances.
 fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
-    let (live, node) = (w.live("web"), format!("n{}", n % 3 + 1));
+    let (live, node) = (w.live_allocs("web"), format!("n{}", n % 3 + 1));
     match (kind, live.get(n % live.len().max(1))) {
         (0 | 1, _) => {
             let update = json!({"Canary": n % 3, "AutoRevert": n % 5 < 2, "AutoPromote": n % 7 < 3, "MaxParallel": n % 2 + 1});
-            submit(w, &changed(&web(2, update), &(n % 11 % 3).to_string()));
+            submit(w, &with_new_env(&web_job(2, update), &(n % 11 % 3).to_string()));
         }
         (2..=4, Some(alloc)) => w.report_alloc(alloc, Running, Some(true)),
         (5, Some(alloc)) => {
@@ -326,7 +326,7 @@ fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
             w.set_node_status(&node, NodeStatus::Ready);
             return true;
         }
-        _ => w.wait(i64::try_from(n).unwrap()),
+        _ => w.advance_clock(i64::try_from(n).unwrap()),
     }
     false
 }
@@ -334,9 +334,9 @@ fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
 proptest! {
     #[test]
     fn rollouts_keep_instances_serving_and_converge(events in prop::collection::vec((0..11u8, 0..700usize), 0..25)) {
-        let mut w = running(5, &web(2, json!({})));
+        let mut w = running(5, &web_job(2, json!({})));
         let serving = |w: &World| {
-            w.live("web").iter().filter(|a| a.client_status == Running && !a.is_canary()).map(|a| a.index()).collect::<BTreeSet<_>>().len()
+            w.live_allocs("web").iter().filter(|a| a.client_status == Running && !a.is_canary()).map(|a| a.index()).collect::<BTreeSet<_>>().len()
         };
         for (kind, n) in events {
             let before = serving(&w);
@@ -344,7 +344,7 @@ proptest! {
             let may_lose = apply_event(&mut w, kind, n);
             tick(&mut w);
             prop_assert!(may_lose || serving(&w) >= before, "{}", w.log);
-            prop_assert!(w.live("web").len() <= 6, "{}", w.log);
+            prop_assert!(w.live_allocs("web").len() <= 6, "{}", w.log);
         }
         apply_action(&mut w, DeploymentAction::Pause(false));
         for _ in 0..10 {
@@ -353,8 +353,8 @@ proptest! {
             report_healthy(&mut w, 2);
             advance(&mut w, 500);
         }
-        prop_assert!(!latest_deployment(&w).is_active() && w.live("web").len() <= 2, "{}", w.log);
-        submit(&mut w, &changed(&web(2, json!({})), "last"));
+        prop_assert!(!latest_deployment(&w).is_active() && w.live_allocs("web").len() <= 2, "{}", w.log);
+        submit(&mut w, &with_new_env(&web_job(2, json!({})), "last"));
         report_healthy(&mut w, 4);
         prop_assert_eq!((versions(&w), latest_deployment(&w).status), (vec![latest_deployment(&w).job_version; 2], DeploymentStatus::Successful), "{}", w.log);
     }
@@ -362,9 +362,9 @@ proptest! {
 
 #[test]
 fn returning_to_the_running_version_needs_no_canary() {
-    let stable = web(2, json!({"Canary": 1}));
+    let stable = web_job(2, json!({"Canary": 1}));
     let mut w = running(2, &stable);
-    submit(&mut w, &changed(&web(2, json!({"Canary": 0})), "1"));
+    submit(&mut w, &with_new_env(&web_job(2, json!({"Canary": 0})), "1"));
     assert_eq!(versions(&w), [0, 0, 1]);
     submit(&mut w, &stable);
     assert_eq!(versions(&w), [2, 2]);
@@ -374,16 +374,16 @@ fn returning_to_the_running_version_needs_no_canary() {
 
 #[test]
 fn service_allocation_stopped_by_its_node_is_replaced() {
-    let mut w = running(1, &web(1, json!({})));
-    let stopped = of_version(&w, 0);
+    let mut w = running(1, &web_job(1, json!({})));
+    let stopped = alloc_of_version(&w, 0);
     w.report_alloc(&stopped, Complete, None);
     tick(&mut w);
-    assert_ne!(of_version(&w, 0).id, stopped.id);
+    assert_ne!(alloc_of_version(&w, 0).id, stopped.id);
 }
 
 #[test]
 fn an_update_finishes_after_its_deployment_was_cancelled_halfway() {
-    let mut w = updating(2, &web(3, json!({"MaxParallel": 1})));
+    let mut w = updating(2, &web_job(3, json!({"MaxParallel": 1})));
     report_healthy(&mut w, 1);
     w.run(Command::UpdateDeployment {
         id: latest_deployment(&w).id.clone(),

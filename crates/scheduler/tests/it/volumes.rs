@@ -40,15 +40,15 @@ fn per_alloc_volumes_place_each_allocation_by_index() {
     let mut w = World::default();
     // List the volumes out of order, so that the expected placements cannot occur by accident.
     for (i, name) in [(1, "other"), (2, "data[1]"), (3, "data"), (4, "data[0]")] {
-        w.add(with_volume(i, name));
+        w.add_node(with_volume(i, name));
     }
     w.register(&volume_job(3, true));
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2")]));
     assert!(w.log.contains("Nodes with missing host volume \"data[2]\": 4 nodes excluded by filter"), "{}", w.log);
     // A node with the missing volume joins, and the queued allocation is placed.
-    w.add(with_volume(5, "data[2]"));
-    w.unblock();
+    w.add_node(with_volume(5, "data[2]"));
+    w.process_blocked_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
     // Replacements stay on the nodes with their volumes.
     let mut changed = volume_job(3, true);
@@ -56,7 +56,7 @@ fn per_alloc_volumes_place_each_allocation_by_index() {
     changed.task_groups[0].update = None;
     changed.update = None;
     w.register(&changed);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
 }
 
@@ -65,10 +65,10 @@ fn missing_volume_is_explained() {
     let mut w = World::default();
     let mut read_only = with_volume(1, "data");
     read_only.host_volumes.values_mut().for_each(|v| v.read_only = true);
-    w.add(read_only);
-    w.add(node(2));
+    w.add_node(read_only);
+    w.add_node(node(2));
     w.register(&volume_job(1, false));
-    w.settle();
+    w.process_due_evals();
     assert!(w.log.contains("Nodes with missing host volume \"data\" with write access: 1 node excluded by filter"), "{}", w.log);
     assert!(w.log.contains("Nodes with missing host volume \"data\": 1 node excluded by filter"), "{}", w.log);
 }
@@ -88,7 +88,7 @@ fn create_volume(w: &mut World, i: usize) -> String {
     w.run(Command::HostVolume(Box::new(done)));
     let mut offering = with_volume(i, "data");
     offering.host_volumes.values_mut().for_each(|v| v.id = id.to_string());
-    w.add(offering);
+    w.add_node(offering);
     id.to_string()
 }
 
@@ -103,21 +103,21 @@ fn dynamic_volume_enforces_its_access_modes() {
     let mut job = volume_job(2, false);
     volume_request(&mut job).access_mode = "single-node-single-writer".to_owned();
     w.register(&job);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]), "a second writer is not allowed");
     assert!(w.log.contains("Nodes with missing host volume \"data\" that nobody else writes: 1 node excluded"), "{}", w.log);
     create_volume(&mut w, 2);
-    w.unblock();
+    w.process_blocked_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
     // A replacement may take over from the current writer.
     job.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
     (job.update, job.task_groups[0].update) = (None, None);
     w.register(&job);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
     volume_request(&mut job).access_mode = "single-node-multi-writer".to_owned();
     w.register(&job);
-    w.settle();
+    w.process_due_evals();
     assert!(w.log.contains("missing host volume \"data\" with access mode single-node-multi-writer"), "{}", w.log);
 }
 
@@ -128,28 +128,28 @@ fn sticky_allocation_returns_to_its_volume_or_waits() {
     let mut job = volume_job(1, false);
     volume_request(&mut job).sticky = true;
     w.register(&job);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
     // Another node has a volume of the same name, and more free capacity.
     create_volume(&mut w, 2);
     w.set_node_status("n1", NodeStatus::Down);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), []);
     assert!(w.log.contains("missing host volume \"data\" of claim "), "{}", w.log);
     let recovered = w.state.node(&"n1".into()).unwrap().clone();
-    w.add((*recovered).clone());
-    w.unblock();
+    w.add_node((*recovered).clone());
+    w.process_blocked_evals();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
 }
 
 #[test]
 fn static_volume_cannot_be_sticky() {
     let mut w = World::default();
-    w.add(with_volume(1, "data"));
+    w.add_node(with_volume(1, "data"));
     let mut job = volume_job(1, false);
     volume_request(&mut job).sticky = true;
     w.register(&job);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(placed(&w), []);
     assert!(w.log.contains("missing host volume \"data\" that was made or registered through the API"), "{}", w.log);
 }

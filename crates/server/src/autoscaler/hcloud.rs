@@ -3,7 +3,7 @@
 use super::target::{CreateError, CreateRequest, Created};
 use crate::hcloud::{Api, Failure, HcloudConfig};
 use bytes::Bytes;
-use floe_control::autoscaler::machines::Listed;
+use floe_control::autoscaler::machines::ListedServer;
 use floe_model::scaling::{HcloudTarget, TOKEN_PLACEHOLDER};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ impl Hcloud {
         Ok(Self { api: Api::new(config, "autoscaler.hcloud", REQUEST_TIMEOUT)?, pool: pool.to_owned(), target: target.clone() })
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
+    pub(super) async fn list(&self) -> Result<Vec<ListedServer>, String> {
         let mut listed = Vec::new();
         for page in 1..=MAX_PAGES {
             let path = format!("/servers?label_selector={POOL_LABEL}%3D{}&sort=id%3Aasc&per_page=50&page={page}", self.pool);
@@ -45,9 +45,9 @@ impl Hcloud {
         Err(format!("the list of servers has more than {MAX_PAGES} pages"))
     }
 
-    fn parse_server(&self, server: &Value) -> Option<Listed> {
+    fn parse_server(&self, server: &Value) -> Option<ListedServer> {
         let label = |name: &str| server.get("labels")?.get(name)?.as_str();
-        (label(POOL_LABEL)? == self.pool).then_some(Listed {
+        (label(POOL_LABEL)? == self.pool).then_some(ListedServer {
             id: server.get("id")?.as_u64()?.to_string(),
             machine: label(MACHINE_LABEL).unwrap_or_default().to_owned(),
             is_foreign: self.target.labels.iter().any(|(key, value)| label(key).is_some_and(|other| other != value)),
@@ -55,15 +55,19 @@ impl Hcloud {
     }
 
     /// Tries each server type in each location, while `may_send` allows another request.
-    pub(super) async fn create(&self, order: &CreateRequest, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
+    pub(super) async fn create(&self, machine: &CreateRequest, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
         let mut skipped = Vec::new();
-        let choices = self.target.server_types.iter().flat_map(|kind| self.target.locations.iter().map(move |location| (kind, location)));
-        for (kind, location) in choices.collect::<Vec<_>>() {
+        let choices = self
+            .target
+            .server_types
+            .iter()
+            .flat_map(|server_type| self.target.locations.iter().map(move |location| (server_type, location)));
+        for (server_type, location) in choices.collect::<Vec<_>>() {
             if !may_send() {
                 return Err(CreateError::Failed("the request was not sent in time".to_owned()));
             }
-            let choice = format!("{kind} in {location}");
-            match self.api.call(Method::POST, "/servers", self.request(order, kind, location).to_string().into()).await {
+            let choice = format!("{server_type} in {location}");
+            match self.api.call(Method::POST, "/servers", self.request_body(machine, server_type, location).to_string().into()).await {
                 Ok(body) => {
                     let id = |path: &str| body.pointer(path).and_then(Value::as_u64);
                     let server = id("/server/id").ok_or_else(|| CreateError::Unknown("the response has no server ID".to_owned()))?;
@@ -87,17 +91,17 @@ impl Hcloud {
         )))
     }
 
-    fn request(&self, order: &CreateRequest, kind: &str, location: &str) -> Value {
+    fn request_body(&self, machine: &CreateRequest, server_type: &str, location: &str) -> Value {
         let target = &self.target;
         let mut labels = target.labels.clone();
-        labels.extend([(POOL_LABEL.to_owned(), self.pool.clone()), (MACHINE_LABEL.to_owned(), order.name.clone())]);
-        let user_data = (target.user_data.replace("{{name}}", &order.name).replace("{{node_pool}}", &self.pool))
-            .replace("{{servers}}", &json!(order.servers).to_string())
-            .replace(TOKEN_PLACEHOLDER, &order.join_token);
+        labels.extend([(POOL_LABEL.to_owned(), self.pool.clone()), (MACHINE_LABEL.to_owned(), machine.name.clone())]);
+        let user_data = (target.user_data.replace("{{name}}", &machine.name).replace("{{node_pool}}", &self.pool))
+            .replace("{{servers}}", &json!(machine.servers).to_string())
+            .replace(TOKEN_PLACEHOLDER, &machine.join_token);
         let name_or_id = |text: &String| text.parse::<u64>().map_or_else(|_| json!(text), Value::from);
-        let mut request = json!({
-            "name": order.name,
-            "server_type": kind,
+        let mut body = json!({
+            "name": machine.name,
+            "server_type": server_type,
             "location": location,
             "image": name_or_id(&target.image),
             "start_after_create": true,
@@ -108,14 +112,14 @@ impl Hcloud {
             "firewalls": target.firewalls.iter().map(|id| json!({ "firewall": id })).collect::<Vec<_>>(),
             "public_net": { "enable_ipv4": target.public_ipv4, "enable_ipv6": target.public_ipv6 },
         });
-        if let (Some(fields), Some(group)) = (request.as_object_mut(), target.placement_group) {
+        if let (Some(fields), Some(group)) = (body.as_object_mut(), target.placement_group) {
             fields.insert("placement_group".to_owned(), group.into());
         }
-        request
+        body
     }
 
     /// Deletes a server, provided that its labels still match the listing.
-    pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
+    pub(super) async fn delete(&self, server: &ListedServer) -> Result<(), String> {
         let path = format!("/servers/{}", server.id);
         let delete = async {
             let body = self.api.call(Method::GET, &path, Bytes::new()).await?;

@@ -8,7 +8,7 @@ use crate::Server;
 use floe_control::autoscaler::{
     CheckResult,
     machines::{Listing, Round, Step},
-    pools::{self, MAX_STEP, PoolScaler},
+    pools::{self, MAX_MACHINES_PER_ROUND, PoolScaler},
     schedule,
 };
 use floe_model::{
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 const TICK: Duration = Duration::from_millis(250);
 /// Deadline for sending a create request, counted from the machine's reservation in the Raft log. A leader that stalled for longer may have
 /// been replaced.
-const SEND_WITHIN: Nanos = Nanos::from_secs(30);
+const SEND_DEADLINE: Nanos = Nanos::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 const MAX_MESSAGE_CHARS: usize = 1_000;
 
@@ -46,8 +46,8 @@ impl Backoff {
         Self { until: Instant::now(), wait: Duration::ZERO }
     }
 
-    fn fail(&mut self, first: Duration) {
-        self.wait = (self.wait * 2).max(first).min(MAX_BACKOFF);
+    fn fail(&mut self, min_wait: Duration) {
+        self.wait = (self.wait * 2).max(min_wait).min(MAX_BACKOFF);
         self.until = Instant::now() + self.wait;
     }
 
@@ -69,7 +69,7 @@ struct Pool<'a> {
     /// The newest node among the pool's machines, used as the template for new ones.
     template: Option<Arc<Node>>,
     /// The results of Prometheus queries since the last listing.
-    queried: BTreeMap<String, CheckResult>,
+    query_results: BTreeMap<String, CheckResult>,
     /// The servers whose deletion was requested since the last listing.
     deleted: BTreeSet<String>,
     /// IDs of unfinished Hetzner create actions, by machine name.
@@ -81,7 +81,7 @@ struct Pool<'a> {
 }
 
 /// Runs the pool's policy until the future is dropped, which the caller does when this server loses leadership.
-pub(super) async fn lead(server: &Server, sources: &MetricSources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
+pub(super) async fn scale_pool(server: &Server, sources: &MetricSources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
     while server.view().cluster_version() < POOL_SCALING {
         tokio::time::sleep(TICK).await;
     }
@@ -102,7 +102,7 @@ pub(super) async fn lead(server: &Server, sources: &MetricSources, policy: &Pool
         next_list: Backoff::new(),
         next_create: Backoff::new(),
         template: None,
-        queried: BTreeMap::new(),
+        query_results: BTreeMap::new(),
         deleted: BTreeSet::new(),
         actions: BTreeMap::new(),
         reported: BTreeSet::new(),
@@ -155,11 +155,11 @@ impl Pool<'_> {
         self.policy.policy.interval.to_std()
     }
 
-    async fn change(&self, machine: &str, action: MachineAction, message: String, error: bool) -> bool {
+    async fn record_change(&self, machine: &str, action: MachineAction, message: String, error: bool) -> bool {
         record(self.server, MachineChange { machine: machine.to_owned(), action, ..note(self.policy, message, error) }).await
     }
 
-    async fn target_failed(&mut self, message: String) {
+    async fn report_target_error(&mut self, message: String) {
         if message != self.last_error && record(self.server, note(self.policy, message.clone(), true)).await {
             self.last_error = message;
         }
@@ -168,7 +168,7 @@ impl Pool<'_> {
     /// Refreshes the target's server list and polls unfinished Hetzner actions.
     async fn refresh(&mut self) {
         let at = self.server.now();
-        self.queried.clear();
+        self.query_results.clear();
         self.deleted.clear();
         match self.target.list().await {
             Ok(servers) => {
@@ -176,17 +176,17 @@ impl Pool<'_> {
                     self.last_error.clear();
                 }
                 self.next_list = Backoff { until: Instant::now() + self.interval(), wait: Duration::ZERO };
-                self.follow_actions().await;
+                self.poll_actions().await;
             }
             Err(reason) => {
                 self.listing = None;
                 self.next_list.fail(self.interval());
-                self.target_failed(format!("cannot list servers: {reason}")).await;
+                self.report_target_error(format!("cannot list servers: {reason}")).await;
             }
         }
     }
 
-    async fn follow_actions(&mut self) {
+    async fn poll_actions(&mut self) {
         for (name, actions) in std::mem::take(&mut self.actions) {
             let Target::Hcloud(target) = &self.target else { return };
             let view = self.server.view();
@@ -211,7 +211,7 @@ impl Pool<'_> {
 
     async fn abandon(&mut self, name: &str, message: String) {
         self.next_create.fail(self.interval());
-        self.change(name, MachineAction::Delete { timed_out: false }, message, true).await;
+        self.record_change(name, MachineAction::Delete { timed_out: false }, message, true).await;
     }
 
     async fn run_round(&mut self, view: State) {
@@ -221,9 +221,9 @@ impl Pool<'_> {
             match step {
                 _ if !self.server.is_leader() => return,
                 Step::Change(change) => drop(record(self.server, change).await),
-                Step::Report { topic, message, error } => {
-                    if reported.contains(&topic) || record(self.server, note(self.policy, message, error)).await {
-                        self.reported.insert(topic);
+                Step::Report { key, message, error } => {
+                    if reported.contains(&key) || record(self.server, note(self.policy, message, error)).await {
+                        self.reported.insert(key);
                     }
                 }
                 Step::Create { limit, reason } if self.next_create.has_elapsed() => self.create(limit, &reason).await,
@@ -239,12 +239,12 @@ impl Pool<'_> {
         let nodes = record.machines.values().filter_map(|machine| view.node(&machine.node_id)).filter(|node| node.node_pool == policy.pool);
         self.template = nodes.max_by_key(|node| node.create_index).cloned().or(self.template.take());
         let active = schedule::in_effect(policy.policy.clone(), now);
-        self.query(&active).await;
-        let (template, queried) = (self.template.clone(), self.queried.clone());
+        self.run_queries(&active).await;
+        let (template, query_results) = (self.template.clone(), self.query_results.clone());
         let mut scaler = self.scaler.take().unwrap_or_else(|| PoolScaler::new(now));
         // Decide on a blocking thread, because simulated scheduler runs can be slow.
         let decide = move || {
-            let limit = record.count(&[MachineState::Booting]) + MAX_STEP;
+            let limit = record.count(&[MachineState::Booting]) + MAX_MACHINES_PER_ROUND;
             let measure = |metric| {
                 let is_needed = metric == PoolMetric::NodesNeeded;
                 let extra = if is_needed { capacity::extra_nodes(&view, &policy.pool, template.as_deref(), limit, now) } else { 0 };
@@ -252,12 +252,12 @@ impl Pool<'_> {
             };
             let value = |query: &Query| match query {
                 Query::Pool(metric) => Ok(measure(*metric)).into(),
-                Query::Prometheus(query) => queried.get(query).cloned().unwrap_or_default(),
+                Query::Prometheus(query) => query_results.get(query).cloned().unwrap_or_default(),
                 Query::None | Query::Usage(..) => CheckResult::default(),
             };
             let results: Vec<CheckResult> = active.checks.iter().map(|check| value(&check.query)).collect();
-            let run_round = Round { view: &view, policy: &policy, record: &record, listing: &listing, now };
-            let steps = scaler.plan(run_round, &active, &results, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
+            let round = Round { view: &view, policy: &policy, record: &record, listing: &listing, now };
+            let steps = scaler.plan(round, &active, &results, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
             (scaler, steps)
         };
         let (scaler, steps) = tokio::task::spawn_blocking(decide).await.ok()?;
@@ -265,13 +265,13 @@ impl Pool<'_> {
         Some(steps)
     }
 
-    async fn query(&mut self, active: &Policy) {
+    async fn run_queries(&mut self, active: &Policy) {
         for check in &active.checks {
-            if let Query::Prometheus(query) = &check.query
-                && !self.queried.contains_key(query)
+            if let Query::Prometheus(promql) = &check.query
+                && !self.query_results.contains_key(promql)
             {
-                let result = self.sources.query_prometheus(query).await.into();
-                self.queried.insert(query.clone(), result);
+                let result = self.sources.query_prometheus(promql).await.into();
+                self.query_results.insert(promql.clone(), result);
             }
         }
     }
@@ -281,17 +281,17 @@ impl Pool<'_> {
         let handler = server.join_handler().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
         let (token, token_hash) = match handler.and_then(|handler| handler.generate_token(&server.view()).map_err(|(_, reason)| reason)) {
             Ok(generated) => generated,
-            Err(reason) => return self.target_failed(format!("cannot create a join token: {reason}")).await,
+            Err(reason) => return self.report_target_error(format!("cannot create a join token: {reason}")).await,
         };
         let suffix: String = uuid::Uuid::new_v4().simple().to_string().chars().take(12).collect();
         let name = format!("{}-{suffix}", self.policy.pool.replace('_', "-").to_ascii_lowercase());
         let reserve = MachineAction::Reserve { limit, token_hash, expires: started.plus(self.policy.join_timeout) };
-        if !self.change(&name, reserve, format!("creating: {reason}"), false).await {
+        if !self.record_change(&name, reserve, format!("creating: {reason}"), false).await {
             return;
         }
-        let order = CreateRequest { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
-        let redact = |reason: String| reason.replace(&order.join_token, "***");
-        match self.target.create(&order, || server.is_leader() && server.now().since(started) < SEND_WITHIN).await {
+        let request = CreateRequest { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
+        let redact = |reason: String| reason.replace(&request.join_token, "***");
+        match self.target.create(&request, || server.is_leader() && server.now().since(started) < SEND_DEADLINE).await {
             Ok(created) => {
                 if created.actions.is_empty() {
                     self.next_create = Backoff::new();
@@ -299,16 +299,17 @@ impl Pool<'_> {
                     self.actions.insert(name.clone(), created.actions);
                 }
                 let message = format!("created server {}{}", created.id, redact(created.detail));
-                self.change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
+                self.record_change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
             }
             Err(CreateError::Failed(reason)) => {
                 let message = format!("cannot create its server: {}", redact(reason));
-                self.change(&name, MachineAction::Created { server_id: String::new() }, message, true).await;
+                self.record_change(&name, MachineAction::Created { server_id: String::new() }, message, true).await;
                 self.abandon(&name, "deleting: the create request failed".to_owned()).await;
             }
             Err(CreateError::Unknown(reason)) => {
                 self.next_create.fail(self.interval());
-                self.change(&name, MachineAction::Note, format!("the create request may have failed: {}", redact(reason)), true).await;
+                self.record_change(&name, MachineAction::Note, format!("the create request may have failed: {}", redact(reason)), true)
+                    .await;
             }
         }
     }
@@ -317,7 +318,7 @@ impl Pool<'_> {
         let server = self.listing.iter().flat_map(|listing| &listing.servers).find(|server| server.id == id).cloned();
         let Some(server) = server.filter(|_| self.deleted.insert(id.clone())) else { return };
         if let Err(reason) = self.target.delete(&server).await {
-            self.target_failed(format!("cannot delete server {id} of {}: {reason}", server.machine)).await;
+            self.report_target_error(format!("cannot delete server {id} of {}: {reason}", server.machine)).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The targets that create and delete machines, and the protocol of the `exec` target.
 
 use super::{HcloudConfig, hcloud::Hcloud};
-use floe_control::autoscaler::machines::Listed;
+use floe_control::autoscaler::machines::ListedServer;
 use floe_model::scaling::{self, PoolPolicy};
 use serde_json::json;
 use std::{process::Stdio, time::Duration};
@@ -55,14 +55,14 @@ impl Target {
         })
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
+    pub(super) async fn list(&self) -> Result<Vec<ListedServer>, String> {
         match self {
             Self::Hcloud(api) => api.list().await,
             Self::Exec(program) => {
                 let output = program.run("list", None, "").await.map_err(CreateError::into_message)?;
                 Ok(output
                     .split_whitespace()
-                    .map(|name| Listed { id: name.to_owned(), machine: name.to_owned(), is_foreign: false })
+                    .map(|name| ListedServer { id: name.to_owned(), machine: name.to_owned(), is_foreign: false })
                     .collect())
             }
         }
@@ -80,7 +80,7 @@ impl Target {
         }
     }
 
-    pub(super) async fn delete(&self, server: &Listed) -> Result<(), String> {
+    pub(super) async fn delete(&self, server: &ListedServer) -> Result<(), String> {
         match self {
             Self::Hcloud(api) => api.delete(server).await,
             Self::Exec(program) => program.run("delete", Some(&server.id), "").await.map(drop).map_err(CreateError::into_message),
@@ -111,14 +111,15 @@ impl Program {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.map_err(|e| CreateError::Failed(describe(e.to_string())))?;
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let feed = async {
+        let write_input = async {
             if let Some(mut stdin) = stdin {
                 // Ignore write errors, because the program need not read its input.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
             Ok(())
         };
-        let result = tokio::time::timeout(EXEC_TIMEOUT, async { tokio::try_join!(feed, read(stdout), read(stderr), child.wait()) }).await;
+        let result =
+            tokio::time::timeout(EXEC_TIMEOUT, async { tokio::try_join!(write_input, read(stdout), read(stderr), child.wait()) }).await;
         match result {
             Err(_) => Err(CreateError::Unknown(describe(format!("did not finish within {} s", EXEC_TIMEOUT.as_secs())))),
             Ok(Err(error)) => Err(CreateError::Unknown(describe(error.to_string()))),

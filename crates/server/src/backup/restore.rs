@@ -4,7 +4,7 @@ use crate::server::ServerError;
 use bytes::Bytes;
 use floe_consensus::{
     Consensus, ProposeError, ReadError, executor,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use floe_state::{
     Command, Outcome,
@@ -56,7 +56,7 @@ pub async fn restore(consensus: &Consensus, bytes: Bytes, force: bool) -> Result
 /// See [`RestoreError`].
 pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool, chunk_bytes: usize) -> Result<Restored, RestoreError> {
     let cluster_id = consensus.cluster().ok_or(RestoreError::NoCluster)?.to_string();
-    let archive = read(bytes.clone()).await?;
+    let archive = decode_archive(bytes.clone()).await?;
     let view = consensus.linearizable().await?;
     check(&archive.metadata, &view, &cluster_id, force).map_err(|reason| ServerError::Refused(reason.into()))?;
     let id = id(consensus.random());
@@ -64,12 +64,12 @@ pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool,
     let mut offset = 0;
     for chunk in bytes.chunks(chunk_bytes.clamp(1, MAX_CHUNK_BYTES)) {
         let stage = StageRestore { id: id.clone(), total, at: offset, bytes: ArchiveChunk::from(chunk) };
-        write(consensus, Command::StageRestore(stage)).await?;
+        propose_with_retry(consensus, Command::StageRestore(stage)).await?;
         offset += chunk.len() as u64;
     }
     let (cluster_version, digest) = (archive.metadata.cluster_version, archive.state.content_digest());
     let last = Restore { id, cluster_id, cluster_version, digest, force };
-    match write(consensus, Command::Restore(last)).await? {
+    match propose_with_retry(consensus, Command::Restore(last)).await? {
         Outcome::Restored(restored) => {
             tracing::warn!(index = restored.index, content = %restored.digest, "the cluster's state was replaced by a snapshot");
             Ok(restored)
@@ -84,23 +84,23 @@ fn id((high, low): (u64, u64)) -> String {
 }
 
 /// Decodes and verifies the archive on a blocking thread, so that heartbeats are not delayed.
-async fn read(bytes: Bytes) -> Result<Archive, RestoreError> {
-    let read = move || {
+async fn decode_archive(bytes: Bytes) -> Result<Archive, RestoreError> {
+    let decode = move || {
         let archive = archive::decode(&bytes)?;
         archive.check_digest().map(|()| archive)
     };
-    Ok(executor::blocking(read).await.map_err(|_| RestoreError::Stopping)??)
+    Ok(executor::blocking(decode).await.map_err(|_| RestoreError::Stopping)??)
 }
 
 /// Proposes an entry, retrying if the leader is lost meanwhile.
-async fn write(consensus: &Consensus, command: Command) -> Result<Outcome, ServerError> {
+async fn propose_with_retry(consensus: &Consensus, command: Command) -> Result<Outcome, ServerError> {
     let mut attempts = 1;
     loop {
         let error = match consensus.propose_within(command.clone(), ENTRY_TIMEOUT).await {
             Ok(proposed) => return check_refusal(proposed.outcome).map_err(ServerError::Refused),
             Err(error) => error,
         };
-        if injected::is_on(Bug::LostRestoreIsDone)
+        if fault_injection::is_on(Bug::LostRestoreReportedComplete)
             && let Command::Restore(Restore { id, digest, .. }) = &command
         {
             return Ok(Outcome::Restored(Restored { id: id.clone(), index: consensus.view().index(), digest: *digest }));

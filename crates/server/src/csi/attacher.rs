@@ -18,13 +18,13 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 pub(crate) async fn run(server: Server, agent: Agent) {
     let work = async {
         let mut leadership = server.consensus().leadership();
-        while leadership.wait_for(|now| now.is_leader).await.is_ok() && lead(&server, &agent).await {}
+        while leadership.wait_for(|now| now.is_leader).await.is_ok() && run_as_leader(&server, &agent).await {}
     };
     server.stopping().run_until_cancelled(work).await;
 }
 
 /// Reconciles each volume that needs it, one call at a time per volume. Returns false when the server stops.
-async fn lead(server: &Server, agent: &Agent) -> bool {
+async fn run_as_leader(server: &Server, agent: &Agent) -> bool {
     let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::CsiVolumes)]);
     let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     while server.is_leader() {
@@ -89,7 +89,8 @@ async fn advance(server: &Server, agent: &Agent, key: &CsiKey, node: NodeId) -> 
     let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
     let found = state.csi_volume(key).and_then(|volume| Some((volume, pending(&state, volume).find(|(id, _)| **id == node)?.1)));
     let Some((volume, attachment)) = found else { return Ok(()) };
-    let propose = async |action: CsiAction| server.propose(action.on(key.clone())).await.map(drop).map_err(|error| error.to_string());
+    let propose =
+        async |action: CsiAction| server.propose(action.into_command(key.clone())).await.map(drop).map_err(|error| error.to_string());
     if is_abandoned(&state, &node, attachment) {
         tracing::warn!(volume = key.1, %node, "detaching a CSI volume from an unreachable node");
         return propose(CsiAction::Revoke { node, force: false }).await;

@@ -213,7 +213,7 @@ impl Principal {
         }
     }
 
-    pub(super) fn has(&self, check: impl FnOnce(&Permissions) -> bool) -> bool {
+    pub(super) fn has_permission(&self, check: impl FnOnce(&Permissions) -> bool) -> bool {
         match self {
             Principal::Operator(_) => true,
             Principal::User(permissions, _) | Principal::Workload(permissions, _) => check(permissions),
@@ -221,12 +221,10 @@ impl Principal {
         }
     }
 
-    fn may(&self, namespace: &str, capability: Capability) -> bool {
-        self.has(
-            |permissions| {
-                if namespace == "*" { permissions.allows_anywhere(capability) } else { permissions.allows(namespace, capability) }
-            },
-        )
+    fn has_capability(&self, namespace: &str, capability: Capability) -> bool {
+        self.has_permission(|permissions| {
+            if namespace == "*" { permissions.allows_anywhere(capability) } else { permissions.allows(namespace, capability) }
+        })
     }
 
     /// Builds a 403 error that names the missing permission.
@@ -310,7 +308,7 @@ pub(super) fn strip_internal_headers(agent: &Agent, request: &mut Request) {
 /// If the request must not be forwarded.
 pub(super) fn check_forwardable(principal: &Principal, route: &Route, request: &Request) -> Result<(), Failure> {
     // A workload identity may be forwarded: the server checks that it belongs to a task on this node.
-    if principal.is_operator() || identity::for_variables(route, request.headers()).is_some() {
+    if principal.is_operator() || identity::variable_request_token(route, request.headers()).is_some() {
         return Ok(());
     }
     let spec = route.spec();
@@ -385,7 +383,7 @@ impl RequiredPermission<'_> {
             return Ok(());
         }
         let in_namespace = |namespace: String, capability: Capability| {
-            if principal.may(&namespace, capability) {
+            if principal.has_capability(&namespace, capability) {
                 Ok(())
             } else {
                 Err(principal.denied(&format!("{capability} in namespace {namespace:?}")))
@@ -402,7 +400,7 @@ impl RequiredPermission<'_> {
                 | Capability::ParseJob
                 | Capability::HostVolumeCreate
                 | Capability::HostVolumeRegister),
-            ) if query.get("namespace").is_none() && principal.may("*", capability) => Ok(()),
+            ) if query.get("namespace").is_none() && principal.has_capability("*", capability) => Ok(()),
             Permission::Namespace(capability) => in_namespace(query.namespace().to_string(), capability),
             // A missing object is reported only to callers who have the capability in the default namespace.
             Permission::Alloc(capability) | Permission::Eval(capability) | Permission::Deployment(capability) => {
@@ -410,11 +408,16 @@ impl RequiredPermission<'_> {
             }
             Permission::Area(area, level) => {
                 let name = format!("{area:?}").to_lowercase();
-                if principal.has(|r| r.allows_area(area, level)) { Ok(()) } else { Err(principal.denied(&format!("{name}:{level}"))) }
+                if principal.has_permission(|r| r.allows_area(area, level)) {
+                    Ok(())
+                } else {
+                    Err(principal.denied(&format!("{name}:{level}")))
+                }
             }
             // The body may name the namespace, and the handler checks again.
             Permission::Variable(VariableCapability::Write)
-                if query.get("namespace").is_none() && principal.has(|r| r.allows_variable_anywhere(id, VariableCapability::Write)) =>
+                if query.get("namespace").is_none()
+                    && principal.has_permission(|r| r.allows_variable_anywhere(id, VariableCapability::Write)) =>
             {
                 Ok(())
             }
@@ -437,16 +440,17 @@ pub(super) fn check_exec(agent: &Agent, principal: &Principal, id: &AllocId) -> 
     let view = server.view();
     let alloc = view.alloc(id);
     let namespace = alloc.map_or(DEFAULT_NAMESPACE, |a| a.namespace.as_str());
-    let is_raw = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
+    let has_raw_exec = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
     // Also require `alloc-node-exec` for `raw_exec` jobs: a command that runs next to an unisolated task has root privileges on the node.
-    let needs_node = alloc.and_then(|a| a.job.as_ref()).is_some_and(is_raw).then_some(Capability::AllocNodeExec);
-    let missing = [Some(Capability::AllocExec), needs_node].into_iter().flatten().find(|capability| !principal.may(namespace, *capability));
+    let node_exec = alloc.and_then(|a| a.job.as_ref()).is_some_and(has_raw_exec).then_some(Capability::AllocNodeExec);
+    let missing =
+        [Some(Capability::AllocExec), node_exec].into_iter().flatten().find(|capability| !principal.has_capability(namespace, *capability));
     missing.map_or(Ok(()), |capability| Err(principal.denied(&format!("{capability} in namespace {namespace:?}"))))
 }
 
 impl Principal {
     fn check_variable(&self, namespace: &str, path: &str, capability: VariableCapability) -> Result<(), Failure> {
-        if self.has(|r| r.allows_variable(namespace, path, capability)) {
+        if self.has_permission(|r| r.allows_variable(namespace, path, capability)) {
             return Ok(());
         }
         Err(self.denied(&format!("{capability} on the variable {path:?} of namespace {namespace:?}")))
@@ -462,7 +466,7 @@ pub(super) fn is_local_or_member(request: &Request) -> bool {
 impl Ctx {
     /// Whether the caller may see objects in a namespace.
     pub(super) fn may_see(&self, namespace: &Namespace) -> bool {
-        self.capability.is_none_or(|capability| self.principal.may(namespace.as_str(), capability))
+        self.capability.is_none_or(|capability| self.principal.has_capability(namespace.as_str(), capability))
     }
 
     /// Whether the caller may see an allocation.
@@ -487,7 +491,7 @@ impl Ctx {
     /// # Errors
     /// If the caller lacks the capability in that namespace.
     pub(super) fn check_capability(&self, namespace: &Namespace, capability: Capability) -> Result<(), Failure> {
-        if self.principal.may(namespace.as_str(), capability) {
+        if self.principal.has_capability(namespace.as_str(), capability) {
             return Ok(());
         }
         Err(self.principal.denied(&format!("{capability} in namespace {:?}", namespace.as_str())))
@@ -504,7 +508,7 @@ impl Ctx {
 
     /// Whether the caller may see a variable in a list.
     pub(super) fn may_list_variable(&self, namespace: &Namespace, path: &str) -> bool {
-        self.principal.has(|permissions| permissions.allows_variable(namespace.as_str(), path, VariableCapability::List))
+        self.principal.has_permission(|permissions| permissions.allows_variable(namespace.as_str(), path, VariableCapability::List))
     }
 
     /// Checks that the submitter may use the job's volumes and plugins.
@@ -514,7 +518,8 @@ impl Ctx {
     pub(super) fn check_mounts(&self, job: &Job) -> Result<(), Failure> {
         super::csi::check_job(self, job)?;
         let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values()).filter(|v| v.volume_type == HOST_VOLUME);
-        let mut forbidden = volumes.filter(|v| !self.principal.has(|permissions| permissions.allows_mount(&v.source, v.read_only)));
+        let mut forbidden =
+            volumes.filter(|v| !self.principal.has_permission(|permissions| permissions.allows_mount(&v.source, v.read_only)));
         forbidden.next().map_or(Ok(()), |v| {
             let mode = if v.read_only { "mount-readonly" } else { "mount-readwrite" };
             Err(self.principal.denied(&format!("{mode} on the host volume {:?}", v.source)))

@@ -211,7 +211,7 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
         return Err(Failure::bad(format!("token {accessor:?} in the path does not match {:?} in the body", request.accessor_id)));
     }
     let state = ctx.current_state().await?;
-    let Some(old) = state.token(&accessor) else { return upload(ctx, &state, accessor, request).await };
+    let Some(old) = state.token(&accessor) else { return import_token(ctx, &state, accessor, request).await };
     if request.expiration_ttl.0 != 0 && request.expiration_ttl != AclToken::from(&**old).expiration_ttl {
         return Err(Failure::bad("a token's expiration time cannot be changed: create a new token"));
     }
@@ -225,7 +225,7 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
 }
 
 /// Creates a client token whose accessor and secret come from elsewhere, such as another cluster.
-async fn upload(ctx: &Ctx, state: &State, accessor: String, request: AclToken) -> Result<Reply, Failure> {
+async fn import_token(ctx: &Ctx, state: &State, accessor: String, request: AclToken) -> Result<Reply, Failure> {
     // Reject a token with a `CreateIndex`: it was read from the API, and writing it back must not undo its deletion.
     if request.secret_id.is_empty() || request.create_index != 0 {
         return Err(Failure::not_found(TOKEN));

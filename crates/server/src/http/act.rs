@@ -16,18 +16,18 @@ pub(super) async fn restart(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if request.all_tasks && !request.task_name.is_empty() {
         return Err(Failure::bad("AllTasks and TaskName are mutually exclusive: omit one"));
     }
-    act(ctx, id, "restart", request.task_name, if request.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
+    apply_action(ctx, id, "restart", request.task_name, if request.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
 }
 
 pub(super) async fn signal(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<AllocSignalRequest>()?.value;
-    act(ctx, id, "signal", request.task, TaskAction::Signal(request.signal)).await
+    apply_action(ctx, id, "signal", request.task, TaskAction::Signal(request.signal)).await
 }
 
-async fn act(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction) -> Result<Reply, Failure> {
+async fn apply_action(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/{verb}", floe_api::client::escape(id.as_str()));
-    if let Some(response) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
+    if let Some(response) = proxy::to_alloc_node(ctx, &id, Method::PUT, &path).await? {
         return Ok(Reply::Raw(response));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
@@ -38,11 +38,11 @@ async fn act(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction
         Err(ActError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             proxy::call_server(ctx, Method::PUT, &path).await.map(Reply::Raw)
         }
-        Err(error) => Err(failure(&error)),
+        Err(error) => Err(to_failure(&error)),
     }
 }
 
-fn failure(error: &ActError) -> Failure {
+fn to_failure(error: &ActError) -> Failure {
     let status = match error {
         ActError::UnknownAlloc(_) | ActError::UnknownTask { .. } => StatusCode::NOT_FOUND,
         ActError::NotRunning(_) | ActError::InvalidSignal(_) => StatusCode::BAD_REQUEST,

@@ -82,7 +82,7 @@ fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
             tag("id", peer.id.as_str()),
             tag("build", version),
             // The newest command version that this member has reported to support.
-            tag("cluster_version", &peer.address.known_version().to_string()),
+            tag("cluster_version", &peer.address.supported_version().to_string()),
             tag("port", port),
             tag("raft_vsn", "3"),
         ]),

@@ -13,7 +13,7 @@ use floe_model::AllocId;
 pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/checks", floe_api::client::escape(id.as_str()));
-    if let Some(response) = proxy::to_node_of(ctx, &id, Method::GET, &path).await? {
+    if let Some(response) = proxy::to_alloc_node(ctx, &id, Method::GET, &path).await? {
         return Ok(Reply::Raw(response));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;

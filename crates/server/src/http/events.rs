@@ -86,7 +86,8 @@ pub(super) async fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
         is_caught_up: false,
         heartbeat_at: Instant::now(),
     };
-    let chunks = futures::stream::unfold(stream, |mut stream| async move { Some((Ok::<_, Infallible>(stream.chunk().await?), stream)) });
+    let chunks =
+        futures::stream::unfold(stream, |mut stream| async move { Some((Ok::<_, Infallible>(stream.next_chunk().await?), stream)) });
     // Setting the encoding bypasses the compressor, which would need far more memory than the stream itself.
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CONTENT_ENCODING, "identity"), (header::CACHE_CONTROL, "no-cache")];
     let mut response = (headers, Body::from_stream(chunks.take_until(stopped))).into_response();
@@ -108,7 +109,7 @@ struct Stream {
 
 impl Stream {
     /// The next bytes to send. The stream ends when the caller loses access, or this server leaves the cluster.
-    async fn chunk(&mut self) -> Option<Bytes> {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
             if self.is_caught_up {
                 sleep(PAUSE_PER_STREAM * u32::try_from(self.server.events().readers()).ok()?).await;
@@ -120,10 +121,10 @@ impl Stream {
             let limit = self.server.view().index();
             self.viewer.principal = Box::pin(Principal::authenticate(&self.agent, self.credentials.clone())).await.ok()?;
             authorize(&self.viewer, &self.reader.selection).ok()?;
-            let chunk = self.fill(limit);
-            if !chunk.is_empty() || Instant::now() >= self.heartbeat_at {
+            let bytes = self.fill(limit);
+            if !bytes.is_empty() || Instant::now() >= self.heartbeat_at {
                 self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
-                return Some(if chunk.is_empty() { "{}\n".into() } else { chunk.into() });
+                return Some(if bytes.is_empty() { "{}\n".into() } else { bytes.into() });
             }
         }
     }
@@ -140,7 +141,7 @@ impl Stream {
                 continue;
             }
             match self.reader.take(limit) {
-                Some(Item::Entry(index, events)) => self.output = self.line(index, &events),
+                Some(Item::Entry(index, events)) => self.output = self.encode_line(index, &events),
                 Some(Item::Missed(missed)) => {
                     let frame = EventFrame { index: missed.to, events: Vec::new(), missed: Some(missed) };
                     self.output.push_back(format!("{}\n", serde_json::json!(frame)).into());
@@ -151,7 +152,7 @@ impl Stream {
         chunk
     }
 
-    fn line(&self, index: u64, events: &[Event]) -> VecDeque<Bytes> {
+    fn encode_line(&self, index: u64, events: &[Event]) -> VecDeque<Bytes> {
         let mut parts = VecDeque::new();
         for event in events.iter().filter(|event| self.reader.selection.matches(event)) {
             let header = &event.header;

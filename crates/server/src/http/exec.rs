@@ -121,7 +121,7 @@ fn caller(parts: &Parts, forwarded: bool) -> String {
 
 /// Starts the command on the allocation's node.
 async fn start(agent: &Agent, exec: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
-    match proxy::node_of(agent, &exec.alloc)? {
+    match proxy::alloc_node(agent, &exec.alloc)? {
         Some(node) => exec_remote(agent, &node, exec, input).await,
         None => exec_local(agent, exec, input).await,
     }
@@ -166,9 +166,9 @@ async fn exec_remote(
 
 fn encode_frame(frame: &impl Serialize) -> Vec<u8> {
     // Frames hold only strings and numbers, so serialization cannot fail.
-    let mut encode_frame = serde_json::to_vec(frame).unwrap_or_default();
-    encode_frame.push(b'\n');
-    encode_frame
+    let mut line = serde_json::to_vec(frame).unwrap_or_default();
+    line.push(b'\n');
+    line
 }
 
 /// Streams frames as a response body.
@@ -184,8 +184,8 @@ fn frames_response(output: Output) -> Response {
 fn decode_frames<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stream<Item = Result<T, String>> + Send + 'static {
     use tokio_util::codec::{FramedRead, LinesCodec};
     let bytes = StreamReader::new(body.into_data_stream().map(|chunk| chunk.map_err(std::io::Error::other)));
-    let decode_frames = FramedRead::new(bytes, LinesCodec::new_with_max_length(2 * MAX_EXEC_FRAME_BYTES));
-    let frames = decode_frames.map(|line| {
+    let lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(2 * MAX_EXEC_FRAME_BYTES));
+    let frames = lines.map(|line| {
         let line = line.map_err(|e| format!("read a frame: {e}"))?;
         serde_json::from_str(&line).map_err(|e| format!("read a frame: {e}"))
     });
@@ -342,11 +342,11 @@ mod tests {
         let input = || Ok(Message::text(serde_json::to_string(&ExecInput::stdin("x")).unwrap()));
         let (input_tx, mut input_rx) = mpsc::channel(1);
         let idle = IdleTimer::default();
-        let mut forward_input = std::pin::pin!(forward_input(stream::iter([input(), input()]).chain(stream::pending()), input_tx, &idle));
-        assert!(futures::poll!(forward_input.as_mut()).is_pending());
+        let mut forwarding = std::pin::pin!(forward_input(stream::iter([input(), input()]).chain(stream::pending()), input_tx, &idle));
+        assert!(futures::poll!(forwarding.as_mut()).is_pending());
         assert_eq!(*idle.0.lock().unwrap(), None, "the idle timer pauses while the socket is not read");
         assert!(input_rx.recv().await.is_some());
-        assert!(futures::poll!(forward_input.as_mut()).is_pending());
+        assert!(futures::poll!(forwarding.as_mut()).is_pending());
         assert!(idle.0.lock().unwrap().is_some(), "the idle timer resumes once all input is forwarded");
     }
 

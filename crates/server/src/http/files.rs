@@ -21,8 +21,8 @@ pub(super) async fn answer(ctx: &Ctx, action: FileAction, id: String) -> Result<
     let path = format!("/v1/client/fs/{}/{}", action.as_str(), floe_api::client::escape(alloc.as_str()));
     // Validate before forwarding, so that this agent reports a bad request.
     let request = FileRequest::parse(ctx, action, alloc.clone())?;
-    if let Some(answer) = proxy::to_node_of(ctx, &alloc, Method::GET, &path).await? {
-        return Ok(Reply::Raw(answer));
+    if let Some(response) = proxy::to_alloc_node(ctx, &alloc, Method::GET, &path).await? {
+        return Ok(Reply::Raw(response));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match request.execute(node.as_ref()).await {

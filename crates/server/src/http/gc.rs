@@ -30,7 +30,7 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/gc", floe_api::client::escape(id.as_str()));
-    if let Some(response) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
+    if let Some(response) = proxy::to_alloc_node(ctx, &id, Method::PUT, &path).await? {
         return Ok(Reply::Raw(response));
     }
     collect_local(ctx, Some(id)).await
@@ -38,7 +38,7 @@ pub(super) async fn alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn all(ctx: &Ctx) -> Result<Reply, Failure> {
     let node_id = ctx.query.get("node_id").filter(|id| !id.is_empty()).map(NodeId::from);
-    if let Some(response) = proxy::to_node_named(ctx, node_id.as_ref(), Method::PUT, "/v1/client/gc").await? {
+    if let Some(response) = proxy::to_node_by_id(ctx, node_id.as_ref(), Method::PUT, "/v1/client/gc").await? {
         return Ok(Reply::Raw(response));
     }
     collect_local(ctx, None).await

@@ -92,10 +92,10 @@ impl Grant {
     /// Re-authenticates the caller if the state has advanced. Returns whether its permissions changed, and fails if they no longer cover
     /// the request.
     pub(super) async fn refresh(&mut self) -> Result<bool, Failure> {
-        if self.is_revocable() && applied_index(&self.agent) != self.index { self.check_again().await } else { Ok(false) }
+        if self.is_revocable() && applied_index(&self.agent) != self.index { self.reauthenticate().await } else { Ok(false) }
     }
 
-    async fn check_again(&mut self) -> Result<bool, Failure> {
+    async fn reauthenticate(&mut self) -> Result<bool, Failure> {
         let Some(server) = self.agent.server.clone() else { return Ok(false) };
         let index = server.view().index();
         let principal = Box::pin(Principal::authenticate(&self.agent, self.credentials.clone())).await?;
@@ -121,7 +121,7 @@ impl Grant {
                 changed = changes.changed() => changed.map_err(|_| super::blocking::stopping())?,
                 () = tokio::time::sleep(EXPIRY_CHECK_PERIOD), if can_expire => {}
             }
-            has_changed = self.check_again().await?;
+            has_changed = self.reauthenticate().await?;
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Grant {
     }
 
     /// Makes a streamed response end when the caller loses its permission.
-    pub(super) fn limit(self, response: Response) -> Response {
+    pub(super) fn end_on_revocation(self, response: Response) -> Response {
         if !self.is_revocable() || response.body().size_hint().exact().is_some() {
             return response;
         }

@@ -55,7 +55,7 @@ pub(super) async fn verify(server: &Server, token: &str) -> Result<Verified, Fai
 }
 
 /// Returns the workload identity token of a variables request. A client agent forwards such requests for its own tasks.
-pub(crate) fn for_variables<'h>(route: &Route, headers: &'h HeaderMap) -> Option<&'h str> {
+pub(crate) fn variable_request_token<'h>(route: &Route, headers: &'h HeaderMap) -> Option<&'h str> {
     let is_for_variables = matches!(route, Route::Variables) || matches!(route.spec().permission, Permission::Variable(_));
     request_token(headers).filter(|token| is_for_variables && is_jwt(token))
 }

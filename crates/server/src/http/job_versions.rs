@@ -25,8 +25,8 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let version = request.job_version.ok_or_else(|| Failure::bad("JobVersion must be specified"))?;
     let (key, state) = (ctx.job_key(&id), ctx.current_state().await?);
     let current = find(&state, &key)?;
-    let is_repeated = ctx.is_repeated(&state);
-    if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_repeated) {
+    let is_retry = ctx.is_retry(&state);
+    if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_retry) {
         return Err(Failure::bad(format!("enforcing version {expected}: the current job version is {}", current.version)));
     }
     if version == current.version {
@@ -34,7 +34,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     // A retried request only fetches its earlier outcome. Its first attempt may have pushed the target version out of the history, so fall
     // back to the current one.
-    let target = state.job_version(&key, version).or(is_repeated.then_some(current));
+    let target = state.job_version(&key, version).or(is_retry.then_some(current));
     let mut job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
     // The caller's permissions and the current namespace rules must allow what the old version uses.
     ctx.check_mounts(&job)?;

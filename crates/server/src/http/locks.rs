@@ -53,7 +53,7 @@ fn to_api_lock(lock: &Lock) -> VariableLock {
 }
 
 /// Returns a variable's lock, but only to a management token, because the lock ID allows releasing it.
-pub(super) fn visible(ctx: &Ctx, state: &State, key: &VariableKey) -> Option<VariableLock> {
+pub(super) fn visible_lock(ctx: &Ctx, state: &State, key: &VariableKey) -> Option<VariableLock> {
     state.lock(key, ctx.server().ok()?.now()).filter(|_| ctx.principal.is_operator()).map(|lock| to_api_lock(lock))
 }
 

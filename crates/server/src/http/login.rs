@@ -106,7 +106,7 @@ pub(super) async fn with_jwt(ctx: &Ctx) -> Result<Reply, Failure> {
     login.issue(&login.verify(request.login_token.trim()).await?).await
 }
 
-fn derive(purpose: &str, request: &OidcRequest) -> String {
+fn derive_secret(purpose: &str, request: &OidcRequest) -> String {
     BASE64.encode(Sha256::digest(format!("{purpose}\0{}\0{}\0{}", request.auth_method, request.state, request.client_nonce)))
 }
 
@@ -123,9 +123,9 @@ pub(super) async fn start_oidc(ctx: &Ctx) -> Result<Reply, Failure> {
         .append_pair("redirect_uri", &request.redirect_uri)
         .append_pair("scope", &scopes.join(" "))
         .append_pair("state", &request.state)
-        .append_pair("nonce", &derive("nonce", &request));
+        .append_pair("nonce", &derive_secret("nonce", &request));
     if config.enable_pkce {
-        let challenge = BASE64.encode(Sha256::digest(derive("verifier", &request)));
+        let challenge = BASE64.encode(Sha256::digest(derive_secret("verifier", &request)));
         url.query_pairs_mut().append_pair("code_challenge", &challenge).append_pair("code_challenge_method", "S256");
     }
     Reply::plain(&OidcAuthUrl { url: url.into() })
@@ -143,11 +143,11 @@ pub(super) async fn complete_oidc(ctx: &Ctx) -> Result<Reply, Failure> {
         ("code", request.code.clone()),
         ("redirect_uri", request.redirect_uri.clone()),
     ];
-    fields.extend(config.enable_pkce.then(|| ("code_verifier", derive("verifier", &request))));
+    fields.extend(config.enable_pkce.then(|| ("code_verifier", derive_secret("verifier", &request))));
     let tokens = provider.redeem(config, &login.client_secret().await?, fields).await.map_err(rejected)?;
     let text = |name: &str| tokens.get(name).and_then(Value::as_str).unwrap_or_default();
     let mut claims = login.verify(text("id_token")).await?;
-    check_id_token(&claims, &config.client_id, &derive("nonce", &request)).map_err(rejected)?;
+    check_id_token(&claims, &config.client_id, &derive_secret("nonce", &request)).map_err(rejected)?;
     if !config.disable_user_info && !provider.discovery.userinfo_endpoint.is_empty() {
         let user = provider.user_info(config, text("access_token")).await.map_err(provider_failed)?;
         claims = with_user_info(claims, user).ok_or_else(|| rejected("the user info is for another subject"))?;

@@ -17,7 +17,7 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let request = parse(ctx, id.clone())?;
     let path = format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str()));
-    if let Some(remote) = proxy::to_node_of(ctx, &id, Method::GET, &path).await? {
+    if let Some(remote) = proxy::to_alloc_node(ctx, &id, Method::GET, &path).await? {
         return Ok(Reply::Raw(remote));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;

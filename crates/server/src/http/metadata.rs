@@ -25,8 +25,8 @@ pub(super) async fn change(ctx: &Ctx) -> Result<Reply, Failure> {
 async fn serve(ctx: &Ctx, method: Method, body_node_id: NodeId, changes: BTreeMap<String, Option<String>>) -> Result<Reply, Failure> {
     let node_id =
         Some(body_node_id).filter(|id| !id.is_empty()).or_else(|| ctx.query.get("node_id").map(NodeId::from)).filter(|id| !id.is_empty());
-    if let Some(serve) = proxy::to_node_named(ctx, node_id.as_ref(), method, PATH).await? {
-        return Ok(Reply::Raw(serve));
+    if let Some(response) = proxy::to_node_by_id(ctx, node_id.as_ref(), method, PATH).await? {
+        return Ok(Reply::Raw(response));
     }
     let no_node = || Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks; name a node: node_id");
     let node = ctx.agent.node.get().ok_or_else(no_node)?;

@@ -32,7 +32,8 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
     // The route is public, so a failed authentication is not an error. It only hides the workload metrics.
     let principal = Principal::authenticate(&ctx.agent, ctx.credentials.clone()).await.unwrap_or(Principal::Unknown);
     let is_visible = |namespace: &Namespace| {
-        ctx.agent.access.public_workload_metrics || principal.has(|permissions| permissions.allows(namespace.as_str(), Capability::ReadJob))
+        ctx.agent.access.public_workload_metrics
+            || principal.has_permission(|permissions| permissions.allows(namespace.as_str(), Capability::ReadJob))
     };
     let mut samples = Vec::new();
     if let Some(server) = &ctx.agent.server {
@@ -81,9 +82,9 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.extend(node.usage_samples(&is_visible).await);
     }
     if !is_prometheus {
-        return Reply::plain(&summary(samples, ctx.agent.server.as_ref().map(crate::Server::writes)));
+        return Reply::plain(&render_json(samples, ctx.agent.server.as_ref().map(crate::Server::writes)));
     }
-    let text = render(samples).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
+    let text = render_prometheus(samples).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
     Ok(Reply::Raw(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()))
 }
 
@@ -154,14 +155,14 @@ fn summary_samples(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Ve
 /// Name segments that are followed by an underscore instead of a dot in Nomad's dotted metric names.
 const COMPOUNDS: [&str; 6] = ["job.", "total.", "used.", "inodes.", "throttled.", "nomad.blocked."];
 
-fn dotted(name: &str) -> String {
+fn dotted_name(name: &str) -> String {
     let Some(("nomad", _)) = name.split_once('_') else { return name.replacen('_', ".", 1) };
     COMPOUNDS.iter().fold(name.replace('_', "."), |name, word| name.replace(word, &format!("{}_", word.trim_end_matches('.'))))
 }
 
 /// The JSON form. Every metric is a gauge, and writes also appear as a counter and a timer, both since the agent started.
-fn summary(samples: Vec<Sample>, writes: Option<crate::server::Writes>) -> serde_json::Value {
-    let gauge = |s: Sample| json!({ "Name": dotted(s.name), "Value": s.value, "Labels": BTreeMap::from_iter(s.labels) });
+fn render_json(samples: Vec<Sample>, writes: Option<crate::server::WriteStats>) -> serde_json::Value {
+    let gauge = |s: Sample| json!({ "Name": dotted_name(s.name), "Value": s.value, "Labels": BTreeMap::from_iter(s.labels) });
     let now = Timestamp(floe_model::Nanos::from_std(std::time::UNIX_EPOCH.elapsed().unwrap_or_default()).0);
     let gauges: Vec<_> = samples.into_iter().map(gauge).collect();
     let aggregate = |name: &str, count: u64, sum: f64| json!({"Name": name, "Count": count, "Sum": sum, "Mean": sum / count.max(1) as f64, "Labels": {}});
@@ -170,7 +171,7 @@ fn summary(samples: Vec<Sample>, writes: Option<crate::server::Writes>) -> serde
     json!({ "Timestamp": now, "Gauges": gauges, "Points": [], "Counters": counters, "Samples": timers })
 }
 
-fn render(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
+fn render_prometheus(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::default();
     let mut families: BTreeMap<&'static str, Gauges> = BTreeMap::new();
     for s in samples {
@@ -205,14 +206,14 @@ mod tests {
             ["client.host.memory.total", "client.allocs.cpu.total_ticks", "nomad.blocked_evals.total_blocked", "nomad.job_summary.lost"]
         {
             let name = format!("nomad.{name}");
-            assert_eq!(dotted(&name.replace('.', "_")), name);
+            assert_eq!(dotted_name(&name.replace('.', "_")), name);
         }
     }
 
     #[test]
     fn metrics_are_rendered_with_escaped_labels() {
         let labelled = Sample { name: "b", help: "help", labels: vec![("task", "a\"b{} 1".to_owned())], value: 1.5 };
-        let text = render(vec![sample("a", "first", 3u64), labelled]).unwrap();
+        let text = render_prometheus(vec![sample("a", "first", 3u64), labelled]).unwrap();
         assert!(text.contains("a 3.0\n") && text.contains("# TYPE a gauge"), "{text}");
         assert!(text.contains(r#"b{task="a\"b{} 1"} 1.5"#), "{text}");
     }

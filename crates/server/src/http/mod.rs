@@ -165,46 +165,46 @@ pub(crate) struct Ctx {
     received: tokio::time::Instant,
 }
 
-async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Record) -> Result<Response, Failure> {
-    access::strip_internal_headers(&agent, &mut request_id);
+async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
+    access::strip_internal_headers(&agent, &mut request);
     let method =
-        Method::parse(request_id.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
-    let uri = request_id.uri().clone();
-    if let Some(response) = plain_health(&agent, uri.path()) {
+        Method::parse(request.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
+    let uri = request.uri().clone();
+    if let Some(response) = health_probe(&agent, uri.path()) {
         return Ok(response);
     }
     let route = Route::parse(method, uri.path()).map_err(|error| match error {
         RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("no such path: {}", uri.path())),
         RouteError::MethodNotAllowed => {
-            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request_id.method(), uri.path()))
+            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
         }
         RouteError::NotSupportedYet => {
-            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request_id.method().as_str(), uri.path()))
+            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
         }
     })?;
-    let route = csi::refine(route, &request_id)?;
+    let route = csi::refine_route(route, &request)?;
     record.route(&route);
     let required = required_permission(&route);
     let query = Query::parse(&consul::query(&uri));
     let lenient_query = query.clone().unwrap_or_default();
     // Record the namespace only on a server. A client agent forwards requests without reading them, so it cannot know the namespace.
     record.namespace(&agent.server.as_ref().map(|server| required.namespace(&server.view(), &lenient_query)).unwrap_or_default());
-    let grant = Grant::authenticate(&agent, Grant::origin(&request_id), route.clone(), lenient_query).await?;
+    let grant = Grant::authenticate(&agent, Grant::origin(&request), route.clone(), lenient_query).await?;
     let principal = grant.principal.clone();
     record.caller(&agent, &principal);
-    let connection = request_id.extensions().get::<Arc<crate::serve::Activity>>().cloned();
+    let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
     if let (Some(connection), Principal::Operator(_) | Principal::User(_, Some(_)) | Principal::Workload(..)) = (&connection, &principal) {
         connection.authenticate();
     }
-    if agent.server.is_none() && !(serves_locally(&agent, &route) && required.is_met_without_state(&principal, &request_id)) {
-        if request_id.headers().contains_key(proxy::FORWARDED) {
+    if agent.server.is_none() && !(serves_locally(&agent, &route) && required.is_met_without_state(&principal, &request)) {
+        if request.headers().contains_key(proxy::FORWARDED) {
             // Refuse an already forwarded request, because forwarding it again could loop forever.
-            let message = format!("this agent does not serve {} {} (yet)", request_id.method(), uri.path());
+            let message = format!("this agent does not serve {} {} (yet)", request.method(), uri.path());
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, message));
         }
-        access::check_forwardable(&principal, &route, &request_id)?;
-        let server_checks_token = required.permission != Permission::Public && access::request_token(request_id.headers()).is_some();
-        let response = proxy::to_server(&agent, request_id, &principal, route.max_body()).await?;
+        access::check_forwardable(&principal, &route, &request)?;
+        let server_checks_token = required.permission != Permission::Public && access::request_token(request.headers()).is_some();
+        let response = proxy::to_server(&agent, request, &principal, route.max_body()).await?;
         if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
             connection.authenticate();
         }
@@ -212,10 +212,10 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
     }
     if let Route::ExecAllocation(id) = route {
         // Hand off before reading the body, which streams for as long as the command runs.
-        return exec::handle(agent, request_id, id, grant, record.fork()).await;
+        return exec::handle(agent, request, id, grant, record.fork()).await;
     }
     let query = query.map_err(Failure::bad)?;
-    let token = request_id::token(&query, &request_id);
+    let token = request_id::token(&query, &request);
     let mut namespace = TargetNamespace::default();
     if let Some(server) = &agent.server {
         let mut view = server.view();
@@ -229,25 +229,26 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
         grant.authorize(&view)?;
     }
     if let Route::RunAction(id) = route {
-        return actions::run(agent, request_id, id, grant).await;
+        return actions::run(agent, request, id, grant).await;
     }
     let capability = required.capability().filter(|_| !grant.is_implicit());
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
-        return Err(Failure::bad(format!(
-            "query parameter filter: {} {} does not return a filterable list",
-            request_id.method(),
-            uri.path()
-        )));
+        return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }
     check_region(&agent, query.get("region"))?;
-    let request_line = format!("{} {uri}\n", request_id.method());
-    let credentials = RequestCredentials::from_request(&request_id);
-    let forwarded = request_id.headers().contains_key(proxy::FORWARDED);
-    let body = read_body(request_id.into_body(), route.max_body()).await?;
+    let request_line = format!("{} {uri}\n", request.method());
+    let credentials = RequestCredentials::from_request(&request);
+    let forwarded = request.headers().contains_key(proxy::FORWARDED);
+    let body = read_body(request.into_body(), route.max_body()).await?;
     record.body(&route, &body);
-    let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
+    let request = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
-    respond(Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received }, route, grant).await
+    respond(
+        Ctx { agent, query, credentials, body, request_id: request, forwarded, principal, capability, namespace, received },
+        route,
+        grant,
+    )
+    .await
 }
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
@@ -261,7 +262,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
         ctx.principal = grant.principal.clone();
         let reply = tokio::select! {
             biased;
-            reply = run(&ctx, route.clone()) => reply,
+            reply = call_handler(&ctx, route.clone()) => reply,
             changed = grant.changed(), if may_block => {
                 changed?;
                 continue;
@@ -271,7 +272,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
             return Ok(reply?.into_response(pretty));
         }
         if !grant.refresh().await? {
-            return Ok(grant.limit(reply?.into_response(pretty)));
+            return Ok(grant.end_on_revocation(reply?.into_response(pretty)));
         }
     }
 }
@@ -289,7 +290,7 @@ fn check_region(agent: &Agent, requested: Option<&str>) -> Result<(), Failure> {
 }
 
 /// Serves the plain-text health probes for load balancers. Returns `None` for other paths.
-fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
+fn health_probe(agent: &Agent, path: &str) -> Option<Response> {
     match path {
         "/livez" => Some("ok\n".into_response()),
         "/healthz" | "/readyz" => {
@@ -328,7 +329,7 @@ async fn read_body(body: Body, limit: usize) -> Result<Bytes, Failure> {
     })
 }
 
-async fn run(ctx: &Ctx, route: Route) -> Result<Reply, Failure> {
+async fn call_handler(ctx: &Ctx, route: Route) -> Result<Reply, Failure> {
     floe_api::call_handler!(ctx, route)
 }
 
@@ -340,13 +341,13 @@ fn websocket_only(_: &Ctx, _id: String) -> Result<Reply, Failure> {
 impl Ctx {
     /// Proposes a command; at most once, if the caller sent an idempotency token.
     pub(crate) async fn write(&self, command: Command) -> Result<(u64, Outcome), Failure> {
-        Ok(self.server()?.propose(self.once(command)).await?)
+        Ok(self.server()?.propose(self.deduplicate(command)).await?)
     }
 
     /// Proposes a deletion. A missing job or policy is not an error, and yields no outcome.
     async fn delete(&self, command: Command) -> Result<(u64, Option<Outcome>), Failure> {
         let server = self.server()?;
-        match server.propose(self.once(command)).await {
+        match server.propose(self.deduplicate(command)).await {
             Ok((index, outcome)) => Ok((index, Some(outcome))),
             Err(ServerError::Refused(Refusal::JobNotFound(_) | Refusal::Acl(AclRefusal::PolicyNotFound(_)))) => {
                 Ok((server.view().index(), None))

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 const LIFETIME: Nanos = Nanos::from_mins(10);
 /// Lifetime of the management token that is issued in place of root's local token, which only one agent accepts.
-const ROOT_SESSION: Nanos = Nanos::from_hours(12);
+const ROOT_SESSION_TTL: Nanos = Nanos::from_hours(12);
 
 /// Masks a secret, or unmasks a masked one.
 fn mask(secret: &str, one_time_secret: &str) -> Option<String> {
@@ -41,7 +41,7 @@ pub(super) async fn create(ctx: &Ctx) -> Result<Reply, Failure> {
         Principal::User(_, Some(token)) | Principal::Operator(Some(token)) => (token.accessor.clone(), ctx.credentials.secret()),
         Principal::Operator(None) if !ctx.credentials.is_from_client() => {
             let (created, name) = (server.now(), format!("session of root on {}", server.config().name));
-            let (accessor, expires) = (Uuid::new_v4().to_string(), Some(created.plus(ROOT_SESSION)));
+            let (accessor, expires) = (Uuid::new_v4().to_string(), Some(created.plus(ROOT_SESSION_TTL)));
             let token = Token { accessor, name, kind: TokenKind::Management, created, expires, ..Token::default() };
             let token = acl::store(ctx, token, Uuid::new_v4(), |token| Command::Acl(Box::new(AclChange::CreateToken(token)))).await?;
             (token.accessor_id, token.secret_id)

@@ -38,7 +38,7 @@ pub(super) async fn read(ctx: &Ctx, file: String) -> Result<Reply, Failure> {
             result => result.map_err(|e| failure(&e)),
         },
         ["nar", node, file] if let Some(hash) = file.strip_suffix(".nar") => {
-            match proxy::to_node_named(ctx, Some(&NodeId::from(node)), Method::GET, &path).await? {
+            match proxy::to_node_by_id(ctx, Some(&NodeId::from(node)), Method::GET, &path).await? {
                 Some(response) => Ok(Reply::Raw(response)),
                 None => read_local(ctx, PackageFile::Archive(hash.to_owned())).await.map_err(|e| failure(&e)),
             }

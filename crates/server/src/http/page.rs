@@ -221,7 +221,7 @@ mod tests {
         Page::parse(&Query::parse(query).unwrap(), order).unwrap()
     }
 
-    fn ages(rendered: &[Arc<Evaluation>]) -> Vec<u64> {
+    fn creation_order(rendered: &[Arc<Evaluation>]) -> Vec<u64> {
         rendered.iter().map(|e| e.create_index - 100).collect()
     }
 
@@ -230,7 +230,7 @@ mod tests {
         let (mut rows, mut found, mut token) = (rows(10), Vec::new(), String::new());
         loop {
             let (rendered, next) = page(&format!("{query}&next_token={token}"), order).paginate(rows.clone(), Arc::clone).unwrap();
-            found.extend(ages(&rendered));
+            found.extend(creation_order(&rendered));
             let Some(next) = next else { return found };
             assert!(next.is_ascii(), "{next:?} goes into a header");
             let (key, order) = (parse_token(order, &next).unwrap(), order);
@@ -254,7 +254,11 @@ mod tests {
             assert_eq!(all_pages(&q(""), Order::Id, false), descending, "ID order is the reverse of creation order");
             assert_eq!(all_pages(&q("&reverse"), Order::Id, false), ascending);
         }
-        assert_eq!(ages(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone).unwrap().0), [2, 1, 0], "a prefix sorts by id");
+        assert_eq!(
+            creation_order(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone).unwrap().0),
+            [2, 1, 0],
+            "a prefix sorts by id"
+        );
     }
 
     #[test]

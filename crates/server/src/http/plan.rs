@@ -50,7 +50,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 async fn preview(ctx: &Ctx, state: State, job: Job) -> Result<Preview, Failure> {
     let consensus = ctx.server()?.consensus();
     let (now, seed) = (consensus.now(), consensus.random());
-    let work = executor::blocking_expendable(move || floe_scheduler::preview(&state, &job, now, seed));
+    let work = executor::blocking_retryable(move || floe_scheduler::preview(&state, &job, now, seed));
     let failed = |reason: String| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("plan the job: {reason}"));
     work.await.map_err(|e| failed(e.to_string()))?.map_err(|refusal| failed(refusal.to_string()))
 }

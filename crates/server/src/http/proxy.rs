@@ -66,16 +66,16 @@ pub(super) async fn call_server(ctx: &Ctx, method: Method, path: &str) -> Result
     send_to_servers(&ctx.agent, &from_ctx(ctx, method, path, as_node_headers())).await
 }
 
-/// Forwards the request to an allocation's node. Returns `None` if [`node_of`] does.
-pub(super) async fn to_node_of(ctx: &Ctx, id: &AllocId, method: Method, path: &str) -> Result<Option<Response>, Failure> {
-    match node_of(&ctx.agent, id)? {
+/// Forwards the request to an allocation's node. Returns `None` if [`alloc_node`] does.
+pub(super) async fn to_alloc_node(ctx: &Ctx, id: &AllocId, method: Method, path: &str) -> Result<Option<Response>, Failure> {
+    match alloc_node(&ctx.agent, id)? {
         Some(node) => to_node(&node, ctx, method, path).await.map(Some),
         None => Ok(None),
     }
 }
 
 /// Looks up an allocation's node. Returns `None` if it is the local node, or if this agent is a client, which cannot look it up.
-pub(super) fn node_of(agent: &Agent, id: &AllocId) -> Result<Option<std::sync::Arc<Node>>, Failure> {
+pub(super) fn alloc_node(agent: &Agent, id: &AllocId) -> Result<Option<std::sync::Arc<Node>>, Failure> {
     let Some(server) = &agent.server else { return Ok(None) };
     let view = server.view();
     let alloc = view.alloc(id).ok_or_else(|| Failure::not_found("alloc"))?;
@@ -106,7 +106,7 @@ pub(super) async fn stream_to_node(
 }
 
 /// Forwards the request to the given node. Returns `None` if no node is given, or if it is the local one.
-pub(super) async fn to_node_named(ctx: &Ctx, node_id: Option<&NodeId>, method: Method, path: &str) -> Result<Option<Response>, Failure> {
+pub(super) async fn to_node_by_id(ctx: &Ctx, node_id: Option<&NodeId>, method: Method, path: &str) -> Result<Option<Response>, Failure> {
     let Some(id) = node_id.filter(|id| ctx.agent.node.get().is_none_or(|local| local.node_id() != **id)) else { return Ok(None) };
     let Some(server) = &ctx.agent.server else {
         if ctx.forwarded {

@@ -10,7 +10,7 @@ use floe_state::{
 
 /// The cluster version from which a token is stored with its namespace. Before that version, a retry may reach an older server that does
 /// not add the namespace.
-const SCOPED_TOKENS: u32 = 14;
+const SCOPED_TOKENS_SINCE: u32 = 14;
 /// Separates the namespace from the token in a stored ID.
 const SEPARATOR: char = '\0';
 
@@ -43,7 +43,7 @@ pub(super) fn unscoped(id: &str) -> &str {
 fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
     // Keep an ID that is already stored without a namespace: the first attempt may predate the cluster's upgrade.
     let is_stored_unscoped = state.request(&request.id).is_some_and(|known| known.request == *request);
-    if is_stored_unscoped || (1..SCOPED_TOKENS).contains(&state.cluster_version()) {
+    if is_stored_unscoped || (1..SCOPED_TOKENS_SINCE).contains(&state.cluster_version()) {
         return request.clone();
     }
     RequestId { id: format!("{namespace}{SEPARATOR}{}", request.id), digest: request.digest }
@@ -55,12 +55,12 @@ impl Ctx {
     }
 
     /// Whether `state` has the outcome of an earlier request with this token.
-    pub(super) fn is_repeated(&self, state: &State) -> bool {
+    pub(super) fn is_retry(&self, state: &State) -> bool {
         self.stored_request_id(state).is_some_and(|request| state.request(&request.id).is_some())
     }
 
     /// Wraps a command so that it is applied once, if the caller sent a token.
-    pub(super) fn once(&self, command: Command) -> Command {
+    pub(super) fn deduplicate(&self, command: Command) -> Command {
         match self.agent.server.as_ref().and_then(|server| self.stored_request_id(&server.view())) {
             Some(request) => Command::Once { request, command: Box::new(command) },
             None => command,
@@ -78,10 +78,10 @@ mod tests {
         let mut state = State::default();
         let apply = |state: &mut State, command| state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
         let request = |content: &str| RequestId { id: "deploy-42".to_owned(), digest: Digest::of_bytes(content.as_bytes()) };
-        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS - 1 });
+        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS_SINCE - 1 });
         assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
         apply(&mut state, Command::Once { request: request("a"), command: Box::new(Command::UpdateEvals { evals: Vec::new() }) });
-        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS });
+        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS_SINCE });
         assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
         assert_eq!(scoped(&request("b"), "beta", &state).id, "beta\0deploy-42");
     }

@@ -104,32 +104,32 @@ pub(super) async fn prefix(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 /// A fuzzy match. Matches sort by the position of the search text in the name, then by name length, name and scope.
-type Ranked = (usize, usize, String, Vec<String>);
+type RankedMatch = (usize, usize, String, Vec<String>);
 
 struct Ranking {
     text: String,
-    best: BTreeMap<&'static str, BTreeSet<Ranked>>,
+    best: BTreeMap<&'static str, BTreeSet<RankedMatch>>,
 }
 
 impl Ranking {
-    fn offer(&mut self, context: &'static str, name: &str, scope: &[&str]) {
+    fn add_if_match(&mut self, context: &'static str, name: &str, scope: &[&str]) {
         if let Some(position) = name.to_lowercase().find(&self.text) {
             let scope = scope.iter().filter(|part| !part.is_empty()).map(ToString::to_string).collect();
             insert_bounded(self.best.entry(context).or_default(), (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
         }
     }
 
-    fn offer_parts(&mut self, job: &Job) {
+    fn add_job_components(&mut self, job: &Job) {
         let (namespace, id) = (job.namespace.as_str(), job.id.as_str());
         for group in &job.task_groups {
-            self.offer("groups", &group.name, &[namespace, id]);
-            group.services.iter().for_each(|service| self.offer("services", &service.name, &[namespace, id, &group.name]));
+            self.add_if_match("groups", &group.name, &[namespace, id]);
+            group.services.iter().for_each(|service| self.add_if_match("services", &service.name, &[namespace, id, &group.name]));
             for task in &group.tasks {
-                self.offer("tasks", &task.name, &[namespace, id, &group.name]);
+                self.add_if_match("tasks", &task.name, &[namespace, id, &group.name]);
                 let scope = [namespace, id, &group.name, &task.name];
-                task.services.iter().for_each(|service| self.offer("services", &service.name, &scope));
+                task.services.iter().for_each(|service| self.add_if_match("services", &service.name, &scope));
                 for (context, key) in [("images", "image"), ("commands", "command"), ("classes", "class")] {
-                    self.offer(context, task.config.get(key).and_then(|value| value.as_str()).unwrap_or_default(), &scope);
+                    self.add_if_match(context, task.config.get(key).and_then(|value| value.as_str()).unwrap_or_default(), &scope);
                 }
             }
         }
@@ -148,12 +148,16 @@ pub(super) async fn fuzzy(ctx: &Ctx) -> Result<Reply, Failure> {
         response.truncations.insert(context.to_owned(), false);
         objects(&scope.state, &mut |namespace, id, name| match name {
             _ if !scope.includes(guard, namespace, id) => {}
-            Some(name) => ranking.offer(context, name, &[namespace, id]),
-            None if id.starts_with(&ranking.text) => ranking.offer(context, id, &[]),
+            Some(name) => ranking.add_if_match(context, name, &[namespace, id]),
+            None if id.starts_with(&ranking.text) => ranking.add_if_match(context, id, &[]),
             None => {}
         });
         if context == "jobs" {
-            scope.state.jobs().filter(|job| scope.includes(guard, job.namespace.as_str(), "")).for_each(|job| ranking.offer_parts(job));
+            scope
+                .state
+                .jobs()
+                .filter(|job| scope.includes(guard, job.namespace.as_str(), ""))
+                .for_each(|job| ranking.add_job_components(job));
         }
     }
     for (context, best) in ranking.best {

@@ -44,7 +44,7 @@ fn name_of(path: String, body: &str) -> Result<String, Failure> {
 }
 
 fn sees_namespace(ctx: &Ctx, name: &Namespace) -> bool {
-    ctx.principal.has(|permissions| permissions.sees_namespace(name.as_str()))
+    ctx.principal.has_permission(|permissions| permissions.sees_namespace(name.as_str()))
 }
 
 pub(super) async fn namespaces(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -73,7 +73,7 @@ pub(super) async fn delete_namespace(ctx: &Ctx, name: String) -> Result<Reply, F
 }
 
 fn check_pool(ctx: &Ctx, name: &str, capability: PoolCapability) -> Result<(), Failure> {
-    if ctx.principal.has(|permissions| permissions.allows_pool(name, capability)) {
+    if ctx.principal.has_permission(|permissions| permissions.allows_pool(name, capability)) {
         Ok(())
     } else {
         Err(ctx.principal.denied(&format!("{capability} on node pool {name:?}")))
@@ -110,7 +110,7 @@ pub(super) async fn delete_pool(ctx: &Ctx, name: String) -> Result<Reply, Failur
 }
 
 pub(super) async fn pool_nodes(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    if !ctx.principal.has(|permissions| permissions.allows_area(Area::Node, Level::Read)) {
+    if !ctx.principal.has_permission(|permissions| permissions.allows_area(Area::Node, Level::Read)) {
         return Err(ctx.principal.denied("node:read"));
     }
     check_pool(ctx, &name, PoolCapability::Read)?;

@@ -12,7 +12,7 @@ use axum::{
 use std::{collections::BTreeMap, sync::OnceLock};
 use tower_http::compression::CompressionLayer;
 
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 const NOT_BUILT: &str = "This floe binary was built without the web UI.\n\n\
     In the source tree, run `./dev ui` (or `npm ci && npm run build` in ui/), then build floe again.\n";
@@ -75,7 +75,7 @@ fn respond(files: &'static BTreeMap<String, String>, path: &str) -> Response {
     for (name, value) in [
         ("content-type", content_type),
         ("cache-control", if is_asset { "max-age=31536000, immutable" } else { "no-cache" }),
-        ("content-security-policy", POLICY),
+        ("content-security-policy", CONTENT_SECURITY_POLICY),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "same-origin"),
         ("cross-origin-resource-policy", "same-origin"),

@@ -13,7 +13,7 @@ use floe_model::{AllocId, NodeId};
 pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/stats", floe_api::client::escape(id.as_str()));
-    if let Some(response) = proxy::to_node_of(ctx, &id, Method::GET, &path).await? {
+    if let Some(response) = proxy::to_alloc_node(ctx, &id, Method::GET, &path).await? {
         return Ok(Reply::Raw(response));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
@@ -29,7 +29,7 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn of_host(ctx: &Ctx) -> Result<Reply, Failure> {
     let node_id = ctx.query.get("node_id").filter(|id| !id.is_empty()).map(NodeId::from);
-    if let Some(response) = proxy::to_node_named(ctx, node_id.as_ref(), Method::GET, "/v1/client/stats").await? {
+    if let Some(response) = proxy::to_node_by_id(ctx, node_id.as_ref(), Method::GET, "/v1/client/stats").await? {
         return Ok(Reply::Raw(response));
     }
     let node =

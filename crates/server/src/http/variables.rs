@@ -56,7 +56,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
         Ok(selected.cloned().collect())
     };
     ctx.list(&[Table::Variables], Order::Id, rows, |state, row: &Arc<Variable>| VariableMetadata {
-        lock: locks::visible(ctx, state, &row.key),
+        lock: locks::visible_lock(ctx, state, &row.key),
         ..metadata(row)
     })
     .await
@@ -68,7 +68,7 @@ pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let (state, meta) = ctx.state_after(vec![Topic::Row(Change::Variable(key.clone()))], index).await?;
     match state.variable(&key) {
         Some(row) => {
-            let lock = locks::visible(ctx, &state, &key).map(|lock| serde_json::json!(lock));
+            let lock = locks::visible_lock(ctx, &state, &key).map(|lock| serde_json::json!(lock));
             Reply::read(&types::Variable { lock, ..decrypt(ctx.server()?, row).await? }, meta)
         }
         None => Err(Failure::not_found(OBJECT).with_meta(meta)),
@@ -169,7 +169,7 @@ enum WriteError {
 }
 
 async fn write(ctx: &Ctx, command: Command) -> Result<(u64, Outcome), WriteError> {
-    let command = ctx.once(command);
+    let command = ctx.deduplicate(command);
     let server = ctx.server().map_err(WriteError::Other)?;
     server.propose(command).await.map_err(|error| match &error {
         ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. } | VariableRefusal::Locked | VariableRefusal::NotHeld)) => {

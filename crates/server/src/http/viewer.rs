@@ -31,13 +31,14 @@ impl Viewer {
     /// Whether the caller may see one object.
     pub(super) fn can_see(&self, guard: Guard, namespace: &str, key: &str) -> bool {
         match guard {
-            Guard::Capability(capability) => self.principal.has(|permissions| permissions.allows(namespace, capability)),
-            Guard::Namespace => self.principal.has(|permissions| permissions.sees_namespace(key)),
-            Guard::Node => self.principal.has(|permissions| permissions.allows_area(Area::Node, Level::Read)),
-            Guard::Plugin => self.principal.has(|permissions| permissions.allows_area(Area::Plugin, Level::List)),
-            Guard::NodePool => self.principal.has(|permissions| permissions.allows_pool(key, PoolCapability::Read)),
+            Guard::Capability(capability) => self.principal.has_permission(|permissions| permissions.allows(namespace, capability)),
+            Guard::Namespace => self.principal.has_permission(|permissions| permissions.sees_namespace(key)),
+            Guard::Node => self.principal.has_permission(|permissions| permissions.allows_area(Area::Node, Level::Read)),
+            Guard::Plugin => self.principal.has_permission(|permissions| permissions.allows_area(Area::Plugin, Level::List)),
+            Guard::NodePool => self.principal.has_permission(|permissions| permissions.allows_pool(key, PoolCapability::Read)),
             Guard::Variable => {
-                !self.via_client && self.principal.has(|permissions| permissions.allows_variable(namespace, key, VariableCapability::List))
+                !self.via_client
+                    && self.principal.has_permission(|permissions| permissions.allows_variable(namespace, key, VariableCapability::List))
             }
             Guard::Management => !self.via_client && self.principal.is_operator(),
         }
@@ -48,7 +49,7 @@ impl Viewer {
         let missing = match guard {
             Guard::Variable | Guard::Management if self.via_client => "a server agent".to_owned(),
             Guard::Capability(capability)
-                if namespace == "*" && self.principal.has(|permissions| permissions.allows_anywhere(capability)) =>
+                if namespace == "*" && self.principal.has_permission(|permissions| permissions.allows_anywhere(capability)) =>
             {
                 return Ok(());
             }
@@ -58,7 +59,7 @@ impl Viewer {
             Guard::Plugin => "plugin:list".to_owned(),
             Guard::Management => "a management token".to_owned(),
             // Namespaces, node pools and variables are granted by name, so accept any caller that has some permission.
-            _ if self.principal.has(|permissions| *permissions != Default::default()) => return Ok(()),
+            _ if self.principal.has_permission(|permissions| *permissions != Default::default()) => return Ok(()),
             _ => "a token with a policy".to_owned(),
         };
         Err(self.principal.denied(&missing))

@@ -145,7 +145,7 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
     }
     let (state, job, consensus) = (ctx.current_state().await?, job.clone(), ctx.server()?.consensus());
     let (now, seed) = (consensus.now(), consensus.random());
-    let work = executor::blocking_expendable(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
+    let work = executor::blocking_retryable(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
     work.await.map_err(|error| internal(format!("check the job's volumes: {error}")))
 }
 

@@ -10,11 +10,11 @@ use floe_model::JobType;
 use std::sync::atomic::Ordering;
 
 /// The name of Nomad's garbage collection scheduler, which its clients always list. In floe, the leader collects garbage itself.
-const CORE: &str = "_core";
+const CORE_SCHEDULER: &str = "_core";
 const MAX_WORKERS: usize = 1_024;
 
 fn schedulers(pool: &Pool) -> Vec<String> {
-    pool.types.iter().map(ToString::to_string).chain([CORE.to_owned()]).collect()
+    pool.types.iter().map(ToString::to_string).chain([CORE_SCHEDULER.to_owned()]).collect()
 }
 
 fn server_id(ctx: &Ctx) -> Result<String, Failure> {
@@ -43,7 +43,7 @@ pub(super) fn configure(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = ctx.decode::<WorkerConfig>()?.value;
     // Nomad's clients match this exact message.
     let count = usize::try_from(request.count).map_err(|_| Failure::bad("Invalid request"))?;
-    let is_known = |name: &String| name == CORE || JobType::NAMES.contains(&name.as_str());
+    let is_known = |name: &String| name == CORE_SCHEDULER || JobType::NAMES.contains(&name.as_str());
     if count > MAX_WORKERS || request.schedulers.is_empty() || !request.schedulers.iter().all(is_known) {
         let types = JobType::NAMES.join(", ");
         return Err(Failure::bad(format!("set num_schedulers to at most {MAX_WORKERS}, and enabled_schedulers to some of {types}")));

@@ -94,13 +94,13 @@ impl Maintainer {
         if state.cluster_version() < probe.since() || self.failed_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
             return;
         }
-        let wrapping = keks(server).map(|keks| keks.ids()).unwrap_or_default();
+        let kek_ids = keks(server).map(|keks| keks.ids()).unwrap_or_default();
         let signers = server.join_handler().map(|handler| handler.signers().all()).unwrap_or_default();
         let ca_certificates: Vec<Vec<u8>> = signers.iter().map(|ca| ca.certificate().to_vec()).collect();
         let decrypted = server.root_keys().ids();
-        let holdings = LocalKeys { keks: &wrapping, unwrapped: &decrypted, cas: &ca_certificates };
+        let local_keys = LocalKeys { keks: &kek_ids, unwrapped: &decrypted, cas: &ca_certificates };
         let mut message = String::new();
-        for step in steps(&state, &holdings, server.consensus().now(), server.config().keyring) {
+        for step in steps(&state, &local_keys, server.consensus().now(), server.config().keyring) {
             if let Err(error) = run_step(server, step).await {
                 message = error.to_string();
                 self.record_failure(&message);
@@ -147,7 +147,7 @@ async fn reencrypt(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
     loop {
         let state = server.view();
         let active = state.active_root_key().and_then(|key| server.root_keys().get(&key.id)).ok_or(KeyringError::Changed)?;
-        let (mut batch, mut bytes, mut damaged) = (Vec::new(), 0, None);
+        let (mut batch, mut bytes, mut decrypt_error) = (Vec::new(), 0, None);
         for variable in state.variables().filter(|variable| variable.items.key == *id) {
             if bytes >= BATCH_BYTES {
                 break;
@@ -157,7 +157,7 @@ async fn reencrypt(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
             let plaintext = match key.decrypt(&context, &variable.items) {
                 Ok(plaintext) => plaintext,
                 Err(error) => {
-                    damaged = Some(KeyringError::Decrypt(variable.key.to_string(), error));
+                    decrypt_error = Some(KeyringError::Decrypt(variable.key.to_string(), error));
                     continue;
                 }
             };
@@ -171,7 +171,7 @@ async fn reencrypt(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
         }
         if batch.is_empty() {
             tracing::info!(key = %id, by = %active.id(), variables = done, "re-encrypted variables with another root key");
-            return damaged.map_or(Ok(()), Err);
+            return decrypt_error.map_or(Ok(()), Err);
         }
         done += batch.len();
         server.propose(Command::Variable(Box::new(VariableChange::Reseal(batch)))).await?;

@@ -64,7 +64,7 @@ impl RootKeys {
 
     /// The keys that could not be decrypted, with the reasons.
     pub(crate) fn undecryptable(&self) -> BTreeMap<KeyId, String> {
-        self.read(|cache| cache.failed.iter().map(|(id, undecryptable)| (id.clone(), undecryptable.reason.clone())).collect())
+        self.read(|cache| cache.failed.iter().map(|(id, failure)| (id.clone(), failure.reason.clone())).collect())
     }
 
     /// Waits until decryption has been attempted for every key in `state`.

@@ -125,7 +125,7 @@ async fn run(
     loop {
         let is_leader = leadership.borrow_and_update().is_leader;
         if is_leader {
-            let end = lead(&config, &consensus, &mut inbox, &commands, &mut leadership, &stop).await;
+            let end = run_as_leader(&config, &consensus, &mut inbox, &commands, &mut leadership, &stop).await;
             if end.is_break() {
                 return;
             }
@@ -142,7 +142,7 @@ async fn run(
 }
 
 /// Leads until leadership is lost (`Continue`) or the server stops (`Break`).
-async fn lead(
+async fn run_as_leader(
     config: &ServerConfig,
     consensus: &Consensus,
     inbox: &mut mpsc::Receiver<Request>,

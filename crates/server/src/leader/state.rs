@@ -3,7 +3,7 @@
 use super::{Counts, Request};
 use crate::server::ServerConfig;
 use floe_api::rpc::{AskTurn, Turn};
-use floe_consensus::injected::{self, Bug};
+use floe_consensus::fault_injection::{self, Bug};
 use floe_control::{
     Blocked, Broker, Delivery, Heartbeats, UpdateSlots, absence,
     broker::{self, Abandoned},
@@ -76,7 +76,7 @@ impl LeaderState {
 
     /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
     /// a stall makes them expire.
-    fn steady(&mut self) -> Timestamp {
+    fn monotonic_now(&mut self) -> Timestamp {
         if let Some(stall) = self.clock.advance(Nanos::from_std(self.started.elapsed())) {
             tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
             // Extend the heartbeat deadlines: clients have timed out during the stall, and need time to reconnect.
@@ -99,14 +99,14 @@ impl LeaderState {
         self.heartbeats = Heartbeats::new(self.config.heartbeat);
         // The previous leader may have died before it acted on freed capacity, so retry every blocked evaluation.
         let _none = self.blocked.capacity_changed(view.index());
-        for eval in view.evals().filter(|eval| !eval.is_terminal() && !injected::is_on(Bug::NewLeaderDropsEvaluations)) {
+        for eval in view.evals().filter(|eval| !eval.is_terminal() && !fault_injection::is_on(Bug::NewLeaderDropsEvaluations)) {
             self.eval_changed(view, &eval.id, now);
         }
-        let steady = self.steady();
+        let monotonic_now = self.monotonic_now();
         // Give deployments the maximum grace period, because the length of the leaderless period is unknown.
-        self.progress.grant(view, Nanos::MAX, steady);
-        for node in view.nodes().filter(|n| !n.status.is_unreachable() && !injected::is_on(Bug::NewLeaderExpectsNoNodes)) {
-            self.heartbeats.watch(&node.id, steady);
+        self.progress.grant(view, Nanos::MAX, monotonic_now);
+        for node in view.nodes().filter(|n| !n.status.is_unreachable() && !fault_injection::is_on(Bug::NewLeaderSkipsHeartbeatTimers)) {
+            self.heartbeats.watch(&node.id, monotonic_now);
         }
         self.nodes = view.nodes().count();
         self.deliver();
@@ -114,7 +114,7 @@ impl LeaderState {
 
     /// Handles an applied log entry.
     pub(super) fn on_applied(&mut self, state: &State, effects: &Effects, now: Timestamp) {
-        if effects.changes.contains(&Change::Everything) && !injected::is_on(Bug::LeaderMissesRestore) {
+        if effects.changes.contains(&Change::Everything) && !fault_injection::is_on(Bug::LeaderMissesRestore) {
             return self.rebuild(state, now);
         }
         let (mut has_capacity, mut terminal) = (false, Vec::new());
@@ -181,8 +181,8 @@ impl LeaderState {
         }
     }
 
-    pub(super) fn handle_request(&mut self, handle_request: Request, now: Timestamp) {
-        match handle_request {
+    pub(super) fn handle_request(&mut self, message: Request, now: Timestamp) {
+        match message {
             Request::Dequeue { types, reply } => self.idle_workers.push_back((types, reply)),
             Request::Ack { eval, token } => {
                 self.broker.ack(&eval, token);
@@ -192,12 +192,12 @@ impl LeaderState {
                     self.track(eval, now);
                 }
             }
-            Request::Nack { eval, token } if injected::is_on(Bug::FailedEvaluationIsDone) => {
+            Request::Nack { eval, token } if fault_injection::is_on(Bug::NackedEvaluationCompleted) => {
                 self.broker.ack(&eval, token);
             }
             Request::Nack { eval, token } => {
-                let steady = self.steady();
-                self.broker.nack(&eval, token, steady);
+                let monotonic_now = self.monotonic_now();
+                self.broker.nack(&eval, token, monotonic_now);
             }
             Request::IsOutstanding { eval, token, reply } => {
                 let _ = reply.send(self.broker.is_outstanding(&eval, token));
@@ -223,13 +223,13 @@ impl LeaderState {
     fn heartbeat(&mut self, node: &NodeId) -> u64 {
         self.jitter = (self.jitter + 379) % 1000;
         let ttl = self.heartbeats.ttl(self.nodes, self.jitter);
-        let steady = self.steady();
-        self.heartbeats.renew(node, ttl, steady);
+        let monotonic_now = self.monotonic_now();
+        self.heartbeats.renew(node, ttl, monotonic_now);
         u64::try_from(ttl.as_millis()).unwrap_or(0)
     }
 
     fn rolling_permit(&mut self, view: &State, request: &AskTurn, wall: Timestamp) -> Turn {
-        let now = self.steady();
+        let now = self.monotonic_now();
         match request.is_well {
             Some(is_healthy) => Turn { is_given: self.rolling.report_health(view, &request.alloc, is_healthy, now), ..Turn::default() },
             None => match self.rolling.acquire(view, &request.alloc, now, wall) {
@@ -244,17 +244,17 @@ impl LeaderState {
         if self.is_broker_paused {
             return;
         }
-        let steady = self.steady();
+        let monotonic_now = self.monotonic_now();
         for _ in 0..self.idle_workers.len() {
             let Some((types, reply)) = self.idle_workers.pop_front() else { return };
             if reply.is_closed() {
                 continue;
             }
-            match self.broker.dequeue(&types, steady) {
+            match self.broker.dequeue(&types, monotonic_now) {
                 Some(delivery) => {
                     let (id, token) = (delivery.eval.id.clone(), delivery.token);
                     if reply.send(delivery).is_err() {
-                        self.broker.nack(&id, token, steady);
+                        self.broker.nack(&id, token, monotonic_now);
                     }
                 }
                 None => self.idle_workers.push_back((types, reply)),
@@ -266,8 +266,8 @@ impl LeaderState {
     pub(super) fn tick(&mut self, view: &State, now: Timestamp) {
         self.check_clock(view, now);
         let mut evals = Vec::new();
-        let steady = self.steady();
-        for abandoned in self.broker.tick(now, steady) {
+        let monotonic_now = self.monotonic_now();
+        for abandoned in self.broker.tick(now, monotonic_now) {
             evals.push(match abandoned {
                 Abandoned::Failed(eval) => Evaluation {
                     status: EvalStatus::Failed,
@@ -290,17 +290,17 @@ impl LeaderState {
         self.check_nodes(view, now);
         // Requeue evaluations whose dependencies are now met. Pass index 0, because no capacity changed, so evaluations in progress need
         // not be repeated.
-        for eval in self.blocked.capacity_freed(0, |eval| view.is_released(eval)) {
+        for eval in self.blocked.capacity_freed(0, |eval| view.has_unblocked_group(eval)) {
             self.broker.enqueue(eval, now);
         }
-        for launch in self.launcher.due(now, steady) {
+        for launch in self.launcher.due(now, monotonic_now) {
             self.propose(launch);
         }
         if let Some(stall) = self.stalled.take() {
-            self.progress.grant(view, stall, steady);
+            self.progress.grant(view, stall, monotonic_now);
         }
         for command in deadline::expired(view, now).into_iter().chain(drain::steps(view, now)) {
-            if self.wall_clock.is_settled() && !self.progress.defers(&command, steady) {
+            if self.wall_clock.can_enforce_deadlines() && !self.progress.defers(&command, monotonic_now) {
                 self.propose(command);
             }
         }
@@ -321,16 +321,16 @@ impl LeaderState {
 
     /// Marks nodes as disconnected or down.
     fn check_nodes(&mut self, view: &State, now: Timestamp) {
-        let steady = self.clock.now();
+        let monotonic_now = self.clock.now();
         let name = |id: &NodeId| view.node(id).map_or("", |node| node.name.as_str());
-        let updates = absence::missed(&mut self.heartbeats, view, steady);
+        let updates = absence::missed(&mut self.heartbeats, view, monotonic_now);
         for update in &updates {
             tracing::warn!(node = %update.id, name = name(&update.id), "node missed its heartbeat; marking it {}", update.status);
         }
         if !updates.is_empty() {
             self.propose(Command::UpdateNodeStatus { updates });
         }
-        if steady < self.reachable_at || !self.wall_clock.is_settled() {
+        if monotonic_now < self.reachable_at || !self.wall_clock.can_enforce_deadlines() {
             return;
         }
         for (node, status) in absence::expired(view, now) {

@@ -91,11 +91,11 @@ pub fn waiting_router(secret: BootstrapSecret, own: watch::Receiver<WaitingServe
         .with_state(Waiting { secret, own })
 }
 
-async fn handle_waiting(Shared(handle_waiting): Shared<Waiting>, body: Bytes) -> Result<Response, Failure> {
-    let request = verify_request(&handle_waiting.secret, &body)?;
-    let own = handle_waiting.own.borrow().clone();
+async fn handle_waiting(Shared(waiting): Shared<Waiting>, body: Bytes) -> Result<Response, Failure> {
+    let request = verify_request(&waiting.secret, &body)?;
+    let own = waiting.own.borrow().clone();
     let supports = own.supports.map(|id| id.to_string()).unwrap_or_default();
-    reply(&handle_waiting.secret, own.id, &request, &Standing::Waiting { expect: own.expect, supports })
+    reply(&waiting.secret, own.id, &request, &Standing::Waiting { expect: own.expect, supports })
 }
 
 /// Handles a waiting server's request on a server that is already in the cluster.

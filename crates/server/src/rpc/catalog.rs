@@ -66,7 +66,7 @@ impl Stream {
         }
         // Send nothing while this server is still catching up, so that the node's catalog is not replaced with an older one.
         if view.index() >= self.index && view.node(&self.node).is_some() {
-            self.changes.follow(vec![Topic::Table(Table::Services)]);
+            self.changes.set_topics(vec![Topic::Table(Table::Services)]);
             self.unsent.extend(self.feed.next(&view));
         }
         true

@@ -47,12 +47,12 @@ async fn accept(
 pub(super) async fn may_connect(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
     let request: MayConnect = decode(&body)?;
     // Retry with a linearizable read, because this server may not know the caller's allocation yet.
-    let is_allowed = is_declared(&ctx.server.view(), &request)
-        || is_declared(&ctx.server.consensus().linearizable().await.map_err(unavailable)?, &request);
+    let is_allowed = has_upstream(&ctx.server.view(), &request)
+        || has_upstream(&ctx.server.consensus().linearizable().await.map_err(unavailable)?, &request);
     Ok(encode(&is_allowed)?.into_response())
 }
 
-fn is_declared(state: &State, request: &MayConnect) -> bool {
+fn has_upstream(state: &State, request: &MayConnect) -> bool {
     let declares = |alloc: &Allocation| {
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
         group.into_iter().flat_map(upstreams).any(|upstream| upstream.destination_name.eq_ignore_ascii_case(&request.service))

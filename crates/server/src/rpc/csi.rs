@@ -25,7 +25,7 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
         ClaimRequest::Claim(alloc, label) => return encode(&claim(server, &state, &node_id, alloc, label).await?),
         ClaimRequest::Release(alloc, key) => {
             if state.csi_volume(&key).is_some_and(|volume| volume.attachments.contains_key(&node_id)) {
-                server.propose(CsiAction::Release { node: node_id, alloc }.on(key)).await.map_err(unavailable)?;
+                server.propose(CsiAction::Release { node: node_id, alloc }.into_command(key)).await.map_err(unavailable)?;
             }
         }
         ClaimRequest::List => {
@@ -67,12 +67,12 @@ async fn step(server: &Server, node: &NodeId, usage: &CsiUse, (alloc, label): (&
         Some(attachment) if !attachment.error.is_empty() => waiting(&attachment.error),
         Some(_) => waiting("the controller is attaching it"),
         None => {
-            let Some((holder, reason)) = state.csi_holder(volume, usage, node) else {
-                server.propose(CsiAction::Claim { alloc: alloc.clone(), label: label.to_owned() }.on(volume.key())).await?;
+            let Some((holder, reason)) = state.csi_claim_conflict(volume, usage, node) else {
+                server.propose(CsiAction::Claim { alloc: alloc.clone(), label: label.to_owned() }.into_command(volume.key())).await?;
                 return waiting("the controller is attaching it");
             };
             if volume.attachments.get(holder).is_some_and(|attachment| state.can_fence(holder, attachment)) {
-                server.propose(CsiAction::Revoke { node: holder.clone(), force: false }.on(volume.key())).await?;
+                server.propose(CsiAction::Revoke { node: holder.clone(), force: false }.into_command(volume.key())).await?;
             }
             waiting(&format!("it {reason}"))
         }

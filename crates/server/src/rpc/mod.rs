@@ -60,7 +60,7 @@ pub(crate) struct RpcCtx {
     pub(crate) server: Server,
     pub(crate) peers: Peers,
     foreign_servers: Arc<ForeignServers>,
-    applied: withdrawal::Applied,
+    catalog_acks: withdrawal::CatalogAcks,
 }
 
 /// The servers of other Raft clusters that have been logged, so that each is logged once.
@@ -77,7 +77,7 @@ impl ForeignServers {
 
 /// Builds the router of a server's RPC port.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
-    let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), applied: withdrawal::Applied::default() };
+    let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), catalog_acks: withdrawal::CatalogAcks::default() };
     let server_routes = Router::new()
         .route(rpc::SERVER, post(raft::announce))
         .route(rpc::AUTHORITY_KEY, post(ca::key))
@@ -159,7 +159,7 @@ async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<
     if path != rpc::SERVER {
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
-    match is_refused_now(&ctx, &id).await {
+    match confirm_revoked(&ctx, &id).await {
         Ok(true) => (StatusCode::GONE, refusal).into_response(),
         Ok(false) => next.run(request).await,
         Err(failure) => failure.into_response(),
@@ -169,7 +169,7 @@ async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<
 /// Confirms that the cluster currently revokes this agent or cluster ID. Uses a linearizable read, because the local state is stale if this
 /// server was itself removed, and a server that is told it was revoked withdraws from Raft: see
 /// [`Consensus::retire`](floe_consensus::Consensus::retire).
-pub(super) async fn is_refused_now(ctx: &RpcCtx, id: &str) -> Result<bool, Failure> {
+pub(super) async fn confirm_revoked(ctx: &RpcCtx, id: &str) -> Result<bool, Failure> {
     let unknown = |e| {
         (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -185,7 +185,7 @@ async fn restrict_clients(State(ctx): State<RpcCtx>, Extension(caller): Extensio
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_restricted(&request) => {
             if let Some(token) =
-                route_of(&request).and_then(|route| http::identity::for_variables(&route, request.headers()).map(str::to_owned))
+                route_of(&request).and_then(|route| http::identity::variable_request_token(&route, request.headers()).map(str::to_owned))
             {
                 return match http::identity::check_node(&ctx.server, &token, &peer.id.to_string()).await {
                     Ok(()) => next.run(request).await,
@@ -324,7 +324,7 @@ mod tests {
         let credentials = Credentials::new(key.clone(), own, trust, Clock::new(move || now)).unwrap();
         let address = ServerAddress::new("s1".to_owned(), "s1.test:4647".to_owned());
         let data = DataDir::open(dir).unwrap();
-        let config = Config { known_version: version, ..Config::single(ServerId::from(key.id().to_string()), data, address) };
+        let config = Config { supported_version: version, ..Config::single(ServerId::from(key.id().to_string()), data, address) };
         let consensus = Consensus::open(config).await.unwrap();
         let handler = JoinHandler::new(Signers::new(vec![ca], |_| Ok(())), credentials, None);
         let server = Server::start(ServerConfig::default(), consensus, Some(handler));
@@ -340,15 +340,15 @@ mod tests {
             access: AccessControl::off(),
             version: "0",
         };
-        let port = router(server.clone(), Peers::new(channels, "s1.test:4647"), agent);
-        (server, certificate, port)
+        let app = router(server.clone(), Peers::new(channels, "s1.test:4647"), agent);
+        (server, certificate, app)
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn foreign_server_is_refused_but_a_new_one_is_admitted() {
         let dir = tempfile::tempdir().unwrap();
         let key = Keypair::generate();
-        let (server, _, port) = start_server(dir.path(), &key).await;
+        let (server, _, app) = start_server(dir.path(), &key).await;
         let announce = async |id: AgentId, cluster: &str| {
             let announcement = rpc::HereIsServer {
                 name: "x".to_owned(),
@@ -357,7 +357,7 @@ mod tests {
                 version: CLUSTER_VERSION,
             };
             let request = Request::post(rpc::SERVER).body(Body::from(encode(&announcement).unwrap())).unwrap();
-            let response = port.clone().layer(Extension(caller(id, Role::Server))).oneshot(request).await.unwrap();
+            let response = app.clone().layer(Extension(caller(id, Role::Server))).oneshot(request).await.unwrap();
             let (status, body) = (response.status(), axum::body::to_bytes(response.into_body(), 64 << 10).await.unwrap());
             (status, String::from_utf8_lossy(&body).into_owned())
         };
@@ -379,10 +379,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn client_cannot_operate_the_cluster_or_read_variables() {
         let dir = tempfile::tempdir().unwrap();
-        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
+        let (server, _, app) = start_server(dir.path(), &Keypair::generate()).await;
         let status = async |role: Role, path: &str| {
             let request = Request::get(path).body(Body::empty()).unwrap();
-            port.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status()
+            app.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status()
         };
         for path in ["/v1/operator/keyring/keys", "/v1/vars", "/v1/vars?prefix=a", "/v1/var/a", "/v1/var/a%2Fb"] {
             assert_eq!(status(Role::Client, path).await, StatusCode::FORBIDDEN, "{path}");
@@ -396,10 +396,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_client_identity_cannot_run_job_actions_or_manage_acls() {
         let dir = tempfile::tempdir().unwrap();
-        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
+        let (server, _, app) = start_server(dir.path(), &Keypair::generate()).await;
         let is_refused = async |role: Role, method: &str, path: &str| {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-            port.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status() == StatusCode::FORBIDDEN
+            app.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status() == StatusCode::FORBIDDEN
         };
         for (method, path) in [
             ("GET", "/v1/job/a/action?action=b"),
@@ -422,19 +422,19 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn only_the_successors_node_can_fetch_an_allocation_disk() {
         let dir = tempfile::tempdir().unwrap();
-        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
+        let (server, _, app) = start_server(dir.path(), &Keypair::generate()).await;
         let disk_path = format!("{}a", rpc::DISK_HERE);
         for caller in [member(Role::Client), Caller::Anonymous] {
             let refused = if matches!(caller, Caller::Anonymous) { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
             assert_eq!(node_status(caller.clone(), &disk_path).await, refused, "only servers may call a node");
             assert_eq!(node_status(caller.clone(), rpc::VOLUME).await, refused);
             let request = Request::get(&disk_path).body(Body::empty()).unwrap();
-            assert_eq!(port.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);
+            assert_eq!(app.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);
         }
         assert_eq!(node_status(member(Role::Server), &disk_path).await, StatusCode::SERVICE_UNAVAILABLE, "there is no node");
         let fetch = async |caller: Caller, node: &str| {
             let body = encode(&rpc::FetchDisk { node_id: node.into(), alloc: "a".into() }).unwrap();
-            port.clone().layer(Extension(caller)).oneshot(Request::post(rpc::DISK).body(Body::from(body)).unwrap()).await.unwrap().status()
+            app.clone().layer(Extension(caller)).oneshot(Request::post(rpc::DISK).body(Body::from(body)).unwrap()).await.unwrap().status()
         };
         let own = Keypair::generate().id();
         assert_eq!(fetch(caller(own, Role::Client), &own.to_string()).await, StatusCode::CONFLICT, "another server may know of it");
@@ -455,11 +455,11 @@ mod tests {
     async fn only_raft_members_can_fetch_a_ca_key() {
         let dir = tempfile::tempdir().unwrap();
         let key = Keypair::generate();
-        let (server, certificate, port) = start_server(dir.path(), &key).await;
+        let (server, certificate, app) = start_server(dir.path(), &key).await;
         let body = encode(&rpc::AskAuthorityKey { certificate }).unwrap();
         let status = async |caller: Caller| {
             let request = Request::post(rpc::AUTHORITY_KEY).body(Body::from(body.clone())).unwrap();
-            port.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status()
+            app.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status()
         };
         assert_eq!(status(caller(key.id(), Role::Server)).await, StatusCode::OK);
         assert_eq!(status(member(Role::Server)).await, StatusCode::FORBIDDEN, "a server certificate does not imply Raft membership");

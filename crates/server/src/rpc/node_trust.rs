@@ -14,7 +14,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-const TRUSTS_CLIENTS: &str = "any client can choose its name, declare itself an ingress node and read the certificate keys";
+const TRUSTED_CLIENTS_WARNING: &str = "any client can choose its name, declare itself an ingress node and read the certificate keys";
 
 /// The `server.ingress_nodes` setting.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Server {
     }
 
     /// Resets a registering client's name to the one that the servers know. Returns whether the client requested a different name.
-    pub(super) fn decide_name(&self, caller: &Caller, node: &mut Node) -> bool {
+    pub(super) fn enforce_client_name(&self, caller: &Caller, node: &mut Node) -> bool {
         let peer = match caller {
             Caller::Member(peer) if peer.role == Role::Client => peer,
             _ => return false,
@@ -103,7 +103,7 @@ impl Server {
         let clients = state.nodes().filter(|node| node.attributes.contains_key(INGRESS_PORT) && !self.is_server_node(node));
         let names: Vec<&str> = clients.map(|node| node.name.as_str()).collect();
         format!(
-            "{TRUSTS_CLIENTS}; set server.ingress_nodes = {names:?} on all servers (NixOS: services.floe.server.ingressNodes) and run floe \
+            "{TRUSTED_CLIENTS_WARNING}; set server.ingress_nodes = {names:?} on all servers (NixOS: services.floe.server.ingressNodes) and run floe \
              config reload there"
         )
     }
@@ -134,19 +134,19 @@ mod tests {
     /// An agent that is configured for ingress.
     struct Machine {
         id: NodeId,
-        port: Router,
+        app: Router,
     }
 
     impl Machine {
-        async fn join(port: &Router, key: &Keypair, role: Role, name: &str) -> Self {
+        async fn join(app: &Router, key: &Keypair, role: Role, name: &str) -> Self {
             let peer = Peer { id: key.id(), role, cluster: ClusterId::generate(), name: name.parse().unwrap(), not_after: Timestamp(0) };
-            let machine = Self { id: key.id().to_string().into(), port: port.clone().layer(Extension(Caller::Member(Arc::new(peer)))) };
+            let machine = Self { id: key.id().to_string().into(), app: app.clone().layer(Extension(Caller::Member(Arc::new(peer)))) };
             machine.register(name).await;
             machine
         }
 
         async fn call(&self, path: &str, body: Vec<u8>) -> (StatusCode, bytes::Bytes) {
-            let response = self.port.clone().oneshot(Request::post(path).body(Body::from(body)).unwrap()).await.unwrap();
+            let response = self.app.clone().oneshot(Request::post(path).body(Body::from(body)).unwrap()).await.unwrap();
             (response.status(), axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap())
         }
 
@@ -167,16 +167,16 @@ mod tests {
     }
 
     async fn start(directory: &std::path::Path, key: &Keypair, version: u32) -> (Server, Router) {
-        let (server, _, port) = start_server_at_version(directory, key, version).await;
+        let (server, _, app) = start_server_at_version(directory, key, version).await;
         server.propose(Command::UpdateEvals { evals: Vec::new() }).await.unwrap();
-        (server, port)
+        (server, app)
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn only_the_oldest_client_with_a_listed_name_gets_certificates() {
         let (directory, key) = (tempfile::tempdir().unwrap(), Keypair::generate());
-        let (server, port) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;
-        let client = async |name| Machine::join(&port, &Keypair::generate(), Role::Client, name).await;
+        let (server, app) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;
+        let client = async |name| Machine::join(&app, &Keypair::generate(), Role::Client, name).await;
         let (worker, edge, duplicate) = (client("worker").await, client("edge").await, client("edge").await);
         assert!(edge.sync().await.unwrap_err().contains("add it to server.ingress_nodes"));
 
@@ -190,19 +190,19 @@ mod tests {
 
         server.propose(Command::RefuseClient { id: edge.id.to_string() }).await.unwrap();
         assert_eq!(duplicate.sync().await, Ok(duplicate.id.clone()));
-        assert!(Machine::join(&port, &key, Role::Server, "s1").await.sync().await.is_ok());
+        assert!(Machine::join(&app, &key, Role::Server, "s1").await.sync().await.is_ok());
         server.stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_upgraded_cluster_trusts_its_clients_until_the_list_is_set() {
         let (directory, key) = (tempfile::tempdir().unwrap(), Keypair::generate());
-        let (server, port) = start(directory.path(), &key, 13).await;
+        let (server, app) = start(directory.path(), &key, 13).await;
         server.stop().await;
-        drop((server, port));
-        let (server, port) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;
+        drop((server, app));
+        let (server, app) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;
         server.consensus().watch().wait_for(|state| state.cluster_version() > 13).await.unwrap();
-        let edge = Machine::join(&port, &Keypair::generate(), Role::Client, "first-name").await;
+        let edge = Machine::join(&app, &Keypair::generate(), Role::Client, "first-name").await;
         edge.register("edge").await;
         assert_eq!(edge.sync().await, Ok(edge.id.clone()));
         assert!(server.ingress_warnings(&server.view()).concat().contains("set server.ingress_nodes = [\"edge\"]"));
@@ -210,15 +210,15 @@ mod tests {
         server.declare_ingress_nodes(Some(vec!["edge".to_owned()]));
         edge.register("edge").await;
         assert_eq!((edge.sync().await, server.ingress_warnings(&server.view())), (Ok(edge.id.clone()), Vec::new()));
-        assert!(Machine::join(&port, &Keypair::generate(), Role::Client, "worker").await.sync().await.is_err());
+        assert!(Machine::join(&app, &Keypair::generate(), Role::Client, "worker").await.sync().await.is_err());
         server.stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_renewed_certificate_keeps_its_name() {
         let (directory, key) = (tempfile::tempdir().unwrap(), Keypair::generate());
-        let (server, port) = start(directory.path(), &Keypair::generate(), floe_state::command::CLUSTER_VERSION).await;
-        let worker = Machine::join(&port, &key, Role::Client, "worker").await;
+        let (server, app) = start(directory.path(), &Keypair::generate(), floe_state::command::CLUSTER_VERSION).await;
+        let worker = Machine::join(&app, &key, Role::Client, "worker").await;
         for (name, status) in [("worker", StatusCode::OK), ("edge", StatusCode::FORBIDDEN)] {
             let renew = rpc::Renew { request: key.request(&name.parse().unwrap()) };
             assert_eq!(worker.call(rpc::RENEW, encode(&renew).unwrap()).await.0, status);

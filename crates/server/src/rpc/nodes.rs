@@ -28,7 +28,7 @@ pub(super) async fn register(
     let node = decode::<RegisterNode>(&body)?.node;
     authorize_node(&caller, &node.id)?;
     let mut node = nodes::validate(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
-    let is_renamed = ctx.server.decide_name(&caller, &mut node);
+    let is_renamed = ctx.server.enforce_client_name(&caller, &mut node);
     if !ctx.server.is_leader() {
         // Forward the corrected name. The leader cannot enforce it, because it sees only this server's certificate.
         let body = if is_renamed { encode(&RegisterNode { node })?.into() } else { body };
@@ -94,8 +94,8 @@ pub(super) async fn rolling_permit(
     if view.alloc(&request.alloc).is_none_or(|alloc| alloc.node_id != request.node_id) {
         return Err((StatusCode::FORBIDDEN, format!("allocation {:?} is not on node {}", request.alloc.as_str(), request.node_id)));
     }
-    let rolling_permit = server.leader().rolling_permit(view, request).await.ok_or_else(|| unavailable("this server is not the leader"))?;
-    Ok(encode(&rolling_permit)?.into_response())
+    let permit = server.leader().rolling_permit(view, request).await.ok_or_else(|| unavailable("this server is not the leader"))?;
+    Ok(encode(&permit)?.into_response())
 }
 
 pub(super) async fn report(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
@@ -142,7 +142,7 @@ impl Watcher {
         tokio::pin!(keepalive);
         loop {
             let view = self.server.view();
-            self.changes.follow(self.sent.topics(&view, &self.node));
+            self.changes.set_topics(self.sent.topics(&view, &self.node));
             // End the stream: a removed server no longer learns of changes, and a revoked node must not receive them.
             if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
                 return Ok(None);

@@ -1,6 +1,6 @@
 //! Server-to-server RPCs: Raft calls and address announcements.
 
-use super::{Failure, RpcCtx, decode, encode, is_refused_now, unavailable};
+use super::{Failure, RpcCtx, confirm_revoked, decode, encode, unavailable};
 use crate::{peers, serve::Stopping};
 use axum::{
     Extension,
@@ -23,8 +23,8 @@ pub(super) async fn call(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
-    let (verdict, response) = handle(ctx.server.consensus(), &target(&headers)?, kind.as_bytes(), &body).await;
-    let status = match verdict {
+    let (outcome, response) = handle(ctx.server.consensus(), &target(&headers)?, kind.as_bytes(), &body).await;
+    let status = match outcome {
         Outcome::Done => StatusCode::OK,
         Outcome::Refused => StatusCode::MISDIRECTED_REQUEST,
         Outcome::Failed => StatusCode::NOT_FOUND,
@@ -95,7 +95,7 @@ async fn check_same_cluster(ctx: &RpcCtx, id: &ServerId, announcement: &HereIsSe
     };
     let subject = format!("server {id} ({} at {}) is a member of cluster {}", announcement.name, announcement.rpc, announcement.cluster);
     let (status, message) = if ctx.server.view().is_agent_revoked(&announcement.cluster)
-        && is_refused_now(ctx, &announcement.cluster).await?
+        && confirm_revoked(ctx, &announcement.cluster).await?
     {
         (
             StatusCode::GONE,

@@ -68,7 +68,7 @@ async fn wait(server: &Server, access: &AccessControl, request: &AskValues) -> R
                 return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), request.index)));
             }
         } else {
-            changes.follow(topics(&view, request));
+            changes.set_topics(topics(&view, request));
             let indexes = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
             let indexes = (indexes, view.table_index(Table::AclPolicies));
             let values = if last_seen == Some(indexes) { Vec::new() } else { changed_values(server, access, &view, request).await };

@@ -31,13 +31,13 @@ impl<'a> TaskView<'a> {
         Self { state, permissions: access.is_enabled().then(|| state.workload_permissions(&workload)), workload }
     }
 
-    fn may(&self, key: &VariableKey, capability: VariableCapability) -> bool {
+    fn allows(&self, key: &VariableKey, capability: VariableCapability) -> bool {
         self.permissions.as_ref().is_none_or(|permissions| permissions.allows_variable(key.namespace.as_str(), &key.path, capability))
     }
 
     /// Returns the variable, or the reason why the task may not read it.
     pub(super) fn read(&self, key: &VariableKey) -> Result<Option<&'a Variable>, String> {
-        if self.may(key, VariableCapability::Read) {
+        if self.allows(key, VariableCapability::Read) {
             return Ok(self.state.variable(key).map(|row| &**row));
         }
         Err(format!(
@@ -52,7 +52,7 @@ impl<'a> TaskView<'a> {
     /// The variables whose paths start with `prefix`, without their items.
     pub(super) fn list(&self, prefix: &VariableKey) -> BTreeMap<String, VariableValue> {
         let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));
-        let listed = matching.filter(|row| self.may(&row.key, VariableCapability::List)).map(|row| {
+        let listed = matching.filter(|row| self.allows(&row.key, VariableCapability::List)).map(|row| {
             let (namespace, create_index, modify_index) = (row.key.namespace.clone(), row.create_index, row.modify_index);
             (row.key.path.clone(), VariableValue { namespace, create_index, modify_index, ..VariableValue::default() })
         });

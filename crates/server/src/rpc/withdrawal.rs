@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::watch;
 
 /// The index and version of the last catalog update that each node acknowledged.
-pub(super) type Applied = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
+pub(super) type CatalogAcks = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
 
 pub(super) async fn applied(
     Shared(ctx): Shared<RpcCtx>,
@@ -34,7 +34,7 @@ pub(super) async fn applied(
         return ctx.to_leader(rpc::CATALOG_APPLIED, &headers, body).await;
     }
     let view = ctx.server.view();
-    ctx.applied.send_modify(|all| {
+    ctx.catalog_acks.send_modify(|all| {
         if all.insert(node_id, (index, version)).is_none() {
             all.retain(|id, _| view.node(id).is_some());
         }
@@ -53,12 +53,12 @@ pub(super) async fn wait(
     if !ctx.server.is_leader() {
         return ctx.to_leader(rpc::WITHDRAWN, &headers, body).await;
     }
-    let wait = tokio::time::timeout(Duration::from_millis(WITHDRAWAL_WAIT_MS), withdrawn(&ctx, &request));
+    let wait = tokio::time::timeout(Duration::from_millis(WITHDRAWAL_WAIT_MS), wait_until_withdrawn(&ctx, &request));
     let outcome = ctx.server.stopping().run_until_cancelled(wait).await;
     Ok(encode(&matches!(outcome, Some(Ok(Some(())))))?.into_response())
 }
 
-async fn withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
+async fn wait_until_withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
     let prefixes: Vec<_> = request.owners.iter().map(|owner| format!("_nomad-task-{}-{owner}-", request.alloc)).collect();
     let is_listed = |view: &State| view.services_of_alloc(&request.alloc).any(|s| prefixes.iter().any(|prefix| s.id.starts_with(prefix)));
     let mut changes = ctx.server.consensus().subscribe(vec![Topic::Table(Table::Services)]);
@@ -71,7 +71,7 @@ async fn withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
     let routers = view.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(ACKNOWLEDGES_CATALOG));
     let mut waiting: Vec<NodeId> = routers.map(|node| node.id.clone()).collect();
     let (index, version) = (view.table_index(Table::Services), view.catalog_version());
-    let mut applied = ctx.applied.subscribe();
+    let mut applied = ctx.catalog_acks.subscribe();
     // Also accept an older index with the same catalog version, because a node is sent no update when changes cancel out.
     let all_applied = applied.wait_for(|all| {
         waiting

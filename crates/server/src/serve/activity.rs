@@ -15,7 +15,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// Seconds in which a new connection can authenticate before the limit per address applies, so that a burst of valid callers gets through.
-const AUTHENTICATE_SECS: u32 = 3;
+const AUTH_GRACE_SECS: u32 = 3;
 /// Seconds without progress after which a connection takes no more requests.
 const IDLE_SECS: u32 = 10;
 /// Seconds without progress after which an unfinished request or response is abandoned.
@@ -31,7 +31,7 @@ pub(crate) struct Activity {
     has_requested: AtomicBool,
     quiet_secs: AtomicU32,
     /// The number of requests that are waiting for the agent. The stall timer is paused while there are any.
-    working: AtomicU32,
+    active_requests: AtomicU32,
 }
 
 impl Activity {
@@ -42,7 +42,7 @@ impl Activity {
             has_unread_body: false.into(),
             has_requested: false.into(),
             quiet_secs: 0.into(),
-            working: 0.into(),
+            active_requests: 0.into(),
         })
     }
 
@@ -61,9 +61,9 @@ impl Activity {
     }
 
     /// Pauses the stall timer until the guard is dropped.
-    pub(super) fn work(self: &Arc<Self>) -> Working {
-        self.working.fetch_add(1, Relaxed);
-        Working(self.clone())
+    pub(super) fn pause_timer(self: &Arc<Self>) -> TimerPause {
+        self.active_requests.fetch_add(1, Relaxed);
+        TimerPause(self.clone())
     }
 
     /// Returns when the connection must close. Counts ticks instead of elapsed time, so that a pause of the agent itself does not count as
@@ -77,10 +77,10 @@ impl Activity {
                 return std::future::pending().await;
             }
             age_secs = age_secs.saturating_add(1);
-            if age_secs == AUTHENTICATE_SECS {
+            if age_secs == AUTH_GRACE_SECS {
                 self.slot.enforce_address_limit();
             }
-            let quiet_secs = if self.working.load(Relaxed) == 0 { self.quiet_secs.fetch_add(1, Relaxed) } else { 0 };
+            let quiet_secs = if self.active_requests.load(Relaxed) == 0 { self.quiet_secs.fetch_add(1, Relaxed) } else { 0 };
             if quiet_secs >= if has_requested { STALLED_SECS } else { IDLE_SECS } {
                 return;
             }
@@ -92,12 +92,12 @@ impl Activity {
 }
 
 /// The guard that [`Activity::pause_timer`] returns.
-pub(super) struct Working(Arc<Activity>);
+pub(super) struct TimerPause(Arc<Activity>);
 
-impl Drop for Working {
+impl Drop for TimerPause {
     fn drop(&mut self) {
         self.0.note_progress();
-        self.0.working.fetch_sub(1, Relaxed);
+        self.0.active_requests.fetch_sub(1, Relaxed);
     }
 }
 
@@ -105,12 +105,12 @@ impl Drop for Working {
 pub(super) struct WatchedBody {
     body: Body,
     activity: Arc<Activity>,
-    working: Option<Working>,
+    pause: Option<TimerPause>,
 }
 
 impl WatchedBody {
     pub(super) fn wrap(body: Body, activity: Arc<Activity>) -> Body {
-        Body::new(Self { body, activity, working: None })
+        Body::new(Self { body, activity, pause: None })
     }
 }
 
@@ -119,9 +119,9 @@ impl HttpBody for WatchedBody {
     type Error = axum::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let working = self.working.take().unwrap_or_else(|| self.activity.work());
+        let pause = self.pause.take().unwrap_or_else(|| self.activity.pause_timer());
         let polled = Pin::new(&mut self.body).poll_frame(cx);
-        self.working = polled.is_pending().then_some(working);
+        self.pause = polled.is_pending().then_some(pause);
         polled
     }
 

@@ -157,7 +157,7 @@ mod tests {
         move |address: &str| slots.admit(address.parse().unwrap())
     }
 
-    fn open(slots: &[Slot]) -> Vec<bool> {
+    fn are_open(slots: &[Slot]) -> Vec<bool> {
         slots.iter().map(|slot| !slot.closed.is_cancelled()).collect()
     }
 
@@ -167,8 +167,8 @@ mod tests {
         let (member, other) = (admit("192.0.2.1").unwrap(), admit("192.0.2.2").unwrap());
         member.authenticate();
         let many = ["192.0.2.1"; 5].map(|address| admit(address).unwrap());
-        assert_eq!(open(&many), [false, false, true, true, true]);
-        assert_eq!(open(&[member, other]), [true, true]);
+        assert_eq!(are_open(&many), [false, false, true, true, true]);
+        assert_eq!(are_open(&[member, other]), [true, true]);
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let admit = port();
         let all = ["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8:1::1"].map(|address| admit(address).unwrap());
         all.iter().for_each(Slot::enforce_address_limit);
-        assert_eq!(open(&all), [true, true, false, true]);
+        assert_eq!(are_open(&all), [true, true, false, true]);
     }
 
     #[test]

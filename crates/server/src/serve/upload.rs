@@ -25,10 +25,10 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Routes a request, and discards the rest of its body if it is refused.
 pub(super) async fn route(router: Router, request: Request) -> Result<Response, Infallible> {
     // Unless it is too large, drain a body only if its length is known. Otherwise it may be a stream that waits for the response.
-    let is_finite = request.body().size_hint().exact().is_some();
+    let has_length = request.body().size_hint().exact().is_some();
     let (owner, mut returned) = oneshot::channel();
     let response = router.oneshot(request.map(|body| BorrowedBody { body, owner: Some(owner) })).await?;
-    let is_refused = response.status() == StatusCode::PAYLOAD_TOO_LARGE || (is_finite && !response.status().is_success());
+    let is_refused = response.status() == StatusCode::PAYLOAD_TOO_LARGE || (has_length && !response.status().is_success());
     if is_refused && let Ok(mut rest) = returned.try_recv() {
         let _ = tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = rest.frame().await {} }).await;
     }

@@ -45,14 +45,14 @@ pub(crate) struct Provider {
 
 /// The cache of one auth method.
 #[derive(Default)]
-struct Slot {
+struct CacheEntry {
     /// The last successful fetch. A failed or slow fetch neither removes it nor delays its readers.
     fetched: Mutex<Option<(Instant, Arc<Provider>)>>,
     /// The last failure. Its lock is held during a fetch.
     failed: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
-impl Slot {
+impl CacheEntry {
     fn cached(&self, max_age: Duration) -> Option<Arc<Provider>> {
         let fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
         fetched.as_ref().filter(|(at, _)| at.elapsed() < max_age).map(|(_, provider)| provider.clone())
@@ -78,17 +78,17 @@ impl Slot {
 
 /// Providers by the name and modify index of their auth method.
 #[derive(Default)]
-pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Arc<Slot>>>);
+pub(crate) struct Providers(Mutex<BTreeMap<(String, u64), Arc<CacheEntry>>>);
 
 impl Providers {
     /// The provider of a method, fetched at most `max_age` ago. Concurrent callers share one fetch.
     pub(crate) async fn get(&self, state: &State, method: &AuthMethod, max_age: Duration) -> Result<Arc<Provider>, String> {
-        let slot = {
-            let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            slots.retain(|(name, index), _| state.auth_method(name).is_some_and(|current| current.modify_index <= *index));
-            slots.entry((method.name.clone(), method.modify_index)).or_default().clone()
+        let entry = {
+            let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            entries.retain(|(name, index), _| state.auth_method(name).is_some_and(|current| current.modify_index <= *index));
+            entries.entry((method.name.clone(), method.modify_index)).or_default().clone()
         };
-        slot.get(max_age, fetch(&method.config)).await
+        entry.get(max_age, fetch(&method.config)).await
     }
 }
 
@@ -176,16 +176,16 @@ mod tests {
 
     #[tokio::test]
     async fn cached_keys_outlast_a_failed_or_hanging_refresh() {
-        let slot = Slot::default();
-        let has_cached_keys = || slot.get(MAX_AGE, pending()).now_or_never().is_some_and(|result| result.is_ok());
-        assert!(slot.get(MAX_AGE, ready(Ok(Provider::default()))).await.is_ok());
-        let mut hanging = Box::pin(slot.get(Duration::ZERO, pending()));
+        let entry = CacheEntry::default();
+        let has_cached_keys = || entry.get(MAX_AGE, pending()).now_or_never().is_some_and(|result| result.is_ok());
+        assert!(entry.get(MAX_AGE, ready(Ok(Provider::default()))).await.is_ok());
+        let mut hanging = Box::pin(entry.get(Duration::ZERO, pending()));
         assert!(futures::poll!(hanging.as_mut()).is_pending() && has_cached_keys());
         drop(hanging);
-        assert_eq!(slot.get(Duration::ZERO, ready(Err("down".to_owned()))).await.err().as_deref(), Some("down"));
+        assert_eq!(entry.get(Duration::ZERO, ready(Err("down".to_owned()))).await.err().as_deref(), Some("down"));
         assert!(has_cached_keys());
         assert_eq!(
-            slot.get(Duration::ZERO, ready(Ok(Provider::default()))).await.err().as_deref(),
+            entry.get(Duration::ZERO, ready(Ok(Provider::default()))).await.err().as_deref(),
             Some("down"),
             "failures are cached too"
         );

@@ -10,7 +10,7 @@ use ring::signature::{self as ring_signature, RsaParameters, RsaPublicKeyCompone
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
-    verifier_factory: |algorithm, key| Ok(Box::new(Ring(*algorithm, key.clone()))),
+    verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
     key_utils: KeyUtils::new_unimplemented(),
 };
 
@@ -19,7 +19,7 @@ pub(super) fn install() {
     let _ = PROVIDER.install_default();
 }
 
-struct Ring(Algorithm, DecodingKey);
+struct RingVerifier(Algorithm, DecodingKey);
 
 fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     Some(match algorithm {
@@ -43,7 +43,7 @@ pub(super) fn scheme(algorithm: Algorithm) -> Option<&'static dyn VerificationAl
     }
 }
 
-impl Verifier<Vec<u8>> for Ring {
+impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
         let result = match self.1.kind() {
             DecodingKeyKind::SecretOrDer(key) => {
@@ -59,7 +59,7 @@ impl Verifier<Vec<u8>> for Ring {
     }
 }
 
-impl JwtVerifier for Ring {
+impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.0
     }

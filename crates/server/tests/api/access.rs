@@ -161,11 +161,11 @@ async fn every_action_requires_its_access_level() {
 async fn csi_jobs_need_their_capabilities() {
     let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("submitter", "namespace \"default\" { capabilities = [\"submit-job\"] }").await;
-    let (mut plugin, mut user) = (web(), web());
+    let (mut plugin, mut consumer) = (web(), web());
     plugin["TaskGroups"][0]["Tasks"][0]["CSIPluginConfig"] = json!({ "ID": "p", "Type": "node" });
-    user["TaskGroups"][0]["Volumes"] =
+    consumer["TaskGroups"][0]["Volumes"] =
         json!({ "v": { "Type": "csi", "Source": "v", "AccessMode": "single-node-writer", "AttachmentMode": "file-system" } });
-    for (job, missing) in [(plugin, "csi-register-plugin"), (user, "csi-mount-volume")] {
+    for (job, missing) in [(plugin, "csi-register-plugin"), (consumer, "csi-mount-volume")] {
         world
             .send_as("PUT", "/v1/jobs", &token, &json!({ "Job": job }))
             .await
@@ -216,8 +216,8 @@ async fn lists_are_filtered_by_permission() {
     world.add_node("n1").await;
     let anonymous = "/v1/acl/policy/anonymous";
     world.as_operator("PUT", anonymous, &json!({ "Rules": "namespace \"*\" { policy = \"read\" }" })).await;
-    world.run_in("default", job("web", "service", 1)).await;
-    world.run_in("other", job("theirs", "service", 1)).await;
+    world.run_job_in("default", job("web", "service", 1)).await;
+    world.run_job_in("other", job("theirs", "service", 1)).await;
     world.as_operator("DELETE", anonymous, &Value::Null).await;
     let token = world.token_with("default-only", "namespace \"default\" { policy = \"read\" }\nnode { policy = \"read\" }").await;
     let column = async |path: &str, token: &str, field: &str| {
@@ -234,9 +234,9 @@ async fn lists_are_filtered_by_permission() {
     for path in ["/v1/jobs?namespace=other", "/v1/job/theirs?namespace=other"] {
         world.send_as("GET", path, &token, &Value::Null).await.fails_with(403, "namespace \"other\"");
     }
-    let theirs = column("/v1/allocations?namespace=other", OPERATOR, "ID").await.remove(0);
+    let other_alloc = column("/v1/allocations?namespace=other", OPERATOR, "ID").await.remove(0);
     world
-        .send_as("GET", &format!("/v1/allocation/{theirs}"), &token, &Value::Null)
+        .send_as("GET", &format!("/v1/allocation/{other_alloc}"), &token, &Value::Null)
         .await
         .fails_with(403, "read-job in namespace \"other\"");
     world.stop().await;

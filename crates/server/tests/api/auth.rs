@@ -8,7 +8,7 @@ pub fn text(value: &Value) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_follows_its_role() {
+async fn token_permissions_track_role_changes() {
     let world = World::with_acl(OPERATOR).await;
     world.token_with("nodes", "node { policy = \"read\" }").await;
     world.token_with("agents", "agent { policy = \"read\" }").await;
@@ -55,7 +55,7 @@ async fn a_one_time_token_is_exchanged_once_and_stores_no_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_token_is_uploaded_but_never_takes_over_another() {
+async fn uploaded_client_token_cannot_replace_another() {
     let world = World::with_acl(OPERATOR).await;
     let (taken, fresh) = (world.token_with("nodes", "node { policy = \"read\" }").await, "22222222-2222-4222-8222-222222222222");
     let upload = async |secret: &str, kind: &str| {

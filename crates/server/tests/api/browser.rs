@@ -22,7 +22,7 @@ async fn get(world: &World, host: &str, path: &str, headers: Headers<'_>) -> Tes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_acls_only_programs_and_the_ui_reach_the_api() {
+async fn without_acls_only_non_browser_clients_and_the_ui_reach_the_api() {
     let world = World::new().await;
     let cases: &[(&str, Headers<'_>, u16)] = &[
         // curl, Node.js and PowerShell, with any host name.

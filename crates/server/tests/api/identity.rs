@@ -2,7 +2,7 @@
 
 use crate::{
     access::OPERATOR,
-    values::{client, values_request, want},
+    values::{client_caller, value_query, values_request},
     world::{TestResponse, World, job},
 };
 use axum::{body::Body, http::Request};
@@ -47,7 +47,7 @@ impl Cluster {
     async fn sign_as(&self, node: &AgentId, name: &str) -> Result<String, u16> {
         let payload = SignIdentity { node_id: node.to_string().into(), alloc: self.alloc.clone(), task: "task".into(), name: name.into() };
         let request = Request::post(rpc::SIGN_IDENTITY).body(Body::from(rmp_serde::to_vec_named(&payload).unwrap())).unwrap();
-        let (status, body) = self.world.rpc(client(node), request).await;
+        let (status, body) = self.world.rpc(client_caller(node), request).await;
         if status == 200 { Ok(rmp_serde::from_slice::<SignedIdentity>(&body).unwrap().token) } else { Err(status.as_u16()) }
     }
 
@@ -59,14 +59,14 @@ impl Cluster {
         self.world.send_as("GET", path, token, &Value::Null).await
     }
 
-    async fn complete(&self) {
+    async fn complete_alloc(&self) {
         let (id, node_id) = (self.alloc.clone(), self.node.to_string().into());
         let update = AllocUpdate { id, node_id, client_status: AllocClientStatus::Complete, ..AllocUpdate::default() };
         self.world.server.propose(Command::UpdateAllocs { updates: vec![update] }).await.unwrap();
     }
 }
 
-fn part(token: &str, index: usize) -> Value {
+fn jwt_part(token: &str, index: usize) -> Value {
     serde_json::from_slice(&BASE64.decode(token.split('.').nth(index).unwrap()).unwrap()).unwrap()
 }
 
@@ -74,7 +74,7 @@ fn part(token: &str, index: usize) -> Value {
 async fn a_token_verifies_with_the_published_keys_and_only_its_node_gets_one() {
     let cluster = Cluster::start().await;
     let token = cluster.sign("aws").await;
-    let (header, claims) = (part(&token, 0), part(&token, 1));
+    let (header, claims) = (jwt_part(&token, 0), jwt_part(&token, 1));
     assert_eq!((&claims["sub"], &claims["aud"]), (&json!("global:default:j:g:task:aws"), &json!("sts")));
     assert_eq!(claims["exp"].as_i64().unwrap() - claims["iat"].as_i64().unwrap(), 3600);
     let keys = cluster.world.get("/.well-known/jwks.json").await.ok();
@@ -89,7 +89,7 @@ async fn a_token_verifies_with_the_published_keys_and_only_its_node_gets_one() {
     cluster.world.add_node(&other.to_string()).await;
     assert_eq!(cluster.sign_as(&other, "default").await, Err(403));
     assert_eq!(cluster.sign_as(&cluster.node, "vault_default").await, Err(403));
-    cluster.complete().await;
+    cluster.complete_alloc().await;
     assert_eq!(cluster.sign_as(&cluster.node, "default").await, Err(403));
     cluster.world.stop().await;
 }
@@ -115,9 +115,9 @@ async fn the_default_identity_is_an_acl_token_until_its_allocation_ends() {
         [(cluster.node, token.as_str(), 200), (Keypair::generate().id(), &token, 403), (cluster.node, OPERATOR, 403)]
     {
         let request = Request::get("/v1/var/nomad/jobs/j").header("X-Nomad-Token", token).body(Body::empty()).unwrap();
-        assert_eq!(cluster.world.rpc(client(&node), request).await.0, status);
+        assert_eq!(cluster.world.rpc(client_caller(&node), request).await.0, status);
     }
-    cluster.complete().await;
+    cluster.complete_alloc().await;
     cluster.get("/v1/services", &token).await.fails_with(403, "terminal");
     cluster.world.stop().await;
 }
@@ -126,7 +126,7 @@ async fn the_default_identity_is_an_acl_token_until_its_allocation_ends() {
 async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     let cluster = Cluster::start().await;
     let (world, token) = (&cluster.world, cluster.sign("default").await);
-    let wants = vec![want(&cluster.alloc, VARIABLE, "shared/db"), want(&cluster.alloc, VARIABLES, "")];
+    let wants = vec![value_query(&cluster.alloc, VARIABLE, "shared/db"), value_query(&cluster.alloc, VARIABLES, "")];
     let mut request = values_request(&cluster.node, wants);
     let rules =
         "namespace \"default\" {\n policy = \"read\"\n variables {\n path \"shared/*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
@@ -135,7 +135,7 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     };
     attach("typo", json!({ "Namespace": "default", "Job": "j" })).await.fails_with(400, "unknown field");
     attach("elsewhere", json!({ "Namespace": "default", "JobID": "j", "Group": "other" })).await.ok();
-    let before = world.values(client(&cluster.node), &request).await.values;
+    let before = world.values(client_caller(&cluster.node), &request).await.values;
     assert!(before[0].denied && before[0].variable.is_none());
     assert_eq!(before[1].variables.as_ref().unwrap().keys().collect::<Vec<_>>(), ["nomad/jobs/j"]);
 
@@ -143,7 +143,7 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     request.wants.iter_mut().zip(&before).for_each(|(want, value)| want.known = value.version);
     request.wait_ms = 30_000;
     let (after, _) =
-        tokio::join!(world.values(client(&cluster.node), &request), attach("mine", json!({ "Namespace": "default", "JobID": "j" })));
+        tokio::join!(world.values(client_caller(&cluster.node), &request), attach("mine", json!({ "Namespace": "default", "JobID": "j" })));
     assert_eq!(after.values[0].variable.as_ref().unwrap().items["at"], "shared/db");
     assert!(after.values[1].variables.as_ref().unwrap()["shared/db"].items.is_empty());
     cluster.get("/v1/var/shared/db", &token).await.ok();
@@ -159,22 +159,22 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
 }
 
 #[tokio::test]
-async fn a_retired_key_stays_while_a_task_may_hold_its_token() {
+async fn old_root_key_is_kept_while_a_task_may_hold_its_token() {
     let cluster = Cluster::start().await;
     let (world, old) = (&cluster.world, cluster.sign("default").await);
-    let old_key = part(&old, 0)["kid"].as_str().unwrap().to_owned();
+    let old_key = jwt_part(&old, 0)["kid"].as_str().unwrap().to_owned();
     world.as_operator("PUT", "/v1/operator/keyring/rotate", &Value::Null).await;
     let new = cluster.sign("default").await;
-    assert_ne!(part(&new, 0)["kid"], old_key);
+    assert_ne!(jwt_part(&new, 0)["kid"], old_key);
     cluster.get("/v1/services", &old).await.ok();
-    let collected = || {
-        let holdings = LocalKeys { keks: &[], unwrapped: &Default::default(), cas: &[] };
-        steps(&world.server.view(), &holdings, Timestamp(i64::MAX), Config::default())
+    let collectable_keys = || {
+        let local_keys = LocalKeys { keks: &[], unwrapped: &Default::default(), cas: &[] };
+        steps(&world.server.view(), &local_keys, Timestamp(i64::MAX), Config::default())
             .iter()
             .filter(|step| matches!(step, Step::Delete(_)))
             .count()
     };
-    assert_eq!(collected(), 0);
+    assert_eq!(collectable_keys(), 0);
     let path = format!("/v1/operator/keyring/key/{old_key}");
     world.send_as("DELETE", &path, OPERATOR, &Value::Null).await.fails_with(400, cluster.alloc.as_str());
     world.as_operator("DELETE", &format!("{path}?force=true"), &Value::Null).await;
@@ -182,10 +182,10 @@ async fn a_retired_key_stays_while_a_task_may_hold_its_token() {
     cluster.get("/v1/services", &new).await.ok();
 
     world.as_operator("PUT", "/v1/operator/keyring/rotate", &Value::Null).await;
-    assert_eq!(collected(), 0);
+    assert_eq!(collectable_keys(), 0);
     world.as_operator("DELETE", "/v1/job/j", &Value::Null).await;
-    cluster.complete().await;
-    assert_eq!(collected(), 1);
+    cluster.complete_alloc().await;
+    assert_eq!(collectable_keys(), 1);
     cluster.world.stop().await;
 }
 

@@ -8,7 +8,7 @@ use floe_state::{
 };
 
 /// Adds a root key as if another server had created it.
-async fn put(world: &World, id: &str, after: Option<&str>) {
+async fn add_root_key(world: &World, id: &str, after: Option<&str>) {
     let wraps = vec![Wrapped { kek: "age:far-away".to_owned(), bytes: vec![42; 60] }];
     let new = NewKey { id: KeyId::from(id), wraps, after: after.map(KeyId::from), activation: Activation::Now };
     world.server.propose(Command::Keyring(Box::new(KeyringChange::Put(new)))).await.unwrap();
@@ -34,8 +34,8 @@ async fn missing_key_encryption_key_is_reported() {
         assert!(response.text().contains("no key-encryption key") && response.text().contains("keyring \"file\""), "{}", response.text());
     }
     assert_eq!(world.get("/v1/metrics?format=prometheus").await.text().lines().filter(|l| l.starts_with("floe_root_keys")).count(), 2);
-    put(&world, "one", None).await;
-    put(&world, "two", Some("one")).await;
+    add_root_key(&world, "one", None).await;
+    add_root_key(&world, "two", Some("one")).await;
     let keys = wait_for_keys(&world).await;
     assert_eq!((&keys[0]["KeyID"], &keys[0]["State"], &keys[1]["State"]), (&"one".into(), &"inactive".into(), &"active".into()));
     assert_eq!((&keys[1]["WrappedBy"][0], &keys[1]["PublishTime"]), (&"age:far-away".into(), &0.into()));
@@ -51,8 +51,8 @@ async fn missing_key_encryption_key_is_reported() {
 #[tokio::test]
 async fn keys_are_removed_and_invalid_requests_rejected() {
     let world = World::new().await;
-    put(&world, "one", None).await;
-    put(&world, "two", Some("one")).await;
+    add_root_key(&world, "one", None).await;
+    add_root_key(&world, "two", Some("one")).await;
     let active = world.delete("/v1/operator/keyring/key/two?force=true").await;
     assert_eq!(active.status.as_u16(), 400);
     assert!(active.text().contains("is active: rotate first"), "{}", active.text());

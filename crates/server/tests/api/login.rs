@@ -40,7 +40,7 @@ fn now() -> i64 {
 }
 
 /// Returns `base` with the fields of `changes` applied. A null value removes the field.
-fn with(mut base: Value, changes: Value) -> Value {
+fn patched(mut base: Value, changes: Value) -> Value {
     base.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
     base.as_object_mut().unwrap().retain(|_, value| !value.is_null());
     base
@@ -72,12 +72,12 @@ async fn set_up(kind: &str, config: Value) -> (World, Arc<Provider>) {
     tokio::spawn(axum::serve(listener, Router::new().fallback(respond).with_state(provider.clone())).into_future());
     let world = World::with_acl(OPERATOR).await;
     world.token_with("shop", "node { policy = \"read\" }").await;
-    let config = with(json!({"OIDCDiscoveryURL": provider.url, "SigningAlgs": ["ES256"]}), config);
-    world.as_operator("PUT", "/v1/acl/auth-method", &method(kind, config)).await;
+    let config = patched(json!({"OIDCDiscoveryURL": provider.url, "SigningAlgs": ["ES256"]}), config);
+    world.as_operator("PUT", "/v1/acl/auth-method", &auth_method(kind, config)).await;
     (world, provider)
 }
 
-fn method(kind: &str, config: Value) -> Value {
+fn auth_method(kind: &str, config: Value) -> Value {
     json!({"Name": "idp", "Type": kind, "TokenLocality": "local", "MaxTokenTTL": "5m", "Config": config})
 }
 
@@ -113,7 +113,7 @@ async fn only_a_valid_jwt_that_a_rule_matches_gets_a_token() {
         (json!({"ref": null}), 403, "no role or policy bindings matched"),
         (json!({"repo": {"name": "other"}}), 403, "no role or policy bindings matched"),
     ] {
-        login(sign(&provider.key, "ES256", &with(valid.clone(), changes))).await.fails_with(status, message);
+        login(sign(&provider.key, "ES256", &patched(valid.clone(), changes))).await.fails_with(status, message);
     }
     assert_eq!(provider.requests.lock().unwrap().len(), 2, "the keys are cached");
     login(sign(&new_key(), "ES256", &valid)).await.fails_with(401, "signature");
@@ -125,7 +125,7 @@ async fn only_a_valid_jwt_that_a_rule_matches_gets_a_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_in_methods_and_rules_are_refused() {
+async fn invalid_auth_methods_and_binding_rules_are_rejected() {
     let (world, _) = set_up("JWT", json!({})).await;
     for (changes, message) in [
         (json!({"BoundAudience": ["floe"]}), "unknown field Config.BoundAudience"),
@@ -138,8 +138,8 @@ async fn mistakes_in_methods_and_rules_are_refused() {
         (json!({"OIDCClientSecret": "redacted"}), "give the real one"),
         (json!({"OIDCClientID": "x".repeat(64 << 10)}), "at most 65536"),
     ] {
-        let method = method("JWT", with(json!({"JWKSURL": "https://provider.test/keys"}), changes));
-        world.send_as("PUT", "/v1/acl/auth-method", OPERATOR, &method).await.fails_with(400, message);
+        let body = auth_method("JWT", patched(json!({"JWKSURL": "https://provider.test/keys"}), changes));
+        world.send_as("PUT", "/v1/acl/auth-method", OPERATOR, &body).await.fails_with(400, message);
     }
     add_rule(&world, "values.a != b", "shop").await.fails_with(400, "did you mean value");
     add_rule(&world, "", "${value.unmapped}").await.fails_with(400, "unknown variable");
@@ -162,14 +162,14 @@ async fn an_oidc_login_is_bound_to_its_client_and_keeps_the_client_secret_encryp
     assert_eq!(world.as_operator("GET", "/v1/vars?namespace=*", &Value::Null).await, json!([]));
 
     let request = json!({"AuthMethodName": "idp", "RedirectURI": redirect, "ClientNonce": "secret"});
-    let start = async |changes| world.put("/v1/acl/oidc/auth-url", &with(request.clone(), changes)).await;
+    let start = async |changes| world.put("/v1/acl/oidc/auth-url", &patched(request.clone(), changes)).await;
     start(json!({"RedirectURI": "http://localhost:1/"})).await.fails_with(400, "AllowedRedirectURIs");
     let url = Query::parse(text(&start(json!({})).await.ok()["AuthURL"]).split_once('?').unwrap().1).unwrap();
     let valid = json!({"iss": provider.url, "aud": "floe", "sub": "user", "exp": now() + 60, "nonce": url.get("nonce")});
     let complete = async |claims, changes| {
-        *provider.claims.lock().unwrap() = with(valid.clone(), claims);
-        let request = with(request.clone(), json!({"State": url.get("state"), "Code": "code"}));
-        world.put("/v1/acl/oidc/complete-auth", &with(request, changes)).await
+        *provider.claims.lock().unwrap() = patched(valid.clone(), claims);
+        let request = patched(request.clone(), json!({"State": url.get("state"), "Code": "code"}));
+        world.put("/v1/acl/oidc/complete-auth", &patched(request, changes)).await
     };
     assert_eq!(complete(json!({}), json!({})).await.ok()["Policies"], json!(["shop"]));
     let form = Query::parse(&provider.requests.lock().unwrap().iter().find(|(path, _)| path == "/token").unwrap().1).unwrap();

@@ -29,7 +29,7 @@ async fn an_invalid_interpolated_service_name_is_not_registered() {
     let mut job = web();
     job["TaskGroups"][0]["Count"] = json!(1);
     job["TaskGroups"][0]["Services"][0]["Name"] = json!("${NOMAD_META_n}");
-    world.run(&job).await;
+    world.run_job(&job).await;
     let alloc = world.server.view().allocs().next().unwrap().clone();
     for (name, expected) in [("my_app", &["my_app"][..]), ("db.alpha\nforged", &[])] {
         let update = AllocUpdate {

@@ -8,7 +8,7 @@ use floe_server::http::AccessControl;
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn allocations_have_the_older_resource_fields() {
+async fn allocations_have_legacy_resource_fields() {
     let world = World::populated().await;
     let alloc = world.server.view().allocs().next().unwrap().clone();
     let node_allocs = world.get(&format!("/v1/node/{}/allocations?filter=Resources.CPU==100", alloc.node_id)).await.ok();
@@ -35,7 +35,7 @@ async fn a_node_is_drained_evaluated_and_purged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn absent_objects_can_be_deleted_and_named() {
+async fn missing_objects_can_be_deleted_and_referenced() {
     let world = World::with_acl(OPERATOR).await;
     let send = async |method, path, body: Value| world.send_as(method, path, OPERATOR, &body).await.ok();
     assert_eq!(send("DELETE", "/v1/job/none", Value::Null).await["EvalID"], "");
@@ -147,7 +147,7 @@ async fn a_job_shows_its_submitter_and_the_ids_of_its_policies() {
 }
 
 #[tokio::test]
-async fn resources_are_preserved_and_a_stop_has_a_priority() {
+async fn preserve_resources_and_eval_priority_are_honored() {
     let (world, mut job) = (World::populated().await, web());
     job["TaskGroups"][0]["Tasks"][0]["Resources"] = json!({"CPU": 50});
     world.put("/v1/jobs", &json!({"Job": job, "PreserveResources": true})).await.ok();
@@ -180,7 +180,7 @@ async fn workers_schedule_only_the_enabled_job_types() {
     assert_eq!(world.get("/v1/agent/schedulers").await.ok()["schedulers"].as_array().unwrap().len(), 2);
     let eval = world.put("/v1/jobs", &json!({"Job": web()})).await.ok()["EvalID"].clone();
     let path = format!("/v1/evaluation/{}", eval.as_str().unwrap());
-    world.run(&crate::world::job("other", "batch", 1)).await;
+    world.run_job(&crate::world::job("other", "batch", 1)).await;
     assert_eq!(world.get(&path).await.ok()["Status"], "pending");
     configure(1, json!(["service"])).await.ok();
     world.wait(&path, |eval| eval["Status"] == "complete").await;
@@ -188,7 +188,7 @@ async fn workers_schedule_only_the_enabled_job_types() {
 }
 
 #[tokio::test]
-async fn a_lone_server_passes_nomad_check_and_cannot_transfer_leadership() {
+async fn single_server_passes_nomad_check_and_cannot_transfer_leadership() {
     let world = World::new().await;
     let stats = &world.get("/v1/agent/self").await.ok()["stats"];
     assert_eq!((&stats["nomad"]["server"], &stats["raft"]["num_peers"]), (&json!("true"), &json!("0")));

@@ -85,7 +85,7 @@ async fn a_node_and_its_allocations_are_read() {
 }
 
 #[tokio::test]
-async fn services_are_read_the_way_proxies_do() {
+async fn service_queries_used_by_proxies_work() {
     let world = World::populated().await;
     let list = world.get("/v1/services?namespace=default&stale").await.ok();
     assert_eq!(list, json!([{"Namespace": "default", "Services": [{"ServiceName": "www", "Tags": ["blue", "traefik.enable=true"]}]}]));

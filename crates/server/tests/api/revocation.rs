@@ -10,7 +10,7 @@ use futures::{StreamExt, poll};
 use serde_json::{Value, json};
 use std::{pin::pin, time::Duration};
 
-const READS_VARIABLES: &str = "namespace \"default\" {\n variables {\n path \"*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
+const READ_VARIABLES_POLICY: &str = "namespace \"default\" {\n variables {\n path \"*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
 
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("the request ends")
@@ -21,7 +21,7 @@ impl World {
         self.send_as("PUT", &format!("/v1/var/{path}"), OPERATOR, &json!({"Items": {"a": value}})).await.index()
     }
 
-    async fn read_after(&self, path: &str, index: u64, token: &str) -> TestResponse {
+    async fn blocking_read(&self, path: &str, index: u64, token: &str) -> TestResponse {
         self.send_as("GET", &format!("{path}?index={index}&wait=5m"), token, &Value::Null).await
     }
 
@@ -35,13 +35,13 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_deleted() {
+async fn blocking_read_does_not_leak_writes_after_token_deletion() {
     let world = World::with_acl(OPERATOR).await;
-    let token = world.token_with("reader", READS_VARIABLES).await;
+    let token = world.token_with("reader", READ_VARIABLES_POLICY).await;
     let (index, idle_index) = (world.put_secret("db", "old").await, world.put_secret("idle", "old").await);
     {
-        let mut rotated = pin!(world.read_after("/v1/var/db", index, &token));
-        let mut idle = pin!(world.read_after("/v1/var/idle", idle_index, &token));
+        let mut rotated = pin!(world.blocking_read("/v1/var/db", index, &token));
+        let mut idle = pin!(world.blocking_read("/v1/var/idle", idle_index, &token));
         assert!(poll!(&mut rotated).is_pending() && poll!(&mut idle).is_pending());
         // Neither read is polled again until both changes are made.
         world.delete_token("reader").await;
@@ -55,15 +55,15 @@ async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_de
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_read_continues_with_the_narrowed_policy() {
     let world = World::with_acl(OPERATOR).await;
-    let token = world.token_with("reader", READS_VARIABLES).await;
+    let token = world.token_with("reader", READ_VARIABLES_POLICY).await;
     world.put_secret("mine", "old").await;
     let index = world.put_secret("theirs", "old").await;
     {
-        let mut list = pin!(world.read_after("/v1/vars", index, &token));
-        let mut mine = pin!(world.read_after("/v1/var/mine", index, &token));
-        let mut theirs = pin!(world.read_after("/v1/var/theirs", index, &token));
+        let mut list = pin!(world.blocking_read("/v1/vars", index, &token));
+        let mut mine = pin!(world.blocking_read("/v1/var/mine", index, &token));
+        let mut theirs = pin!(world.blocking_read("/v1/var/theirs", index, &token));
         assert!(poll!(&mut list).is_pending() && poll!(&mut mine).is_pending() && poll!(&mut theirs).is_pending());
-        world.as_operator("PUT", "/v1/acl/policy/reader", &json!({"Rules": READS_VARIABLES.replace('*', "mine")})).await;
+        world.as_operator("PUT", "/v1/acl/policy/reader", &json!({"Rules": READ_VARIABLES_POLICY.replace('*', "mine")})).await;
         with_timeout(theirs).await.fails_with(403, "read on the variable \"theirs\"");
         assert!(poll!(&mut mine).is_pending());
         world.put_secret("mine", "new").await;
@@ -81,11 +81,12 @@ async fn a_stream_and_a_blocking_read_end_when_their_token_expires() {
     world.delete_token("brief").await;
     let expires = Some(world.server.consensus().now().plus(Nanos::from_secs(3)));
     let (index, _) = world.server.propose(Command::Acl(Box::new(AclChange::CreateToken(Token { expires, ..token })))).await.unwrap();
-    let monitor = world.open("GET", "/v1/agent/monitor", &secret).await;
+    let monitor = world.send_streaming("GET", "/v1/agent/monitor", &secret).await;
     assert_eq!(monitor.status(), 200);
-    let (_, nodes) =
-        with_timeout(async { tokio::join!(monitor.into_body().into_data_stream().count(), world.read_after("/v1/nodes", index, &secret)) })
-            .await;
+    let (_, nodes) = with_timeout(async {
+        tokio::join!(monitor.into_body().into_data_stream().count(), world.blocking_read("/v1/nodes", index, &secret))
+    })
+    .await;
     nodes.fails(403, "ACL token expired");
     world.stop().await;
 }

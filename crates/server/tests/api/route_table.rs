@@ -24,7 +24,7 @@ fn policy(permission: Permission, namespace: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_requires_exactly_its_declared_permission() {
-    let (world, mut wrong) = (World::with_acl(OPERATOR).await, Vec::new());
+    let (world, mut mismatches) = (World::with_acl(OPERATOR).await, Vec::new());
     for spec in specs().filter(|spec| spec.permission != Permission::Public) {
         let mut callers = vec![("unknown", "no-such-token".to_owned(), false)];
         if spec.permission != Permission::Handler || spec.name == "BootstrapAcl" {
@@ -41,13 +41,13 @@ async fn every_route_requires_exactly_its_declared_permission() {
         let path = spec.path_with(&["none"; 4]) + "?namespace=default&command=%5B%22ls%22%5D";
         for (caller, token, is_allowed) in callers {
             // Only the status is read, because some responses never end.
-            let status = world.open(spec.method.as_str(), &path, &token).await.status();
+            let status = world.send_streaming(spec.method.as_str(), &path, &token).await.status();
             if (status != 403) != is_allowed {
-                wrong.push(format!("{} as {caller}: {status}", spec.name));
+                mismatches.push(format!("{} as {caller}: {status}", spec.name));
             }
         }
     }
-    assert_eq!(wrong, [""; 0]);
+    assert_eq!(mismatches, [""; 0]);
     world.stop().await;
 }
 

@@ -132,7 +132,7 @@ async fn a_token_sees_only_its_namespaces_and_pools() {
 }
 
 #[tokio::test]
-async fn the_broker_pauses_and_registration_can_be_rejected() {
+async fn eval_broker_can_be_paused_and_registration_rejected() {
     let (world, path) = (World::new().await, "/v1/operator/scheduler/configuration");
     world.put(path, &json!({ "PauseEvalBroker": true })).await.ok();
     let registered = world.put("/v1/jobs", &job_with("Priority", json!(50))).await.ok();

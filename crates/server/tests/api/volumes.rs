@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Registers node n1 again after applying `edit`.
-async fn register(world: &World, edit: impl FnOnce(&mut Node)) {
+async fn update_node(world: &World, edit: impl FnOnce(&mut Node)) {
     let mut node = (**world.server.view().node(&"n1".into()).unwrap()).clone();
     edit(&mut node);
     world.server.propose(Command::RegisterNode { node: Box::new(node) }).await.unwrap();
@@ -16,12 +16,12 @@ async fn register(world: &World, edit: impl FnOnce(&mut Node)) {
 async fn world() -> World {
     let world = World::new().await;
     world.add_node("n1").await;
-    register(&world, |node| _ = node.attributes.insert("plugins.host_volume.mkdir.version".to_owned(), "1".to_owned())).await;
+    update_node(&world, |node| _ = node.attributes.insert("plugins.host_volume.mkdir.version".to_owned(), "1".to_owned())).await;
     world
 }
 
 /// Creates or registers a volume. The node advertises it as soon as it is ready.
-async fn put(world: &World, verb: &str, volume: Value) -> TestResponse {
+async fn put_volume(world: &World, verb: &str, volume: Value) -> TestResponse {
     let advertise = async {
         let mut changes = world.server.consensus().watch();
         let created = loop {
@@ -32,7 +32,7 @@ async fn put(world: &World, verb: &str, volume: Value) -> TestResponse {
             changes.changed().await.unwrap();
         };
         let info = HostVolumeInfo { path: created.host_path.clone(), id: created.id.to_string(), read_only: false };
-        register(world, |node| _ = node.host_volumes.insert(created.name.clone(), info)).await;
+        update_node(world, |node| _ = node.host_volumes.insert(created.name.clone(), info)).await;
     };
     let path = format!("/v1/volume/host/{verb}");
     let request = json!({ "Volume": volume });
@@ -49,7 +49,7 @@ async fn put(world: &World, verb: &str, volume: Value) -> TestResponse {
 async fn volume_is_created_listed_used_and_removed() {
     let world = world().await;
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
-    let response = put(&world, "create", json!({ "Name": "data", "RequestedCapacityMinBytes": 5 })).await.ok();
+    let response = put_volume(&world, "create", json!({ "Name": "data", "RequestedCapacityMinBytes": 5 })).await.ok();
     assert!(response["Warnings"].as_str().unwrap().contains("plugin does not enforce capacity"), "{response}");
     let created = &response["Volume"];
     let id = created["ID"].as_str().unwrap();
@@ -66,7 +66,7 @@ async fn volume_is_created_listed_used_and_removed() {
 
     let mut web = job("web", "service", 1);
     web["TaskGroups"][0]["Volumes"] = json!({ "v": { "Type": "host", "Source": "data", "Sticky": true } });
-    world.run(&web).await;
+    world.run_job(&web).await;
     let path = format!("/v1/volume/host/{id}");
     let details = world.get(&path).await.ok();
     assert_eq!((&details["ID"], &details["Allocations"][0]["JobID"]), (&json!(id), &json!("web")));
@@ -94,18 +94,18 @@ async fn volume_is_created_listed_used_and_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_create_leaves_nothing_and_failed_delete_blocks_scheduling() {
     let world = world().await;
-    let rejected = put(&world, "create", json!({ "Name": "a", "Parameters": { "refuse": "no room" } })).await;
+    let rejected = put_volume(&world, "create", json!({ "Name": "a", "Parameters": { "refuse": "no room" } })).await;
     rejected.fails(500, "node node-n1 failed to create the volume: no room");
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
-    put(&world, "create", json!({ "Name": "a", "PluginID": "zfs" }))
+    put_volume(&world, "create", json!({ "Name": "a", "PluginID": "zfs" }))
         .await
         .fails_with(400, "no node is feasible for the volume: has no plugin \"zfs\" (1)");
-    put(&world, "create", json!({ "Name": "" })).await.fails_with(400, "1 to 128 bytes");
-    put(&world, "create", json!({ "Name": "a", "ID": "unknown" })).await.fails(404, "volume not found");
-    put(&world, "register", json!({ "Name": "a", "HostPath": "/srv/a" })).await.fails_with(400, "node_id is missing");
+    put_volume(&world, "create", json!({ "Name": "" })).await.fails_with(400, "1 to 128 bytes");
+    put_volume(&world, "create", json!({ "Name": "a", "ID": "unknown" })).await.fails(404, "volume not found");
+    put_volume(&world, "register", json!({ "Name": "a", "HostPath": "/srv/a" })).await.fails_with(400, "node_id is missing");
     world.put("/v1/volume/host/create", &json!({})).await.fails_with(400, "Volume is missing");
 
-    let kept = put(&world, "create", json!({ "Name": "kept", "Parameters": { "keep": "busy" } })).await.ok();
+    let kept = put_volume(&world, "create", json!({ "Name": "kept", "Parameters": { "keep": "busy" } })).await.ok();
     let id = kept["Volume"]["ID"].as_str().unwrap();
     let path = format!("/v1/volume/host/{id}");
     world
@@ -113,8 +113,9 @@ async fn failed_create_leaves_nothing_and_failed_delete_blocks_scheduling() {
         .await
         .fails_with(500, "failed to remove the volume: busy; it is unavailable for scheduling: delete it again, or create it again");
     assert_eq!(world.get(&path).await.ok()["State"], "pending");
-    let again =
-        put(&world, "create", json!({ "Name": "kept", "ID": id, "HostPath": "/as/read", "Parameters": { "keep": "busy" } })).await.ok();
+    let again = put_volume(&world, "create", json!({ "Name": "kept", "ID": id, "HostPath": "/as/read", "Parameters": { "keep": "busy" } }))
+        .await
+        .ok();
     assert_eq!((&again["Volume"]["ID"], &again["Volume"]["State"]), (&json!(id), &json!("ready")));
     world.delete(&format!("{path}?force=true")).await.ok();
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
@@ -129,7 +130,7 @@ async fn volume_list_blocks_until_a_volume_changes() {
     let waiting = world.get(&path);
     let created = async {
         tokio::time::sleep(Duration::from_millis(1)).await;
-        put(&world, "create", json!({ "Name": "data" })).await.ok();
+        put_volume(&world, "create", json!({ "Name": "data" })).await.ok();
     };
     let (seen, ()) = tokio::join!(waiting, created);
     assert!(seen.index() > index && seen.ok()[0]["Name"] == "data");

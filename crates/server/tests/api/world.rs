@@ -91,9 +91,9 @@ impl World {
         let world = World::new().await;
         world.add_node("n1").await;
         world.add_node("n2").await;
-        world.run(&web()).await;
-        world.run(&job("batch/one", "batch", 1)).await;
-        world.run_in("other", job("web", "service", 1)).await;
+        world.run_job(&web()).await;
+        world.run_job(&job("batch/one", "batch", 1)).await;
+        world.run_job_in("other", job("web", "service", 1)).await;
         world
     }
 
@@ -113,15 +113,15 @@ impl World {
     }
 
     /// Registers a job, waits until it is placed, and marks its allocations as running. Returns the evaluation ID.
-    pub async fn run(&self, job: &Value) -> String {
+    pub async fn run_job(&self, job: &Value) -> String {
         let response = self.put("/v1/jobs", &json!({"Job": job})).await.ok();
         let eval = response["EvalID"].as_str().unwrap().to_owned();
         self.start_allocs(&eval).await;
         eval
     }
 
-    /// Like [`World::run`], but creates `namespace` and registers the job there directly, bypassing the HTTP API.
-    pub async fn run_in(&self, namespace: &str, job: Value) {
+    /// Like [`World::run_job`], but creates `namespace` and registers the job there directly, bypassing the HTTP API.
+    pub async fn run_job_in(&self, namespace: &str, job: Value) {
         let spec = floe_model::tenancy::NamespaceSpec { name: namespace.into(), ..Default::default() };
         self.server.propose(Command::Tenancy(Box::new(floe_state::tenancy::TenancyChange::PutNamespace(spec)))).await.unwrap();
         let mut job: Job = floe_model::wire::from_value(job).unwrap().value;

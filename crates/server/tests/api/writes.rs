@@ -9,15 +9,15 @@ use std::time::Duration;
 async fn tasks_are_restarted_and_signalled_where_they_run() {
     let world = World::populated().await;
     let alloc = world.server.view().allocs().find(|a| a.node_id == "n1").unwrap().id.to_string();
-    let at = |verb: &str| format!("/v1/client/allocation/{alloc}/{verb}");
-    assert_eq!(world.put(&at("restart"), &json!({"TaskName": "task"})).await.ok(), json!({}));
-    assert_eq!(world.put_bytes(&at("restart"), Vec::new()).await.ok(), json!({}));
-    world.put(&at("restart"), &json!({"TaskName": "gone"})).await.fails(400, "task \"gone\" is not running: nothing was done");
-    world.put(&at("restart"), &json!({"AllTasks": true, "TaskName": "task"})).await.fails_with(400, "AllTasks and TaskName");
-    assert_eq!(world.put(&at("signal"), &json!({"Task": "task", "Signal": "SIGHUP"})).await.ok(), json!({}));
-    world.put(&at("signal"), &json!({"Task": "task", "Signal": "x"})).await.fails_with(400, "invalid signal \"x\"");
+    let path = |verb: &str| format!("/v1/client/allocation/{alloc}/{verb}");
+    assert_eq!(world.put(&path("restart"), &json!({"TaskName": "task"})).await.ok(), json!({}));
+    assert_eq!(world.put_bytes(&path("restart"), Vec::new()).await.ok(), json!({}));
+    world.put(&path("restart"), &json!({"TaskName": "gone"})).await.fails(400, "task \"gone\" is not running: nothing was done");
+    world.put(&path("restart"), &json!({"AllTasks": true, "TaskName": "task"})).await.fails_with(400, "AllTasks and TaskName");
+    assert_eq!(world.put(&path("signal"), &json!({"Task": "task", "Signal": "SIGHUP"})).await.ok(), json!({}));
+    world.put(&path("signal"), &json!({"Task": "task", "Signal": "x"})).await.fails_with(400, "invalid signal \"x\"");
     world.put("/v1/client/allocation/none/signal", &json!({"Signal": "SIGHUP"})).await.fails(404, "alloc not found");
-    world.get(&at("restart")).await.fails_with(405, "method GET not allowed");
+    world.get(&path("restart")).await.fails_with(405, "method GET not allowed");
     world.stop().await;
 }
 

@@ -7,10 +7,10 @@
 use super::Writer;
 use floe_catalog::{
     Catalog,
-    peers::{DIAL_ROUNDS, DialOutcome, Evidence, Peers, Probe, ROUND},
+    peers::{DIAL_ROUNDS, DialOutcome, Peers, Probe, ProbeResults, ROUND},
 };
 use floe_network::{
-    probe::{Dial, Pinger},
+    probe::{Pinger, TcpProbe},
     sockets::{self, Reset},
 };
 use std::{
@@ -47,7 +47,7 @@ struct Prober {
     pinger: Pinger,
     peers: Peers,
     /// Pending connection attempts, each with the round in which it ends. `None` if the attempt could not be started.
-    dials: Vec<(u64, IpAddr, Option<Dial>)>,
+    dials: Vec<(u64, IpAddr, Option<TcpProbe>)>,
     has_ingress: bool,
 }
 
@@ -62,14 +62,14 @@ impl Prober {
             if unreachable != avoided {
                 let lost: Vec<_> = unreachable.difference(&avoided).copied().collect();
                 lost.iter().for_each(|host| tracing::warn!(%host, "a machine does not respond; avoiding its service instances"));
-                for host in avoided.difference(&unreachable).filter(|host| catalog.port_on(**host).is_some()) {
+                for host in avoided.difference(&unreachable).filter(|host| catalog.probe_endpoint(**host).is_some()) {
                     tracing::info!(%host, "a machine responds again; using its service instances");
                 }
                 lost_at_round.retain(|host, _| unreachable.contains(host));
                 lost_at_round.extend(lost.iter().map(|host| (*host, round)));
                 writer.update(|catalog| catalog.set_unreachable(unreachable.clone())).await;
                 if let Some(network) = &writer.network
-                    && let Err(error) = network.reroute_from(lost).await
+                    && let Err(error) = network.flush_unreplied_conntrack(lost).await
                 {
                     tracing::warn!(error = %floe_errors::chain(&error), "failed to reroute connections to an unreachable machine");
                 }
@@ -77,7 +77,7 @@ impl Prober {
             }
             for (rounds, scope) in RESETS.into_iter().filter(|_| self.has_ingress) {
                 let due = lost_at_round.iter().filter(|(_, since)| **since + rounds == round);
-                reset(due.flat_map(|(host, _)| catalog.ingress_ports_on(*host)).collect(), scope).await;
+                reset_connections(due.flat_map(|(host, _)| catalog.ingress_endpoints_on(*host)).collect(), scope).await;
             }
             if catalog.peers().next().is_none() {
                 return;
@@ -89,19 +89,21 @@ impl Prober {
     fn probe(&mut self, round: u64, catalog: &Catalog, is_catalog_current: bool) {
         let ended = self.dials.extract_if(.., |(end, ..)| *end <= round);
         let dialed = ended.map(|(_, host, dial)| (host, outcome(dial))).collect();
-        let evidence = Evidence { replies: self.pinger.replies(), dialed, is_catalog_current };
+        let evidence = ProbeResults { replies: self.pinger.replies(), dialed, is_catalog_current };
         for probe in self.peers.round(catalog.peers(), &evidence) {
             match probe {
                 Probe::Ping(host) => self.pinger.ping(host),
-                Probe::Dial(host) => {
-                    self.dials.push((round + DIAL_ROUNDS, host, catalog.port_on(host).and_then(|address| Dial::start(address).ok())))
-                }
+                Probe::Dial(host) => self.dials.push((
+                    round + DIAL_ROUNDS,
+                    host,
+                    catalog.probe_endpoint(host).and_then(|address| TcpProbe::start(address).ok()),
+                )),
             }
         }
     }
 }
 
-async fn reset(ports: BTreeSet<SocketAddr>, scope: Reset) {
+async fn reset_connections(ports: BTreeSet<SocketAddr>, scope: Reset) {
     if ports.is_empty() {
         return;
     }
@@ -113,8 +115,8 @@ async fn reset(ports: BTreeSet<SocketAddr>, scope: Reset) {
     }
 }
 
-fn outcome(dial: Option<Dial>) -> DialOutcome {
-    match dial.map(Dial::finish) {
+fn outcome(dial: Option<TcpProbe>) -> DialOutcome {
+    match dial.map(TcpProbe::finish) {
         // A reset counts as accepted: an instance may close a connection on which nothing is sent.
         Some(Ok(()) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)) => DialOutcome::Accepted,
         // Do not treat running out of local sockets or ports as a dead peer.

@@ -24,7 +24,7 @@ pub(crate) async fn restore(config: &Settings, paths: &NodePaths, network: Optio
     let subnet = (network.is_some() && config.dns.is_some()).then(|| config.network.service_subnet());
     let catalog = load(subnet).await;
     let Some(network) = network else { return Restored { catalog, subnet, problem: None } };
-    match network.start_services(subnet.map(|_| backends_by_address(&catalog, catalog.addresses()))).await {
+    match network.reset_services(subnet.map(|_| backends_by_address(&catalog, catalog.addresses()))).await {
         Ok(()) => Restored { catalog, subnet, problem: None },
         Err(error) => {
             let problem = format!("service addresses do not work: {}; restart the agent after fixing this", floe_errors::chain(&error));

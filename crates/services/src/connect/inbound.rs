@@ -28,7 +28,7 @@ type Permissions = BTreeMap<(NodeId, Namespace, String), Instant>;
 
 /// Admission control for inbound connections.
 #[derive(Default)]
-pub(super) struct Gate {
+pub(super) struct AdmissionControl {
     permissions: Mutex<Permissions>,
     open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
 }
@@ -49,17 +49,17 @@ impl Drop for Slot {
     }
 }
 
-impl Gate {
+impl AdmissionControl {
     fn acquire_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let (total, own) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
-        let limit = if own < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };
+        let (total, alloc_count) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
+        let limit = if alloc_count < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };
         if total >= limit {
             return Err(NodeError::Busy(format!(
-                "this node has {total} connections from other nodes, {own} to this allocation; no more fit"
+                "this node has {total} connections from other nodes, {alloc_count} to this allocation; no more fit"
             )));
         }
-        open.insert(alloc.clone(), own + 1);
+        open.insert(alloc.clone(), alloc_count + 1);
         Ok(Slot { open: self.open.clone(), alloc: alloc.clone() })
     }
 
@@ -99,10 +99,10 @@ impl Connect {
     ) -> Result<ByteStream, NodeError> {
         let unknown = || NodeError::NotFound(format!("allocation {} has no connect service {service:?} with a port", alloc.id));
         let port = target_port(alloc, service).ok_or_else(unknown)?;
-        let slot = Arc::new(self.gate.acquire_slot(&alloc.id)?);
+        let slot = Arc::new(self.admission.acquire_slot(&alloc.id)?);
         if let Some(caller) = caller {
             let request = MayConnect { caller, namespace: alloc.namespace.clone(), service: service.to_owned() };
-            self.gate.authorize(&self.link, request).await?;
+            self.admission.authorize(&self.link, request).await?;
         }
         let netns = self.netns_dir.join(alloc.id.as_str());
         let (from_service, to_service) = dial_in_netns(netns, port).await.map_err(NodeError::Failed)?.into_split();
@@ -118,8 +118,8 @@ mod tests {
 
     #[test]
     fn one_allocation_cannot_take_all_connections() {
-        let gate = Gate::default();
-        let fill = |alloc: String| std::iter::from_fn(|| gate.acquire_slot(&alloc.as_str().into()).ok()).collect::<Vec<_>>();
+        let admission = AdmissionControl::default();
+        let fill = |alloc: String| std::iter::from_fn(|| admission.acquire_slot(&alloc.as_str().into()).ok()).collect::<Vec<_>>();
         let hung = fill("hung".to_owned());
         let others: Vec<_> = (0..9).map(|n| fill(n.to_string())).collect();
         assert_eq!(hung.len(), MAX_CONNECTIONS - RESERVED_CONNECTIONS);

@@ -42,7 +42,7 @@ impl Connect {
         for declared in alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).into_iter().flat_map(upstreams) {
             let Some(address) = declared.local_address() else { continue };
             let failed = |reason: String| format!("Cannot open the port of upstream {:?}: {reason}", declared.destination_name);
-            let listener = floe_network::inside::listen(netns, address).map_err(|e| failed(floe_errors::chain(&e)))?;
+            let listener = floe_network::alloc_netns::listen(netns, address).map_err(|e| failed(floe_errors::chain(&e)))?;
             let listener = TcpListener::from_std(listener).map_err(|e| failed(e.to_string()))?;
             let name = declared.destination_name.to_ascii_lowercase();
             let upstream = Arc::new(Upstream { connect: self.clone(), namespace: alloc.namespace.clone(), name });

@@ -194,7 +194,7 @@ impl Server {
 }
 
 fn responder(context: &Context, sockets: &Sockets) -> Responder {
-    let subnets = context.subnet.map(Subnet::any).into_iter().chain(context.subnet_ipv6.map(Subnet::any));
+    let subnets = context.subnet.map(Subnet::to_any_family).into_iter().chain(context.subnet_ipv6.map(Subnet::to_any_family));
     let subnets = subnets.map(|subnet| subnet.network()..=subnet.broadcast()).collect();
     Responder { address: sockets.addresses().first().copied(), datacenter: context.datacenter.clone(), subnets }
 }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_upstream_and_idle_connections_do_not_block_local_names() {
+    async fn unresponsive_upstream_and_idle_connections_do_not_block_local_names() {
         let (upstream, client) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let (_server, udp, tcp) = start(&upstream);
         let mut buffer = [0; 512];

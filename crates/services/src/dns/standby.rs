@@ -50,9 +50,9 @@ pub(super) fn saved_context(dir: &Path) -> io::Result<Context> {
 }
 
 /// The standby of an earlier agent.
-pub(super) struct Predecessor(UnixStream);
+pub(super) struct PreviousStandby(UnixStream);
 
-impl Predecessor {
+impl PreviousStandby {
     /// Receives the sockets of a running standby, if there is one. The standby keeps serving until it is told to quit.
     pub(super) fn connect(dir: &Path) -> Option<(Self, Sockets)> {
         let dir = File::open(dir).ok()?;
@@ -82,7 +82,7 @@ impl<'a> Supervisor<'a> {
     pub(super) async fn run(
         mut self,
         mut context: watch::Receiver<Context>,
-        mut predecessor: Option<Predecessor>,
+        mut predecessor: Option<PreviousStandby>,
         moves: &mut mpsc::Receiver<MoveRequest>,
         stop: &CancellationToken,
     ) -> Option<MoveRequest> {
@@ -91,7 +91,7 @@ impl<'a> Supervisor<'a> {
             if let Err(error) = self.reconcile(&current).await {
                 tracing::warn!(%error, "failed to start the DNS standby; lookups may fail during an agent restart");
             }
-            if let Some(Predecessor(mut stream)) = predecessor.take() {
+            if let Some(PreviousStandby(mut stream)) = predecessor.take() {
                 // Ignore write errors: the previous standby may already have exited.
                 drop(stream.write_all(QUIT));
             }

@@ -20,17 +20,17 @@ const URGENT_WINDOW: Nanos = Nanos::from_mins(5);
 pub(super) struct Plan {
     pub(super) lists: caddy::Certificates,
     /// The chains and keys that Caddy serves from its own storage.
-    pub(super) own: Vec<(String, String)>,
+    pub(super) local: Vec<(String, String)>,
     /// The managed host names for which Caddy has yet to obtain a certificate.
     pub(super) ordered: BTreeSet<String>,
 }
 
-struct Inspected {
+struct ParsedCertificate {
     pem: IngressCertificate,
     validity: Result<Validity, String>,
 }
 
-impl Inspected {
+impl ParsedCertificate {
     fn new(pem: IngressCertificate) -> (String, Self) {
         (pem.host.clone(), Self { validity: inspect(&pem.host, &pem.certificate, &pem.key), pem })
     }
@@ -48,13 +48,13 @@ impl Inspected {
 pub(super) struct Certificates {
     /// The configured ACME directory.
     directory: String,
-    shared: BTreeMap<String, Inspected>,
-    own: BTreeMap<String, Inspected>,
+    shared: BTreeMap<String, ParsedCertificate>,
+    local: BTreeMap<String, ParsedCertificate>,
 }
 
 impl Certificates {
     pub(super) fn new(directory: String) -> Self {
-        Self { directory, shared: BTreeMap::new(), own: BTreeMap::new() }
+        Self { directory, shared: BTreeMap::new(), local: BTreeMap::new() }
     }
 
     pub(super) fn versions(&self, hosts: &[String]) -> Vec<(String, u64)> {
@@ -67,24 +67,24 @@ impl Certificates {
 
     /// Applies the changes from a server. `hosts` must be sorted.
     pub(super) fn update(&mut self, hosts: &[String], changed: Vec<IngressCertificate>) {
-        self.shared.extend(changed.into_iter().map(Inspected::new));
+        self.shared.extend(changed.into_iter().map(ParsedCertificate::new));
         self.shared.retain(|host, known| known.pem.version != 0 && hosts.binary_search(host).is_ok());
     }
 
     /// Records the current contents of Caddy's storage.
-    pub(super) fn set_own(&mut self, stored: Vec<IngressCertificate>) {
-        let mut before = std::mem::take(&mut self.own);
+    pub(super) fn set_local(&mut self, stored: Vec<IngressCertificate>) {
+        let mut before = std::mem::take(&mut self.local);
         for pem in stored {
             let pem = IngressCertificate { directory: self.directory.clone(), ..pem };
             let known = before.remove_entry(&pem.host);
-            let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| Inspected::new(pem));
+            let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| ParsedCertificate::new(pem));
             // Keep the previous pair if the new one is invalid: Caddy may be between writing the key and the certificate.
-            self.own.extend(new.filter(|(_, new)| new.validity.is_ok()).or(known));
+            self.local.extend(new.filter(|(_, new)| new.validity.is_ok()).or(known));
         }
     }
 
     /// The validity of the cluster's certificate, unless it is unusable or from another ACME directory.
-    fn current(&self, host: &str) -> Option<Validity> {
+    fn shared_validity(&self, host: &str) -> Option<Validity> {
         let known = self.shared.get(host).filter(|known| known.pem.directory.is_empty() || known.pem.directory == self.directory)?;
         known.validity.clone().ok()
     }
@@ -93,22 +93,22 @@ impl Certificates {
     /// certificates) replaces one from another ACME directory; otherwise two nodes with different configurations would keep overwriting
     /// each other's.
     pub(super) fn to_upload(&self, is_issuer: bool) -> Vec<IngressCertificate> {
-        let is_better = |own: &&Inspected| match self.current(&own.pem.host) {
-            Some(shared) => own.validity.as_ref().is_ok_and(|own| own.not_after > shared.not_after),
-            None => is_issuer || self.describe_missing(&own.pem.host).is_some(),
+        let is_better = |local: &&ParsedCertificate| match self.shared_validity(&local.pem.host) {
+            Some(shared) => local.validity.as_ref().is_ok_and(|local| local.not_after > shared.not_after),
+            None => is_issuer || self.describe_missing(&local.pem.host).is_some(),
         };
-        let better = self.own.values().filter(is_better).take(MAX_UPLOADS);
-        better.map(|own| IngressCertificate { version: self.version(&own.pem.host), ..own.pem.clone() }).collect()
+        let better = self.local.values().filter(is_better).take(MAX_UPLOADS);
+        better.map(|local| IngressCertificate { version: self.version(&local.pem.host), ..local.pem.clone() }).collect()
     }
 
     /// The local certificate, unless the cluster has a different one that lasts at least as long.
-    fn best_own(&self, host: &str) -> Option<&Inspected> {
-        let is_shared = |own: &Inspected| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(own));
-        let is_better = |own: &Validity| self.current(host).is_none_or(|shared| own.not_after > shared.not_after);
-        self.own.get(host).filter(|own| is_shared(own) || own.validity.as_ref().is_ok_and(is_better))
+    fn preferred_local(&self, host: &str) -> Option<&ParsedCertificate> {
+        let is_shared = |local: &ParsedCertificate| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(local));
+        let is_better = |local: &Validity| self.shared_validity(host).is_none_or(|shared| local.not_after > shared.not_after);
+        self.local.get(host).filter(|local| is_shared(local) || local.validity.as_ref().is_ok_and(is_better))
     }
 
-    fn usable_shared(&self, host: &str) -> Option<&Inspected> {
+    fn usable_shared(&self, host: &str) -> Option<&ParsedCertificate> {
         self.shared.get(host).filter(|shared| shared.validity.is_ok())
     }
 
@@ -118,13 +118,13 @@ impl Certificates {
     pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         for host in hosts {
-            if let Some(own) = self.best_own(host) {
+            if let Some(local) = self.preferred_local(host) {
                 plan.lists.managed.push(host.clone());
-                plan.own.push(own.pair());
+                plan.local.push(local.pair());
                 continue;
             }
-            plan.lists.loaded.extend(self.usable_shared(host).map(Inspected::pair));
-            if may_order(host) && self.current(host).is_none_or(|validity| validity.renew_at() <= now) {
+            plan.lists.loaded.extend(self.usable_shared(host).map(ParsedCertificate::pair));
+            if may_order(host) && self.shared_validity(host).is_none_or(|validity| validity.renew_at() <= now) {
                 plan.lists.managed.push(host.clone());
                 plan.ordered.insert(host.clone());
             }
@@ -132,13 +132,13 @@ impl Certificates {
         plan
     }
 
-    fn served(&self, host: &str) -> Option<Validity> {
-        self.best_own(host).or_else(|| self.usable_shared(host))?.validity.clone().ok()
+    fn served_validity(&self, host: &str) -> Option<Validity> {
+        self.preferred_local(host).or_else(|| self.usable_shared(host))?.validity.clone().ok()
     }
 
     /// A warning if the host's certificate is overdue for renewal or not valid yet.
-    pub(super) fn overdue(&self, host: &str, now: Timestamp) -> Option<String> {
-        let Validity { not_before, not_after } = self.served(host)?;
+    pub(super) fn validity_warning(&self, host: &str, now: Timestamp) -> Option<String> {
+        let Validity { not_before, not_after } = self.served_validity(host)?;
         if now.plus(URGENT_WINDOW) < not_before {
             return Some(format!("{host} is not valid before {not_before}"));
         }
@@ -148,7 +148,7 @@ impl Certificates {
 
     /// Whether the host's certificate is about to expire.
     pub(super) fn is_urgent(&self, host: &str, now: Timestamp) -> bool {
-        self.served(host).is_some_and(|validity| (now..now.plus(URGENT_WINDOW)).contains(&validity.not_after))
+        self.served_validity(host).is_some_and(|validity| (now..now.plus(URGENT_WINDOW)).contains(&validity.not_after))
     }
 
     /// If the cluster has no usable certificate for the host, returns the host name with the reason, if any.
@@ -165,22 +165,25 @@ mod tests {
     use super::*;
 
     /// A certificate that is valid for 300 ns from `from`.
-    fn valid_from(directory: &str, from: i64) -> BTreeMap<String, Inspected> {
+    fn valid_from(directory: &str, from: i64) -> BTreeMap<String, ParsedCertificate> {
         let pem = IngressCertificate {
             host: "a".to_owned(),
             certificate: from.to_string(),
             directory: directory.to_owned(),
             ..IngressCertificate::default()
         };
-        [("a".to_owned(), Inspected { pem, validity: Ok(Validity { not_before: Timestamp(from), not_after: Timestamp(from + 300) }) })]
-            .into()
+        [(
+            "a".to_owned(),
+            ParsedCertificate { pem, validity: Ok(Validity { not_before: Timestamp(from), not_after: Timestamp(from + 300) }) },
+        )]
+        .into()
     }
 
     #[test]
     fn a_certificate_is_ordered_once_and_never_both_managed_and_loaded() {
         let none = BTreeMap::new;
         // Expected: whether the issuer and another node manage it, the chain that they load, and how many certificates the issuer uploads.
-        for (case, shared, own, managed, loaded, uploads) in [
+        for (case, shared, local, managed, loaded, uploads) in [
             ("missing", none(), none(), [true, false], "", 0),
             ("just obtained", none(), valid_from("ca", 900), [true, true], "", 1),
             ("obtained here", valid_from("ca", 900), valid_from("ca", 900), [true, true], "", 0),
@@ -191,7 +194,7 @@ mod tests {
             ("replacing a staging one", valid_from("staging", 990), valid_from("ca", 900), [true, true], "", 1),
             ("the operator's", valid_from("", 990), valid_from("ca", 900), [false, false], "990", 0),
         ] {
-            let certificates = Certificates { directory: "ca".to_owned(), shared, own };
+            let certificates = Certificates { directory: "ca".to_owned(), shared, local };
             let plans = [true, false].map(|is_issuer| certificates.plan(&["a".to_owned()], |_| is_issuer, Timestamp(1_000)).lists);
             assert_eq!(plans.each_ref().map(|lists| !lists.managed.is_empty()), managed, "{case}");
             assert_eq!(plans.map(|lists| lists.loaded.into_iter().map(|pair| pair.0).collect::<String>()), [loaded; 2], "{case}");
@@ -200,9 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn the_last_sixth_of_a_lifetime_is_reported() {
-        let certificates = Certificates { directory: "ca".to_owned(), shared: valid_from("ca", 900), own: BTreeMap::new() };
-        let verb = |now| certificates.overdue("a", Timestamp(now)).and_then(|text| text.split(' ').nth(1).map(str::to_owned));
+    fn expiry_is_reported_in_last_sixth_of_lifetime() {
+        let certificates = Certificates { directory: "ca".to_owned(), shared: valid_from("ca", 900), local: BTreeMap::new() };
+        let verb = |now| certificates.validity_warning("a", Timestamp(now)).and_then(|text| text.split(' ').nth(1).map(str::to_owned));
         assert_eq!([1_149, 1_150, 1_201].map(|now| verb(now).unwrap_or_default()), ["", "expires", "expired"]);
     }
 }

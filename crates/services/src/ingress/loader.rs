@@ -62,7 +62,7 @@ impl Loader {
         if self.in_progress.is_some() && only_adds_hosts(&self.routes, inputs.routes) {
             return Ok(());
         }
-        if !proxy.has_own_lists().await? {
+        if !proxy.has_marked_config().await? {
             reset_cache(proxy, &inputs, &plan).await?;
         }
         let mut outcome = proxy.load(caddy::config(&inputs, &plan.lists)).await?;
@@ -103,11 +103,11 @@ async fn reset_cache(proxy: &Proxy, inputs: &Inputs<'_>, plan: &Plan) -> Result<
         let last = chain.rfind("-----BEGIN CERTIFICATE-----").and_then(|at| chain.get(at..)).unwrap_or_default();
         (format!("{chain}\n{last}"), key.clone())
     };
-    let only_copies = Certificates { managed: Vec::new(), loaded: plan.lists.loaded.iter().chain(&plan.own).map(copy).collect() };
+    let only_copies = Certificates { managed: Vec::new(), loaded: plan.lists.loaded.iter().chain(&plan.local).map(copy).collect() };
     proxy.reload_unmarked(caddy::config(inputs, &only_copies)).await?.map_err(refused)?;
-    if !plan.own.is_empty() {
+    if !plan.local.is_empty() {
         let mut both = plan.lists.clone();
-        both.loaded.extend(plan.own.iter().map(copy));
+        both.loaded.extend(plan.local.iter().map(copy));
         // If Caddy refuses this, it refuses the final configuration too, and the caller handles that.
         if proxy.load(caddy::config(inputs, &both)).await?.is_ok() {
             tokio::time::sleep(READ_WAIT).await;

@@ -94,13 +94,13 @@ impl Proxy {
     }
 
     /// The `@id` that marks a configuration which uses this storage and has no certificate that is both managed and loaded.
-    fn lists_id(&self) -> String {
+    fn marker_id(&self) -> String {
         format!("floe-lists-{}", digest(&self.storage))
     }
 
     /// Whether Caddy's configuration came from [`Self::load`] or [`Self::reload`], with this storage.
-    pub(super) async fn has_own_lists(&self) -> Result<bool, String> {
-        self.has_id(&self.lists_id()).await
+    pub(super) async fn has_marked_config(&self) -> Result<bool, String> {
+        self.has_id(&self.marker_id()).await
     }
 
     /// Whether an object of Caddy's configuration has this `@id`.
@@ -115,7 +115,7 @@ impl Proxy {
 
     /// Loads the configuration even if it is already active. After a rejected configuration, renewals resume only with such a reload.
     pub(super) async fn reload(&self, mut config: Value) -> Reply {
-        for (object, id) in [("/storage", config_id(&config)), ("/logging", self.lists_id())] {
+        for (object, id) in [("/storage", config_id(&config)), ("/logging", self.marker_id())] {
             config.pointer_mut(object).and_then(Value::as_object_mut).and_then(|fields| fields.insert("@id".to_owned(), id.into()));
         }
         self.reload_unmarked(config).await
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_in_caddys_directory_are_not_followed() {
+    fn symlinks_in_caddy_dir_are_not_followed() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("key"), "own").unwrap();
         std::os::unix::fs::symlink(dir.path().join("key"), dir.path().join("link")).unwrap();

@@ -97,7 +97,8 @@ impl Observer {
         let (index, term, checksum) = (record.index(), record.position.term, digest(&record.payload));
         let next = self.committed.entries.keys().next_back().map_or(index, |last| last + 1);
         if index != next {
-            return world.violated(Invariant::LeaderCompleteness, format!("{name} committed entry {index}, but nobody entry {next}"));
+            return world
+                .violated(Invariant::LeaderCompleteness, format!("{name} committed entry {index}, but no server committed entry {next}"));
         }
         let mut state = self.committed.entries.values().next_back().map(|entry| entry.state.clone()).unwrap_or_default();
         let (mut value, mut membership) = (None, None);
@@ -117,12 +118,15 @@ impl Observer {
                 membership = Some(found);
             }
             Content::Blank => state.skip(index),
-            Content::Unknown => world.violated(Invariant::LogMatching, format!("{name}: entry {index} cannot be understood")),
+            Content::Unknown => world.violated(Invariant::LogMatching, format!("{name}: entry {index} cannot be decoded")),
         }
         if let Some(before) = self.committed.entries.values().next_back().map(|entry| entry.state.index())
             && state.index() <= before
         {
-            world.violated(Invariant::IndexNeverGoesBack, format!("entry {index} makes the index {}, after {before}", state.index()));
+            world.violated(
+                Invariant::IndexNeverGoesBack,
+                format!("entry {index} set the state index to {}, previously {before}", state.index()),
+            );
         }
         if let Some(value) = &value {
             self.check_value(world, index, value);
@@ -140,22 +144,22 @@ impl Observer {
         for reported in &self.restored {
             let found = self.committed.entries.values().map(|entry| entry.state.restored()).find(|found| found.id == reported.id);
             if found != Some(reported) {
-                world.violated(Invariant::RestoreIsAtomic, format!("{reported:?} was said to be done, and the entries make {found:?}"));
+                world.violated(Invariant::RestoreIsAtomic, format!("{reported:?} was acknowledged, but the log yields {found:?}"));
             }
         }
     }
 
     fn check_value(&mut self, world: &World, index: u64, value: &str) {
         if let Some(before) = self.committed.values.insert(value.to_owned(), index) {
-            world.violated(Invariant::AppliedAtMostOnce, format!("{value} stands at {before} and again at {index}"));
+            world.violated(Invariant::AppliedAtMostOnce, format!("{value} was committed at {before} and again at {index}"));
         }
-        if self.refused.contains(value) {
-            world.violated(Invariant::RefusedIsNotApplied, format!("{value} was refused, and is entry {index}"));
+        if self.refused_values.contains(value) {
+            world.violated(Invariant::RefusedIsNotApplied, format!("{value} was refused, but is entry {index}"));
         }
         if let Some(reported) = self.acknowledged_values.get(&index)
             && reported != value
         {
-            world.violated(Invariant::ResponseMatchesLog, format!("entry {index} was said to hold {reported}, and holds {value}"));
+            world.violated(Invariant::ResponseMatchesLog, format!("entry {index} was acknowledged as {reported}, but holds {value}"));
         }
     }
 
@@ -168,18 +172,18 @@ impl Observer {
     }
 
     /// Creates the observer for a cluster recovered from `records`. Exactly the entries of that log count as committed.
-    pub(crate) fn after_recovery(&mut self, world: &World, name: &str, records: &[LogRecord], recovery: u64) -> Observer {
-        let (refused, mut memberships) = (self.refused.clone(), self.memberships.clone());
+    pub(crate) fn after_recovery(&mut self, world: &World, name: &str, records: &[LogRecord], recovery_index: u64) -> Observer {
+        let (refused_values, mut memberships) = (self.refused_values.clone(), self.memberships.clone());
         // Drop memberships from the recovery entry on, because the new cluster may reuse the old cluster's terms for different entries.
-        memberships.retain(|(index, _), _| *index < recovery);
-        let mut next = Observer { recovery: Some(recovery), refused, memberships, ..Observer::default() };
+        memberships.retain(|(index, _), _| *index < recovery_index);
+        let mut next = Observer { recovery_index: Some(recovery_index), refused_values, memberships, ..Observer::default() };
         let first = records.first().map_or(0, LogRecord::index);
-        let keeps = |index: u64, entry: &Entry| {
+        let is_kept = |index: u64, entry: &Entry| {
             index < first
                 || records.iter().any(|r| r.index() == index && (r.position.term, digest(&r.payload)) == (entry.term, entry.checksum))
         };
         let mut entries = std::mem::take(&mut self.committed.entries);
-        let lost = entries.iter().find(|(index, entry)| !keeps(**index, entry)).map(|(index, _)| *index);
+        let lost = entries.iter().find(|(index, entry)| !is_kept(**index, entry)).map(|(index, _)| *index);
         if let Some(lost) = lost {
             drop(entries.split_off(&lost));
         }
@@ -235,6 +239,6 @@ fn check_restore(world: &World, before: &State, after: &State, (command, outcome
         _ => true,
     };
     if !is_valid {
-        world.violated(Invariant::RestoreIsAtomic, format!("{} came to {outcome:?}, and the content is another", command.name()));
+        world.violated(Invariant::RestoreIsAtomic, format!("{} returned {outcome:?}, but the state does not match", command.name()));
     }
 }

@@ -65,7 +65,7 @@ impl Observer {
             server.log.entries.remove(&index);
             truncated_from = Some(index);
             if self.committed.term(index) == Some(previous.0) && bounds.purged.is_none_or(|purged| purged.index < index) {
-                let text = format!("{} cut its log off from entry {index} of term {}, which is committed", host.name, previous.0);
+                let text = format!("{} truncated its log from committed entry {index} of term {}", host.name, previous.0);
                 world.violated(Invariant::CommittedIsNeverTruncated, text);
             }
         }
@@ -92,10 +92,10 @@ impl Observer {
 
     fn on_truncated(&mut self, world: &Rc<World>, name: &str, from: u64) {
         world.on_rare_event(name, "truncation");
-        world.trace.mix(format!("{name} truncates from {from}").as_bytes());
+        world.trace.add_to_hash(format!("{name} truncates from {from}").as_bytes());
         let server = self.servers.entry(name.to_owned()).or_default();
         server.truncated_from = Some(from);
-        server.compared = server.compared.min(from);
+        server.compared_until = server.compared_until.min(from);
     }
 
     fn on_appended(&mut self, world: &Rc<World>, name: &str, record: &LogRecord) {
@@ -109,10 +109,10 @@ impl Observer {
         match self.entries.get(&(index, term)) {
             None => drop(self.entries.insert((index, term), (checksum, before))),
             Some((other, _)) if *other != checksum => {
-                world.violated(Invariant::LogMatching, format!("{name}: entry {index} of term {term} is another than elsewhere"));
+                world.violated(Invariant::LogMatching, format!("{name}: entry {index} of term {term} differs on another server"));
             }
             Some((_, Some(other))) if before.is_some_and(|before| before != *other) => {
-                let text = format!("{name}: before entry {index} of term {term} stands term {before:?}, elsewhere {other}");
+                let text = format!("{name}: entry {index} of term {term} follows term {before:?}, but {other} on another server");
                 world.violated(Invariant::LogMatching, text);
             }
             Some((_, known_before)) => {
@@ -150,20 +150,20 @@ impl Observer {
         {
             let host_name = new.strip_prefix("id-").unwrap_or(&new);
             if self.servers.get(host_name).is_none_or(|server| server.log.last().is_none()) {
-                world.violated(Invariant::VoterHasEntries, format!("{name}: entry {index} gives {host_name} a vote, which has no entries"));
+                world.violated(Invariant::VoterHasEntries, format!("{name}: entry {index} promotes {host_name}, whose log is empty"));
             }
         }
         if let Some(before) = self.membership_before(name, index) {
             let (new_voters, old_voters) = (membership.voters(), before.voters());
             let members = membership.nodes.symmetric_difference(&before.nodes).count();
-            if new_voters.symmetric_difference(&old_voters).count() + members > 1 && self.recovery != Some(index) && is_new {
-                let text = format!("{name}: entry {index} makes {membership:?} of {before:?}");
+            if new_voters.symmetric_difference(&old_voters).count() + members > 1 && self.recovery_index != Some(index) && is_new {
+                let text = format!("{name}: entry {index} changes {before:?} to {membership:?}");
                 world.violated(Invariant::OneMemberAChange, text);
             }
-            if new_voters.symmetric_difference(&old_voters).count() > 1 && self.recovery != Some(index) {
+            if new_voters.symmetric_difference(&old_voters).count() > 1 && self.recovery_index != Some(index) {
                 world.violated(
                     Invariant::OneVoterAChange,
-                    format!("{name}: entry {index} makes the voters {new_voters:?}, before they were {old_voters:?}"),
+                    format!("{name}: entry {index} changes the voters from {old_voters:?} to {new_voters:?}"),
                 );
             }
         }
@@ -207,7 +207,7 @@ impl Observer {
         // Reset the mirror, so that unsynced entries lost in the crash do not count as a truncation.
         let server = self.servers.entry(name.to_owned()).or_default();
         server.log = LogMirror::default();
-        server.compared = 0;
+        server.compared_until = 0;
         server.snapshot = 0;
     }
 

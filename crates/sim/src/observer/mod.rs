@@ -39,7 +39,7 @@ pub(crate) struct ServerRecord {
     /// Index from which the log was truncated since the last check.
     truncated_from: Option<u64>,
     /// Entries before this index have been compared with the committed log.
-    compared: u64,
+    compared_until: u64,
     /// The last entry that the server acknowledged to a leader.
     acknowledged: Option<u64>,
 }
@@ -55,13 +55,13 @@ pub(crate) struct Observer {
     /// The candidate that each server voted for, keyed by server and term.
     votes: BTreeMap<(String, u64), String>,
     committed: Committed,
-    refused: BTreeSet<String>,
+    refused_values: BTreeSet<String>,
     acknowledged_values: BTreeMap<u64, String>,
     /// Restores reported as successful. Checked at the end, because the response may be observed before the entries.
     restored: Vec<Restored>,
     /// Index of the membership entry written by a recovery from quorum loss. That entry leaves one voter, regardless of the previous
     /// voters.
-    recovery: Option<u64>,
+    recovery_index: Option<u64>,
 }
 
 impl Observer {

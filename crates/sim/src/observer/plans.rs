@@ -35,10 +35,10 @@ fn check_plan(world: &World, state: &State, plan: &Plan) {
     let touched: BTreeSet<_> = plan.placements.iter().map(|placement| placement.node_id.clone()).collect();
     for id in touched {
         // Terminal allocations do not count: their replacements wait on the node until they have exited.
-        let held = state.allocs_of_node(&id).filter(|alloc| !alloc.is_terminal());
-        let shares: i64 = held.flat_map(|alloc| alloc.allocated_resources.tasks.values()).map(|task| task.cpu.cpu_shares).sum();
+        let active = state.allocs_of_node(&id).filter(|alloc| !alloc.is_terminal());
+        let shares: i64 = active.flat_map(|alloc| alloc.allocated_resources.tasks.values()).map(|task| task.cpu.cpu_shares).sum();
         if shares > NODE_SHARES {
-            world.violated(Invariant::NodeNeverOverfilled, format!("{shares} of {NODE_SHARES} are given away on {id}"));
+            world.violated(Invariant::NodeNeverOverfilled, format!("{shares} of {NODE_SHARES} CPU shares are allocated on {id}"));
         }
     }
     // Skip jobs with rollout features, whose versions may overlap. The `rollouts` module checks them.
@@ -50,7 +50,10 @@ fn check_plan(world: &World, state: &State, plan: &Plan) {
     let is_replaced = |alloc: &Allocation| alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty();
     for alloc in state.allocs_of_job(&job.key()).filter(is_live).filter(|alloc| !is_replaced(alloc)) {
         if !names.insert(alloc.name.clone()) {
-            world.violated(Invariant::UniqueAllocNames, format!("{} is wanted twice after a plan for {}", alloc.name, plan.eval_id));
+            world.violated(
+                Invariant::UniqueAllocNames,
+                format!("{} has two live allocations after a plan for {}", alloc.name, plan.eval_id),
+            );
         }
     }
 }

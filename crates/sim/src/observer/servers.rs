@@ -41,7 +41,7 @@ impl Observer {
             world.violated(Invariant::TermNeverGoesBack, format!("{} was in term {} and is in {}", host.name, tracked.term, status.term));
         }
         if status.term > tracked.term {
-            world.trace.mix(format!("{} is in term {}", host.name, status.term).as_bytes());
+            world.trace.add_to_hash(format!("{} is in term {}", host.name, status.term).as_bytes());
         }
         tracked.term = status.term;
     }
@@ -50,7 +50,7 @@ impl Observer {
         let Some(tracked) = self.servers.get_mut(&host.name) else { return };
         let is_still_leader = status.role == Role::Leader && tracked.leader_term == Some(status.term);
         if let Some(from) = tracked.truncated_from.take().filter(|_| is_still_leader) {
-            let text = format!("{} leads in term {} and cut its log off from entry {from}", host.name, status.term);
+            let text = format!("{} leads in term {} and truncated its log from entry {from}", host.name, status.term);
             world.violated(Invariant::LeaderAppendOnly, text);
         }
     }
@@ -59,7 +59,7 @@ impl Observer {
         let committed = status.committed.map_or(0, |c| c.index);
         let tracked = self.servers.entry(host.name.clone()).or_default();
         if committed < tracked.committed {
-            let text = format!("{} knew {} to be committed, and now {committed}", host.name, tracked.committed);
+            let text = format!("the commit index of {} fell from {} to {committed}", host.name, tracked.committed);
             world.violated(Invariant::CommitNeverGoesBack, text);
         }
         tracked.committed = committed;
@@ -69,7 +69,7 @@ impl Observer {
         if log.read(at.index..at.index + 1).unwrap_or_default().first().is_none_or(|record| record.position.term != at.term) {
             return;
         }
-        let from = tracked.compared.max(tracked.log.purged.map_or(0, |purged| purged + 1));
+        let from = tracked.compared_until.max(tracked.log.purged.map_or(0, |purged| purged + 1));
         let records = log.read(from..committed + 1).unwrap_or_default();
         for record in &records {
             self.commit(world, &host.name, record);
@@ -77,7 +77,7 @@ impl Observer {
         if let Some(last) = records.last()
             && let Some(tracked) = self.servers.get_mut(&host.name)
         {
-            tracked.compared = last.index() + 1;
+            tracked.compared_until = last.index() + 1;
         }
     }
 
@@ -91,7 +91,7 @@ impl Observer {
         world.on_rare_event(name, "leader");
         world.trace.log(format_args!("{name} leads in term {term}"));
         if host.health == DiskHealth::LostLog {
-            world.violated(Invariant::LostLogNeverVotes, format!("{name} leads in term {term} without the log that it had"));
+            world.violated(Invariant::LostLogNeverVotes, format!("{name} leads in term {term} after losing its log"));
         }
         if let Some(other) = self.leaders.insert(term, name.clone())
             && other != *name
@@ -99,7 +99,7 @@ impl Observer {
             world.violated(Invariant::ElectionSafety, format!("{other} and {name} lead in term {term}"));
         }
         self.record_vote(world, name, term, host.id().as_str());
-        self.check_complete(world, name, term);
+        self.check_leader_completeness(world, name, term);
         let log = self.servers.get(name).map(|tracked| &tracked.log);
         let newest = log.and_then(|log| log.last()).map_or(0, |last| last + 1);
         let current = self.membership_before(name, newest);
@@ -107,18 +107,19 @@ impl Observer {
         let before = before.and_then(|(index, _)| self.membership_before(name, *index));
         let id = host.id();
         if !current.into_iter().chain(before).any(|membership| membership.voters().contains(id.as_str())) {
-            world.violated(Invariant::OnlyMembersVote, format!("{name} leads in term {term} and has no vote: {current:?}"));
+            world.violated(Invariant::OnlyMembersVote, format!("{name} leads in term {term} but is not a voter: {current:?}"));
         }
     }
 
     fn check_confirmed_leader(&self, world: &World, name: &str, term: u64, applied: u64) {
         if let Some(missing) = self.committed.last_before(term).filter(|last| *last > applied) {
-            let text = format!("{name} counts as leader of term {term}, and has applied {applied} of {missing} entries of terms before");
+            let text =
+                format!("{name} is confirmed leader of term {term}, but applied only {applied} of {missing} entries of earlier terms");
             world.violated(Invariant::LeaderHasApplied, text);
         }
     }
 
-    fn check_complete(&self, world: &World, name: &str, term: u64) {
+    fn check_leader_completeness(&self, world: &World, name: &str, term: u64) {
         let Some(tracked) = self.servers.get(name) else { return };
         let from = tracked.log.purged.map_or(0, |purged| purged + 1);
         let missing = self.committed.range(from).find(|(index, entry_term)| *entry_term < term && !tracked.log.holds(*index, *entry_term));
@@ -134,10 +135,13 @@ impl Observer {
         let index = view.log_index();
         let tracked = self.servers.entry(host.name.clone()).or_default();
         if index < tracked.view_log_index {
-            world.violated(Invariant::ViewNeverGoesBack, format!("{} showed {} and shows {index}", host.name, tracked.view_log_index));
+            world.violated(
+                Invariant::ViewNeverGoesBack,
+                format!("the applied index of {} fell from {} to {index}", host.name, tracked.view_log_index),
+            );
         }
         if view.index() < tracked.index {
-            let text = format!("{} showed index {} and shows {}", host.name, tracked.index, view.index());
+            let text = format!("the state index of {} fell from {} to {}", host.name, tracked.index, view.index());
             world.violated(Invariant::IndexNeverGoesBack, text);
         }
         tracked.index = view.index();
@@ -154,7 +158,7 @@ impl Observer {
         if is_first || is_restored || index.is_multiple_of(COMPARE_INTERVAL) || world.faults_ended.get() {
             let expected = self.committed.state_digest(index);
             if expected.is_some_and(|expected| expected != digest(&view.encode())) {
-                let text = format!("the state of {} at {index} is not what the entries make", host.name);
+                let text = format!("the state of {} at {index} differs from a replay of the log", host.name);
                 world.violated(Invariant::StateIsReplay, text);
             }
         }
@@ -172,7 +176,7 @@ impl Observer {
         world.on_rare_event(&host.name, "snapshot");
         world.trace.log(format_args!("{} has a snapshot of entry {}", host.name, at.index));
         if self.committed.term(at.index) != Some(at.term) || self.committed.state_digest(at.index) != Some(digest(&found.body)) {
-            let text = format!("the snapshot {}-{} of {} is not what the entries make", at.index, at.term, host.name);
+            let text = format!("the snapshot {}-{} of {} differs from a replay of the log", at.index, at.term, host.name);
             world.violated(Invariant::SnapshotIsReplay, text);
         }
         let expected = self.committed.membership_at(at.index).map(|(index, m)| (Some(index), m.voters()));

@@ -14,7 +14,7 @@ use std::{
 impl Writer<'_> {
     /// Applies client status updates. Updates for nonexistent or client-terminal allocations, or from the wrong node, are ignored.
     pub(super) fn update_allocs(&mut self, updates: &[AllocUpdate]) -> Result<Outcome, Refusal> {
-        let mut failed_jobs = BTreeSet::new();
+        let mut jobs_to_evaluate = BTreeSet::new();
         let mut touched = BTreeSet::new();
         let mut reconnected = BTreeMap::new();
         for update in updates {
@@ -32,18 +32,18 @@ impl Writer<'_> {
                 alloc = self.reconcile_reported(alloc);
                 reconnected.insert(key.clone(), old.node_id.clone());
             }
-            let is_failed = alloc.client_status == AllocClientStatus::Failed
+            let needs_eval = alloc.client_status == AllocClientStatus::Failed
                 || self.ended_after_backup(&old, &alloc)
-                || self.is_ended_service(&alloc)
-                || self.is_unfinished_batch(&alloc);
-            if is_failed && !alloc.is_server_terminal() {
-                failed_jobs.insert(key.clone());
+                || self.is_terminal_service(&alloc)
+                || self.is_unsuccessful_batch(&alloc);
+            if needs_eval && !alloc.is_server_terminal() {
+                jobs_to_evaluate.insert(key.clone());
             }
             self.put_alloc(alloc);
             touched.insert(key);
         }
         let mut evals = Vec::new();
-        for key in failed_jobs {
+        for key in jobs_to_evaluate {
             let Some(job) = self.state.job(&key).cloned() else { continue };
             if !job.stop {
                 evals.push(self.new_eval(&job, EvalTrigger::RetryFailedAlloc, |_| {}));
@@ -60,20 +60,20 @@ impl Writer<'_> {
     /// was taken. The report may arrive after a later plan has updated the allocation in place.
     fn ended_after_backup(&self, old: &Allocation, new: &Allocation) -> bool {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
-        let since = if self.state.cluster_version() >= RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
-        is_service && new.client_status.is_terminal() && since < self.state.restored().index
+        let index = if self.state.cluster_version() >= RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
+        is_service && new.client_status.is_terminal() && index < self.state.restored().index
     }
 
     /// Whether a service allocation is reported as terminal. A service never exits by itself, but recovery from quorum loss can discard the
     /// log entry that stopped it.
-    fn is_ended_service(&self, alloc: &Allocation) -> bool {
+    fn is_terminal_service(&self, alloc: &Allocation) -> bool {
         let is_service = alloc.job.as_ref().is_some_and(|job| job.job_type == floe_model::JobType::Service);
-        self.has_rollouts() && is_service && alloc.client_status.is_terminal()
+        self.supports_rollouts() && is_service && alloc.client_status.is_terminal()
     }
 
     /// Whether a batch allocation was interrupted or timed out. Both need an evaluation: interrupted work is placed again, and a timeout
     /// ends the groups that depend on the work.
-    fn is_unfinished_batch(&self, alloc: &Allocation) -> bool {
+    fn is_unsuccessful_batch(&self, alloc: &Allocation) -> bool {
         self.state.cluster_version() >= crate::rollout::CURRENT_OUTCOMES
             && alloc.batch_outcome().is_some_and(|outcome| outcome != floe_model::alloc::BatchOutcome::Succeeded)
     }
@@ -91,7 +91,7 @@ impl Writer<'_> {
             alloc.network_status.clone_from(&update.network_status);
         }
         if let Some(AllocDeploymentStatus { healthy: Some(healthy), timestamp, .. }) = &update.deployment_status
-            && !(self.has_rollouts() && old.has_manual_health())
+            && !(self.supports_rollouts() && old.has_manual_health())
         {
             let status = alloc.deployment_status.get_or_insert_default();
             status.healthy = Some(*healthy);

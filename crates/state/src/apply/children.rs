@@ -33,22 +33,22 @@ impl Writer<'_> {
     }
 
     fn launch_scheduled(&mut self, parent: &Job, time: Timestamp) -> Outcome {
-        if time <= self.state.launched_until(parent) {
+        if time <= self.state.last_launch_time(parent) {
             return Outcome::Done;
         }
-        let mark = self.state.rewound_from(&parent.key()).filter(|mark| time <= *mark);
-        if let Some(mark) = mark.filter(|mark| self.now >= *mark) {
+        let rewound_from = self.state.rewound_from(&parent.key()).filter(|rewound_from| time <= *rewound_from);
+        if let Some(rewound_from) = rewound_from.filter(|rewound_from| self.now >= *rewound_from) {
             // Skip the launch: this time was already handled before the leader's clock jumped back, and the clock has since caught up.
-            self.put(PeriodicLaunch { job: parent.key(), time: mark, modify_index: self.index, rewound_from: None });
+            self.put(PeriodicLaunch { job: parent.key(), time: rewound_from, modify_index: self.index, rewound_from: None });
             return Outcome::Done;
         }
-        self.put(PeriodicLaunch { job: parent.key(), time, modify_index: self.index, rewound_from: mark });
+        self.put(PeriodicLaunch { job: parent.key(), time, modify_index: self.index, rewound_from });
         let children = self.state.children_summary(&parent.key());
         let overlaps =
             parent.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap) && children.pending + children.running > 0;
         let child = periodic_child(parent, time);
         // An existing child with this ID suppresses the launch, except after the clock jumped back: it may date from before the jump.
-        let exists = mark.is_none() && self.state.job(&child.key()).is_some();
+        let exists = rewound_from.is_none() && self.state.job(&child.key()).is_some();
         if overlaps || exists { Outcome::Done } else { self.add_child(child, EvalTrigger::PeriodicJob) }
     }
 

@@ -85,11 +85,11 @@ impl Writer<'_> {
         }
         // Refuse a second row for the same provider volume, because the rows would track claims separately. Before a volume has an external
         // ID, compare names: providers return the existing volume for a known name.
-        let is_alias = |other: &CsiVolume| match volume.external_id.as_str() {
+        let is_duplicate = |other: &CsiVolume| match volume.external_id.as_str() {
             "" => other.name == volume.name,
             id => other.external_id == id,
         };
-        if self.state.csi_volumes().any(|other| other.plugin_id == volume.plugin_id && is_alias(other) && other.key() != volume.key()) {
+        if self.state.csi_volumes().any(|other| other.plugin_id == volume.plugin_id && is_duplicate(other) && other.key() != volume.key()) {
             return Err(conflict(volume, "has the name or external_id of another volume of its plugin: choose another"));
         }
         let key = secrets_key(&volume.key());
@@ -125,7 +125,7 @@ impl Writer<'_> {
         if !volume.is_ready() {
             return Err(conflict(volume, "is being created or deleted"));
         }
-        if let Some((_, reason)) = self.state.csi_holder(volume, &wanted, &alloc.node_id) {
+        if let Some((_, reason)) = self.state.csi_claim_conflict(volume, &wanted, &alloc.node_id) {
             return Err(conflict(volume, reason));
         }
         let plugin = self.state.node(&alloc.node_id).and_then(|node| node.healthy_csi_plugin(&volume.plugin_id));

@@ -31,43 +31,44 @@ impl Writer<'_> {
             group.require_progress_by = group.require_progress_by.max(since.plus(group.progress_deadline));
         }
         let (id, key) = (deployment.id.clone(), deployment.job_key());
-        if !self.put_progress(deployment) && health_changed {
-            self.continue_deployment(&key, id);
+        if !self.put_deployment_progress(deployment) && health_changed {
+            self.eval_deployment(&key, id);
         }
     }
 
     /// Creates a plan's deployment. If it already exists, only the desired counts are updated, because its health counts may be newer than
     /// the plan.
-    pub(super) fn plan_deployment(&mut self, planned: &Deployment) {
+    pub(super) fn put_planned_deployment(&mut self, planned: &Deployment) {
         let Some(current) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
             return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
         };
         if !current.is_active() {
             // The deployment finished without the nodes that this plan adds. Create an evaluation for them, since no health report will
             // trigger one.
-            return self.continue_deployment(&planned.job_key(), planned.id.clone());
+            return self.eval_deployment(&planned.job_key(), planned.id.clone());
         }
         let mut deployment = (**current).clone();
         for (name, group) in &mut deployment.task_groups {
             group.desired_total = planned.task_groups.get(name).map_or(group.desired_total, |planned| planned.desired_total);
             group.desired_canaries = planned.task_groups.get(name).map_or(group.desired_canaries, |planned| planned.desired_canaries);
         }
-        self.put_progress(deployment);
+        self.put_deployment_progress(deployment);
     }
 
-    pub(super) fn continue_deployment(&mut self, key: &JobKey, id: DeploymentId) {
+    pub(super) fn eval_deployment(&mut self, key: &JobKey, id: DeploymentId) {
         if let Some(job) = self.state.job(key).cloned() {
             self.new_eval(&job, EvalTrigger::DeploymentWatcher, |e| e.deployment_id = id);
         }
     }
 
     /// Writes an active deployment with updated counts, and marks it successful if it is complete. Returns whether it is complete.
-    pub(super) fn put_progress(&mut self, mut deployment: Deployment) -> bool {
+    pub(super) fn put_deployment_progress(&mut self, mut deployment: Deployment) -> bool {
         self.auto_promote(&mut deployment);
         let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
         // A drained allocation and its replacement both count as healthy until the former stops, so the deployment is not complete while
         // both are available.
-        let complete = deployment.is_complete() && !self.has_overlap(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
+        let complete =
+            deployment.is_complete() && !self.has_duplicate_names(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
         if complete {
             deployment.status = DeploymentStatus::Successful;
             "Deployment completed successfully".clone_into(&mut deployment.status_description);
@@ -75,8 +76,8 @@ impl Writer<'_> {
         self.put_deployment(deployment);
         if complete {
             self.mark_stable(&key, version);
-            if self.has_overlap(&key, |_| true) {
-                self.continue_deployment(&key, id);
+            if self.has_duplicate_names(&key, |_| true) {
+                self.eval_deployment(&key, id);
             }
         }
         complete

@@ -25,9 +25,9 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Updates the allocations of an unreachable node. Allocations whose `disconnect` policy keeps them become `unknown`, and `unknown`
-    /// allocations that it no longer keeps become lost. Returns the evaluations for the lost ones. The scheduler handles all other
-    /// allocations.
+    /// Updates the allocations of an unreachable node. Allocations whose `disconnect` policy keeps them become `mark_unknown`, and
+    /// `mark_unknown` allocations that it no longer keeps become lost. Returns the evaluations for the lost ones. The scheduler handles all
+    /// other allocations.
     pub(super) fn disconnect_allocs(&mut self, id: &NodeId, status: NodeStatus) -> Vec<EvalId> {
         if self.state.cluster_version() < DISCONNECTS {
             return Vec::new();
@@ -37,8 +37,8 @@ impl Writer<'_> {
         let live: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(|a| !a.is_terminal()).cloned().collect();
         let mut lost = Vec::new();
         for alloc in live {
-            match (can_return && Policy::of(&alloc).keeps(downtime), alloc.client_status == AllocClientStatus::Unknown) {
-                (true, false) => self.put_alloc(unknown((*alloc).clone(), "its node is unreachable")),
+            match (can_return && Policy::of(&alloc).stays_unknown(downtime), alloc.client_status == AllocClientStatus::Unknown) {
+                (true, false) => self.put_alloc(mark_unknown((*alloc).clone(), "its node is unreachable")),
                 (false, true) => lost.push(alloc),
                 _ => {}
             }
@@ -53,13 +53,13 @@ impl Writer<'_> {
         let downtime = downtime(node, self.now);
         let expired = self.state.expired_allocs(id, downtime);
         self.mark_lost(id, &expired, EvalTrigger::MaxDisconnectTimeout);
-        let status = self.state.status_after(id, downtime);
+        let status = self.state.status_after_downtime(id, downtime);
         self.update_node_status(&[NodeStatusUpdate { id: id.clone(), status, message: "Node did not reconnect".to_owned() }])
     }
 
     fn mark_lost(&mut self, node: &NodeId, allocs: &[Arc<Allocation>], trigger: EvalTrigger) -> Vec<EvalId> {
         for alloc in allocs {
-            let mut lost = self.stopped((**alloc).clone(), "lost since its node did not reconnect");
+            let mut lost = self.mark_stopped((**alloc).clone(), "lost since its node did not reconnect");
             lost.desired_transition.adopt = self.is_adoption_candidate(alloc);
             self.put_alloc(lost);
         }
@@ -78,17 +78,17 @@ impl Writer<'_> {
             && group_of(alloc).is_some_and(|group| group.stop_on_client_after().is_none())
     }
 
-    /// Handles a node's reconnection: adoptable lost allocations go back to `unknown` and keep running, and the client is prompted to
-    /// report every `unknown` allocation.
+    /// Handles a node's reconnection: adoptable lost allocations go back to `mark_unknown` and keep running, and the client is prompted to
+    /// report every `mark_unknown` allocation.
     pub(super) fn reconnect_allocs(&mut self, id: &NodeId) {
-        let is_open = |a: &&Arc<Allocation>| a.desired_transition.adopt || a.client_status == AllocClientStatus::Unknown;
-        let open: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(is_open).cloned().collect();
-        for old in open {
+        let needs_reconcile = |a: &&Arc<Allocation>| a.desired_transition.adopt || a.client_status == AllocClientStatus::Unknown;
+        let allocs: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(needs_reconcile).cloned().collect();
+        for old in allocs {
             // Raise `alloc_modify_index`, which makes the client report the allocation.
             let mut alloc = Allocation { alloc_modify_index: self.index, ..(*old).clone() };
             alloc.desired_transition.adopt = false;
             if old.desired_transition.migrate != Some(true) && self.state.would_adopt(&old) {
-                alloc = unknown(alloc, "waiting for its node's report");
+                alloc = mark_unknown(alloc, "waiting for its node's report");
                 alloc.desired_status = AllocDesiredStatus::Run;
                 "adopted after its node reconnected".clone_into(&mut alloc.desired_description);
             }
@@ -97,27 +97,28 @@ impl Writer<'_> {
         }
     }
 
-    /// Reconciles an `unknown` allocation when its client first reports it again. If it has a replacement, one of the two is stopped, with
-    /// the other as its `next_allocation`. Returns the reported allocation, for the caller to write.
+    /// Reconciles an `mark_unknown` allocation when its client first reports it again. If it has a replacement, one of the two is stopped,
+    /// with the other as its `next_allocation`. Returns the reported allocation, for the caller to write.
     pub(super) fn reconcile_reported(&mut self, mut alloc: Allocation) -> Allocation {
         if alloc.is_terminal() || alloc.next_allocation.is_empty() {
             return alloc;
         }
         let other = self.state.replacement_of(&alloc);
-        if let Some(other) = other.as_ref().filter(|other| !self.prevails(&alloc, other)) {
+        if let Some(other) = other.as_ref().filter(|other| !self.keeps_reported(&alloc, other)) {
             alloc.next_allocation = other.id.clone();
-            return self.stopped(alloc, "its replacement was kept when its node reconnected");
+            return self.mark_stopped(alloc, "its replacement was kept when its node reconnected");
         }
         alloc.next_allocation = floe_model::AllocId::default();
         if let Some(other) = other {
             let other = Allocation { next_allocation: alloc.id.clone(), ..(*other).clone() };
-            let other = if other.is_server_terminal() { other } else { self.stopped(other, "the allocation that it replaced reconnected") };
+            let other =
+                if other.is_server_terminal() { other } else { self.mark_stopped(other, "the allocation that it replaced reconnected") };
             self.put_alloc(other);
         }
         alloc
     }
 
-    fn prevails(&self, reported: &Allocation, other: &Allocation) -> bool {
+    fn keeps_reported(&self, reported: &Allocation, other: &Allocation) -> bool {
         let is_batch = other.job.as_ref().is_some_and(|job| job.job_type.is_batch());
         if is_batch && other.ran_successfully() && !other.is_server_terminal() {
             return false;
@@ -128,7 +129,7 @@ impl Writer<'_> {
         if reported.create_index < other.create_index { keeps_original(reported, other) } else { !keeps_original(other, reported) }
     }
 
-    fn stopped(&self, mut alloc: Allocation, reason: &str) -> Allocation {
+    fn mark_stopped(&self, mut alloc: Allocation, reason: &str) -> Allocation {
         alloc.desired_status = AllocDesiredStatus::Stop;
         reason.clone_into(&mut alloc.desired_description);
         alloc.alloc_modify_index = self.index;
@@ -158,6 +159,6 @@ impl Writer<'_> {
     }
 }
 
-fn unknown(alloc: Allocation, reason: &str) -> Allocation {
+fn mark_unknown(alloc: Allocation, reason: &str) -> Allocation {
     Allocation { client_status: AllocClientStatus::Unknown, client_description: reason.to_owned(), ..alloc }
 }

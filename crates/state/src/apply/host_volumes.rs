@@ -112,7 +112,7 @@ impl Writer<'_> {
 
     /// Claims a new allocation's volumes, so that its replacements get the same ones.
     pub(super) fn claim_volumes(&mut self, alloc: &Allocation) {
-        if self.has_data_claims() {
+        if self.supports_data_claims() {
             return self.claim_data(alloc);
         }
         let Some((job, node)) = alloc.job.as_deref().zip(self.state.node(&alloc.node_id).cloned()) else { return };

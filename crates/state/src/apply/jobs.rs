@@ -85,7 +85,7 @@ impl Writer<'_> {
         if !job.stop {
             job.stop = true;
             job.version += 1;
-            job.version_tag.take_if(|_| self.has_rollouts());
+            job.version_tag.take_if(|_| self.supports_rollouts());
             job.stable = false;
         }
         job.job_modify_index = self.index;

@@ -77,7 +77,7 @@ impl Writer<'_> {
                 (machine.state, pool.last_scaled) = (MachineState::Ready, self.now);
             }
             (MachineAction::Delete { timed_out }, MachineState::Booting | MachineState::Draining) => {
-                self.release_machine(pool, machine)?;
+                self.mark_for_deletion(pool, machine)?;
                 if *timed_out {
                     self.count_join_failure(pool);
                 }
@@ -97,7 +97,7 @@ impl Writer<'_> {
 
     /// Marks an unused machine for deletion, and revokes its node and join token. The machine can then neither join nor reconnect, so it
     /// gets no new work or data.
-    fn release_machine(&mut self, pool: &mut PoolScaling, machine: &mut Machine) -> Result<(), Refusal> {
+    fn mark_for_deletion(&mut self, pool: &mut PoolScaling, machine: &mut Machine) -> Result<(), Refusal> {
         let is_unused = match self.state.node(&machine.node_id) {
             None => machine.state == MachineState::Booting,
             Some(node) => {

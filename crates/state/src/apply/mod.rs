@@ -155,7 +155,7 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present: current });
         }
         self.state.cluster_version = version;
-        if current < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
+        if current < crate::volume_claims::DATA_CLAIMS && self.supports_data_claims() {
             self.reassign_volumes();
         }
         self.state.preserve_node_trust(current, self.now);

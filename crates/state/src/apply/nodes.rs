@@ -59,7 +59,7 @@ impl Writer<'_> {
         if reconnects {
             self.reconnect_allocs(&id);
         }
-        self.follow_node_address(&id);
+        self.update_alloc_addresses(&id);
         self.adopt_volumes(&id);
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));

@@ -48,7 +48,7 @@ impl Writer<'_> {
             touched.extend(self.apply_stop(stop));
         }
         if let Some(deployment) = &plan.deployment {
-            self.plan_deployment(deployment);
+            self.put_planned_deployment(deployment);
         }
         for update in &plan.deployment_updates {
             self.end_deployment(update.id.as_str(), update.status, &update.description);
@@ -58,7 +58,7 @@ impl Writer<'_> {
         }
         if rejected.is_empty() {
             self.update_evals(&plan.on_commit)?;
-            plan.on_commit.iter().for_each(|eval| self.start_deadline_of_unplaced(eval));
+            plan.on_commit.iter().for_each(|eval| self.start_unplaced_deadlines(eval));
         }
         for key in &touched {
             self.refresh_job_status(key);
@@ -121,7 +121,7 @@ impl Writer<'_> {
                     node_plan.placements.iter().filter(|p| p.id != new.id).map(|p| used_by(self.pinned_version(p).unwrap_or(job), p));
                 existing.chain(planned).flatten().collect()
             };
-            self.state.volume_obstacle(PendingAlloc { job, group, name: &new.name }, node, others).is_none()
+            self.state.host_volume_filter_reason(PendingAlloc { job, group, name: &new.name }, node, others).is_none()
         })
     }
 
@@ -142,7 +142,7 @@ impl Writer<'_> {
 
     /// The job version that a new allocation runs, if it is an earlier one than the plan's.
     fn pinned_version<'p>(&self, placement: &'p Allocation) -> Option<&'p Job> {
-        placement.job.as_deref().filter(|_| self.has_rollouts() && self.state.alloc(&placement.id).is_none())
+        placement.job.as_deref().filter(|_| self.supports_rollouts() && self.state.alloc(&placement.id).is_none())
     }
 
     /// The stored version of the job if it matches, so that allocations share one copy; otherwise a new copy.
@@ -178,8 +178,8 @@ impl Writer<'_> {
 
     /// Writes a new allocation or an in-place update. Client-reported fields are preserved.
     fn apply_placement(&mut self, placement: &Allocation, job: Option<&Arc<Job>>) -> JobKey {
-        let mut alloc = self.at_current_address(placement);
-        alloc.job = self.pinned_version(placement).map(|own| self.shared_job(own)).or_else(|| job.cloned());
+        let mut alloc = self.with_current_addresses(placement);
+        alloc.job = self.pinned_version(placement).map(|pinned| self.shared_job(pinned)).or_else(|| job.cloned());
         alloc.alloc_modify_index = self.index;
         let mut joins_deployment = true;
         if let Some(old) = self.state.alloc(&alloc.id) {
@@ -235,7 +235,7 @@ impl Writer<'_> {
         let now = self.now;
         if let Some(group) = deployment.task_groups.get_mut(&alloc.task_group) {
             group.placed_allocs += 1;
-            let is_canary = alloc.is_canary() && self.has_rollouts();
+            let is_canary = alloc.is_canary() && self.supports_rollouts();
             // Clear the canary status if the group is already promoted: a system job's plan may predate the promotion.
             if is_canary && group.promoted && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system()) {
                 alloc.deployment_status = None;
@@ -243,10 +243,11 @@ impl Writer<'_> {
             group.placed_canaries.extend(is_canary.then(|| alloc.id.clone()));
             // A new canary restarts the progress deadline, which may have passed while an earlier canary, now drained or lost, waited for
             // promotion.
-            let restarts = is_canary && alloc.reschedule_tracker.is_none();
+            let restarts_deadline = is_canary && alloc.reschedule_tracker.is_none();
             // The first placement also restarts the deadline: time spent waiting for capacity must not shorten its time to become healthy.
-            let restarts = restarts || (group.placed_allocs == 1 && self.state.cluster_version() >= crate::rollout::DEPLOYMENT_RETRIES);
-            if (restarts || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
+            let restarts_deadline =
+                restarts_deadline || (group.placed_allocs == 1 && self.state.cluster_version() >= crate::rollout::DEPLOYMENT_RETRIES);
+            if (restarts_deadline || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
                 group.require_progress_by = now.plus(group.progress_deadline);
             }
             self.put_deployment(deployment);

@@ -22,7 +22,7 @@ fn restart_deadline(group: &mut DeploymentState, now: Timestamp) {
 }
 
 impl Writer<'_> {
-    pub(super) fn has_rollouts(&self) -> bool {
+    pub(super) fn supports_rollouts(&self) -> bool {
         self.state.cluster_version() >= ROLLOUTS
     }
 
@@ -62,13 +62,13 @@ impl Writer<'_> {
         match action {
             DeploymentAction::Promote(groups) => {
                 self.promote(&mut deployment, groups)?;
-                self.put_progress(deployment);
+                self.put_deployment_progress(deployment);
             }
             DeploymentAction::Pause(true) => _ = self.set_deployment_status(deployment, DeploymentStatus::Paused, "Deployment is paused"),
             DeploymentAction::Pause(false) => {
                 deployment.status = DeploymentStatus::Running;
                 deployment.task_groups.values_mut().for_each(|group| restart_deadline(group, self.now));
-                self.put_progress(deployment);
+                self.put_deployment_progress(deployment);
             }
             DeploymentAction::Fail => reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, FAILED_BY_OPERATOR),
             DeploymentAction::SetHealth(updates) => reverted_to = self.set_health(id, updates)?,
@@ -85,19 +85,19 @@ impl Writer<'_> {
     /// The groups to promote when the request names none. A group that is still waiting for a dependency is left for a later promotion.
     fn groups_to_promote(&self, deployment: &Deployment) -> Vec<String> {
         let job = self.state.job(&deployment.job_key());
-        let waits = |name: &str| job.and_then(|job| self.state.blocking_dependency(job, job.group(name)?)).is_some();
+        let is_blocked = |name: &str| job.and_then(|job| self.state.blocking_dependency(job, job.group(name)?)).is_some();
         deployment
             .task_groups
             .iter()
-            .filter(|(name, group)| group.needs_promotion() && !waits(name))
+            .filter(|(name, group)| group.needs_promotion() && !is_blocked(name))
             .map(|(name, _)| name.clone())
             .collect()
     }
 
     /// Promotes the canaries of the requested groups, or of all groups if the list is empty. Changes nothing on failure. The caller writes
     /// the deployment.
-    fn promote(&mut self, deployment: &mut Deployment, named: &[String]) -> Result<(), RolloutRefusal> {
-        let names = if named.is_empty() { self.groups_to_promote(deployment) } else { named.to_vec() };
+    fn promote(&mut self, deployment: &mut Deployment, requested: &[String]) -> Result<(), RolloutRefusal> {
+        let names = if requested.is_empty() { self.groups_to_promote(deployment) } else { requested.to_vec() };
         if names.is_empty() {
             return Err(RolloutRefusal::NoCanaries);
         }
@@ -123,19 +123,19 @@ impl Writer<'_> {
 
     /// Promotes a running deployment if `auto_promote` allows it and its canaries are healthy.
     pub(super) fn auto_promote(&mut self, deployment: &mut Deployment) {
-        if !self.has_rollouts() || deployment.status != DeploymentStatus::Running {
+        if !self.supports_rollouts() || deployment.status != DeploymentStatus::Running {
             return;
         }
-        let is_due = !deployment.needs_manual_promotion() && deployment.task_groups.values().any(|group| self.state.is_promotable(group));
-        if is_due && self.promote(deployment, &[]).is_ok() {
-            self.continue_deployment(&deployment.job_key(), deployment.id.clone());
+        let is_ready = !deployment.needs_manual_promotion() && deployment.task_groups.values().any(|group| self.state.is_promotable(group));
+        if is_ready && self.promote(deployment, &[]).is_ok() {
+            self.eval_deployment(&deployment.job_key(), deployment.id.clone());
         }
         deployment.running_description().clone_into(&mut deployment.status_description);
     }
 
     /// Starts the progress deadline of each group whose update the evaluation could not place. A group that has no earlier version running
     /// gets no deadline: it has nothing to roll back to, and must still start when capacity becomes available.
-    pub(super) fn start_deadline_of_unplaced(&mut self, eval: &Evaluation) {
+    pub(super) fn start_unplaced_deadlines(&mut self, eval: &Evaluation) {
         if self.state.cluster_version() < DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
             return;
         }
@@ -160,11 +160,11 @@ impl Writer<'_> {
 
     /// Whether a service job has two non-terminal allocations with the same name, such as an allocation and its replacement. Only
     /// allocations that match `predicate` are considered.
-    pub(super) fn has_overlap(&self, key: &JobKey, counts: impl Fn(&Allocation) -> bool) -> bool {
+    pub(super) fn has_duplicate_names(&self, key: &JobKey, predicate: impl Fn(&Allocation) -> bool) -> bool {
         let mut names = BTreeSet::new();
-        self.has_rollouts()
+        self.supports_rollouts()
             && self.state.job(key).is_some_and(|job| job.job_type == JobType::Service)
-            && self.state.allocs_of_job(key).any(|alloc| !alloc.is_terminal() && counts(alloc) && !names.insert(&alloc.name))
+            && self.state.allocs_of_job(key).any(|alloc| !alloc.is_terminal() && predicate(alloc) && !names.insert(&alloc.name))
     }
 
     fn set_health(&mut self, id: &DeploymentId, updates: &[(AllocId, bool)]) -> Result<Option<u64>, Refusal> {
@@ -203,7 +203,7 @@ impl Writer<'_> {
         let job = self
             .state
             .job(&deployment.job_key())
-            .filter(|job| reverts && self.has_rollouts() && (job.create_index, job.version) == version);
+            .filter(|job| reverts && self.supports_rollouts() && (job.create_index, job.version) == version);
         let rollback = job.cloned().map(|job| self.roll_back(&job));
         deployment.status = status;
         deployment.status_description = match &rollback {

@@ -10,7 +10,7 @@ use crate::{command::TASK_ORDERING, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
-    endpoint::{endpoint, node_address, readdressed},
+    endpoint::{endpoint, node_address, with_current_addresses},
     node::RPC_ADDRESS_ATTRIBUTE,
     service::{
         CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, requirements::SERVICE_HEALTH, routes::Role,
@@ -36,11 +36,11 @@ impl Writer<'_> {
     }
 
     /// Updates the ports and services of a node's allocations to the node's newly registered addresses.
-    pub(super) fn follow_node_address(&mut self, id: &NodeId) {
+    pub(super) fn update_alloc_addresses(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
         let live: Vec<_> = self.state.allocs_of_node(id).filter(|alloc| !alloc.client_status.is_terminal()).cloned().collect();
         for alloc in live {
-            match readdressed(&alloc, &node) {
+            match with_current_addresses(&alloc, &node) {
                 Some(moved) => self.put_alloc(moved),
                 // Update the services anyway: one without a port label uses the node's own address. If the services were removed, the
                 // client's next report registers them again.
@@ -51,9 +51,9 @@ impl Writer<'_> {
     }
 
     /// A copy of the placement that uses its node's current addresses, which may be newer than the plan.
-    pub(super) fn at_current_address(&self, placement: &Allocation) -> Allocation {
+    pub(super) fn with_current_addresses(&self, placement: &Allocation) -> Allocation {
         let node = self.state.node(&placement.node_id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES);
-        node.and_then(|node| readdressed(placement, node)).unwrap_or_else(|| placement.clone())
+        node.and_then(|node| with_current_addresses(placement, node)).unwrap_or_else(|| placement.clone())
     }
 
     /// Reconciles an allocation's service registrations with its current state.

@@ -41,7 +41,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    fn live_job(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
+    fn live_jobs_reason(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
         self.state.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "non-terminal jobs".to_owned())
     }
 
@@ -56,7 +56,7 @@ impl Writer<'_> {
         let state = &*self.state;
         let is_running = |alloc: &floe_model::Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal();
         let user = self
-            .live_job(|job| job.namespace == *name)
+            .live_jobs_reason(|job| job.namespace == *name)
             .or_else(|| {
                 state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("non-terminal allocations, such as {}", alloc.id))
             })
@@ -71,7 +71,7 @@ impl Writer<'_> {
         for key in &dead {
             self.remove_job(key);
         }
-        if self.has_data_claims() {
+        if self.supports_data_claims() {
             self.remove_claims(|claim| claim.namespace == *name);
         }
         self.remove::<NamespaceSpec>(name);
@@ -82,7 +82,7 @@ impl Writer<'_> {
         check_not_built_in(name)?;
         let object = format!("node pool {name:?}");
         let nodes = self.state.nodes().any(|node| node.node_pool == name).then(|| "nodes".to_owned());
-        if let Some(user) = nodes.or_else(|| self.live_job(|job| job.node_pool == name)) {
+        if let Some(user) = nodes.or_else(|| self.live_jobs_reason(|job| job.node_pool == name)) {
             return Err(TenancyRefusal::InUse(object, user));
         }
         if !self.state.node_pools.contains_key(name) {

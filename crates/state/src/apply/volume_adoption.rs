@@ -30,7 +30,7 @@ impl Writer<'_> {
     /// Runs volume adoption for all affected nodes. Called after a revocation, since the machine may have rejoined already, and when the
     /// cluster version reaches [`crate::volume_claims::DATA_CLAIMS`].
     pub(super) fn reassign_volumes(&mut self) {
-        let nodes = self.state.nodes().filter(|node| self.has_data_claims() || !node.host_volumes.is_empty());
+        let nodes = self.state.nodes().filter(|node| self.supports_data_claims() || !node.host_volumes.is_empty());
         let nodes: Vec<NodeId> = nodes.map(|node| node.id.clone()).collect();
         nodes.iter().for_each(|id| self.adopt_volumes(id));
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 const FIRST_START_WINDOW: Nanos = Nanos::from_mins(30);
 
 impl Writer<'_> {
-    pub(super) fn has_data_claims(&self) -> bool {
+    pub(super) fn supports_data_claims(&self) -> bool {
         self.state.cluster_version() >= DATA_CLAIMS
     }
 
@@ -26,7 +26,7 @@ impl Writer<'_> {
     pub(super) fn claim_data(&mut self, alloc: &Allocation) {
         let Some(node) = self.state.node(&alloc.node_id).cloned() else { return };
         for volume in volumes_of(alloc) {
-            match claimable(&node, &volume) {
+            match claimable_volume_id(&node, &volume) {
                 Some(id) => self.write_claim(alloc, &node, &volume, id),
                 None => drop(self.remove::<VolumeClaim>(&key_of(alloc, &volume))),
             }
@@ -55,9 +55,9 @@ impl Writer<'_> {
     }
 
     /// Transfers or removes the claims of an allocation that has just become terminal.
-    pub(super) fn settle_claims(&mut self, old: Option<&Allocation>, alloc: &Allocation) {
+    pub(super) fn update_terminal_claims(&mut self, old: Option<&Allocation>, alloc: &Allocation) {
         let has_changed = |old: &Allocation| old.client_status != alloc.client_status || old.next_allocation != alloc.next_allocation;
-        if !self.has_data_claims() || !alloc.is_terminal() || !old.is_some_and(has_changed) {
+        if !self.supports_data_claims() || !alloc.is_terminal() || !old.is_some_and(has_changed) {
             return;
         }
         let is_recent = self.now < Timestamp(alloc.create_time).plus(FIRST_START_WINDOW);
@@ -76,11 +76,11 @@ impl Writer<'_> {
 
     /// Updates the claims on a node after it was upgraded or reset, or its storage changed.
     pub(super) fn refresh_claims(&mut self, id: &NodeId) {
-        let Some(node) = self.state.node(id).cloned().filter(|_| self.has_data_claims()) else { return };
-        let is_successor = |claim: &&Arc<VolumeClaim>| {
+        let Some(node) = self.state.node(id).cloned().filter(|_| self.supports_data_claims()) else { return };
+        let is_inherited = |claim: &&Arc<VolumeClaim>| {
             claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_revoked(claim.node_id.as_str())
         };
-        let inherited: Vec<_> = self.state.volume_claims().filter(is_successor).cloned().collect();
+        let inherited: Vec<_> = self.state.volume_claims().filter(is_inherited).cloned().collect();
         inherited.iter().for_each(|claim| self.put_claim(VolumeClaim { node_id: node.id.clone(), ..(**claim).clone() }));
 
         let is_shared = |claim: &&Arc<VolumeClaim>| {
@@ -92,7 +92,7 @@ impl Writer<'_> {
         for alloc in self.state.allocs_of_node(id).cloned().collect::<Vec<_>>() {
             for volume in volumes_of(&alloc) {
                 let is_missing = self.state.volume_claims.get(&key_of(&alloc, &volume)).is_none_or(|c| c.node_id.is_empty() && !c.released);
-                if let Some(id) = claimable(&node, &volume).filter(|_| is_missing && self.has_latest_data(&alloc)) {
+                if let Some(id) = claimable_volume_id(&node, &volume).filter(|_| is_missing && self.has_latest_data(&alloc)) {
                     self.write_claim(&alloc, &node, &volume, id);
                 }
             }
@@ -115,7 +115,7 @@ impl Writer<'_> {
 
     /// Releases the matching claims, so that replacements may be placed on another node if the claimed one cannot take them.
     pub(super) fn release_claims(&mut self, matches: impl Fn(&VolumeClaim) -> bool) {
-        if !self.has_data_claims() {
+        if !self.supports_data_claims() {
             return self.remove_claims(matches);
         }
         let claims: Vec<_> = self.state.volume_claims().filter(|claim| !claim.released && matches(claim)).cloned().collect();
@@ -128,7 +128,7 @@ impl Writer<'_> {
         if self.state.claims_of_job(job).next().is_none() {
             return;
         }
-        if is_child || !self.has_data_claims() {
+        if is_child || !self.supports_data_claims() {
             return self.remove_claims(|claim| claim.job_key() == *job);
         }
         if self.state.volume_claims.len() > MAX_RETAINED_CLAIMS {
@@ -148,7 +148,7 @@ fn key_of(alloc: &Allocation, volume: &DataVolume) -> ClaimKey {
 }
 
 /// The volume ID to store in a claim, which is empty unless the volume is dynamic. `None` if the data is not tied to the node.
-fn claimable(node: &Node, volume: &DataVolume) -> Option<VolumeId> {
+fn claimable_volume_id(node: &Node, volume: &DataVolume) -> Option<VolumeId> {
     if volume.is_named {
         return Some(VolumeId::default());
     }

@@ -23,7 +23,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub(super) fn touch(&mut self, change: Change) {
+    pub(super) fn record_change(&mut self, change: Change) {
         if let Some(index) = change.table().and_then(|table| self.state.table_index.get_mut(table as usize)) {
             *index = self.index;
         }
@@ -35,13 +35,13 @@ impl Writer<'_> {
         let (key, change, table) = (R::KEY(&row), R::CHANGE(&row), R::table(self.state));
         row.stamp(table.find(&key).map(|old| &**old), self.index);
         table.set(key, Arc::new(row));
-        self.touch(change);
+        self.record_change(change);
     }
 
     /// Removes and returns a row, and notifies its watchers.
     pub(super) fn remove<R: Writable>(&mut self, key: &KeyOf<R>) -> Option<Arc<R>> {
         let old = R::table(self.state).unset(key)?;
-        self.touch(R::CHANGE(&old));
+        self.record_change(R::CHANGE(&old));
         Some(old)
     }
 
@@ -53,13 +53,13 @@ impl Writer<'_> {
         self.state.job_versions.insert((key.clone(), job.version), job.clone());
         let versions = self.state.job_versions(&key);
         // Also keep the latest stable version for `auto_revert`, however many versions failed after it.
-        let stable = versions.iter().find(|j| j.stable && self.has_rollouts()).map(|j| j.version);
+        let stable = versions.iter().find(|j| j.stable && self.supports_rollouts()).map(|j| j.version);
         let untagged = versions.into_iter().filter(|j| j.version_tag.is_none());
         for old in untagged.skip(TRACKED_JOB_VERSIONS).filter(|j| Some(j.version) != stable) {
             self.state.job_versions.remove(&(key.clone(), old.version));
             self.state.submissions.remove(&(key.clone(), old.version));
         }
-        self.touch(Change::Job(key));
+        self.record_change(Change::Job(key));
         job
     }
 
@@ -82,7 +82,7 @@ impl Writer<'_> {
             self.state.job_versions.remove(&(key.clone(), version));
             self.state.submissions.remove(&(key.clone(), version));
         }
-        self.touch(Change::Job(key.clone()));
+        self.record_change(Change::Job(key.clone()));
         self.remove::<JobScalingEvents>(key);
         self.remove::<crate::children::PeriodicLaunch>(key);
         self.retain_claims(key, is_child);
@@ -92,12 +92,12 @@ impl Writer<'_> {
         node.modify_index = self.index;
         let id = node.id.clone();
         self.state.set_node(Arc::new(node));
-        self.touch(Change::Node(id));
+        self.record_change(Change::Node(id));
     }
 
     pub(super) fn remove_node(&mut self, id: &NodeId) {
         if self.state.unset_node(id) {
-            self.touch(Change::Node(id.clone()));
+            self.record_change(Change::Node(id.clone()));
         }
     }
 
@@ -108,16 +108,16 @@ impl Writer<'_> {
         let id = alloc.id.clone();
         let alloc = Arc::new(alloc);
         let old = self.state.set_alloc(alloc.clone());
-        self.touch(Change::Alloc(id));
+        self.record_change(Change::Alloc(id));
         self.sync_services(&alloc);
         self.sync_predecessor_services(&alloc);
-        self.settle_claims(old.as_deref(), &alloc);
+        self.update_terminal_claims(old.as_deref(), &alloc);
         self.update_deployment_health(old.as_deref(), &alloc);
     }
 
     pub(super) fn remove_alloc(&mut self, id: &AllocId) {
         if self.state.unset_alloc(id) {
-            self.touch(Change::Alloc(id.clone()));
+            self.record_change(Change::Alloc(id.clone()));
             self.remove_services(id);
         }
     }
@@ -131,13 +131,13 @@ impl Writer<'_> {
         eval.modify_time = self.now.0;
         let id = eval.id.clone();
         self.state.set_eval(Arc::new(eval));
-        self.touch(Change::Eval(id.clone()));
+        self.record_change(Change::Eval(id.clone()));
         id
     }
 
     pub(super) fn remove_eval(&mut self, id: &EvalId) {
         if self.state.unset_eval(id) {
-            self.touch(Change::Eval(id.clone()));
+            self.record_change(Change::Eval(id.clone()));
         }
     }
 
@@ -150,12 +150,12 @@ impl Writer<'_> {
         deployment.modify_time = self.now.0;
         let id = deployment.id.clone();
         self.state.set_deployment(Arc::new(deployment));
-        self.touch(Change::Deployment(id));
+        self.record_change(Change::Deployment(id));
     }
 
     pub(super) fn remove_deployment(&mut self, id: &DeploymentId) {
         if self.state.unset_deployment(id) {
-            self.touch(Change::Deployment(id.clone()));
+            self.record_change(Change::Deployment(id.clone()));
         }
     }
 
@@ -166,24 +166,24 @@ impl Writer<'_> {
         }
         let change = Change::Service { namespace: service.namespace.clone(), name: service.service_name.clone() };
         self.state.set_service(Arc::new(service));
-        self.touch(change);
+        self.record_change(change);
     }
 
     pub(super) fn remove_service(&mut self, key: &ServiceKey) {
         let Some(service) = self.state.unset_service(key) else { return };
         let change = Change::Service { namespace: service.namespace.clone(), name: service.service_name.clone() };
-        self.touch(change);
+        self.record_change(change);
     }
 
     pub(super) fn put_variable(&mut self, variable: Variable) {
         let key = variable.key.clone();
         self.state.set_variable(Arc::new(variable));
-        self.touch(Change::Variable(key));
+        self.record_change(Change::Variable(key));
     }
 
     pub(super) fn remove_variable(&mut self, key: &VariableKey) {
         if self.state.unset_variable(key) {
-            self.touch(Change::Variable(key.clone()));
+            self.record_change(Change::Variable(key.clone()));
         }
     }
 

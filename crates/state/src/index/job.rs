@@ -1,6 +1,6 @@
 //! The per-job index: a job's allocations, evaluations and deployments, and the counts behind its status and summary.
 
-use super::{IndexEntry, track};
+use super::{IndexEntry, track_id};
 use floe_model::{AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalStatus, Evaluation, job::TaskGroupSummary};
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl JobIndex {
     }
 
     pub(super) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        track(&mut self.allocs, old.map(|a| &a.id), new.map(|a| &a.id));
+        track_id(&mut self.allocs, old.map(|a| &a.id), new.map(|a| &a.id));
         if let Some(old) = old {
             self.running -= usize::from(!old.client_status.is_terminal());
             self.count_group(old, -1);
@@ -81,9 +81,9 @@ impl JobIndex {
     }
 
     pub(super) fn change_eval(&mut self, old: Option<&Evaluation>, new: Option<&Evaluation>) {
-        track(&mut self.evals, old.map(|e| &e.id), new.map(|e| &e.id));
+        track_id(&mut self.evals, old.map(|e| &e.id), new.map(|e| &e.id));
         let open = |e: Option<&Evaluation>| e.filter(|e| !e.is_terminal()).map(|e| e.id.clone());
-        track(&mut self.open_evals, open(old).as_ref(), open(new).as_ref());
+        track_id(&mut self.open_evals, open(old).as_ref(), open(new).as_ref());
         if let Some(old) = old.filter(|e| is_processed(e)) {
             self.processed.remove(&(old.modify_index, old.id.clone()));
         }
@@ -93,7 +93,7 @@ impl JobIndex {
     }
 
     pub(super) fn change_deployment(&mut self, old: Option<&Deployment>, new: Option<&Deployment>) {
-        track(&mut self.deployments, old.map(|d| &d.id), new.map(|d| &d.id));
+        track_id(&mut self.deployments, old.map(|d| &d.id), new.map(|d| &d.id));
     }
 }
 

@@ -1,6 +1,6 @@
 //! The per-node index: a node's allocations and their resource usage.
 
-use super::{IndexEntry, track};
+use super::{IndexEntry, track_id};
 use crate::fit::Usage;
 use floe_model::{AllocId, Allocation, Node};
 use imbl::OrdSet;
@@ -30,7 +30,7 @@ impl NodeIndex {
     }
 
     pub(super) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        track(&mut self.allocs, old.map(|a| &a.id), new.map(|a| &a.id));
+        track_id(&mut self.allocs, old.map(|a| &a.id), new.map(|a| &a.id));
         if let Some(old) = old.filter(|a| !a.is_terminal()) {
             self.usage.remove(old);
         }

@@ -306,7 +306,7 @@ fn failure_triggers_an_evaluation_unless_reported_by_another_node() {
 }
 
 #[test]
-fn one_blocked_evaluation_per_job_is_enough() {
+fn new_blocked_evaluation_cancels_the_previous_one() {
     let mut m = StateMachine::default();
     m.register(job("a", JobType::Service));
     let blocked = |id: &str| Evaluation {

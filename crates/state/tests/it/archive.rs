@@ -21,7 +21,7 @@ fn origin() -> Origin {
 }
 
 /// A state with a node, running jobs, a join token and a revoked agent.
-fn busy(jobs: usize) -> State {
+fn populated_state(jobs: usize) -> State {
     let mut m = StateMachine::with_jobs(jobs);
     m.run(Command::CreateJoinToken { hash: "secret".to_owned(), role: JoinRole::Client, expires: Timestamp(i64::MAX) });
     m.run(Command::RefuseAgent { id: "thief".to_owned() });
@@ -30,7 +30,7 @@ fn busy(jobs: usize) -> State {
 
 #[test]
 fn archive_round_trips() {
-    let state = busy(2);
+    let state = populated_state(2);
     let bytes = archive::encode(&state, origin()).unwrap();
     let decoded = archive::decode(&bytes).unwrap();
     let m = &decoded.metadata;
@@ -47,22 +47,22 @@ fn archive_round_trips() {
 
 #[test]
 fn content_digest_depends_only_on_content() {
-    let state = busy(1);
+    let state = populated_state(1);
     let mut later = state.clone();
     later.skip(1_000);
     assert_eq!(later.content_digest(), state.content_digest());
-    assert_ne!(busy(2).content_digest(), state.content_digest());
+    assert_ne!(populated_state(2).content_digest(), state.content_digest());
     let sizes = state.sizes();
     assert!(sizes.iter().all(|t| (t.rows > 0) == (t.bytes > 0)), "{sizes:?}");
 }
 
 #[test]
 fn foreign_and_future_files_get_specific_errors() {
-    let good = archive::encode(&busy(1), origin()).unwrap();
+    let good = archive::encode(&populated_state(1), origin()).unwrap();
     let error = |bytes: &[u8]| archive::decode(bytes).unwrap_err().to_string();
     assert!(error(b"").contains("not a floe snapshot (it is empty)"));
     assert!(error(b"\x1f\x8bxyz").contains("snapshots of Nomad cannot be restored"));
-    assert!(error(&busy(1).encode()).contains("a server's own"));
+    assert!(error(&populated_state(1).encode()).contains("a server's own"));
     assert!(error(b"hello, world").ends_with("not a floe snapshot"));
     let mut future = good.clone();
     future[11] = u8::try_from(FORMAT + 1).unwrap();
@@ -75,7 +75,7 @@ fn foreign_and_future_files_get_specific_errors() {
 
 #[test]
 fn damage_to_any_byte_is_detected() {
-    let good = archive::encode(&busy(1), origin()).unwrap();
+    let good = archive::encode(&populated_state(1), origin()).unwrap();
     assert!(archive::decode(&good).is_ok());
     for at in 0..good.len() {
         assert!(archive::decode(&good[..at]).is_err(), "cut at {at}");
@@ -92,7 +92,7 @@ proptest! {
 
     #[test]
     fn any_change_is_refused(at in any::<proptest::sample::Index>(), byte: u8, insert: bool) {
-        let good = archive::encode(&busy(1), origin()).unwrap();
+        let good = archive::encode(&populated_state(1), origin()).unwrap();
         let mut bytes = good.clone();
         if insert {
             bytes.insert(at.index(good.len() + 1), byte);

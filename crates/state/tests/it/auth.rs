@@ -75,7 +75,7 @@ fn a_one_time_token_expires() {
 }
 
 #[test]
-fn there_is_one_default_method_rules_are_bounded_and_all_survive_a_snapshot() {
+fn auth_limits_are_enforced_and_objects_survive_a_snapshot() {
     let mut machine = with_root_key();
     let method = |name: &str| {
         let max_token_ttl = TextDuration(Nanos::from_mins(5));

@@ -87,7 +87,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_refused_or_harmless(steps in proptest::collection::vec(any::<u8>(), 0..12), at in any::<proptest::sample::Index>(), bit in 0u8..8) {
+    fn decoding_a_corrupt_snapshot_does_not_panic(steps in proptest::collection::vec(any::<u8>(), 0..12), at in any::<proptest::sample::Index>(), bit in 0u8..8) {
         let mut bytes = history(&steps).state.encode();
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
@@ -111,7 +111,7 @@ fn foreign_and_future_snapshots_get_specific_errors() {
 }
 
 #[test]
-fn a_change_shows_in_the_digest_of_its_table_and_nowhere_else() {
+fn change_affects_only_its_own_table_digest() {
     let mut m = StateMachine::with_node();
     m.register(job("a", JobType::Service));
     let mut changed = |command| {
@@ -132,7 +132,7 @@ fn a_change_shows_in_the_digest_of_its_table_and_nowhere_else() {
     assert_eq!(changed(Command::RegisterNode { node: Box::new(renamed) }), ["nodes"]);
     assert_eq!(changed(Command::EvaluateJob { key: key("a") }), ["evals"]);
     let none: Vec<&str> = Vec::new();
-    assert_eq!(changed(Command::SetClusterVersion { version: 1 }), none, "only the index and the version");
+    assert_eq!(changed(Command::SetClusterVersion { version: 1 }), none, "only the index and the cluster version change");
 }
 
 #[test]

@@ -133,7 +133,11 @@ fn volume_in_use_cannot_be_deleted() {
     assert!(refusal(change(&mut m, HostVolumeChange::Delete { id: id.clone() })).contains("is used by"));
     m.report("a", AllocClientStatus::Complete);
     let early = change(&mut m, HostVolumeChange::Delete { id: id.clone() });
-    assert_eq!(early, Outcome::Refused(HostVolumeRefusal::NotClosed(id.clone()).into()), "a job could still get it");
+    assert_eq!(
+        early,
+        Outcome::Refused(HostVolumeRefusal::NotClosed(id.clone()).into()),
+        "the volume is not closed, so it could still be scheduled"
+    );
     assert_eq!(change(&mut m, close.clone()), Outcome::Done);
     assert!(rejects(&m.place(vec![alloc("b", &job, 0)], &job)), "a closed volume is rejected even for a stale plan");
     assert_eq!(change(&mut m, HostVolumeChange::Delete { id: id.clone() }), Outcome::Done);
@@ -171,8 +175,8 @@ fn an_allocation_and_its_successors_claim_one_volume_until_the_job_is_purged() {
     let second = {
         offer(&mut m, &[]);
         change(&mut m, HostVolumeChange::Close { id: first.clone() });
-        let claims = State::decode(&m.state.encode()).unwrap();
-        assert_eq!((claims.volume_claims().count(), claims.digest()), (1, m.state.digest()), "a snapshot has them");
+        let decoded = State::decode(&m.state.encode()).unwrap();
+        assert_eq!((decoded.volume_claims().count(), decoded.digest()), (1, m.state.digest()), "claims survive a snapshot");
         let mut other = m.clone();
         change(&mut other, HostVolumeChange::Delete { id: first.clone() });
         assert_eq!(other.state.volume_claims().count(), 0, "deleting a volume removes its claims");
@@ -185,7 +189,7 @@ fn an_allocation_and_its_successors_claim_one_volume_until_the_job_is_purged() {
     elsewhere.host_volumes.insert("data".to_owned(), HostVolumeInfo { id: second.to_string(), ..HostVolumeInfo::default() });
     m.run(Command::RegisterNode { node: Box::new(elsewhere) });
     let on_other = |id: &str, index| floe_model::Allocation { node_id: "other".into(), ..alloc(id, &job, index) };
-    assert!(rejects(&m.place(vec![on_other("b", 0)], &job)), "it is another volume");
+    assert!(rejects(&m.place(vec![on_other("b", 0)], &job)), "the claim is for a different volume");
     assert!(!rejects(&m.place(vec![on_other("c", 1)], &job)), "an allocation without a claim can use any volume");
     assert_eq!(change(&mut m, HostVolumeChange::DeleteClaim { id: first_claim.id.clone() }), Outcome::Done);
     assert!(refusal(change(&mut m, HostVolumeChange::DeleteClaim { id: first_claim.id.clone() })).contains("not found"));

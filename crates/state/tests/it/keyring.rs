@@ -72,14 +72,14 @@ fn only_a_full_rotation_rekeys_existing_data() {
 }
 
 #[test]
-fn a_prepublished_key_waits_for_its_time() {
+fn prepublished_key_becomes_active_only_when_published() {
     let mut m = StateMachine::default();
     put(&mut m, 1, Activation::At(Timestamp(i64::MAX))).unwrap();
     assert_eq!(state_of(&m, 1), KeyState::Active, "the first one is active at once");
     put(&mut m, 2, Activation::At(Timestamp(5))).unwrap();
     assert_eq!((active(&m), state_of(&m, 2)), (Some(id(1)), KeyState::Prepublished { publish: Timestamp(5) }));
     put(&mut m, 3, Activation::Full).unwrap();
-    assert_eq!(state_of(&m, 2), KeyState::Prepublished { publish: Timestamp(5) }, "a rotation between does not touch it");
+    assert_eq!(state_of(&m, 2), KeyState::Prepublished { publish: Timestamp(5) }, "another rotation leaves the prepublished key unchanged");
     change(&mut m, KeyringChange::Publish { id: id(2) }).unwrap();
     assert_eq!((active(&m), state_of(&m, 3)), (Some(id(2)), KeyState::Inactive));
     change(&mut m, KeyringChange::Publish { id: id(2) }).unwrap();
@@ -186,7 +186,11 @@ fn restore_merges_keys_and_keeps_the_active_one() {
     put(&mut old, 3, Activation::At(Timestamp(i64::MAX))).unwrap();
     store_ca(&mut old, b"ca", 2).unwrap();
     let bytes = backup(&old);
-    assert_eq!(archive::decode(&bytes).unwrap().state.encrypted_ca(b"ca"), old.state.encrypted_ca(b"ca"), "a backup holds it");
+    assert_eq!(
+        archive::decode(&bytes).unwrap().state.encrypted_ca(b"ca"),
+        old.state.encrypted_ca(b"ca"),
+        "the backup includes the encrypted CA"
+    );
     let mut empty = StateMachine::default();
     restore(&mut empty, &bytes).unwrap();
     assert_eq!((active(&empty), empty.state.root_keys().count()), (Some(id(2)), 3));
@@ -217,7 +221,7 @@ fn check(state: &State) {
         assert!(state.root_key(&encrypted.key.key).is_some(), "every encrypted CA has its root key");
     }
     for key in state.root_keys().filter(|key| key.state == KeyState::Rekeying) {
-        assert!(state.count_encrypted_with(&key.id) > 0, "rekeying ends");
+        assert!(state.count_encrypted_with(&key.id) > 0, "a rekeying key still encrypts data");
     }
     assert_eq!(State::decode(&state.encode()).unwrap().digest(), state.digest(), "the state survives a snapshot");
 }
@@ -261,7 +265,7 @@ proptest! {
                     let (own, was_active) = (ids(&m.state), active(&m));
                     restore(&mut m, &saved).unwrap();
                     let all: BTreeSet<KeyId> = own.union(&ids(&archive::decode(&saved).unwrap().state)).cloned().collect();
-                    assert_eq!(ids(&m.state), all, "neither loses a key");
+                    assert_eq!(ids(&m.state), all, "the keys of both the cluster and the backup are kept");
                     assert!(was_active.is_none() || was_active == active(&m));
                 }
             }

@@ -49,14 +49,14 @@ fn retried_write_is_applied_once_and_returns_the_same_outcome() {
 fn refusal_is_recorded_and_id_reuse_is_refused() {
     let mut m = with_job();
     let missing = once("x", "evaluate b", Command::EvaluateJob { key: key("b") });
-    let Outcome::Refused(refusal) = m.run(missing.clone()).outcome else { panic!("done") };
+    let Outcome::Refused(refusal) = m.run(missing.clone()).outcome else { panic!("the request was not refused") };
     m.run(Command::RegisterJob(RegisterJob {
         job: Box::new(job("b", JobType::Service)),
         submission: None,
         enforce_index: None,
         eval_priority: None,
     }));
-    let Outcome::Repeated { outcome, .. } = m.run(missing).outcome else { panic!("done again") };
+    let Outcome::Repeated { outcome, .. } = m.run(missing).outcome else { panic!("the request was applied again") };
     assert_eq!(*outcome, Outcome::Refused(refusal));
     assert_eq!(m.run(evaluate("x")).outcome, Outcome::Refused(Refusal::RequestIdReused("x".to_owned())));
     let nested = once("n", "n", evaluate("inner"));
@@ -86,7 +86,7 @@ fn oldest_request_is_evicted_at_the_limit() {
     for n in 0..MAX_REQUESTS {
         apply_at(&mut m.state, 1_000, write(n));
     }
-    assert!(m.state.request("0").is_some(), "at the bound");
+    assert!(m.state.request("0").is_some(), "nothing is evicted at the limit");
     apply_at(&mut m.state, 1_000, write(MAX_REQUESTS));
-    assert!(m.state.request("0").is_none() && m.state.request("1").is_some(), "one past it");
+    assert!(m.state.request("0").is_none() && m.state.request("1").is_some(), "one more request evicts the oldest");
 }

@@ -51,7 +51,7 @@ fn fresh() -> StateMachine {
 }
 
 #[test]
-fn a_wiped_cluster_gets_its_content_back() {
+fn restore_into_an_empty_cluster_recovers_all_content() {
     let old = StateMachine::with_jobs(3);
     let bytes = backup(&old.state, |_| {});
     let mut new = fresh();
@@ -210,7 +210,10 @@ fn foreign_or_redacted_backup_needs_force() {
     }
     let mut with_node_only = StateMachine::with_node();
     with_node_only.run(Command::SetClusterVersion { version: 1 });
-    assert!(matches!(run_all(&mut with_node_only, commands(&foreign, MAX_CHUNK_BYTES, false)), Outcome::Restored(_)), "nothing is lost");
+    assert!(
+        matches!(run_all(&mut with_node_only, commands(&foreign, MAX_CHUNK_BYTES, false)), Outcome::Restored(_)),
+        "an empty cluster needs no force"
+    );
     assert_eq!(refusal(run_all(&mut fresh(), commands(&redacted, MAX_CHUNK_BYTES, false))), RestoreRefusal::Redacted);
 }
 

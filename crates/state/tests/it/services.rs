@@ -7,7 +7,7 @@ use floe_model::{
     alloc::TaskPhase,
     service::{
         feed::Instance,
-        routes::{INGRESS_ROUTES, Ingress},
+        routes::{INGRESS_ROUTES_SINCE, Ingress},
     },
     task::{
         LifecycleHook::{Poststart, Poststop, Prestart},
@@ -82,7 +82,7 @@ fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
         j.task_groups[0].services[0].hostnames = vec![host.to_owned()];
         j
     };
-    for (version, is_accepted) in [(INGRESS_ROUTES - 1, true), (INGRESS_ROUTES, false)] {
+    for (version, is_accepted) in [(INGRESS_ROUTES_SINCE - 1, true), (INGRESS_ROUTES_SINCE, false)] {
         let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version });
         let old = hosted("a", "a.test");
@@ -99,7 +99,7 @@ fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
 fn host_name_with_settings_is_hidden_from_older_ingress_nodes() {
     for (allow, expected) in [(vec![], 1), (vec!["192.0.2.1".to_owned()], 0)] {
         let mut m = StateMachine::with_node();
-        m.run(Command::SetClusterVersion { version: INGRESS_ROUTES });
+        m.run(Command::SetClusterVersion { version: INGRESS_ROUTES_SINCE });
         let mut j = job("a", JobType::Service);
         j.task_groups[0].services[0].hostnames = vec!["a.test".to_owned()];
         j.task_groups[0].services[0].ingress = Some(Box::new(Ingress { allow, ..Ingress::default() }));

@@ -43,7 +43,7 @@ fn replace(machine: &mut StateMachine, job: &Job, old: &str, new: Allocation) {
 }
 
 /// Replaces `old` with a version that has an artifact, on a node whose prefetch attribute is `support` (`1` or `2`).
-fn serving_an_artifact(version: u32, support: &str) -> StateMachine {
+fn replaced_with_artifact(version: u32, support: &str) -> StateMachine {
     let (mut machine, mut job) = serving(version, "exec");
     let mut host = node(NODE);
     host.attributes.insert(PREFETCH_ATTRIBUTE.to_owned(), support.to_owned());
@@ -83,16 +83,16 @@ fn an_allocation_serves_until_its_successor_has_its_image() {
 
 #[test]
 fn allocation_waits_for_artifacts_only_where_supported() {
-    let mut machine = serving_an_artifact(ARTIFACT_PREFETCH, PREFETCH_WITH_ARTIFACTS);
+    let mut machine = replaced_with_artifact(ARTIFACT_PREFETCH, PREFETCH_WITH_ARTIFACTS);
     assert!(is_serving(&machine));
     report_fetched(&mut machine, "new");
     assert!(!is_serving(&machine));
-    assert!(!is_serving(&serving_an_artifact(ARTIFACT_PREFETCH - 1, PREFETCH_WITH_ARTIFACTS)));
-    assert!(!is_serving(&serving_an_artifact(ARTIFACT_PREFETCH, "1")), "an older client fetches them when the task starts");
+    assert!(!is_serving(&replaced_with_artifact(ARTIFACT_PREFETCH - 1, PREFETCH_WITH_ARTIFACTS)));
+    assert!(!is_serving(&replaced_with_artifact(ARTIFACT_PREFETCH, "1")), "an older client fetches them when the task starts");
 }
 
 #[test]
-fn wait_ends_with_a_failed_successor_but_follows_a_replaced_one() {
+fn allocation_stops_if_its_successor_fails_but_not_if_it_is_replaced() {
     let (mut machine, job) = serving(CLUSTER_VERSION, "nix");
     replace(&mut machine, &job, "old", alloc("mistyped", &job, 0));
     let mut ended = machine.clone();

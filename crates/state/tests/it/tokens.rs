@@ -111,7 +111,7 @@ fn bootstrap_window_closes_after_a_day() {
     assert_eq!(until, Timestamp(START + SECOND).plus(BOOTSTRAP_WINDOW));
     let seconds = BOOTSTRAP_WINDOW.0 / SECOND;
     m.state.skip(u64::try_from(seconds).unwrap() - 1);
-    assert_eq!(admit(&mut m, "hb", "b"), Outcome::Done, "its last second");
+    assert_eq!(admit(&mut m, "hb", "b"), Outcome::Done, "the last second of the bootstrap window");
     assert_eq!(admit(&mut m, "hb", "b"), Outcome::Refused(Refusal::FoundingOver));
     assert_eq!(join(&mut m, "hb", JoinRole::Server, "b"), Err(Refusal::JoinTokenExpired));
 }
@@ -153,5 +153,5 @@ fn servers_and_clients_share_the_revocation_limit() {
     }
     assert_eq!(m.run(Command::RefuseAgent { id: "server".to_owned() }).outcome, Outcome::Done);
     assert_eq!(revoke_client(&mut m, "one more"), Outcome::Refused(Refusal::TooManyRefusedAgents));
-    assert_eq!(revoke_client(&mut m, "0"), Outcome::Evals(Vec::new()), "again");
+    assert_eq!(revoke_client(&mut m, "0"), Outcome::Evals(Vec::new()), "revoking an already revoked client succeeds at the limit");
 }

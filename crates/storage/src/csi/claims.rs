@@ -27,7 +27,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 /// A claim for which the plugin may have mounted something.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Record {
+pub(super) struct ClaimRecord {
     pub(super) claim: CsiClaim,
     pub(super) is_mounted: bool,
 }
@@ -41,13 +41,13 @@ impl Csi {
         self.root.join("claims").join(target_name(&claim.key, &claim.alloc))
     }
 
-    pub(super) fn records(&self) -> Vec<Record> {
+    pub(super) fn records(&self) -> Vec<ClaimRecord> {
         let files = fs::read_dir(self.root.join("claims")).into_iter().flatten().flatten();
         files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok()).collect()
     }
 
     /// Writes a claim record atomically. The caller must hold the volume's lock.
-    pub(super) fn save(&self, record: &Record) -> Result<(), CsiError> {
+    pub(super) fn save(&self, record: &ClaimRecord) -> Result<(), CsiError> {
         let (path, temp_path) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
         let write = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join("claims"))?;
@@ -100,7 +100,7 @@ impl Csi {
     }
 
     /// Releases the claims of allocations that no longer run here. Releases are concurrent, so a hung call does not delay other volumes.
-    pub async fn release_ended(&self, is_live: impl Fn(&AllocId) -> bool) {
+    pub async fn release_terminated(&self, is_live: impl Fn(&AllocId) -> bool) {
         let (mut running, mut in_flight, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
         loop {
             let mut claims: Vec<CsiClaim> = self.records().into_iter().map(|record| record.claim).collect();

@@ -174,6 +174,6 @@ pub(super) fn capability(modes: CsiCapability, options: Option<&CsiMountOptions>
     proto::VolumeCapability {
         block: is_block.then_some(proto::Empty {}),
         mount: (!is_block).then_some(proto::MountVolume { fs_type, mount_flags }),
-        access_mode: Some(proto::Number { value }),
+        access_mode: Some(proto::EnumValue { value }),
     }
 }

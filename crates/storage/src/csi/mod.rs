@@ -49,7 +49,7 @@ pub struct Csi {
     /// The running plugins, keyed by allocation and task.
     plugins: Mutex<BTreeMap<(AllocId, String), Plugin>>,
     locks: Mutex<Locks>,
-    /// Wakes [`Csi::release_ended`].
+    /// Wakes [`Csi::release_terminated`].
     changed: Notify,
 }
 
@@ -78,7 +78,7 @@ impl Csi {
     }
 
     /// Signals that an allocation has terminated, so that its volumes are released.
-    pub fn allocation_ended(&self) {
+    pub fn notify_alloc_terminated(&self) {
         self.changed.notify_one();
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     Csi, EventSink, Plugin,
-    claims::Record,
+    claims::ClaimRecord,
     controller::{capability, capacity},
     grpc::{CALL_TIMEOUT, call},
     proto, staging_name, target_name,
@@ -111,9 +111,9 @@ impl MountRequest<'_> {
         }
         if mounted().is_none() {
             let plugin = csi.healthy_plugin(&volume.plugin_id, |info| info.node.is_some())?;
-            csi.save(&Record { claim: claim.clone(), is_mounted: false })?;
+            csi.save(&ClaimRecord { claim: claim.clone(), is_mounted: false })?;
             self.publish(&plugin, &volume, attachment).await?;
-            csi.save(&Record { claim: claim.clone(), is_mounted: true })?;
+            csi.save(&ClaimRecord { claim: claim.clone(), is_mounted: true })?;
         }
         Ok(path(&claim))
     }
@@ -187,7 +187,7 @@ impl Csi {
     /// Expands the volume's file system, if a writer has it mounted on this node.
     pub(super) async fn expand_mounted(&self, volume: &CsiVolume) -> Result<(), CsiError> {
         let _guard = self.lock("node", &volume.key()).await;
-        for Record { claim, .. } in self.records().into_iter().filter(|record| record.is_mounted && record.claim.key == volume.key()) {
+        for ClaimRecord { claim, .. } in self.records().into_iter().filter(|record| record.is_mounted && record.claim.key == volume.key()) {
             if let Some(attachment) = volume.attachments.values().find(|candidate| candidate.claims.get(&claim.alloc) == Some(&true)) {
                 return expand(&self.healthy_plugin(&volume.plugin_id, |info| info.node.is_some())?, volume, attachment, &claim.alloc)
                     .await;

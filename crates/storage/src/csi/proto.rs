@@ -38,12 +38,12 @@ pub(crate) struct Capabilities {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Capability {
     #[prost(message, optional, tag = "1")]
-    pub rpc: Option<Number>,
+    pub rpc: Option<EnumValue>,
 }
 
 /// Any message whose only field is an enum.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Number {
+pub(crate) struct EnumValue {
     #[prost(int32, tag = "1")]
     pub value: i32,
 }
@@ -87,7 +87,7 @@ pub(crate) struct VolumeCapability {
     #[prost(message, optional, tag = "2")]
     pub mount: Option<MountVolume>,
     #[prost(message, optional, tag = "3")]
-    pub(crate) access_mode: Option<Number>,
+    pub(crate) access_mode: Option<EnumValue>,
 }
 
 #[derive(Clone, PartialEq, Message)]

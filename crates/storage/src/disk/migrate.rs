@@ -41,8 +41,8 @@ const STAGING_DIR: &str = ".incoming";
 type Chunk = io::Result<Bytes>;
 
 /// Streams an allocation's sticky directories as an archive. The allocation must have terminated, so that nothing writes to them.
-pub fn send(alloc: Arc<Allocation>, has_ended: bool, paths: &NodePaths) -> Result<BoxStream<'static, Chunk>, DiskError> {
-    if !has_ended {
+pub fn send(alloc: Arc<Allocation>, is_terminal: bool, paths: &NodePaths) -> Result<BoxStream<'static, Chunk>, DiskError> {
+    if !is_terminal {
         return Err(DiskError::StillRuns(alloc.id.clone()));
     }
     let root = paths.alloc(&alloc.id).root;

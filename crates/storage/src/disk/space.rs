@@ -25,12 +25,12 @@ impl Capacity {
         u128::from(self.total.saturating_sub(self.free)) * 100 > u128::from(self.total) * u128::from(percent)
     }
 
-    fn floor(self, (percent, max): (u64, u64)) -> u64 {
+    fn resolve_threshold(self, (percent, max): (u64, u64)) -> u64 {
         (self.total / 100 * percent).min(max)
     }
 
     fn is_below(self, threshold: (u64, u64)) -> bool {
-        self.available < self.floor(threshold)
+        self.available < self.resolve_threshold(threshold)
     }
 }
 
@@ -74,7 +74,7 @@ impl Space {
 
     /// How much can be written before space is low.
     pub(crate) fn spare_bytes(self) -> u64 {
-        self.bytes.available.saturating_sub(self.bytes.floor(LOW_BYTES))
+        self.bytes.available.saturating_sub(self.bytes.resolve_threshold(LOW_BYTES))
     }
 
     /// Why no new allocation fits. The text contains no numbers, because every change to it re-registers the node.

@@ -38,17 +38,17 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn open(path: &Path, tables: &[&'static str], added_tables: &[&'static str]) -> Result<Self, LocalError> {
-        let io = |e: io::Error| LocalError::Open { path: path.to_owned(), cause: Arc::new(e) };
-        if !path.try_exists().map_err(io)? {
+        let io_error = |e: io::Error| LocalError::Open { path: path.to_owned(), cause: Arc::new(e) };
+        if !path.try_exists().map_err(io_error)? {
             // Initialize under a temporary name, so that a file without a header always means corruption.
             let temp_path = path.with_extension("redb.new");
             match std::fs::remove_file(&temp_path) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io(e)),
+                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error(e)),
                 _ => {}
             }
             drop(Self::open_verified(path, tables, added_tables, || builder().create(&temp_path))?);
-            std::fs::rename(&temp_path, path).map_err(io)?;
-            path.parent().map_or(Ok(()), sync_directory).map_err(io)?;
+            std::fs::rename(&temp_path, path).map_err(io_error)?;
+            path.parent().map_or(Ok(()), sync_directory).map_err(io_error)?;
         }
         Self::reopen(path, tables, added_tables)
     }
@@ -160,7 +160,7 @@ impl Store {
     }
 
     /// Every row whose first key part is `first`, with the second part of its key.
-    pub(super) fn rows_of<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
+    pub(super) fn rows_with_prefix<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
         let mut rows = Vec::new();
         self.scan(name, Some(first), |key, body| {
             rows.push((key.1.to_owned(), self.decode(name, key, body)?));

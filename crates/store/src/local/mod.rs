@@ -119,7 +119,7 @@ impl LocalState {
     /// # Errors
     /// When a record cannot be read, or is not an `H`.
     pub fn task_handles<H: DeserializeOwned>(&self, id: &AllocId) -> Result<BTreeMap<String, H>, LocalError> {
-        Ok(self.store.rows_of(TASK_HANDLES, id.as_str())?.into_iter().collect())
+        Ok(self.store.rows_with_prefix(TASK_HANDLES, id.as_str())?.into_iter().collect())
     }
 
     /// The network of an allocation.
@@ -143,7 +143,7 @@ impl LocalState {
     /// # Errors
     /// When a record cannot be read, or is not an `R`.
     pub fn rendered<R: DeserializeOwned>(&self, id: &AllocId) -> Result<BTreeMap<String, R>, LocalError> {
-        Ok(self.store.rows_of(RENDERED, id.as_str())?.into_iter().collect())
+        Ok(self.store.rows_with_prefix(RENDERED, id.as_str())?.into_iter().collect())
     }
 
     /// The host volumes that were created or registered on this node, by ID.

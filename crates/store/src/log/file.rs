@@ -4,8 +4,8 @@ use super::{ClusterSwitch, LogError, LogRecord, Position};
 use crate::{
     Cause, PAGE_CACHE_BYTES,
     data_dir::sync_directory,
+    fault_injection::{self, Bug},
     frame,
-    injected::{self, Bug},
     panics::catch_silently,
 };
 use redb::{Builder, Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, Table, TableDefinition, TableError};
@@ -46,7 +46,7 @@ pub(crate) enum Write {
     /// Removes the entries up to and including this one.
     Purge(Position),
     /// Changes nothing, but forces a commit so that both of redb's commit slots include all earlier writes.
-    Settle,
+    NoOp,
 }
 
 /// The log's metadata: everything in the file except the entries.
@@ -68,27 +68,27 @@ pub(crate) struct LogFile {
 }
 
 /// Any failure of redb.
-type Failure = Box<redb::Error>;
+type BoxedRedbError = Box<redb::Error>;
 
 impl LogFile {
     /// Opens or creates the file. A new one is initialized under a temporary name, so that a file without a header always means corruption.
     pub(crate) fn open(path: &Path) -> Result<(Self, LogMeta), LogError> {
-        let io = |e: std::io::Error| LogError::Open { path: path.to_owned(), cause: Arc::new(e) };
-        if !path.try_exists().map_err(io)? {
-            Self::create(path, io)?;
+        let io_error = |e: std::io::Error| LogError::Open { path: path.to_owned(), cause: Arc::new(e) };
+        if !path.try_exists().map_err(io_error)? {
+            Self::create(path, io_error)?;
         }
         Self::open_verified(path, || builder().open(path))
     }
 
-    fn create(path: &Path, io: impl Fn(std::io::Error) -> LogError) -> Result<(), LogError> {
+    fn create(path: &Path, io_error: impl Fn(std::io::Error) -> LogError) -> Result<(), LogError> {
         let temp_path = path.with_extension("redb.new");
         match std::fs::remove_file(&temp_path) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io_error(e)),
             _ => {}
         }
         drop(Self::open_verified(path, || builder().create(&temp_path))?);
-        std::fs::rename(&temp_path, path).map_err(&io)?;
-        path.parent().map_or(Ok(()), sync_directory).map_err(io)
+        std::fs::rename(&temp_path, path).map_err(&io_error)?;
+        path.parent().map_or(Ok(()), sync_directory).map_err(io_error)
     }
 
     /// Opens or creates the log on any storage backend. `path` is only for messages.
@@ -121,7 +121,7 @@ impl LogFile {
     }
 
     fn write_format(&self) -> Result<(), LogError> {
-        let run = || -> Result<(), Failure> {
+        let run = || -> Result<(), BoxedRedbError> {
             let mut txn = self.database.begin_write().map_err(boxed)?;
             txn.set_durability(Durability::Immediate).map_err(boxed)?;
             {
@@ -179,7 +179,7 @@ impl LogFile {
         catch_unwind(run).unwrap_or_else(|_| Err(boxed(std::io::Error::other("redb panicked")))).map_err(cause)
     }
 
-    fn transact<'a>(&self, writes: impl Iterator<Item = &'a Write>, committed: Option<Position>) -> Result<(), Failure> {
+    fn transact<'a>(&self, writes: impl Iterator<Item = &'a Write>, committed: Option<Position>) -> Result<(), BoxedRedbError> {
         let mut txn = self.database.begin_write().map_err(boxed)?;
         txn.set_durability(Durability::Immediate).map_err(boxed)?;
         {
@@ -244,10 +244,14 @@ fn builder() -> Builder {
     builder
 }
 
-fn apply(write: &Write, log: &mut Table<'_, u64, &'static [u8]>, meta: &mut Table<'_, &'static str, &'static [u8]>) -> Result<(), Failure> {
+fn apply(
+    write: &Write,
+    log: &mut Table<'_, u64, &'static [u8]>,
+    meta: &mut Table<'_, &'static str, &'static [u8]>,
+) -> Result<(), BoxedRedbError> {
     match write {
         Write::Append(records) => {
-            let count = if injected::is_on(Bug::AppendLosesEntry) { records.len().saturating_sub(1) } else { records.len() };
+            let count = if fault_injection::is_on(Bug::AppendLosesEntry) { records.len().saturating_sub(1) } else { records.len() };
             for record in records.iter().take(count) {
                 let mut slot = log.insert_reserve(record.index(), record.bytes()).map_err(boxed)?;
                 record.write(slot.as_mut());
@@ -264,32 +268,32 @@ fn apply(write: &Write, log: &mut Table<'_, u64, &'static [u8]>, meta: &mut Tabl
                 put(meta, KEY_SWITCH_POINT, &last.position.encode())?;
             }
         }
-        Write::Vote(_) if injected::is_on(Bug::VoteNotSynced) => {}
+        Write::Vote(_) if fault_injection::is_on(Bug::VoteNotSynced) => {}
         Write::Vote(vote) => put(meta, KEY_VOTE, vote)?,
         Write::ServerId(id) => put(meta, KEY_SERVER_ID, id.as_bytes())?,
         Write::ClusterId(id) => put(meta, KEY_CLUSTER_ID, id.as_bytes())?,
-        Write::Truncate { .. } if injected::is_on(Bug::TruncationNotWritten) => {}
+        Write::Truncate { .. } if fault_injection::is_on(Bug::TruncationNotWritten) => {}
         Write::Truncate { from } => log.retain_in(*from.., |_, _| false).map_err(boxed)?,
         Write::Purge(upto) => {
             log.retain_in(..=upto.index, |_, _| false).map_err(boxed)?;
             put(meta, KEY_PURGED, &upto.encode())?;
         }
-        Write::Settle => put(meta, KEY_FORMAT, &FORMAT_VERSION.to_be_bytes())?,
+        Write::NoOp => put(meta, KEY_FORMAT, &FORMAT_VERSION.to_be_bytes())?,
     }
     Ok(())
 }
 
-fn put(meta: &mut Table<'_, &'static str, &'static [u8]>, key: &str, body: &[u8]) -> Result<(), Failure> {
+fn put(meta: &mut Table<'_, &'static str, &'static [u8]>, key: &str, body: &[u8]) -> Result<(), BoxedRedbError> {
     meta.insert(key, frame::encode(key.as_bytes(), body).as_slice()).map_err(boxed)?;
     Ok(())
 }
 
-fn boxed(e: impl Into<redb::Error>) -> Failure {
+fn boxed(e: impl Into<redb::Error>) -> BoxedRedbError {
     Box::new(e.into())
 }
 
-#[allow(clippy::boxed_local, reason = "redb's error is large, so it travels in a box up to here")]
-fn cause(e: Failure) -> Cause {
+#[allow(clippy::boxed_local, reason = "callers pass redb's error boxed because it is large")]
+fn cause(e: BoxedRedbError) -> Cause {
     Arc::new(*e)
 }
 

@@ -16,11 +16,11 @@ mod writer;
 pub use error::LogError;
 pub use record::{LogRecord, Position};
 pub use tail::TAIL_BYTES;
-pub use writer::{LogWriter, MAX_BATCH_BYTES, MAX_BATCH_WRITES, PendingBatch, SETTLE_DELAY, WriteCallback, WrittenBatch};
+pub use writer::{IDLE_COMMIT_DELAY, LogWriter, MAX_BATCH_BYTES, MAX_BATCH_WRITES, PendingBatch, WriteCallback, WrittenBatch};
 
 use crate::{
     DataDir,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use file::{LogFile, LogMeta, Write};
 use redb::StorageBackend;
@@ -94,7 +94,7 @@ struct Shared {
     file: Mutex<Option<Arc<LogFile>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Whether both of redb's commit slots (its last two commits) include every acknowledged write.
-    is_settled: AtomicBool,
+    both_commit_slots_current: AtomicBool,
     commits: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
@@ -124,7 +124,7 @@ impl LogStore {
     ///
     /// # Errors
     /// As [`LogStore::open`].
-    pub fn open_driven(disk: impl StorageBackend, tail_bytes: usize) -> Result<(Self, LogWriter), LogError> {
+    pub fn open_without_writer_thread(disk: impl StorageBackend, tail_bytes: usize) -> Result<(Self, LogWriter), LogError> {
         let path = PathBuf::from(FILE);
         Ok(Self::from_file(LogFile::open_on(disk, &path)?, path, tail_bytes))
     }
@@ -147,7 +147,7 @@ impl LogStore {
             failure: OnceLock::new(),
             file: Mutex::new(Some(Arc::clone(&file))),
             thread: Mutex::new(None),
-            is_settled: AtomicBool::new(true),
+            both_commit_slots_current: AtomicBool::new(true),
             commits: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -328,9 +328,9 @@ impl LogStore {
     }
 
     /// Whether both of redb's commit slots (its last two commits) include every acknowledged write, so that corruption of any such write
-    /// would be detected at the next start. The latest batch is in only one slot until the log has been idle for [`SETTLE_DELAY`].
-    pub fn is_settled(&self) -> bool {
-        self.shared.is_settled.load(Ordering::Relaxed)
+    /// would be detected at the next start. The latest batch is in only one slot until the log has been idle for [`IDLE_COMMIT_DELAY`].
+    pub fn both_commit_slots_current(&self) -> bool {
+        self.shared.both_commit_slots_current.load(Ordering::Relaxed)
     }
 
     /// Counters since the log was opened.
@@ -343,10 +343,10 @@ impl LogStore {
     pub fn close(&self) {
         let thread = self.shared.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(thread) = thread else { return };
-        let mut end = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _permit: None };
+        let mut stop_job = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _permit: None };
         // Spin while the queue is full, until the writer drains it. `blocking_send` would panic on an async runtime thread.
-        while let Err(mpsc::error::TrySendError::Full(unsent)) = self.shared.queue.try_send(end) {
-            end = unsent;
+        while let Err(mpsc::error::TrySendError::Full(unsent)) = self.shared.queue.try_send(stop_job) {
+            stop_job = unsent;
             std::thread::yield_now();
         }
         if thread.join().is_err() {
@@ -371,7 +371,7 @@ impl LogStore {
         // Update the tail and enqueue under one lock, so that both see the same order.
         let mut tail = self.shared.tail();
         let write = change(&mut tail)?;
-        let done = if acks_early(&write) { ack_early(done) } else { done };
+        let done = if has_early_ack_bug(&write) { ack_early(done) } else { done };
         slot.send(Job { write: Some(write), bytes, truncations: tail.truncations, done, _permit: Some(permit) });
         Ok(())
     }
@@ -401,8 +401,8 @@ impl LogStore {
     }
 }
 
-fn acks_early(write: &Write) -> bool {
-    matches!(write, Write::Append(_)) && injected::is_on(Bug::AckBeforeFsync)
+fn has_early_ack_bug(write: &Write) -> bool {
+    matches!(write, Write::Append(_)) && fault_injection::is_on(Bug::AckBeforeFsync)
 }
 
 fn ack_early(done: WriteCallback) -> WriteCallback {
@@ -412,7 +412,7 @@ fn ack_early(done: WriteCallback) -> WriteCallback {
 
 impl Shared {
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().expect("invariant: nothing panics while it holds the tail")
+        self.tail.lock().expect("invariant: nothing panics while holding the tail lock")
     }
 
     fn file(&self) -> Result<Arc<LogFile>, LogError> {

@@ -77,7 +77,7 @@ impl Tail {
 
     /// Marks entries up to and including `index` as durable, unless the log was truncated since they were queued. Then evicts durable
     /// entries beyond the size limit.
-    pub(crate) fn flushed(&mut self, index: u64, truncations: u64) {
+    pub(crate) fn mark_durable(&mut self, index: u64, truncations: u64) {
         if truncations == self.truncations {
             self.durable = self.durable.max(Some(index));
         }
@@ -120,9 +120,9 @@ mod tests {
         let mut tail = Tail::new(LogMeta::default(), 250);
         tail.append(&(1..=4).map(record).collect::<Vec<_>>());
         assert_eq!(tail.cached_len(), 4, "nothing is durable, so nothing may be evicted");
-        tail.flushed(1, 0);
+        tail.mark_durable(1, 0);
         assert_eq!(tail.cached_len(), 3);
-        tail.flushed(4, 0);
+        tail.mark_durable(4, 0);
         assert_eq!(tail.cached_len(), 2, "two of 100 bytes are within 250, three are not");
         assert_eq!(tail.read(0..10), (0..3, vec![record(3), record(4)]));
         assert_eq!(tail.read(2..4), (2..3, vec![record(3)]));
@@ -135,9 +135,9 @@ mod tests {
         tail.append(&[record(1), record(2), record(3)]);
         tail.truncate(Some(at(1)));
         tail.append(&[record(2)]);
-        tail.flushed(3, 0);
+        tail.mark_durable(3, 0);
         assert_eq!(tail.cached_len(), 2, "the flush was of entries before the truncation");
-        tail.flushed(2, 1);
+        tail.mark_durable(2, 1);
         assert_eq!(tail.cached_len(), 0);
         assert_eq!(tail.meta.last, Some(at(2)));
     }

@@ -10,7 +10,7 @@ use super::{
     error::LogError,
     file::{LogFile, Write},
 };
-use crate::injected::{self, Bug};
+use crate::fault_injection::{self, Bug};
 use std::{
     io,
     sync::{Arc, Weak, atomic::Ordering},
@@ -28,7 +28,7 @@ pub const MAX_BATCH_WRITES: usize = 1024;
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Idle time after which the writer makes a no-op commit, so that both of redb's commit slots include every write.
-pub const SETTLE_DELAY: Duration = Duration::from_millis(200);
+pub const IDLE_COMMIT_DELAY: Duration = Duration::from_millis(200);
 
 /// Called once, when a write is durable or has failed. Runs on the writer's thread, so it must be short and must not block.
 pub type WriteCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -44,7 +44,7 @@ pub(crate) struct Job {
     pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Executes a log's queued writes. It runs on its own thread, unless the log was opened with [`super::LogStore::open_driven`]: then the
+/// Executes a log's queued writes. It runs on its own thread, unless the log was opened with [`super::LogStore::open_without_writer_thread`]: then the
 /// caller runs it step by step, and may stop between any two steps to simulate a crash.
 pub struct LogWriter {
     file: Arc<LogFile>,
@@ -55,13 +55,13 @@ pub struct LogWriter {
 }
 
 /// Work that the writer has picked up but not yet written.
-pub struct PendingBatch(Next);
+pub struct PendingBatch(Work);
 
-enum Next {
+enum Work {
     /// The first write of a batch.
     Write(Job),
     /// The log has been idle, so the idle commit is due.
-    Settle,
+    IdleCommit,
 }
 
 /// A batch that was written and synced, or failed, and whose callbacks have not run yet.
@@ -102,21 +102,21 @@ impl LogWriter {
 
     /// Waits for work. Returns `None` when every log handle is dropped. Cancel-safe.
     pub async fn next(&mut self) -> Option<PendingBatch> {
-        let job = if self.is_settled() {
+        let job = if self.can_skip_idle_commit() {
             self.queue.recv().await
         } else {
-            let Ok(job) = timeout(SETTLE_DELAY, self.queue.recv()).await else { return Some(PendingBatch(Next::Settle)) };
+            let Ok(job) = timeout(IDLE_COMMIT_DELAY, self.queue.recv()).await else { return Some(PendingBatch(Work::IdleCommit)) };
             job
         };
-        job.map(|job| PendingBatch(Next::Write(job)))
+        job.map(|job| PendingBatch(Work::Write(job)))
     }
 
     /// Writes `next` and the writes queued behind it in one transaction, and syncs. Blocks on disk I/O.
     pub fn write(&mut self, next: PendingBatch) -> WrittenBatch {
         let batch = match next.0 {
-            Next::Write(first) => collect_batch(first, &mut self.queue),
-            Next::Settle => {
-                self.settle();
+            Work::Write(first) => collect_batch(first, &mut self.queue),
+            Work::IdleCommit => {
+                self.commit_idle();
                 vec![]
             }
         };
@@ -124,15 +124,15 @@ impl LogWriter {
         WrittenBatch { batch, result }
     }
 
-    fn is_settled(&self) -> bool {
-        self.failure.is_some() || self.shared.upgrade().is_none_or(|shared| shared.is_settled.load(Ordering::Relaxed))
+    fn can_skip_idle_commit(&self) -> bool {
+        self.failure.is_some() || self.shared.upgrade().is_none_or(|shared| shared.both_commit_slots_current.load(Ordering::Relaxed))
     }
 
     /// Makes the no-op commit that brings both of redb's commit slots up to date. A failure surfaces at the next write.
-    fn settle(&mut self) {
+    fn commit_idle(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
-        if self.transact(std::iter::once(&Write::Settle), shared.take_committed()).is_ok() {
-            shared.is_settled.store(true, Ordering::Relaxed);
+        if self.transact(std::iter::once(&Write::NoOp), shared.take_committed()).is_ok() {
+            shared.both_commit_slots_current.store(true, Ordering::Relaxed);
             shared.commits.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -161,19 +161,19 @@ impl LogWriter {
         let shared = self.shared.upgrade();
         let committed = shared.as_ref().and_then(|s| s.take_committed());
         if let Some(shared) = &shared {
-            shared.is_settled.store(false, Ordering::Relaxed);
+            shared.both_commit_slots_current.store(false, Ordering::Relaxed);
         }
         self.transact(writes(), committed)?;
         if let Some(shared) = shared {
             shared.record_stats(writes());
-            shared.flushed(batch);
+            shared.mark_durable(batch);
         }
         Ok(())
     }
 
     fn transact<'w>(&mut self, writes: impl Iterator<Item = &'w Write>, committed: Option<Position>) -> Result<(), LogError> {
         let written = self.file.commit(writes, committed);
-        if injected::is_on(Bug::FailedSyncIgnored) {
+        if fault_injection::is_on(Bug::FailedSyncIgnored) {
             return Ok(());
         }
         written.map_err(|cause| {
@@ -201,13 +201,13 @@ fn collect_batch(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
 }
 
 impl Shared {
-    fn flushed(&self, batch: &[Job]) {
+    fn mark_durable(&self, batch: &[Job]) {
         let mut tail = self.tail();
         for job in batch {
             if let Some(Write::Append(records)) = &job.write
                 && let Some(last) = records.last()
             {
-                tail.flushed(last.index(), job.truncations);
+                tail.mark_durable(last.index(), job.truncations);
             }
         }
     }

@@ -12,7 +12,7 @@ pub use directory::{Directory, FsDirectory};
 use crate::{
     DataDir, DataDirError, SERVER_RECOVERY_HINT,
     data_dir::create_private_dir,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use format::{FormatError, Parsed};
 use std::{
@@ -252,7 +252,7 @@ impl SnapshotStore {
     }
 
     fn maybe_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        if injected::is_on(Bug::SnapshotNotSynced) { Ok(()) } else { sync() }
+        if fault_injection::is_on(Bug::SnapshotNotSynced) { Ok(()) } else { sync() }
     }
 
     /// Renames a complete file to its final snapshot name, and removes old snapshots.

@@ -33,7 +33,7 @@ fn corruption_is_detected_or_harmless() {
 fn corruption_is_detected_after_power_cut() {
     let disk = Disk::new(Fault::None);
     let log = write_log(&disk);
-    while !log.is_settled() {
+    while !log.both_commit_slots_current() {
         std::thread::yield_now();
     }
     check_random_corruption(&disk.content());
@@ -41,7 +41,7 @@ fn corruption_is_detected_after_power_cut() {
 
 /// Corrupts copies of the file at random, and checks that each is either rejected or served intact.
 fn check_random_corruption(content: &[u8]) {
-    let (rounds, mut detected, mut unused, mut wrong) = (rounds(), 0, 0, vec![]);
+    let (rounds, mut detected, mut harmless, mut wrong) = (rounds(), 0, 0, vec![]);
     for seed in 0..rounds {
         let mut rng = SeededRng::new(seed);
         let mut bad = content.to_owned();
@@ -56,26 +56,26 @@ fn check_random_corruption(content: &[u8]) {
             };
         }
         match read_back(bad) {
-            Ok(Served::Intact) => unused += 1,
-            Ok(Served::Wrong(detail)) => wrong.push(format!("seed {seed}: damage at {start}: {detail}")),
+            Ok(ReadOutcome::Intact) => harmless += 1,
+            Ok(ReadOutcome::Wrong(detail)) => wrong.push(format!("seed {seed}: damage at {start}: {detail}")),
             Err(_) => detected += 1,
         }
     }
     assert!(wrong.is_empty(), "damage was served: {wrong:#?}");
-    assert!(detected > rounds / 20, "only {detected} of {rounds} were found; {unused} hit unused pages");
+    assert!(detected > rounds / 20, "only {detected} of {rounds} were found; {harmless} hit unused pages");
 }
 
 /// The result of reading a corrupted file that opened successfully.
-enum Served {
+enum ReadOutcome {
     Intact,
     Wrong(String),
 }
 
-fn read_back(content: Vec<u8>) -> Result<Served, LogError> {
+fn read_back(content: Vec<u8>) -> Result<ReadOutcome, LogError> {
     let log = LogStore::open_on(Disk::with_content(content, Fault::None), 0)?;
     let all = log.read(0..1000)?;
     let is_intact = all == expected_records(200) && log.vote().as_deref() == Some(b"the vote");
-    Ok(if is_intact { Served::Intact } else { Served::Wrong(format!("{} entries, vote {:?}", all.len(), log.vote())) })
+    Ok(if is_intact { ReadOutcome::Intact } else { ReadOutcome::Wrong(format!("{} entries, vote {:?}", all.len(), log.vote())) })
 }
 
 /// Record checksums cannot detect a missing record. If the vote disappeared unnoticed, the server could vote twice.
@@ -89,11 +89,11 @@ fn corrupt_vote_key_is_detected() {
         let mut bad = content.clone();
         bad[**at] = b'n';
         match read_back(bad) {
-            Ok(Served::Wrong(detail)) => panic!("corrupt key at {at} went undetected: {detail}"),
+            Ok(ReadOutcome::Wrong(detail)) => panic!("corrupt key at {at} went undetected: {detail}"),
             other => other.is_err(),
         }
     });
-    assert!(matched.count() > 0, "none of {} places is in use", offsets.len());
+    assert!(matched.count() > 0, "none of the {} occurrences of the vote key is in a live page", offsets.len());
 }
 
 fn expected_records(count: u64) -> Vec<floe_store::LogRecord> {

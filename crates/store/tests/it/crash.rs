@@ -186,7 +186,7 @@ fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
     for at in 0..clean_run.operations() {
         let Some((states, acknowledged, disk)) = run(&steps, Fault::PowerCut { at }) else { continue };
         let unsynced = disk.unsynced();
-        let choices: Vec<Vec<bool>> = if unsynced <= 5 {
+        let survivor_sets: Vec<Vec<bool>> = if unsynced <= 5 {
             (0..1_u32 << unsynced).map(|set| (0..unsynced).map(|n| set >> n & 1 == 1).collect()).collect()
         } else {
             let subsets = |survives: &dyn Fn(usize, usize) -> bool| -> Vec<Vec<bool>> {
@@ -195,8 +195,8 @@ fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
             [subsets(&|n, at| n < at), subsets(&|n, at| n >= at), subsets(&|n, at| n != at)].concat()
         };
         cuts += 1;
-        images += choices.len();
-        for survives in choices {
+        images += survivor_sets.len();
+        for survives in survivor_sets {
             // The writer may still be doing its last write, so there may be more unsynced changes than `survives` has entries.
             let content = disk.after_crash_with(|n| survives.get(n) == Some(&true));
             recovers_to_one_of(&states[acknowledged..], content)
@@ -217,9 +217,9 @@ fn a_disk_that_lies_about_syncs_is_caught() {
         append(&log, records(1, 0..=20)).unwrap();
         drop(log);
         // Use a new disk whose first sync fails, so that the writes before it may or may not survive the crash.
-        let writes = Disk::new(Fault::SyncFails { at: 0 });
-        let _ = LogStore::open_on(writes.clone(), 0);
-        let content = writes.after_crash(&mut SeededRng::new(*seed));
+        let failing_disk = Disk::new(Fault::SyncFails { at: 0 });
+        let _ = LogStore::open_on(failing_disk.clone(), 0);
+        let content = failing_disk.after_crash(&mut SeededRng::new(*seed));
         !LogStore::open_on(Disk::with_content(content, Fault::None), 0).is_ok_and(|log| log.read(0..21).unwrap() == records(1, 0..=20))
     });
     assert!(lost.count() > 0);

@@ -20,7 +20,7 @@ fn alloc(id: &str) -> Allocation {
     Allocation { id: id.into(), job: Some(Arc::new(job)), ..Allocation::default() }
 }
 
-fn put(local: &LocalState, id: &str, pid: u32) -> Result<(), LocalError> {
+fn put_alloc_state(local: &LocalState, id: &str, pid: u32) -> Result<(), LocalError> {
     local.transaction(|t| {
         t.put_allocation(&alloc(id))?;
         t.put_task_handle(&id.into(), "main", &Handle { pid })?;
@@ -38,8 +38,8 @@ fn state_persists_across_reopen() {
     assert_eq!(local.identity().unwrap(), None);
     let identity = NodeIdentity { node_id: "n1".into(), secret: "hush".to_owned() };
     local.transaction(|t| t.put_identity(&identity)).unwrap();
-    put(&local, "a", 1).unwrap();
-    put(&local, "b", 5).unwrap();
+    put_alloc_state(&local, "a", 1).unwrap();
+    put_alloc_state(&local, "b", 5).unwrap();
     drop(local);
     let local = LocalState::open(&data_dir).unwrap();
     assert_eq!(local.identity().unwrap(), Some(identity));
@@ -57,7 +57,7 @@ fn missing_tables_are_added_to_older_database() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = DataDir::open(dir.path()).unwrap();
     let local = LocalState::open(&data_dir).unwrap();
-    put(&local, "a", 1).unwrap();
+    put_alloc_state(&local, "a", 1).unwrap();
     drop(local);
     let remove = |table: &'static str| {
         let database = redb::Database::open(dir.path().join("client/state.redb")).unwrap();
@@ -84,7 +84,7 @@ fn missing_tables_are_added_to_older_database() {
 fn remove_allocation_removes_exactly_its_rows() {
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
     for id in ["a", "a\0", "aa", "b"] {
-        put(&local, id, 1).unwrap();
+        put_alloc_state(&local, id, 1).unwrap();
     }
     local.transaction(|t| t.remove_allocation(&"a".into())).unwrap();
     let remaining: Vec<String> = local.allocations().unwrap().into_iter().map(|a| a.id.as_str().to_owned()).collect();
@@ -107,7 +107,7 @@ fn failed_transaction_rolls_back() {
         Local(#[from] LocalError),
     }
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
-    put(&local, "a", 1).unwrap();
+    put_alloc_state(&local, "a", 1).unwrap();
     let result: Result<(), TestError> = local.transaction(|t| {
         t.remove_allocation(&"a".into())?;
         t.put_allocation(&alloc("b"))?;
@@ -120,7 +120,7 @@ fn failed_transaction_rolls_back() {
 #[test]
 fn decode_error_names_the_record() {
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
-    put(&local, "a", 1).unwrap();
+    put_alloc_state(&local, "a", 1).unwrap();
     let error = local.task_handles::<String>(&"a".into()).unwrap_err();
     assert!(matches!(error, LocalError::Decode { table: "task-handles", .. }), "{error:?}");
     assert!(error.to_string().contains("a/main"), "{error}");
@@ -162,7 +162,7 @@ fn corruption_is_detected_or_harmless() {
     let ids: Vec<String> = (0..20).map(|n| format!("alloc-{n:02}")).collect();
     {
         let local = LocalState::open_on(disk.clone()).unwrap();
-        ids.iter().for_each(|id| put(&local, id, 1).unwrap());
+        ids.iter().for_each(|id| put_alloc_state(&local, id, 1).unwrap());
     }
     let content = disk.content();
     let read_all = |local: &LocalState| -> Result<_, LocalError> {
@@ -188,13 +188,13 @@ fn corruption_is_detected_or_harmless() {
 fn acknowledged_transactions_survive_any_power_cut() {
     let total = {
         let disk = Disk::new(Fault::None);
-        fill(&disk);
+        run_transactions(&disk);
         disk.operations()
     };
     for cut in 0..total {
         let fault = if cut % 2 == 0 { Fault::PowerCut { at: cut } } else { Fault::SyncFails { at: cut } };
         let disk = Disk::new(fault);
-        let acknowledged = fill(&disk);
+        let acknowledged = run_transactions(&disk);
         let image = disk.after_crash(&mut SeededRng::new(cut));
         let opened = LocalState::open_on(Disk::with_content(image, Fault::None));
         let Ok(local) = opened else {
@@ -208,9 +208,9 @@ fn acknowledged_transactions_survive_any_power_cut() {
 }
 
 /// Runs eight transactions, and returns how many were acknowledged before the first failure. Asserts that all later ones fail too.
-fn fill(disk: &Disk) -> usize {
+fn run_transactions(disk: &Disk) -> usize {
     let Ok(local) = LocalState::open_on(disk.clone()) else { return 0 };
-    let results: Vec<bool> = (0..8).map(|n| put(&local, &format!("a{n}"), n).is_ok()).collect();
+    let results: Vec<bool> = (0..8).map(|n| put_alloc_state(&local, &format!("a{n}"), n).is_ok()).collect();
     let acknowledged = results.iter().take_while(|ok| **ok).count();
     assert!(results[acknowledged..].iter().all(|ok| !ok), "a transaction succeeded after one that failed: {results:?}");
     acknowledged

@@ -29,7 +29,7 @@ fn log_persists_across_reopen() {
     let expected: Vec<_> = records(1, 4..=7).into_iter().chain(records(2, 8..=12)).collect();
     assert_eq!(log.read(0..100).unwrap(), expected);
     log.close();
-    assert!(matches!(log.read(0..100), Ok(all) if all == expected), "what is in memory can still be read");
+    assert!(matches!(log.read(0..100), Ok(all) if all == expected), "cached entries are still readable after close");
 
     let log = LogStore::open(&data_dir).unwrap();
     assert_eq!(log.bounds(), Bounds { purged: Some(at(1, 3)), last: Some(at(2, 12)) });
@@ -38,7 +38,7 @@ fn log_persists_across_reopen() {
     assert_eq!(log.committed(), Some(at(2, 11)));
     assert_eq!(log.read(0..100).unwrap(), expected);
     assert_eq!(log.read(6..9).unwrap(), expected[2..5]);
-    assert_eq!(log.read_cached(6..9), None, "nothing is in memory after a start");
+    assert_eq!(log.read_cached(6..9), None, "nothing is cached after reopening");
     append(&log, records(2, 13..=13)).unwrap();
     assert_eq!(log.read_cached(13..14).unwrap(), records(2, 13..=13));
     assert_eq!(log.read(12..14).unwrap().len(), 2, "half from disk, half from memory");
@@ -90,12 +90,12 @@ fn evicted_entries_are_read_from_disk() {
 fn gaps_and_duplicate_indexes_are_rejected() {
     let log = open(&Disk::new(Fault::None), 0);
     append(&log, records(1, 5..=6)).unwrap();
-    for (wrong, case) in [(8, "a hole"), (6, "the same again"), (0, "the past")] {
+    for (wrong, case) in [(8, "a gap"), (6, "a duplicate"), (0, "an earlier index")] {
         let error = append(&log, records(1, wrong..=wrong));
         assert!(matches!(error, Err(LogError::Gap { expected: 7, found, .. }) if found == wrong), "{case}");
     }
-    let inner = append(&log, vec![record(1, 7, 1), record(1, 9, 1)]);
-    assert!(matches!(inner, Err(LogError::Gap { expected: 8, found: 9, .. })));
+    let gap_within_batch = append(&log, vec![record(1, 7, 1), record(1, 9, 1)]);
+    assert!(matches!(gap_within_batch, Err(LogError::Gap { expected: 8, found: 9, .. })));
     append(&log, records(1, 7..=7)).unwrap();
     assert_eq!(log.read(0..9).unwrap(), records(1, 5..=7));
 }
@@ -181,14 +181,14 @@ fn append_waits_when_queue_is_full() {
     };
     let log = open(&Disk::new(Fault::None), 0);
     // The first write's callback blocks the writer thread.
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let (entered, inside) = std::sync::mpsc::channel();
+    let (release_tx, release_rx) = std::sync::mpsc::channel::<()>();
+    let (entered_tx, entered_rx) = std::sync::mpsc::channel();
     let block = Box::new(move |_| {
-        entered.send(()).unwrap();
-        released.recv().unwrap();
+        entered_tx.send(()).unwrap();
+        release_rx.recv().unwrap();
     });
     block_on(log.append(records(1, 0..=0), block)).unwrap();
-    inside.recv().unwrap();
+    entered_rx.recv().unwrap();
     let mut acks = Vec::new();
     for index in 1..=QUEUE_WRITES as u64 {
         let (callback, ack) = ack_channel();
@@ -200,9 +200,9 @@ fn append_waits_when_queue_is_full() {
     let (callback, ack) = ack_channel();
     let last = QUEUE_WRITES as u64 + 1;
     let mut call = pin!(log.append(vec![record(1, last, 1)], callback));
-    assert!(call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending(), "one past the bound waits");
-    assert_eq!(log.bounds().last, Some(at(1, last - 1)), "and has changed nothing yet");
-    release.send(()).unwrap();
+    assert!(call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending(), "an append to a full queue waits");
+    assert_eq!(log.bounds().last, Some(at(1, last - 1)), "the waiting append has not changed the log");
+    release_tx.send(()).unwrap();
     block_on(call).unwrap();
     acks.push(ack);
     acks.iter().for_each(|ack| ack.recv().unwrap().unwrap());
@@ -210,9 +210,9 @@ fn append_waits_when_queue_is_full() {
 }
 
 #[test]
-fn driven_log_writes_one_transaction_per_step() {
+fn manually_driven_writer_commits_one_transaction_per_step() {
     let disk = Disk::new(Fault::None);
-    let (log, mut writer) = LogStore::open_driven(disk.clone(), 0).unwrap();
+    let (log, mut writer) = LogStore::open_without_writer_thread(disk.clone(), 0).unwrap();
     let (acks, before): (Vec<Ack>, u64) = {
         let (first, second) = (ack_channel(), ack_channel());
         let before = disk.operations();

@@ -72,7 +72,7 @@ fn corrupt_snapshot_falls_back_to_older() {
         assert!(matches!(error, SnapshotError::Corrupt { .. }), "{error:?}");
         assert!(error.to_string().contains("2-3.snap") && error.to_string().contains("floe operator reset"), "{error}");
         assert_eq!(snapshots.newest().unwrap().unwrap().id, id(1));
-        assert_eq!(files(&dir), ["1-3.snap", "2-3.snap.damaged"], "it is set aside, not thrown away");
+        assert_eq!(files(&dir), ["1-3.snap", "2-3.snap.damaged"], "the corrupt file is renamed, not deleted");
     }
     std::fs::copy(path(&dir).join("1-3.snap"), &newest).unwrap();
     assert_eq!(snapshots.newest().unwrap().unwrap().id, id(1), "a snapshot under the wrong name counts as corrupt");
@@ -168,7 +168,7 @@ fn staged_snapshot_is_used_only_after_adoption() {
     let snapshots = store(&to);
     let staged = snapshots.stage(&sent).unwrap();
     assert_eq!((staged.id(), staged.read().unwrap().body), (id(7), body(7)));
-    assert_eq!(snapshots.newest().unwrap(), None, "it is not this server's yet");
+    assert_eq!(snapshots.newest().unwrap(), None, "a staged snapshot is not used before adoption");
     assert_eq!(files(&to).len(), 1);
     let snapshots = reopen(&to, snapshots);
     assert!(files(&to).is_empty(), "a restart removes the staged snapshot");

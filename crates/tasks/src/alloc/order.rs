@@ -92,14 +92,14 @@ impl Order {
     }
 
     pub(super) fn role(&self, name: &str) -> Role {
-        self.rules.get(name).map_or(Role::Main, |p| p.role)
+        self.rules.get(name).map_or(Role::Main, |rules| rules.role)
     }
     pub(super) fn is_poststop(&self, name: &str) -> bool {
         self.role(name) == Role::Poststop
     }
     /// Whether the group shuts down when this task exits.
     pub(super) fn is_leader(&self, name: &str) -> bool {
-        self.rules.get(name).is_some_and(|p| p.leader)
+        self.rules.get(name).is_some_and(|rules| rules.leader)
     }
 
     /// Whether a waiting task may start. The gate of a poststop task never opens: the shutdown starts it.
@@ -138,7 +138,7 @@ impl Order {
     /// Describes what a task waits for before it starts; `None` if it starts at once.
     pub(super) fn waits_for(&self, name: &str) -> Option<String> {
         let task_rules = self.rules.get(name)?;
-        let has = |roles: &[Role]| self.rules.values().any(|p| roles.contains(&p.role));
+        let has = |roles: &[Role]| self.rules.values().any(|rules| roles.contains(&rules.role));
         let hook = match task_rules.role {
             Role::Main if has(&[Role::Prestart, Role::PrestartSidecar]) => Some("the prestart tasks".to_owned()),
             Role::Poststart | Role::PoststartSidecar => Some("the main tasks".to_owned()),

@@ -45,7 +45,7 @@ impl TaskMachine {
             Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are missing".to_owned()),
             found => found,
         };
-        let backoff_until = self.restart_at(&found);
+        let backoff_until = self.backoff_end(&found);
         if let Some(until) = backoff_until {
             self.phase = Phase::Backoff { until };
         } else if found != Recovered::NotStarted {
@@ -104,7 +104,7 @@ impl TaskMachine {
 
     /// The end of the restart backoff that the task was in when it was saved. No process ran then, so `found` describes the previous run,
     /// whose exit was already handled.
-    fn restart_at(&self, found: &Recovered) -> Option<Timestamp> {
+    fn backoff_end(&self, found: &Recovered) -> Option<Timestamp> {
         // Do not rely on the last event: a start in progress can add so many download and template events that older ones are dropped.
         let TaskState { state: TaskPhase::Pending, restarts: 1.., last_restart, events, .. } = &self.state else { return None };
         let delay = events.iter().rfind(|e| e.event_type == event::RESTARTING).map_or(0, |e| e.start_delay);
@@ -118,12 +118,12 @@ impl TaskMachine {
 
     /// `Some` if a requested restart was still pending when the task was saved, with whether the restart policy counts it.
     fn pending_restart(&self) -> Option<bool> {
-        const DECISIVE: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
-        let mut decisive = self.state.events.iter().rev().filter(|e| DECISIVE.contains(&e.event_type.as_str()));
-        let last = decisive.next().filter(|e| e.event_type == event::RESTART_SIGNALED)?;
+        const LIFECYCLE_EVENTS: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
+        let mut lifecycle_events = self.state.events.iter().rev().filter(|e| LIFECYCLE_EVENTS.contains(&e.event_type.as_str()));
+        let last = lifecycle_events.next().filter(|e| e.event_type == event::RESTART_SIGNALED)?;
         // A request during backoff restarted the task at once, so no restart is pending.
-        let waited = decisive.next().is_some_and(|e| e.event_type == event::RESTARTING);
-        (!waited).then(|| events::is_counted(last))
+        let was_in_backoff = lifecycle_events.next().is_some_and(|e| e.event_type == event::RESTARTING);
+        (!was_in_backoff).then(|| events::is_counted(last))
     }
 
     /// Records a start that was not saved because the agent crashed right after it.

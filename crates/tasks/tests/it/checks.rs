@@ -199,9 +199,9 @@ fn thresholds_delay_the_status_and_only_its_changes_are_reported() {
     let slow = ServiceCheck { success_before_passing: 2, failures_before_warning: 2, failures_before_critical: 3, ..check(None) };
     let mut sim = Sim::start(with_check(slow));
     assert_eq!(sim.status(), Some(Critical));
-    let report_status = [true, true, false, true, false, false, false, false, true, true];
+    let results = [true, true, false, true, false, false, false, false, true, true];
     let expected = [Critical, Passing, Passing, Passing, Passing, Warning, Critical, Critical, Critical, Passing];
-    for (result, status) in report_status.into_iter().zip(expected) {
+    for (result, status) in results.into_iter().zip(expected) {
         let before = sim.status();
         let is_reported = sim.check_all(1, result).contains(&Action::Report);
         assert_eq!((sim.status(), is_reported), (Some(status), before != Some(status)));
@@ -209,7 +209,7 @@ fn thresholds_delay_the_status_and_only_its_changes_are_reported() {
 }
 
 #[test]
-fn the_initial_status_holds_from_the_start_until_a_result() {
+fn initial_status_applies_until_the_first_result() {
     let mut sim = Sim::start(with_check(ServiceCheck { initial_status: "passing".to_owned(), ..check(None) }));
     sim.feed(20, Input::Tick);
     assert_eq!((sim.status(), sim.healthy()), (Some(CheckStatus::Passing), None), "a deployment waits for a result");
@@ -240,7 +240,7 @@ fn warnings_restart_a_task_unless_they_are_ignored() {
 }
 
 #[test]
-fn an_update_in_place_keeps_the_status() {
+fn in_place_update_keeps_the_status() {
     let mut sim = Sim::start(with_check(check(None)));
     sim.check_all(1, true);
     let mut tagged = with_check(check(None));

@@ -147,7 +147,7 @@ fn requested_restart_is_not_counted_by_the_policy() {
     assert_eq!(m.running().collect::<Vec<_>>(), ["t"]);
     assert_eq!(m.handle(restart("t"), at(2), 0), vec![Action::Signal("t".to_owned()), Action::WakeAt(at(5)), Action::Report]);
     assert_eq!(m.running().count(), 0);
-    assert_eq!(m.handle(restart("t"), at(2), 0), vec![], "once is enough");
+    assert_eq!(m.handle(restart("t"), at(2), 0), vec![], "a second restart request is ignored");
     assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Action::Kill("t".to_owned())], "it ignores the signal");
     assert_eq!(m.handle(exited("t", 137, 6), at(6), 0), vec![start("t"), Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Running);
@@ -205,7 +205,7 @@ fn restart_ends_backoff_and_yields_to_a_stop() {
     m.handle(started("t", 0), at(0), 0);
     m.handle(exited("t", 1, 1), at(1), 0);
     assert_eq!(m.handle(restart("t"), at(2), 0), vec![start("t"), Action::Report]);
-    assert_eq!(m.handle(Input::Tick, at(6), 0), vec![], "and not twice");
+    assert_eq!(m.handle(Input::Tick, at(6), 0), vec![], "the backoff timer does not start the task again");
     m.handle(started("t", 6), at(6), 0);
     m.handle(restart("t"), at(7), 0);
     assert_eq!(m.handle(stop(), at(8), 0), vec![Action::WakeAt(at(10)), Action::Report], "it was signalled already");
@@ -318,7 +318,7 @@ fn stopping_before_anything_ran_ends_at_once() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
     assert_eq!(m.handle(stop(), at(1), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Complete);
-    assert_eq!(m.handle(Input::Prepared, at(2), 0), vec![], "prepared too late starts nothing");
+    assert_eq!(m.handle(Input::Prepared, at(2), 0), vec![], "preparation that finishes after the stop starts nothing");
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn health_needs_tasks_to_run_uninterrupted() {
     m.handle(Input::Tick, at(13), 0);
     m.handle(started("t", 13), at(13), 0);
     m.handle(Input::Tick, at(22), 0);
-    assert_eq!(m.health(), None, "the wait began again");
+    assert_eq!(m.health(), None, "min_healthy_time started over at the restart");
     m.handle(Input::Tick, at(23), 0);
     assert_eq!(m.health().unwrap().healthy, Some(true));
 }

@@ -11,7 +11,7 @@ fn cases() -> Vec<Json> {
     include_str!("nomad.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn cluster() -> Values {
+fn cluster_values() -> Values {
     let tags = vec!["main".to_owned(), "b".to_owned()];
     let db = ServiceRegistration {
         service_name: "db".into(),
@@ -59,7 +59,7 @@ fn templates_render_as_in_nomad() {
         // Also render with a comment that mentions nomadVar. That enables the rewriting of field accesses, which must not change the
         // result.
         for prefix in ["", "{{/* nomadVar */}}"] {
-            let result = render(&format!("{prefix}{}", case["template"].as_str().unwrap()), &RenderOptions::default(), &cluster());
+            let result = render(&format!("{prefix}{}", case["template"].as_str().unwrap()), &RenderOptions::default(), &cluster_values());
             let actual = result.clone().map_or(Json::Null, |r| r.binary.map_or_else(|| json!(r.text.unwrap()), |bytes| json!(bytes)));
             if actual != *expected {
                 failures.push(format!("{case}\n  got {actual} {:?}", result.err()));

@@ -35,7 +35,7 @@ fn row(spec: &RouteSpec) -> String {
 }
 
 #[test]
-fn the_page_is_current() {
+fn api_reference_is_current() {
     let mut text = include_str!("intro.md").to_owned();
     let mut seen = std::collections::BTreeSet::new();
     for section in specs().map(|spec| spec.section).filter(|section| seen.insert(*section)) {
@@ -47,7 +47,7 @@ fn the_page_is_current() {
 }
 
 #[test]
-fn the_openapi_document_is_current() {
+fn openapi_document_is_current() {
     assert_current("crates/server/src/http/openapi.json", &openapi::document());
 }
 

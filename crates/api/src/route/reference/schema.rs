@@ -86,13 +86,13 @@ impl Schemas {
             Shape::List => json!({"type": "array", "items": inner(Step::Element)}),
             Shape::Map(name) if name.contains("Map<") => json!({"type": "object", "additionalProperties": inner(Step::Key(""))}),
             Shape::Struct(name, fields) => json!({"$ref": format!("#/components/schemas/{}", self.declare(root, path, name, fields))}),
-            Shape::Map(name) | Shape::Any(name) => self.untraceable(name),
+            Shape::Map(name) | Shape::Any(name) => self.manual_schema(name),
             Shape::Rejected(message) => panic!("cannot trace {path:?}: {message}"),
         }
     }
 
     /// Returns the hand-written schema of a type that cannot be traced, because it accepts several forms or has flattened fields.
-    fn untraceable(&mut self, name: &str) -> Value {
+    fn manual_schema(&mut self, name: &str) -> Value {
         match name.rsplit("::").next().unwrap() {
             "Value" => json!({}),
             "Nanos" => json!({"type": "integer", "description": "Nanoseconds"}),

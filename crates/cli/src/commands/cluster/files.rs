@@ -19,7 +19,7 @@ pub(super) struct Inventory {
     /// The file's path, for display.
     pub(super) file: String,
     /// The validation result, or an error if the file cannot be evaluated.
-    pub(super) checked: anyhow::Result<Validation>,
+    pub(super) validation: anyhow::Result<Validation>,
 }
 
 /// Reads the inventory at `path`, or all inventories in the directory `path`. Fails if there is none.
@@ -42,7 +42,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
                     file.display()
                 ));
             }
-            Err(ReadError::Invalid(reason)) => found.push(Inventory { file: file.display().to_string(), checked: Err(anyhow!(reason)) }),
+            Err(ReadError::Invalid(reason)) => found.push(Inventory { file: file.display().to_string(), validation: Err(anyhow!(reason)) }),
         }
     }
     if found.is_empty() {
@@ -74,13 +74,13 @@ fn kind(file: &Path) -> Result<FileKind, ReadError> {
 }
 
 fn load(file: &Path) -> Inventory {
-    Inventory { file: file.display().to_string(), checked: checked(file) }
+    Inventory { file: file.display().to_string(), validation: validation(file) }
 }
 
-fn checked(file: &Path) -> anyhow::Result<Validation> {
+fn validation(file: &Path) -> anyhow::Result<Validation> {
     let (name, dir) = open(file)?;
     let reason = match check_file(&name, &dir) {
-        Ok(checked) => return Ok(checked),
+        Ok(validation) => return Ok(validation),
         Err(ReadError::Invalid(reason)) => return Err(anyhow!(reason)),
         Err(ReadError::NeedsNix(reason)) => reason,
     };

@@ -2,7 +2,7 @@
 
 use super::{
     project::Project,
-    secrets::{Kind, Store},
+    secrets::{SecretKind, SecretStore},
 };
 use crate::{
     args::{ClusterInitArgs, ClusterTemplate, ProjectArgs, SecretsTool},
@@ -38,14 +38,15 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     if let Some(path) = template.iter().map(|(file, _)| dir.join(file)).find(|path| path.symlink_metadata().is_ok()) {
         bail!("{} already exists: choose an empty directory", path.display());
     }
-    let store = Store::locate(args.secrets_dir.as_deref(), &name, &dir)?;
-    if [Kind::Bootstrap, Kind::Keyring].into_iter().any(|kind| store.path(kind, "").exists()) {
+    let store = SecretStore::locate(args.secrets_dir.as_deref(), &name, &dir)?;
+    if [SecretKind::Bootstrap, SecretKind::Keyring].into_iter().any(|kind| store.path(kind, "").exists()) {
         bail!("{} has the secrets of another cluster: choose another -name or -secrets-dir", store.dir.display());
     }
     let keys = ssh_keys(&args.ssh_key)?;
     for (file, text) in template {
         let path = dir.join(file);
-        let written = fs::create_dir_all(path.parent().unwrap_or(&dir)).and_then(|()| fs::write(&path, fill(text, args, &name, &keys)));
+        let written =
+            fs::create_dir_all(path.parent().unwrap_or(&dir)).and_then(|()| fs::write(&path, fill_template(text, args, &name, &keys)));
         written.with_context(|| format!("write {}", path.display()))?;
     }
     store.create_shared()?;
@@ -53,7 +54,7 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     // keys.
     if args.secrets == SecretsTool::Files {
         let project = Project::open(&ProjectArgs { path: dir.clone(), secrets_dir: None })?;
-        project.declared.hosts.values().try_for_each(|host| store.issue(host, false).map(drop))?;
+        project.declared.hosts.values().try_for_each(|host| store.issue_host_secret(host, false).map(drop))?;
     }
     let recipients = if args.secrets == SecretsTool::Files { "" } else { ", each with its recipient" };
     let secrets_flag = if args.secrets_dir.is_some() { format!("-secrets-dir {} ", store.dir.display()) } else { String::new() };
@@ -97,7 +98,7 @@ fn ssh_keys(given: &[PathBuf]) -> anyhow::Result<Vec<String>> {
 }
 
 /// Replaces the placeholders in a template's file.
-fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> String {
+fn fill_template(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> String {
     let tool = match args.secrets {
         SecretsTool::Files => None,
         SecretsTool::Agenix => Some(("agenix", "github:ryantm/agenix", "default")),

@@ -23,7 +23,7 @@ const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
 /// Maximum number of stored revisions.
 const MAX_REVISIONS: usize = 1000;
 /// The variable item that lists the revisions, oldest first.
-const ITEM: &str = "revisions";
+const REVISIONS_ITEM: &str = "revisions";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow::Result<ExitCode> {
@@ -66,9 +66,10 @@ fn revision(jobs: &JobReconcileArgs) -> anyhow::Result<String> {
 /// Returns the stored revisions and their variable's modify index.
 async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<String>, u64)> {
     match client.variable(path).await {
-        Ok(found) => {
-            Ok((found.items.get(ITEM).into_iter().flat_map(|list| list.split(' ')).map(str::to_owned).collect(), found.modify_index))
-        }
+        Ok(found) => Ok((
+            found.items.get(REVISIONS_ITEM).into_iter().flat_map(|list| list.split(' ')).map(str::to_owned).collect(),
+            found.modify_index,
+        )),
         Err(error) if error.is_not_found() => Ok((Vec::new(), 0)),
         Err(error) => Err(error.into()),
     }
@@ -77,7 +78,8 @@ async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<Str
 async fn record(client: &ApiClient, path: &str, revision: &str) -> anyhow::Result<()> {
     let (revisions, index) = read_history(client, path).await?;
     let kept = push_revision(revisions, revision);
-    let variable = Variable { path: path.to_owned(), items: StringMap::from([(ITEM.to_owned(), kept.join(" "))]), ..Variable::default() };
+    let variable =
+        Variable { path: path.to_owned(), items: StringMap::from([(REVISIONS_ITEM.to_owned(), kept.join(" "))]), ..Variable::default() };
     Ok(client.put_variable(&variable, Some(index)).await.map(drop)?)
 }
 

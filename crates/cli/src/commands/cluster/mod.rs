@@ -46,16 +46,16 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
 fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
     let inventories = files::read(&args.path)?;
     if args.json {
-        output::json(&show::checked_json(&inventories))?;
+        output::json(&show::validation_json(&inventories))?;
     } else {
         for (n, inventory) in inventories.iter().enumerate() {
             if n > 0 {
                 output::line("");
             }
-            show::checked(inventory);
+            show::validation(inventory);
         }
     }
-    let is_usable = inventories.iter().all(|i| i.checked.as_ref().is_ok_and(|c| c.declared.is_some()));
+    let is_usable = inventories.iter().all(|i| i.validation.as_ref().is_ok_and(|c| c.declared.is_some()));
     Ok(if is_usable { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -66,19 +66,19 @@ fn load_single(path: &Path) -> anyhow::Result<(String, DeclaredCluster)> {
         let names: Vec<&str> = inventories.iter().map(|i| i.file.as_str()).collect();
         bail!("{} contains {} inventories: specify one ({})", path.display(), names.len(), names.join(", "));
     }
-    let Some(Inventory { file, checked }) = inventories.pop() else { bail!("{}: no inventory", path.display()) };
-    match checked {
+    let Some(Inventory { file, validation }) = inventories.pop() else { bail!("{}: no inventory", path.display()) };
+    match validation {
         Ok(Validation { declared: Some(declared), warnings, .. }) => {
             warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
             Ok((file, declared))
         }
-        Ok(Validation { errors, .. }) => bail!("{}", show::unusable(&file, &errors)),
+        Ok(Validation { errors, .. }) => bail!("{}", show::invalid_message(&file, &errors)),
         Err(error) => Err(error),
     }
 }
 
 /// Fails if a flag names a host that is not declared.
-fn check_names(declared: &DeclaredCluster, flag: &str, names: &[String]) -> anyhow::Result<()> {
+fn check_host_names(declared: &DeclaredCluster, flag: &str, names: &[String]) -> anyhow::Result<()> {
     match names.iter().find(|name| !declared.hosts.contains_key(*name)) {
         Some(name) => bail!("{flag} {name}: the inventory has no such host"),
         None => Ok(()),
@@ -88,7 +88,7 @@ fn check_names(declared: &DeclaredCluster, flag: &str, names: &[String]) -> anyh
 async fn diff(global: &Global, json: bool, file: &str, declared: &DeclaredCluster) -> anyhow::Result<ExitCode> {
     let client = super::client(global)?;
     let context = || format!("compare {file} with the cluster");
-    let (running, attributes) = query::running(&client).await.with_context(context)?;
+    let (running, attributes) = query::running_cluster(&client).await.with_context(context)?;
     let generations = generations::read(&client, &running, attributes).await.with_context(context)?;
     let differences = floe_inventory::diff(declared, &running);
     match json {
@@ -118,7 +118,7 @@ async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &D
 /// Plans against the running cluster. Warns and returns `None` if no agent is reachable.
 async fn plan_from_running(global: &Global, file: &str, declared: &DeclaredCluster) -> anyhow::Result<Option<Plan>> {
     let client = super::client(global)?;
-    match query::running(&client).await {
+    match query::running_cluster(&client).await {
         Ok((running, _)) => Ok(Some(floe_inventory::plan(declared, &running).with_context(|| format!("plan from the cluster to {file}"))?)),
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_nobody_there) => {
             output::warning(&format!(

@@ -32,7 +32,7 @@ impl Project {
     }
 
     /// Fails if the flake contains a floe secret or one of the `known` strings, because Nix would copy it into the world-readable store.
-    pub(super) fn refuse_secrets(&self, known: &[&str]) -> anyhow::Result<()> {
+    pub(super) fn ensure_no_secrets(&self, known: &[&str]) -> anyhow::Result<()> {
         let mut directories = vec![self.flake.clone()];
         while let Some(directory) = directories.pop() {
             let context = || format!("search {} for secrets", directory.display());

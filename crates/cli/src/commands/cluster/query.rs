@@ -19,7 +19,7 @@ pub(super) const SCALING_POOLS: &str = "/v1/scaling/pools";
 pub(super) const UNKNOWN_ROUTE: [u16; 2] = [404, 501];
 
 /// Queries the cluster through a server agent. Also returns the attributes of each live node, by name.
-pub(super) async fn running(client: &ApiClient) -> anyhow::Result<(RunningCluster, BTreeMap<String, StringMap>)> {
+pub(super) async fn running_cluster(client: &ApiClient) -> anyhow::Result<(RunningCluster, BTreeMap<String, StringMap>)> {
     let health = operator::fetch_health(client).await.context("query server health (requires a server agent and a cluster leader)")?;
     let servers = health.servers.into_iter().map(to_server).collect();
     let regions: Vec<String> = client.get("/v1/regions", &[]).await?.value;

@@ -7,21 +7,21 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Formats the error message for an invalid inventory, listing all of its errors.
-pub(super) fn unusable(file: &str, errors: &[String]) -> String {
+pub(super) fn invalid_message(file: &str, errors: &[String]) -> String {
     let lines: Vec<String> = errors.iter().map(|e| format!("\n- {e}")).collect();
     format!("the inventory {file} cannot be used:{}", lines.concat())
 }
 
-pub(super) fn checked(inventory: &Inventory) {
+pub(super) fn validation(inventory: &Inventory) {
     let file = &inventory.file;
-    let checked = match &inventory.checked {
-        Ok(checked) => checked,
+    let validation = match &inventory.validation {
+        Ok(validation) => validation,
         Err(error) => return output::error(error),
     };
-    checked.warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
-    match &checked.declared {
+    validation.warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
+    match &validation.declared {
         Some(declared) => summary(file, declared),
-        None => output::error(&anyhow::anyhow!(unusable(file, &checked.errors))),
+        None => output::error(&anyhow::anyhow!(invalid_message(file, &validation.errors))),
     }
 }
 
@@ -33,11 +33,11 @@ fn summary(file: &str, declared: &DeclaredCluster) {
         [&h.name, &h.role.to_string(), &h.address, &h.datacenter, h.pool(), class].map(str::to_owned).to_vec()
     }));
     output::line(columns(&rows));
-    output::line(format!("\n{}", tolerance(declared)));
+    output::line(format!("\n{}", describe_tolerance(declared)));
 }
 
 /// Describes the server count, the failure tolerance and the client count.
-fn tolerance(declared: &DeclaredCluster) -> String {
+fn describe_tolerance(declared: &DeclaredCluster) -> String {
     let servers = declared.servers().count();
     let clients = declared.hosts.values().filter(|h| h.role.is_client()).count();
     let may_fail = match declared.failure_tolerance() {
@@ -75,17 +75,17 @@ impl<'a> From<&'a Host> for HostJson<'a> {
     }
 }
 
-pub(super) fn checked_json(inventories: &[Inventory]) -> Value {
-    let to_json = |i: &Inventory| match &i.checked {
+pub(super) fn validation_json(inventories: &[Inventory]) -> Value {
+    let to_json = |i: &Inventory| match &i.validation {
         Err(error) => json!({ "File": i.file, "Usable": false, "Errors": [error.to_string()], "Warnings": [], "Hosts": [] }),
-        Ok(checked) => {
-            let declared = checked.declared.as_ref();
+        Ok(validation) => {
+            let declared = validation.declared.as_ref();
             let hosts: Vec<HostJson<'_>> = declared.iter().flat_map(|d| d.hosts.values()).map(HostJson::from).collect();
             json!({
                 "File": i.file,
                 "Usable": declared.is_some(),
-                "Errors": checked.errors,
-                "Warnings": checked.warnings,
+                "Errors": validation.errors,
+                "Warnings": validation.warnings,
                 "Cluster": declared.map(|d| &d.cluster.name),
                 "Region": declared.map(|d| &d.cluster.region),
                 "Servers": declared.map(|d| d.servers().count()),
@@ -99,7 +99,7 @@ pub(super) fn checked_json(inventories: &[Inventory]) -> Value {
 
 pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differences: &[Difference]) {
     if differences.is_empty() {
-        return output::line(format!("The cluster at {address} matches {file}: {}", tolerance(declared)));
+        return output::line(format!("The cluster at {address} matches {file}: {}", describe_tolerance(declared)));
     }
     let mut rows = vec![["Host", "What", "Declared", "Running"].map(output::bold).to_vec()];
     rows.extend(differences.iter().map(|d| vec![d.host.clone(), d.what.clone(), d.declared.clone(), d.running.clone()]));

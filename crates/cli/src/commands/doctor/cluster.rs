@@ -1,6 +1,6 @@
 //! The `floe doctor` checks that need only the HTTP API.
 
-use super::{Finding, Outcome, finding, shared};
+use super::{CheckResult, Finding, borrow_result, finding};
 use crate::{commands::operator, output};
 use floe_api::{
     ApiClient, ApiError, CLOCK_TAG, INGRESS_WARNINGS_TAG, REQUESTED_NAME_ATTRIBUTE, Rows, SNAPSHOT_TAG, nixos,
@@ -36,7 +36,7 @@ fn explain(error: ApiError) -> anyhow::Error {
     }
 }
 
-pub(super) async fn agent(client: &ApiClient) -> Outcome {
+pub(super) async fn agent(client: &ApiClient) -> CheckResult {
     let logs = "see systemctl status floe and journalctl -u floe";
     Ok(match client.agent_health().await {
         Ok(AgentHealth { client, server }) => {
@@ -47,7 +47,7 @@ pub(super) async fn agent(client: &ApiClient) -> Outcome {
     })
 }
 
-pub(super) async fn quorum(client: &ApiClient) -> Outcome {
+pub(super) async fn quorum(client: &ApiClient) -> CheckResult {
     match operator::fetch_health(client).await.map_err(|error| error.downcast::<ApiError>()) {
         Ok(health) => Ok(quorum_findings(&health)),
         Err(Ok(error @ ApiError::Refused { status: 500.., .. })) => Ok(vec![finding(
@@ -83,24 +83,25 @@ impl Cluster {
     }
 
     pub(super) fn ready_nodes(&self) -> anyhow::Result<impl Iterator<Item = &Node>> {
-        Ok(shared(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready))
+        Ok(borrow_result(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready))
     }
 
-    pub(super) fn nodes(&self) -> Outcome {
-        let absent = shared(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
+    pub(super) fn nodes(&self) -> CheckResult {
+        let not_ready = borrow_result(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
         let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
-        let absent = absent.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
-        let unhealthy = shared(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready && !node.status_description.is_empty());
+        let not_ready = not_ready.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
+        let unhealthy =
+            borrow_result(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready && !node.status_description.is_empty());
         let unhealthy = unhealthy
             .map(|node| finding(format!("node {} is unhealthy: {}", node.name, node.status_description), "free or repair that disk"));
         let tags = self.members.iter().flatten().filter_map(|member| member.tags.get(INGRESS_WARNINGS_TAG));
         let ingress: BTreeSet<_> = tags.flat_map(|text| text.lines()).filter_map(|line| line.split_once("; ")).collect();
         let ingress = ingress.into_iter().map(|(problem, fix)| finding(problem, fix));
-        Ok(absent.chain(unhealthy).chain(self.ready_nodes()?.filter_map(renamed)).chain(ingress).collect())
+        Ok(not_ready.chain(unhealthy).chain(self.ready_nodes()?.filter_map(name_mismatch)).chain(ingress).collect())
     }
 
-    pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {
-        let members = shared(&self.members)?;
+    pub(super) async fn clocks(&self, client: &ApiClient) -> CheckResult {
+        let members = borrow_result(&self.members)?;
         let check_server = |member: &AgentMember| skew(member_name(member), member.tags.get(CLOCK_TAG)?.parse().ok()?, &self.window);
         let is_server = |node: &Node| members.iter().any(|member| member.tags.get("id").is_some_and(|id| id == node.id.as_str()));
         let check_node = async |node: &Node| {
@@ -114,14 +115,15 @@ impl Cluster {
         Ok(members.iter().filter_map(check_server).chain(node_findings.into_iter().flatten()).collect())
     }
 
-    pub(super) async fn exposed_ports(&self, client: &ApiClient) -> Outcome {
-        let check_node = async |node: &Node| client.node_allocations(node.id.as_str()).await.map(|allocs| exposed(node, &allocs));
+    pub(super) async fn exposed_ports(&self, client: &ApiClient) -> CheckResult {
+        let check_node =
+            async |node: &Node| client.node_allocations(node.id.as_str()).await.map(|allocs| exposed_ports_finding(node, &allocs));
         let found: Vec<_> = stream::iter(self.ready_nodes()?).map(check_node).buffered(CONCURRENCY).try_collect().await.map_err(explain)?;
         Ok(found.into_iter().flatten().collect())
     }
 
-    pub(super) fn snapshots(&self, max_age: Nanos) -> Outcome {
-        let newest = shared(&self.members)?.iter().filter_map(|member| member.tags.get(SNAPSHOT_TAG)?.parse::<i64>().ok()).max();
+    pub(super) fn snapshots(&self, max_age: Nanos) -> CheckResult {
+        let newest = borrow_result(&self.members)?.iter().filter_map(|member| member.tags.get(SNAPSHOT_TAG)?.parse::<i64>().ok()).max();
         let (now, failing) = (*self.window.end(), "see the leader's journal for the error, or shorten snapshot.interval");
         Ok(Vec::from_iter(match newest {
             None => Some(finding("no snapshots are scheduled", "set services.floe.snapshots, or a snapshot block, on the servers")),
@@ -132,8 +134,8 @@ impl Cluster {
         }))
     }
 
-    pub(super) fn reboots(&self) -> Outcome {
-        let servers = shared(&self.members)?.iter().map(|member| (member_name(member), &member.tags));
+    pub(super) fn pending_reboots(&self) -> CheckResult {
+        let servers = borrow_result(&self.members)?.iter().map(|member| (member_name(member), &member.tags));
         let hosts = servers.chain(self.ready_nodes()?.map(|node| (node.name.as_str(), &node.attributes)));
         let names: BTreeSet<&str> = hosts
             .filter(|(_, values)| values.get(nixos::REBOOT_REQUIRED).is_some_and(|value| value == "true"))
@@ -160,7 +162,7 @@ fn skew(host: &str, time: i64, window: &RangeInclusive<i64>) -> Option<Finding> 
 }
 
 /// Reports ports that are reachable beyond the private network although their job did not request that.
-fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
+fn exposed_ports_finding(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
     // A task in host network mode binds the node's advertised address. Report a public one only if the node also has a private address.
     let advertises_public = node.attributes.contains_key(host_network::EXPOSED_ADDRESS) && host_network::has_public_default(node);
     let mut ports = Vec::new();
@@ -168,20 +170,20 @@ fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
         let is_host_mode = group.is_some_and(|group| namespace_mode(group) == NetworkMode::Host);
         for (port, protocols) in mapped_protocols(alloc) {
-            let is_mapped_openly =
+            let is_mapped_publicly =
                 !protocols.is_empty() && host_network::mapped_address(alloc, node, port).is_none_or(host_network::is_public);
-            if (is_mapped_openly || is_host_mode && advertises_public) && host_network::is_default(host_network::name_of(alloc, port)) {
+            if (is_mapped_publicly || is_host_mode && advertises_public) && host_network::is_default(host_network::name_of(alloc, port)) {
                 ports.push(format!("{} (job {})", port.value, alloc.job_id));
             }
         }
     }
-    let place = if host_network::binds_wildcard(node) { "on all addresses" } else { "on a public address" };
-    let problem = format!("{} maps ports {place}, past the firewall: {}", node.name, ports.join(", "));
-    (!ports.is_empty()).then(|| finding(problem, host_network::how_to_keep_private(node)))
+    let location = if host_network::binds_wildcard(node) { "on all addresses" } else { "on a public address" };
+    let problem = format!("{} maps ports {location}, past the firewall: {}", node.name, ports.join(", "));
+    (!ports.is_empty()).then(|| finding(problem, host_network::private_ports_advice(node)))
 }
 
 /// Reports a client whose configured name differs from the name stored on the servers.
-fn renamed(node: &Node) -> Option<Finding> {
+fn name_mismatch(node: &Node) -> Option<Finding> {
     let requested = node.attributes.get(REQUESTED_NAME_ATTRIBUTE)?;
     let fix = format!("set name = {:?} on it, or reset it (floe operator reset) and join again", node.name);
     Some(finding(format!("node {} is configured as {requested:?}, but keeps the name under which it joined", node.name), fix))

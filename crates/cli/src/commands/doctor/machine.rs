@@ -1,6 +1,6 @@
 //! The `floe doctor` checks for this machine's disks and certificate.
 
-use super::{Finding, Outcome, finding, shared};
+use super::{CheckResult, Finding, borrow_result, finding};
 use crate::output;
 use anyhow::{Context, ensure};
 use floe_api::{ApiClient, types::AuthorityReply};
@@ -16,13 +16,13 @@ const CA_EXPIRY_WARNING: Nanos = Nanos::from_hours(90 * 24);
 const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
 
 /// The agent on this machine.
-pub(super) struct Local {
+pub(super) struct LocalAgent {
     data_dir: PathBuf,
     /// Whether the agent is a server. Only servers open connections to nodes.
     pub(super) is_server: bool,
 }
 
-impl Local {
+impl LocalAgent {
     /// Queries the local agent's data directory and role. If the agent is unreachable or reports no data directory, assumes the NixOS
     /// module's default.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
@@ -34,9 +34,9 @@ impl Local {
     }
 }
 
-pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
-    let places = [
-        (shared(local)?.data_dir.as_path(), "run floe system gc, remove unused volumes, or enlarge the disk"),
+pub(super) fn disk(local: &anyhow::Result<LocalAgent>) -> CheckResult {
+    let filesystems = [
+        (borrow_result(local)?.data_dir.as_path(), "run floe system gc, remove unused volumes, or enlarge the disk"),
         (Path::new("/nix/store"), "run nix-collect-garbage --delete-older-than 7d"),
         (Path::new("/boot"), "run nix-collect-garbage --delete-older-than 7d, then /run/current-system/bin/switch-to-configuration boot"),
     ];
@@ -50,13 +50,13 @@ pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
         (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {resource}", path.display()), fix))
     };
     let is_nixos = Path::new("/etc/NIXOS").exists();
-    Ok(places.into_iter().filter(|(path, _)| is_nixos || *path != Path::new("/boot")).filter_map(check).collect())
+    Ok(filesystems.into_iter().filter(|(path, _)| is_nixos || *path != Path::new("/boot")).filter_map(check).collect())
 }
 
-pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Local>) -> Outcome {
+pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<LocalAgent>) -> CheckResult {
     let now = Timestamp(output::now_nanos());
-    let own = floe_agent::certificate_validity(&shared(local)?.data_dir)?.context("this machine has no certificate")?;
-    let mut findings = Vec::from_iter(certificate_finding(own, now));
+    let validity = floe_agent::certificate_validity(&borrow_result(local)?.data_dir)?.context("this machine has no certificate")?;
+    let mut findings = Vec::from_iter(certificate_finding(validity, now));
     // Skip the CA check on errors: a client may lack permission to read the CA, and an agent with an expired certificate never can.
     if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {
         let expiring = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_EXPIRY_WARNING));

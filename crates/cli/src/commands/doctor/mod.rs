@@ -29,7 +29,7 @@ fn finding(problem: impl Into<String>, fix: impl Into<String>) -> Finding {
 }
 
 /// A check's findings, or why it could not run.
-type Outcome = anyhow::Result<Vec<Finding>>;
+type CheckResult = anyhow::Result<Vec<Finding>>;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -43,7 +43,7 @@ struct Check {
 }
 
 impl Check {
-    fn new((name, outcome): (&'static str, Outcome)) -> Self {
+    fn new((name, outcome): (&'static str, CheckResult)) -> Self {
         match outcome {
             Ok(findings) => Self { name, status: if findings.is_empty() { "passing" } else { "failed" }, findings, reason: String::new() },
             Err(error) => Self { name, status: "skipped", findings: Vec::new(), reason: format!("{error:#}") },
@@ -53,7 +53,7 @@ impl Check {
 
 pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
     let cluster = cluster::Cluster::read(client).await;
-    let local = machine::Local::find(client).await;
+    let local = machine::LocalAgent::find(client).await;
     let peers = network::peers(&cluster, &local);
     let outcomes = [
         ("agent", cluster::agent(client).await),
@@ -67,7 +67,7 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
         ("certificates", machine::certificates(client, &local).await),
         ("ingress", ingress::nodes(&cluster)),
         ("snapshots", cluster.snapshots(args.max_snapshot_age)),
-        ("generations", cluster.reboots()),
+        ("generations", cluster.pending_reboots()),
     ];
     let checks = outcomes.map(Check::new);
     if args.json {
@@ -89,6 +89,6 @@ fn show(checks: &[Check]) {
 }
 
 /// Borrows a result that several checks share, copying its error.
-fn shared<T>(result: &anyhow::Result<T>) -> anyhow::Result<&T> {
+fn borrow_result<T>(result: &anyhow::Result<T>) -> anyhow::Result<&T> {
     result.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"))
 }

@@ -1,11 +1,10 @@
 //! The `floe doctor` checks for the network between this machine and the other agents.
 
 use super::{
-    Finding, Outcome,
+    CheckResult, Finding, borrow_result,
     cluster::{Cluster, member_name},
     finding,
-    machine::Local,
-    shared,
+    machine::LocalAgent,
 };
 use anyhow::Context;
 use floe_api::RPC_ADDRESS_ATTRIBUTE;
@@ -20,10 +19,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The names of the agents that this agent connects to, by RPC address.
 type Peers = BTreeMap<SocketAddr, String>;
 
-pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<Local>) -> anyhow::Result<Peers> {
-    let is_server = shared(local)?.is_server;
-    let servers =
-        shared(&cluster.members)?.iter().filter_map(|m| Some((SocketAddr::new(m.addr.parse().ok()?, m.port), member_name(m).to_owned())));
+pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<LocalAgent>) -> anyhow::Result<Peers> {
+    let is_server = borrow_result(local)?.is_server;
+    let servers = borrow_result(&cluster.members)?
+        .iter()
+        .filter_map(|m| Some((SocketAddr::new(m.addr.parse().ok()?, m.port), member_name(m).to_owned())));
     let nodes = cluster.ready_nodes()?.filter(|_| is_server);
     Ok(nodes
         .filter_map(|node| Some((node.attributes.get(RPC_ADDRESS_ATTRIBUTE)?.parse().ok()?, node.name.clone())))
@@ -31,7 +31,7 @@ pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<Local>) -> anyhow:
         .collect())
 }
 
-pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -> Outcome {
+pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -> CheckResult {
     let connect = async |(address, name): (&SocketAddr, &String)| {
         let blocked = "allow this machine's address there: switch it to the current inventory, or set services.floe.firewallPeers";
         let (reason, fix) = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(*address)).await {
@@ -44,7 +44,7 @@ pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -
         };
         Some(finding(format!("the RPC port of {name} ({address}) is unreachable: {reason}"), fix))
     };
-    let mut findings: Vec<Option<Finding>> = stream::iter(shared(peers)?).map(connect).buffered(CONCURRENCY).collect().await;
+    let mut findings: Vec<Option<Finding>> = stream::iter(borrow_result(peers)?).map(connect).buffered(CONCURRENCY).collect().await;
     for node in cluster.ready_nodes()? {
         let problems = node.attributes.get(NETWORK_PROBLEMS).into_iter().flat_map(|problems| problems.lines());
         findings.extend(
@@ -56,7 +56,7 @@ pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -
 }
 
 /// Detects network paths that drop full-size packets. On such a path, connections open and then stall.
-pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> Outcome {
+pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> CheckResult {
     let check = async |(address, name): (&SocketAddr, &String)| {
         let ip = address.ip().to_string();
         let (interface, mtu) = route(&ip).await?;
@@ -68,7 +68,7 @@ pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> Outcome {
             is_dropped.then(|| finding(format!("packets of {mtu} bytes, the MTU of {interface}, do not reach {name}; small ones do"), fix)),
         )
     };
-    let findings: Vec<_> = stream::iter(shared(peers)?).map(check).buffered(CONCURRENCY).try_collect().await?;
+    let findings: Vec<_> = stream::iter(borrow_result(peers)?).map(check).buffered(CONCURRENCY).try_collect().await?;
     Ok(findings.into_iter().flatten().collect())
 }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Constraints that Nomad adds to jobs by itself, as (`LTarget` prefix, `RTarget`). floe's nodes would fail them.
-const IMPLICIT: &[(&str, &str)] = &[
+const IMPLICIT_CONSTRAINTS: &[(&str, &str)] = &[
     ("${attr.vault.version}", ">= 0.6.1"),
     ("${attr.consul.version}", ">= 1.8.0"),
     ("${attr.nomad.version}", ">= 1.4.0"),
@@ -12,7 +12,7 @@ const IMPLICIT: &[(&str, &str)] = &[
 
 fn is_implicit(constraint: &Value) -> bool {
     let text = |field: &str| constraint.get(field).and_then(Value::as_str).unwrap_or_default();
-    let is_listed = IMPLICIT.iter().any(|(target, value)| text("LTarget").starts_with(target) && text("RTarget") == *value);
+    let is_listed = IMPLICIT_CONSTRAINTS.iter().any(|(target, value)| text("LTarget").starts_with(target) && text("RTarget") == *value);
     (is_listed && text("Operand") == "semver") || text("LTarget") == "${attr.os.signals}"
 }
 
@@ -50,11 +50,12 @@ mod tests {
     #[test]
     fn only_implicit_constraints_are_removed() {
         let constraint = |target: &str, value: &str| json!({"LTarget": target, "RTarget": value, "Operand": "semver"});
-        let own = constraint("${attr.consul.version}", ">= 1.15.0");
-        let added = [constraint("${attr.consul.version}", ">= 1.8.0"), constraint("${attr.plugins.cni.version.bridge}", ">= 0.4.0")];
-        let mut job = json!({"Status": "running", "Update": {}, "TaskGroups": [{"Constraints": [own], "Tasks": [{"Constraints": added}]}]});
+        let explicit = constraint("${attr.consul.version}", ">= 1.15.0");
+        let implicit = [constraint("${attr.consul.version}", ">= 1.8.0"), constraint("${attr.plugins.cni.version.bridge}", ">= 0.4.0")];
+        let mut job =
+            json!({"Status": "running", "Update": {}, "TaskGroups": [{"Constraints": [explicit], "Tasks": [{"Constraints": implicit}]}]});
         prepare(&mut job, true);
-        assert_eq!(job, json!({"Status": "running", "TaskGroups": [{"Constraints": [own], "Tasks": [{"Constraints": []}]}]}));
+        assert_eq!(job, json!({"Status": "running", "TaskGroups": [{"Constraints": [explicit], "Tasks": [{"Constraints": []}]}]}));
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Kind {
     }
 }
 
-fn text<'v>(value: &'v Value, field: &str) -> &'v str {
+fn str_field<'v>(value: &'v Value, field: &str) -> &'v str {
     value.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
@@ -56,14 +56,15 @@ struct Import<'a> {
 pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let agent = target.agent_self().await.context("reach floe")?;
     ensure!(agent.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
-    let import = Import { source: source(&args.from)?, target, args };
+    let import = Import { source: source_client(&args.from)?, target, args };
     ensure!(import.source.address() != target.address(), "-from and -address name the same agent");
     let mut failures = 0;
     for kind in Kind::ALL {
         for entry in import.list(kind).await? {
             let [noun, _, _, key] = kind.parts();
-            let namespace = Some(text(&entry, "Namespace")).filter(|namespace| !namespace.is_empty());
-            let label = format!("{noun} {:?}{}", text(&entry, key), namespace.map(|n| format!(" in namespace {n:?}")).unwrap_or_default());
+            let namespace = Some(str_field(&entry, "Namespace")).filter(|namespace| !namespace.is_empty());
+            let label =
+                format!("{noun} {:?}{}", str_field(&entry, key), namespace.map(|n| format!(" in namespace {n:?}")).unwrap_or_default());
             match import.copy(kind, &entry).await {
                 Ok(outcome) => output::line(format!("{label}: {outcome}")),
                 Err(error) => {
@@ -79,7 +80,7 @@ pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Re
     Ok(ExitCode::from(if failures > 0 { 2 } else { 0 }))
 }
 
-fn source(address: &str) -> anyhow::Result<ApiClient> {
+fn source_client(address: &str) -> anyhow::Result<ApiClient> {
     let env = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let ca_cert = env("NOMAD_CACERT").map(PathBuf::from);
     let tls = address.starts_with("https://").then(|| floe_https::client_config(ca_cert.as_deref())).transpose()?;
@@ -96,17 +97,17 @@ impl Import<'_> {
             Err(error) if kind == Kind::Policy && error.to_string().contains("ACL support disabled") => None,
             other => other.with_context(|| format!("read {path} from {}", self.source.address()))?.value,
         };
-        let is_built_in = |entry: &Value| kind == Kind::NodePool && matches!(text(entry, "Name"), "all" | "default");
-        Ok(entries.into_iter().flatten().filter(|entry| text(entry, "ParentID").is_empty() && !is_built_in(entry)).collect())
+        let is_built_in = |entry: &Value| kind == Kind::NodePool && matches!(str_field(entry, "Name"), "all" | "default");
+        Ok(entries.into_iter().flatten().filter(|entry| str_field(entry, "ParentID").is_empty() && !is_built_in(entry)).collect())
     }
 
     /// Copies one object to floe. Returns a description of the outcome.
     async fn copy(&self, kind: Kind, entry: &Value) -> anyhow::Result<String> {
         let [_, _, prefix, key] = kind.parts();
-        let name = text(entry, key);
+        let name = str_field(entry, key);
         let name = if kind == Kind::Variable { name.split('/').map(escape).collect::<Vec<_>>().join("/") } else { escape(name) };
-        let (path, query) = (format!("{prefix}{name}"), [("namespace", text(entry, "Namespace").to_owned())]);
-        let exists = self.target.get::<Value>(&path, &query).await.map(|_| true).or_else(not_found)?;
+        let (path, query) = (format!("{prefix}{name}"), [("namespace", str_field(entry, "Namespace").to_owned())]);
+        let exists = self.target.get::<Value>(&path, &query).await.map(|_| true).or_else(false_if_not_found)?;
         if exists && !self.args.overwrite {
             return Ok("kept, because floe already has it".to_owned());
         }
@@ -141,7 +142,7 @@ impl Import<'_> {
     }
 }
 
-fn not_found(error: ApiError) -> Result<bool, ApiError> {
+fn false_if_not_found(error: ApiError) -> Result<bool, ApiError> {
     if error.is_not_found() { Ok(false) } else { Err(error) }
 }
 

@@ -73,7 +73,7 @@ pub(super) async fn add_peer(client: &ApiClient, args: &AddPeerArgs) -> anyhow::
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn transfer(client: &ApiClient, args: &PeerArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn transfer_leadership(client: &ApiClient, args: &PeerArgs) -> anyhow::Result<ExitCode> {
     let response: LeadershipTransferResponse = client.put("/v1/operator/raft/transfer-leadership", &query(args), &()).await?.value;
     let leader = format!("{} ({} at {})", response.to.id, response.to.node, response.to.address);
     output::line(if response.noop { format!("{leader} is already the leader") } else { format!("{leader} is now the leader") });

@@ -45,22 +45,22 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
     }
 }
 
-async fn survey(dir: &DataDir) -> anyhow::Result<LogSummary> {
+async fn read_summary(dir: &DataDir) -> anyhow::Result<LogSummary> {
     let dir = dir.clone();
     Ok(tokio::task::spawn_blocking(move || LogSummary::read(&dir)).await.context("read the data directory")??)
 }
 
 async fn recover(args: &RecoverArgs, dir: DataDir) -> anyhow::Result<ExitCode> {
-    let survey = survey(&dir).await?;
-    show(&survey);
-    let survivors = args.survivor.iter().map(|name| find(&survey, name)).collect::<anyhow::Result<BTreeSet<ServerId>>>()?;
-    let removed = survey.lost_members(&survivors)?;
+    let summary = read_summary(&dir).await?;
+    show(&summary);
+    let survivors = args.survivor.iter().map(|name| find_member(&summary, name)).collect::<anyhow::Result<BTreeSet<ServerId>>>()?;
+    let removed = summary.lost_members(&survivors)?;
     let names = removed.iter().map(|m| format!("{} ({})", m.address.name, m.id)).collect::<Vec<_>>().join(", ");
     let mut text = format!(
         "This server becomes the only voter of a new cluster, with all entries up to {}. Entries that were acknowledged without this server are lost; \
          entries that were in flight may be applied. Recover on the server whose last entry has the highest term, and among those the highest \
          index: run this command without -confirm on each surviving server, and compare.\n",
-        format_position(survey.last)
+        format_position(summary.last)
     );
     if !names.is_empty() {
         text += &format!(
@@ -81,9 +81,9 @@ async fn recover(args: &RecoverArgs, dir: DataDir) -> anyhow::Result<ExitCode> {
     output::line(format!(
         "This server is a cluster of its own now. Start its agent; then let other servers join, with tokens (floe server token -server).\nOn other survivors: \
          floe operator recover -data-dir DIR -rejoin {}",
-        format_position(survey.last)
+        format_position(summary.last)
     ));
-    debug_assert!(recovered.last > survey.last);
+    debug_assert!(recovered.last > summary.last);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -91,13 +91,13 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, dir: DataDir, recovered: Po
     let server = data_dir.join(SERVER_DIR);
     // The log may be missing: an earlier run may have stopped right after moving it aside.
     if server.join(LOG_FILE).is_file() {
-        let survey = survey(&dir).await?;
-        show(&survey);
-        if survey.last > recovered {
+        let summary = read_summary(&dir).await?;
+        show(&summary);
+        if summary.last > recovered {
             bail!(
                 "the last entry of this server is {}, after {} of the recovered one: it has entries that were lost there. Keep this data directory; recovering \
                  here instead keeps more",
-                format_position(survey.last),
+                format_position(summary.last),
                 format_position(recovered)
             );
         }
@@ -129,27 +129,27 @@ fn backup_path(data_dir: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Prints the Raft state and members found in the data directory.
-fn show(survey: &LogSummary) {
+fn show(summary: &LogSummary) {
     let or_unknown = |p: Option<Position>| p.map_or_else(|| "unknown".to_owned(), format_position);
-    let snapshot = survey.snapshot.map_or_else(|| "none".to_owned(), |s| format!("{}-{}", s.term, s.index));
+    let snapshot = summary.snapshot.map_or_else(|| "none".to_owned(), |s| format!("{}-{}", s.term, s.index));
     output::line(format!(
         "Server        {}\nCluster       {}\nLast entry    {} (term-index)\nCommitted     {} or later\nVoted in term {}\nSnapshot      {}\n",
-        survey.id,
-        survey.cluster.as_ref().map_or("none", |c| c.as_str()),
-        format_position(survey.last),
-        or_unknown(survey.committed),
-        survey.term,
+        summary.id,
+        summary.cluster.as_ref().map_or("none", |c| c.as_str()),
+        format_position(summary.last),
+        or_unknown(summary.committed),
+        summary.term,
         snapshot
     ));
     let mut rows = vec![["Node", "ID", "Address", "Voter"].map(output::bold).to_vec()];
     let row = |m: &Member| vec![m.address.name.clone(), m.id.to_string(), m.address.rpc.clone(), m.is_voter.to_string()];
-    rows.extend(survey.members.iter().map(row));
+    rows.extend(summary.members.iter().map(row));
     output::line(format!("{}\n", columns(&rows)));
 }
 
 /// Finds a member by name or ID.
-fn find(survey: &LogSummary, name: &str) -> anyhow::Result<ServerId> {
-    let found: Vec<&Member> = survey.members.iter().filter(|m| m.id.as_str() == name || m.address.name == name).collect();
+fn find_member(summary: &LogSummary, name: &str) -> anyhow::Result<ServerId> {
+    let found: Vec<&Member> = summary.members.iter().filter(|m| m.id.as_str() == name || m.address.name == name).collect();
     match found.as_slice() {
         [member] => Ok(member.id.clone()),
         [] => bail!("{name} is not a member of this server's cluster; use a name or ID from the list above"),

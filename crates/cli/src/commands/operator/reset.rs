@@ -8,7 +8,7 @@ use crate::{
     files, output,
 };
 use anyhow::{Context, bail};
-use floe_client::recovery::{STATE_FILE, last_node_id, retire};
+use floe_client::recovery::{STATE_FILE, last_node_id, prepare_reset};
 use floe_consensus::DataDir;
 use std::{
     fs,
@@ -62,10 +62,10 @@ pub(in crate::commands) fn command(args: &ResetArgs) -> anyhow::Result<ExitCode>
         ));
     }
     if previous.is_client {
-        output::line(VOLUME_CAUTION);
+        output::line(VOLUME_WARNING);
     }
     if args.confirm {
-        let stopped = retire(&lock).map_err(anyhow::Error::msg).context("stop the node's tasks")?;
+        let stopped = prepare_reset(&lock).map_err(anyhow::Error::msg).context("stop the node's tasks")?;
         let marker = data_dir.join(REJOIN_MARKER);
         if args.new_cluster && marker.exists() {
             fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))?;
@@ -76,7 +76,7 @@ pub(in crate::commands) fn command(args: &ResetArgs) -> anyhow::Result<ExitCode>
         output::line(format!("Reset done. Tasks stopped: {stopped}.\n"));
     }
     let previous = PreviousAgent { is_server: previous.is_server || data_dir.join(REJOIN_MARKER).exists(), ..previous };
-    output::line(if args.new_cluster { NEW_CLUSTER.to_owned() } else { next_steps(&previous) });
+    output::line(if args.new_cluster { NEW_CLUSTER_STEPS.to_owned() } else { next_steps(&previous) });
     if !args.confirm {
         output::line("\nNothing was changed. To reset, run the same command with -confirm.");
     }
@@ -95,10 +95,10 @@ fn move_into(backup: &Path, path: &Path) -> anyhow::Result<()> {
     [backup].into_iter().chain(path.parent()).try_for_each(|dir| fs::File::open(dir)?.sync_all()).with_context(context)
 }
 
-const VOLUME_CAUTION: &str = "The node's allocations will be rescheduled. Those that `floe volume claim list` shows wait until this machine rejoins\n\
+const VOLUME_WARNING: &str = "The node's allocations will be rescheduled. Those that `floe volume claim list` shows wait until this machine rejoins\n\
     under the same name and its old ID is revoked. Others can start on another node's host volume of the same name, without their data.\n";
 
-const NEW_CLUSTER: &str = "After the reset, start the agent without join_token_file and server.retry_join. It bootstraps an empty cluster.\n\
+const NEW_CLUSTER_STEPS: &str = "After the reset, start the agent without join_token_file and server.retry_join. It bootstraps an empty cluster.\n\
     Reset the other machines and let them join it. To use the old dynamic host volumes, register their directories with `floe volume register`;\n\
     host_volumes.json in the data directory lists them.";
 

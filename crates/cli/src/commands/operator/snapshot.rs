@@ -23,7 +23,7 @@ use std::{
 /// Saves a snapshot. The file appears only once it is complete, verified and on disk.
 pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<ExitCode> {
     let path = args.file.clone().unwrap_or_else(default_name);
-    refuse_overwriting(&path, args.overwrite)?;
+    check_overwrite(&path, args.overwrite)?;
     let mut chunks = Box::pin(client.save_snapshot().await?);
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.try_next().await? {
@@ -45,7 +45,7 @@ fn default_name() -> PathBuf {
     PathBuf::from(format!("floe-{}.snap", seconds.replace(['-', ':'], "")))
 }
 
-fn refuse_overwriting(path: &Path, overwrite: bool) -> anyhow::Result<()> {
+fn check_overwrite(path: &Path, overwrite: bool) -> anyhow::Result<()> {
     if !overwrite && path.exists() {
         bail!("{} already exists; choose another name, or give -overwrite", path.display());
     }
@@ -177,7 +177,7 @@ pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
 
 /// Writes a copy of a snapshot without possible secrets.
 pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> anyhow::Result<ExitCode> {
-    refuse_overwriting(copy, overwrite)?;
+    check_overwrite(copy, overwrite)?;
     let (archive, _) = read(path)?;
     let origin = Origin { redacted: true, ..archive.metadata.origin() };
     let bytes = archive::encode(&archive.state.redacted()?, origin)?;

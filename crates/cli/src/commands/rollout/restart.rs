@@ -54,16 +54,16 @@ fn batch_size(text: &str, total: usize) -> anyhow::Result<usize> {
 
 fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) -> anyhow::Result<Vec<AllocationListStub>> {
     ensure!(!args.reschedule || job.job_type != JobType::Sysbatch, "allocations of a sysbatch job cannot be rescheduled");
-    let is_named = |names: &[String], name: &String| names.is_empty() || names.contains(name);
+    let is_selected = |names: &[String], name: &String| names.is_empty() || names.contains(name);
     for name in &args.group {
         ensure!(job.group(name).is_some(), "job {:?} has no group {name:?}", job.id);
     }
     for name in &args.task {
-        let exists = job.task_groups.iter().any(|group| is_named(&args.group, &group.name) && group.task(name).is_some());
+        let exists = job.task_groups.iter().any(|group| is_selected(&args.group, &group.name) && group.task(name).is_some());
         ensure!(exists, "the selected groups of job {:?} have no task {name:?}", job.id);
     }
     allocs.retain(|a| a.desired_status == AllocDesiredStatus::Run && a.client_status == AllocClientStatus::Running);
-    allocs.retain(|a| is_named(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_named(&args.task, task)));
+    allocs.retain(|a| is_selected(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_selected(&args.task, task)));
     allocs.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(allocs)
 }

@@ -48,9 +48,9 @@ impl Project {
         match name.split('.').collect::<Vec<_>>()[..] {
             ["", ..] | ["flake", "nix"] => {}
             ["agent", "hcl" | "json"] => self.agent_config.push(file.to_owned()),
-            [_, .., "volume", "hcl" | "json"] => self.volumes.push(volume::specification(file)?),
+            [_, .., "volume", "hcl" | "json"] => self.volumes.push(volume::read_spec(file)?),
             [_, .., "nv", "hcl" | "json"] => {
-                let variable = var::specification(&format!("@{}", file.display()))?;
+                let variable = var::read_spec(&format!("@{}", file.display()))?;
                 ensure!(!variable.path.is_empty(), "the variable has no Path");
                 self.variables.push(variable);
             }

@@ -8,7 +8,7 @@ use floe_api::types::Variable;
 use floe_model::{Value, wire};
 
 /// Reads a variable from `@FILE`, or from standard input for `-`.
-pub(in crate::commands) fn specification(argument: &str) -> anyhow::Result<Variable> {
+pub(in crate::commands) fn read_spec(argument: &str) -> anyhow::Result<Variable> {
     let text = match argument.strip_prefix('@') {
         Some(file) => read_text(file.as_ref(), MAX_SPEC_BYTES).with_context(|| format!("read the specification {file}"))?,
         None => read_stdin(MAX_SPEC_BYTES)?,

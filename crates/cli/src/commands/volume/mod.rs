@@ -6,7 +6,7 @@ pub(super) use csi::plugin_command;
 
 use super::{
     resolve,
-    source::{file, read_stdin_source},
+    source::{read_file, read_stdin_source},
 };
 use crate::{
     args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatusArgs},
@@ -127,13 +127,13 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) fn specification(path: &Path) -> anyhow::Result<HostVolume> {
+pub(super) fn read_spec(path: &Path) -> anyhow::Result<HostVolume> {
     read(path, parse_volume)
 }
 
 fn read<T>(path: &Path, parse: fn(&ParseInput<'_>) -> Result<T, floe_jobspec::ParseErrors>) -> anyhow::Result<T> {
     let name = path.to_string_lossy().into_owned();
-    let text = if name == "-" { read_stdin_source()? } else { file(path)? };
+    let text = if name == "-" { read_stdin_source()? } else { read_file(path)? };
     let format = if name == "-" { Format::sniff(&text) } else { Format::from_path(&name) };
     parse(&ParseInput::text(&text, &name, format)).map_err(|e| anyhow!("{e}"))
 }

@@ -34,20 +34,20 @@ capability {
 struct Provider<'w> {
     world: &'w World,
     storage: PathBuf,
-    real: Option<PathBuf>,
+    real_driver: Option<PathBuf>,
 }
 
 impl<'w> Provider<'w> {
     fn with_faults(world: &'w World) -> Self {
-        Self { world, storage: world.file("storage/calls", "").parent().unwrap().to_owned(), real: None }
+        Self { world, storage: world.file("storage/calls", "").parent().unwrap().to_owned(), real_driver: None }
     }
 
     fn new(world: &'w World) -> Self {
-        Self { real: env::var_os("FLOE_CSI_HOSTPATH").map(PathBuf::from), ..Self::with_faults(world) }
+        Self { real_driver: env::var_os("FLOE_CSI_HOSTPATH").map(PathBuf::from), ..Self::with_faults(world) }
     }
 
     fn binary(&self) -> PathBuf {
-        self.real.clone().unwrap_or_else(|| env::current_exe().unwrap()).canonicalize().unwrap()
+        self.real_driver.clone().unwrap_or_else(|| env::current_exe().unwrap()).canonicalize().unwrap()
     }
 
     fn agent(&self, name: &str) -> AgentBuilder<'w> {
@@ -60,7 +60,7 @@ impl<'w> Provider<'w> {
 
     fn job(&self) -> Job {
         let command = Path::new("/plugin").join(self.binary().file_name().unwrap());
-        let args = match self.real {
+        let args = match self.real_driver {
             // All driver instances use the same node ID and state directory, so they act as shared storage.
             Some(_) => json!(["--endpoint=unix:///csi/csi.sock", "--nodeid=all", "--statedir=/storage"]),
             None => json!(["--exact", "csi::plugin::enforces_the_order_of_calls", "--nocapture"]),
@@ -99,7 +99,7 @@ impl<'w> Provider<'w> {
     }
 
     /// Starts agents n1 and n2, creates a volume that both can mount, and runs `job` on n1. Returns the agents and the allocation ID.
-    fn two_nodes(&self, job: &Job) -> (Arc<Agent>, Arc<Agent>, String) {
+    fn start_two_nodes(&self, job: &Job) -> (Arc<Agent>, Arc<Agent>, String) {
         let n1 = self.agent("n1").start();
         self.start(&n1);
         self.volume("create", SPECIFICATION).ok();
@@ -156,7 +156,7 @@ fn wait_event(server: &Agent, alloc: &str, expected: &str) {
     server.api().wait_alloc(alloc, expected, |alloc| alloc["TaskStates"].to_string().contains(expected));
 }
 
-fn successor(server: &Agent, alloc: &str) -> String {
+fn wait_replacement(server: &Agent, alloc: &str) -> String {
     text(&server.api().wait_alloc(alloc, "is replaced", |alloc| alloc["NextAllocation"] != "")["NextAllocation"]).to_owned()
 }
 
@@ -166,27 +166,27 @@ fn place(server: &Agent, job: &Job) -> String {
 }
 
 #[test]
-fn a_volume_follows_its_job_through_a_drain_and_grows() {
+fn volume_moves_with_a_drained_job_and_can_be_expanded() {
     world(|world| {
         let (provider, job) = (Provider::new(world), writer("db"));
-        let (n1, _n2, first) = provider.two_nodes(&job);
+        let (n1, _n2, first) = provider.start_two_nodes(&job);
         n1.api().wait_output(&first, "t", "n1");
         assert!(world.floe(&["volume", "status", "data"]).ok().contains("attached"));
         assert!(world.floe(&["plugin", "status", "disks"]).ok().contains("2/2"));
         world.floe(&["volume", "delete", "data"]).fails(1, &["is used by allocation"]);
         world.floe(&["volume", "detach", "data", "n1"]).fails(1, &["is used by allocation"]);
-        let rival = writer("rival");
-        assert!(n1.api().evaluate(&rival)["FailedTGAllocs"].to_string().contains("is in use"));
-        n1.api().stop(&rival);
+        let second_writer = writer("rival");
+        assert!(n1.api().evaluate(&second_writer)["FailedTGAllocs"].to_string().contains("is in use"));
+        n1.api().stop(&second_writer);
 
         // Even a forced drain keeps the plugin until it has unmounted the volume.
         world.floe(&["node", "drain", "-enable", "-force", "-yes", "n1"]).ok();
-        n1.api().wait_output(&successor(&n1, &first), "t", "n1 n2");
+        n1.api().wait_output(&wait_replacement(&n1, &first), "t", "n1 n2");
         provider.wait_healthy(&n1, 1);
 
         provider.volume("create", &SPECIFICATION.replace("10MiB", "20MiB")).ok();
         assert_eq!(world.floe(&["volume", "status", "-json", "data"]).json()["Capacity"], 20 << 20);
-        assert!(provider.real.is_some() || provider.calls().ends_with("ControllerExpandVolume\nNodeExpandVolume\n"));
+        assert!(provider.real_driver.is_some() || provider.calls().ends_with("ControllerExpandVolume\nNodeExpandVolume\n"));
         provider.volume("create", &format!("capacity_max = \"15MiB\"{SPECIFICATION}")).fails(1, &["cannot shrink"]);
         let snapshot = world.floe(&["volume", "snapshot", "create", "-json", "data"]).json();
         world.floe(&["volume", "snapshot", "delete", "disks", &id(&snapshot[0])]).ok();
@@ -206,9 +206,9 @@ fn failures_name_their_cause_and_leak_nothing() {
         provider.volume("register", &format!("external_id = \"none\"{SPECIFICATION}")).fails(1, &["no such volume"]);
         provider.fault("CreateVolume", "refuse");
         provider.volume("create", SPECIFICATION).fails(1, &["Unauthenticated: invalid token"]);
-        for refusal in ["unable to authenticate (unauthorized)", "volumes limit exceeded (resource_limit_exceeded, 3f2a9c)"] {
-            provider.fault("CreateVolume", &format!("failed to create volume: {refusal}"));
-            provider.volume("create", SPECIFICATION).fails(1, &[refusal]);
+        for error in ["unable to authenticate (unauthorized)", "volumes limit exceeded (resource_limit_exceeded, 3f2a9c)"] {
+            provider.fault("CreateVolume", &format!("failed to create volume: {error}"));
+            provider.volume("create", SPECIFICATION).fails(1, &[error]);
         }
         world.file("storage/old/data/file", "");
         let unsupported = world.file("storage/unsupported", "");
@@ -223,7 +223,7 @@ fn failures_name_their_cause_and_leak_nothing() {
         provider.fault("CreateVolume", "die");
         provider.volume("create", SPECIFICATION).fails(1, &["stays pending"]);
         assert!(provider.storage.join("data").exists());
-        eventually("the restarted plugin deletes it", || {
+        eventually("the restarted plugin deletes the volume", || {
             (agent.api().send(crate::http::Request::new("DELETE", "/v1/volume/csi/data/delete")).status() == 200).then_some(())
         });
         assert!(!provider.storage.join("data").exists());

@@ -72,7 +72,7 @@ impl Plugin {
         // Most requests begin with the volume's ID or name.
         let volume = decode::<FirstField>(body).id;
         let (dir, attached) = (self.storage.join(&volume), self.storage.join(&volume).join("attached"));
-        let holder = fs::read_to_string(&attached).ok();
+        let attached_node = fs::read_to_string(&attached).ok();
         match method {
             "CreateVolume" => {
                 let request: proto::CreateVolume = decode(body);
@@ -89,12 +89,12 @@ impl Plugin {
                 return Ok(proto::ValidateResponse { confirmed: Some(proto::Empty {}), message: String::new() }.encode_to_vec());
             }
             "DeleteVolume" => {
-                self.require(holder.is_none(), "deleted while attached")?;
+                self.require(attached_node.is_none(), "deleted while attached")?;
                 drop(fs::remove_dir_all(dir));
             }
             "ControllerPublishVolume" => {
                 let node = decode::<proto::ControllerPublish>(body).node_id;
-                self.require(holder.is_none_or(|holder| holder == node), "attached to two nodes")?;
+                self.require(attached_node.is_none_or(|attached_node| attached_node == node), "attached to two nodes")?;
                 fs::write(attached, &node).unwrap();
                 return Ok(proto::ControllerPublishResponse { publish_context: [("node".to_owned(), node)].into() }.encode_to_vec());
             }
@@ -102,7 +102,7 @@ impl Plugin {
                 let node = decode::<proto::ControllerUnpublish>(body).node_id;
                 let is_fenced = self.storage.join(format!("unreachable.{node}")).exists();
                 self.require(is_fenced || !self.has_marker(&volume, &format!("staged.{node}")), "detached while staged")?;
-                holder.filter(|holder| *holder == node).iter().for_each(|_| fs::remove_file(&attached).unwrap());
+                attached_node.filter(|attached_node| *attached_node == node).iter().for_each(|_| fs::remove_file(&attached).unwrap());
             }
             "ControllerExpandVolume" => {
                 let capacity_bytes = decode::<proto::ControllerExpand>(body).capacity.unwrap().required_bytes;
@@ -136,7 +136,10 @@ impl Plugin {
         match method {
             "NodeStageVolume" => {
                 let request: proto::NodeStage = decode(body);
-                self.require(fs::read_to_string(dir.join("attached")).is_ok_and(|holder| holder == *node), "staged before attached")?;
+                self.require(
+                    fs::read_to_string(dir.join("attached")).is_ok_and(|attached_node| attached_node == *node),
+                    "staged before attached",
+                )?;
                 self.require(request.publish_context.get("node") == Some(node), "staged without the publish context")?;
                 self.require(fs::exists(&request.staging_path).unwrap(), "staged without a staging directory")?;
                 bind(&dir.join("data"), &request.staging_path, staged);

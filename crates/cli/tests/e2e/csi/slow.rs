@@ -1,6 +1,6 @@
 //! CSI scenarios that wait for timeouts or need images.
 
-use super::{Provider, SPECIFICATION, place, successor, unmount_plugin_directories, wait_event, with_volume, writer};
+use super::{Provider, SPECIFICATION, place, unmount_plugin_directories, wait_event, wait_replacement, with_volume, writer};
 use crate::{
     job::{seconds, service},
     world::{
@@ -35,10 +35,10 @@ fn postgresql_keeps_its_rows_through_a_drain() {
             g["Tasks"].as_array_mut().unwrap().push(postgres);
         });
         let provider = Provider::new(world);
-        let (n1, _n2, first) = provider.two_nodes(&job);
+        let (n1, _n2, first) = provider.start_two_nodes(&job);
         n1.api().wait_output(&first, "t", "rows 1000");
         world.floe(&["node", "drain", "-enable", "-yes", "n1"]).ok();
-        let second = successor(&n1, &first);
+        let second = wait_replacement(&n1, &first);
         n1.api().wait_output(&second, "t", "rows 2000");
         assert_eq!(n1.api().alloc(&second)["NodeName"], "n2");
         provider.finish(&n1, &job);
@@ -46,13 +46,13 @@ fn postgresql_keeps_its_rows_through_a_drain() {
 }
 
 #[test]
-fn a_partitioned_node_loses_the_volume_before_another_gets_it() {
+fn volume_is_detached_from_a_partitioned_node_before_reuse() {
     world(|world| {
         let (provider, job, hosts) = (Provider::with_faults(world), writer("db"), [world.host(), world.host()]);
-        let cluster_side = provider.agent("n1").set(|c| {
+        let builder = provider.agent("n1").set(|c| {
             (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("1s"), json!("3s"));
         });
-        let n1 = cluster_side.on(hosts[0]).start();
+        let n1 = builder.on(hosts[0]).start();
         let n2 = provider.agent("n2").on(hosts[1]).client_of(&n1).start();
         let api = n1.api();
         api.submit(&provider.job());
@@ -72,14 +72,14 @@ fn a_partitioned_node_loses_the_volume_before_another_gets_it() {
         fs::write(provider.storage.join("unreachable.n2"), "").unwrap();
         provider.fault("ControllerUnpublishVolume", "fail");
         partition(&hosts, &[(hosts[0], hosts[1])]);
-        let second = successor(&n1, &first);
+        let second = wait_replacement(&n1, &first);
         wait_event(&n1, &second, "is being detached from node n2: ControllerUnpublishVolume failed");
         assert_eq!(fs::read_to_string(provider.storage.join("data/attached")).unwrap(), "n2");
         provider.fault("ControllerUnpublishVolume", "");
         api.wait_output(&second, "t", "n2 n1");
 
         heal(&hosts);
-        eventually("the returned node unmounts", || (!provider.storage.join("data/staged.n2").exists()).then_some(()));
+        eventually("the reconnected node unmounts the volume", || (!provider.storage.join("data/staged.n2").exists()).then_some(()));
         assert_eq!(n2.try_task_pid(&first, "t"), None);
         api.stop(&job);
         super::wait_released(&n1);

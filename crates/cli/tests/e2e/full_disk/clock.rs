@@ -49,13 +49,13 @@ fn schedules_and_locks_follow_a_corrected_clock() {
         eventually("the keyring is ready", || try_acquire("before").then_some(()));
 
         fs::write(&flag, "").unwrap();
-        wait_launch("a launch by the wrong clock", now_secs() + 3590);
+        wait_launch("a launch while the clock is ahead", now_secs() + 3590);
         assert_next_launch_from(now_secs() + 3590);
         assert!(try_acquire("during"));
         fs::remove_file(&flag).unwrap();
         assert!(try_acquire("after"));
 
-        wait_launch("a launch by the corrected clock", now_secs() + 1);
+        wait_launch("a launch after the clock is corrected", now_secs() + 1);
         assert_next_launch_from(now_secs());
         api.delete(&job.path(""));
         for path in ["before", "during", "after"] {

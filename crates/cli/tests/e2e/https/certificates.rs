@@ -22,7 +22,7 @@ mod slow {
     const SHOP: &str = "shop.example.com";
 
     /// A job pinned to node n1, so that the other ingress node runs no tasks.
-    fn on_server(id: &str, hosts: &[String]) -> Job {
+    fn job_on_server(id: &str, hosts: &[String]) -> Job {
         let constraint = json!({ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n1" });
         echo(id, id, json!({ "Hostnames": hosts })).set(|j| j["Constraints"] = json!([constraint]))
     }
@@ -78,7 +78,7 @@ mod slow {
         }
 
         /// Sends a request with certificate verification. Returns curl's error on failure.
-        fn visit(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
+        fn request(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
             let curl = || node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
             // A reloading Caddy may close a connection between its handshake and its first request.
             let outcome = Some(curl()).filter(|first| !matches!(first.code, Some(16 | 52 | 55 | 56))).unwrap_or_else(curl);
@@ -86,7 +86,7 @@ mod slow {
         }
 
         fn wait_served(&self, node: &IngressNode<'_>, name: &str) {
-            eventually(&format!("{} serves {name}", node.agent.name()), || self.visit(node, name).ok());
+            eventually(&format!("{} serves {name}", node.agent.name()), || self.request(node, name).ok());
         }
 
         fn count(&self, pattern: &str) -> usize {
@@ -95,18 +95,18 @@ mod slow {
     }
 
     #[test]
-    fn two_nodes_share_one_order_for_each_name_and_survive_losing_the_issuer() {
+    fn nodes_order_each_certificate_once_and_survive_losing_the_issuer() {
         world(|world| {
             let ca = Ca::start(world, 86_400);
             let [issuer, other] = ca.nodes();
             ca.resolve_to(&other);
-            let (first, _second) = (issuer.caddy(), other.caddy());
+            let (first, _second) = (issuer.start_caddy(), other.start_caddy());
             [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
 
             // Add each host name while earlier certificate orders are still in progress.
             let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
             for last in 0..names.len() {
-                issuer.api.run_one(&on_server("shop", &names[..=last]));
+                issuer.api.run_one(&job_on_server("shop", &names[..=last]));
             }
             names.iter().for_each(|name| [&issuer, &other].into_iter().for_each(|node| ca.wait_served(node, name)));
             assert_eq!([ca.count("Added order"), ca.count("Issued certificate")], [names.len(); 2]);
@@ -114,10 +114,10 @@ mod slow {
             // A broken certificate is replaced, and the new issuer does not order the good ones again.
             drop(first);
             other.api.put("/v1/var/floe/ingress/blog~example~com", &json!({ "Items": { "certificate": "nonsense", "key": "nonsense" } }));
-            other.api.run_one(&on_server("blog", &["blog.example.com".to_owned()]));
+            other.api.run_one(&job_on_server("blog", &["blog.example.com".to_owned()]));
             ca.wait_served(&other, "blog.example.com");
             other.wait_attribute("without_certificate", "");
-            let _first = issuer.caddy();
+            let _first = issuer.start_caddy();
             ca.wait_served(&issuer, "blog.example.com");
             issuer.wait_attribute("without_certificate", "");
             assert_eq!(ca.count("Issued certificate"), names.len() + 1);
@@ -126,12 +126,12 @@ mod slow {
             let client = [&issuer, &other].into_iter().find(|node| !node.agent.is_server()).unwrap();
             client.agent.terminate();
             thread::sleep(Duration::from_secs(2));
-            assert_eq!(ca.visit(client, "blog.example.com"), Ok(()));
+            assert_eq!(ca.request(client, "blog.example.com"), Ok(()));
             client.agent.start();
         });
     }
 
-    fn stored(node: &IngressNode<'_>) -> Option<Value> {
+    fn stored_certificate(node: &IngressNode<'_>) -> Option<Value> {
         Some(node.api.try_get("/v1/var/floe/ingress/shop~example~com")?["Items"].clone())
     }
 
@@ -160,30 +160,30 @@ mod slow {
             let [low, high] = &nodes;
             ca.resolve_to(high);
             // A node gets requests only while its Caddy runs. Each request holds the lock, so that none overlaps with a restart.
-            let caddies = [Mutex::new(None), Mutex::new(Some(high.caddy()))];
+            let caddies = [Mutex::new(None), Mutex::new(Some(high.start_caddy()))];
             let restart_caddy = |n: usize| {
                 let mut caddy = caddies[n].lock().unwrap();
                 *caddy = None;
-                *caddy = Some(nodes[n].caddy());
+                *caddy = Some(nodes[n].start_caddy());
                 ca.wait_served(&nodes[n], SHOP);
             };
-            high.api.run_one(&on_server("shop", &[SHOP.to_owned()]));
+            high.api.run_one(&job_on_server("shop", &[SHOP.to_owned()]));
             ca.wait_served(high, SHOP);
-            let mut items = eventually("the certificate is stored", || stored(high));
+            let mut items = eventually("the certificate is stored", || stored_certificate(high));
             let is_done = AtomicBool::new(false);
-            let visits = thread::scope(|scope| {
-                let visitor = scope.spawn(|| {
-                    let mut visits = Vec::new();
+            let results = thread::scope(|scope| {
+                let requester = scope.spawn(|| {
+                    let mut results = Vec::new();
                     while !is_done.load(Ordering::Relaxed) {
                         for (node, caddy) in nodes.iter().zip(&caddies) {
-                            visits.extend(caddy.try_lock().ok().filter(|caddy| caddy.is_some()).map(|_held| ca.visit(node, SHOP)));
+                            results.extend(caddy.try_lock().ok().filter(|caddy| caddy.is_some()).map(|_held| ca.request(node, SHOP)));
                         }
                         thread::sleep(Duration::from_millis(100));
                     }
-                    visits
+                    results
                 });
                 let done = SetOnDrop(&is_done);
-                let renewed = |old: &Value| eventually("the certificate is renewed", || stored(high).filter(|new| new != old));
+                let renewed = |old: &Value| eventually("the certificate is renewed", || stored_certificate(high).filter(|new| new != old));
 
                 high.agent.terminate();
                 load_older_configuration(high, &items);
@@ -202,12 +202,12 @@ mod slow {
                 items = renewed(&items);
                 let key_as_json = items["key"].to_string();
                 let is_loaded = || high.admin("/config/apps/tls/certificates/load_pem/0/key", &[]).trim() == key_as_json;
-                eventually("the former issuer loads the new one's certificate", || is_loaded().then_some(()));
+                eventually("the former issuer loads the new issuer's certificate", || is_loaded().then_some(()));
                 drop(done);
-                visitor.join().unwrap()
+                requester.join().unwrap()
             });
-            let failures: Vec<_> = visits.iter().filter(|visit| visit.is_err()).collect();
-            assert!(visits.len() > 100 && failures.is_empty(), "of {} visits: {failures:?}", visits.len());
+            let failures: Vec<_> = results.iter().filter(|request| request.is_err()).collect();
+            assert!(results.len() > 100 && failures.is_empty(), "failures among {} requests: {failures:?}", results.len());
             assert_eq!(ca.count("Issued certificate"), 4);
             assert!(text(&items["acme_directory"]).ends_with(":14000/dir") && low.attribute("expiring").is_empty());
 

@@ -16,7 +16,7 @@ mod slow {
     fn connections_to_a_dead_machine_do_not_hang() {
         world(|world| {
             let n1 = IngressNode::start(world, "n1", None, &json!({}));
-            let (n2, _caddy) = (IngressNode::start(world, "n2", Some(&n1.agent), &json!({})), n1.caddy());
+            let (n2, _caddy) = (IngressNode::start(world, "n2", Some(&n1.agent), &json!({})), n1.start_caddy());
             let site = echo("site", "", json!({ "Hostnames": ["site.internal"] })).kind("system").template(KEEP_ALIVE, "local/site");
             n1.api.submit(&site.script("exec busybox nc -ll -p 8080 -e /bin/sh /local/site ${node.unique.name}"));
             let on_n2 = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2" }]);

@@ -12,10 +12,10 @@ fn with_canary(job: Job) -> Job {
 }
 
 /// Submits the job and waits until the new version's deployment satisfies `predicate`. Returns the deployment ID.
-fn deploy(api: &Api, job: &Job, is_reached: impl Fn(&Value) -> bool) -> String {
+fn deploy(api: &Api, job: &Job, predicate: impl Fn(&Value) -> bool) -> String {
     api.evaluate(job);
     let version = api.get(&job.path(""))["Version"].clone();
-    let check = |found: &Value| (found["JobVersion"] == version && is_reached(found)).then(|| crate::api::id(found));
+    let check = |found: &Value| (found["JobVersion"] == version && predicate(found)).then(|| crate::api::id(found));
     api.wait("the deployment reaches the expected state", &job.path("/deployment"), check)
 }
 
@@ -32,8 +32,8 @@ fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
     world(|world| {
         let api = world.start_agent("n1").api();
         api.put("/v1/namespace/beta", &json!({ "Name": "beta" }));
-        let app = |signature: &str, host: &str| with_canary(echo("app", signature, json!({ "Hostnames": [host] })));
-        let rival = || {
+        let app = |label: &str, host: &str| with_canary(echo("app", label, json!({ "Hostnames": [host] })));
+        let submit_conflicting = || {
             let job = echo("rival", "rival", json!({ "Hostnames": ["app.localhost"] })).copies(0).set(|j| j["Namespace"] = json!("beta"));
             api.send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()))
         };
@@ -43,7 +43,11 @@ fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
         let served: Vec<_> =
             api.get("/v1/service/app").as_array().unwrap().iter().filter_map(|instance| instance.get("Hostnames").cloned()).collect();
         assert_eq!(served, [json!(["app.localhost"])], "the canary has no host name");
-        assert!(rival().text().contains("version 0 of job \"app\" in namespace \"default\", which still runs"), "{}", rival().text());
+        assert!(
+            submit_conflicting().text().contains("version 0 of job \"app\" in namespace \"default\", which still runs"),
+            "{}",
+            submit_conflicting().text()
+        );
 
         // With the deployment paused and the old allocation stopped, the host name stays claimed only because `auto_revert` may need it.
         api.put(&format!("/v1/deployment/pause/{deployment}"), &json!({ "DeploymentID": deployment, "Pause": true }));
@@ -52,11 +56,11 @@ fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
         eligibility("ineligible");
         api.put(&format!("/v1/allocation/{old}/stop"), &json!({}));
         api.wait_status(&old, "complete");
-        assert!(rival().text().contains("to which auto_revert may return"), "{}", rival().text());
+        assert!(submit_conflicting().text().contains("to which auto_revert may return"), "{}", submit_conflicting().text());
         assert_eq!(api.put(&format!("/v1/deployment/fail/{deployment}"), &json!({}))["RevertedJobVersion"], 0);
 
         api.stop(&app("v0", "app.localhost"));
-        assert_eq!(rival().status(), 200);
+        assert_eq!(submit_conflicting().status(), 200);
     });
 }
 
@@ -66,13 +70,12 @@ mod slow {
     use serde_json::json;
 
     #[test]
-    fn canaries_get_only_the_traffic_that_the_job_gives_them() {
+    fn canaries_receive_only_the_configured_traffic() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
-            let _caddy = node.caddy();
-            let app =
-                |signature, ingress| with_canary(echo("app", signature, json!({ "Hostnames": ["app.internal"], "Ingress": ingress })));
-            let count = |signature: &str| node.get("https://app.internal/[1-40]", &[]).matches(signature).count();
+            let _caddy = node.start_caddy();
+            let app = |label, ingress| with_canary(echo("app", label, json!({ "Hostnames": ["app.internal"], "Ingress": ingress })));
+            let count = |label: &str| node.get("https://app.internal/[1-40]", &[]).matches(label).count();
             deploy(&node.api, &app("v0", json!(null)), is_successful);
             node.wait_for("https://app.internal/", "from v0");
 
@@ -81,18 +84,18 @@ mod slow {
             assert_eq!([count("from v0"), node.get("https://next.internal/[1-20]", &[]).matches("from v1").count()], [40, 20]);
             node.api.put(&format!("/v1/deployment/promote/{deployment}"), &json!({ "DeploymentID": deployment, "All": true }));
             node.wait_for("https://app.internal/", "from v1");
-            node.api.wait("the deployment ends", &format!("/v1/deployment/{deployment}"), |found| is_successful(found).then_some(()));
+            node.api.wait("the deployment succeeds", &format!("/v1/deployment/{deployment}"), |found| is_successful(found).then_some(()));
 
             deploy(&node.api, &app("v2", json!({ "CanaryTraffic": true })), has_healthy_canary);
-            ["from v2", "from v1"].into_iter().for_each(|signature| drop(node.wait_for("https://app.internal/", signature)));
+            ["from v2", "from v1"].into_iter().for_each(|label| drop(node.wait_for("https://app.internal/", label)));
         });
     }
 
     #[test]
-    fn requests_and_websockets_outlive_a_renamed_service_a_restart_and_a_new_name() {
+    fn requests_and_websockets_survive_service_renames_restarts_and_new_host_names() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
-            let _caddy = node.caddy();
+            let _caddy = node.start_caddy();
             node.api.run_one(&echo("chat", "chat", json!({ "Hostnames": ["chat.internal"] })));
             node.wait_for("https://chat.internal/", "from chat");
             let upgrade = ["-kN", "--http1.1", "-HConnection: Upgrade", "-HUpgrade: websocket", "https://chat.internal/"];

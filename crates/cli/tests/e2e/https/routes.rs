@@ -20,7 +20,7 @@ mod slow {
     /// The bcrypt hash of `secret`.
     const HASH: &str = "$2a$04$W43a255nbieiLCPW6xAAUOuH7KV4SwZ9/JY8KJkUlHy3Mv.9zhHsq";
 
-    fn assert_has(response: &str, parts: &[&str]) {
+    fn assert_contains_all(response: &str, parts: &[&str]) {
         parts.iter().for_each(|part| assert!(response.contains(part), "no {part:?} in:\n{response}"));
     }
 
@@ -29,7 +29,7 @@ mod slow {
         world(|world| {
             let (office, balancer) = (world.host(), world.host());
             let node = IngressNode::start(world, "n1", None, &json!({ "trusted_proxies": [balancer.ip()] }));
-            let _caddy = node.caddy();
+            let _caddy = node.start_caddy();
             let redirects = json!([
                 { "Host": "www.shop.internal", "To": "https://shop.internal" },
                 { "Path": "/old", "To": "/", "Status": 302 },
@@ -69,10 +69,10 @@ mod slow {
                 ("shop.internal/docs", "location: https://shop.internal/docs/{env.XDG_DATA_HOME}\r"),
                 ("shop.internal/docs/a", "from root"),
             ] {
-                assert_has(&node.get(&format!("https://{path}"), &[]), &[expected]);
+                assert_contains_all(&node.get(&format!("https://{path}"), &[]), &[expected]);
             }
             let response = node.get("https://shop.internal/", &["-HCookie: a=1"]);
-            assert_has(&response, &["x-text: {env.XDG_DATA_HOME}\r", "X-Text: {env.XDG_DATA_HOME} \\{a\\} \"}\n"]);
+            assert_contains_all(&response, &["x-text: {env.XDG_DATA_HOME}\r", "X-Text: {env.XDG_DATA_HOME} \\{a\\} \"}\n"]);
             assert!(!response.contains("Cookie") && !response.contains("x-powered-by"), "{response}");
 
             let (forwarded, forged) =
@@ -86,7 +86,10 @@ mod slow {
                 (balancer, &[login, &forged], "HTTP/2 403"),
                 (node.host, &[login, &forwarded], "HTTP/2 403"),
             ] {
-                assert_has(&node.curl(from, &[&["-ki", "https://shop.internal/api/admin"], arguments].concat()).stdout, &[expected]);
+                assert_contains_all(
+                    &node.curl(from, &[&["-ki", "https://shop.internal/api/admin"], arguments].concat()).stdout,
+                    &[expected],
+                );
             }
             assert_eq!([node.attribute("problem"), node.attribute("warning")], ["", ""]);
         });
@@ -115,14 +118,14 @@ mod slow {
     fn host_name_routes_to_its_instances_by_weight_and_protocol() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
-            let _caddy = node.caddy();
+            let _caddy = node.start_caddy();
             for (id, host, weight) in [("heavy", "www.internal", 40), ("light", "www.internal", 10), ("preview", "preview.internal", 50)] {
                 node.api.run_one(&echo(id, id, json!({ "Name": "web", "Hostnames": [host], "Weights": { "Passing": weight } })));
             }
             node.wait_for("https://preview.internal/", "from preview");
-            ["from light", "from heavy"].into_iter().for_each(|signature| drop(node.wait_for("https://www.internal/", signature)));
+            ["from light", "from heavy"].into_iter().for_each(|label| drop(node.wait_for("https://www.internal/", label)));
             let responses = node.get("https://www.internal/[1-200]", &[]);
-            let [heavy, light] = ["from heavy", "from light"].map(|signature| responses.matches(signature).count());
+            let [heavy, light] = ["from heavy", "from light"].map(|label| responses.matches(label).count());
             // With weights 40 and 10, `heavy` should get 160 of the 200 requests. The standard deviation is below 6.
             assert!(heavy + light == 200 && (130..=190).contains(&heavy), "{heavy} and {light}");
 
@@ -135,15 +138,15 @@ mod slow {
             let _server = grpc_server(node.host.run(|| TcpListener::bind((node.host.ip(), port)).unwrap()));
             node.wait_for("https://rpc.internal/", "HTTP/2 200");
             let call = ["-HContent-Type: application/grpc", "-HTE: trailers", "--data", "message"];
-            assert_has(&node.get("https://rpc.internal/a.B/C", &call), &["message", "grpc-status: 0"]);
+            assert_contains_all(&node.get("https://rpc.internal/a.B/C", &call), &["message", "grpc-status: 0"]);
         });
     }
 
     #[test]
-    fn wildcards_are_served_and_a_bad_certificate_or_a_missing_dns_provider_affects_no_other_site() {
+    fn wildcards_are_served_despite_bad_certificates_or_a_missing_dns_provider() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({ "dns_provider": { "name": "absent", "api_token": "x" } }));
-            let _caddy = node.caddy();
+            let _caddy = node.start_caddy();
             crate::keyring::wait_keys_settled(&node.agent);
             let ([certificate, key], [_, other_key]) = (self_signed(world, "a", "DNS:*.a.test"), self_signed(world, "b", "DNS:b.test"));
             store_certificate(&node.api, "_~a~test", &certificate, &key);
@@ -160,22 +163,26 @@ mod slow {
             node.api.run_one(&echo("one", "one", json!({ "Hostnames": ["one.apps.internal"] })));
             node.wait_for("https://one.apps.internal/", "from one");
             node.wait_for("https://other.apps.internal/", "from all");
-            assert_has(&node.curl(node.host, &["--cacert", certificate.to_str().unwrap(), "https://x.a.test/"]).ok(), &["from all"]);
-            assert_has(&node.get("http://x.a.test/b", &[]), &["Location: https://x.a.test/b"]);
-            let missing =
-                eventually("the others are stored", || Some(node.attribute("without_certificate")).filter(|all| !all.contains("internal")));
+            assert_contains_all(
+                &node.curl(node.host, &["--cacert", certificate.to_str().unwrap(), "https://x.a.test/"]).ok(),
+                &["from all"],
+            );
+            assert_contains_all(&node.get("http://x.a.test/b", &[]), &["Location: https://x.a.test/b"]);
+            let missing = eventually("the .internal certificates are stored", || {
+                Some(node.attribute("without_certificate")).filter(|all| !all.contains("internal"))
+            });
             let reasons =
                 ["*.name.test (the certificate is for other names)", "key.a.test (the key does not fit", "*.none.test (a wildcard needs"];
-            assert_has(&missing, &reasons);
-            assert_has(&node.attribute("warning"), &["Caddy lacks the DNS provider \"absent\""]);
+            assert_contains_all(&missing, &reasons);
+            assert_contains_all(&node.attribute("warning"), &["Caddy lacks the DNS provider \"absent\""]);
         });
     }
 
     #[test]
-    fn debians_old_caddy_serves_and_is_reported() {
+    fn old_debian_caddy_works_with_a_warning() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({ "trusted_proxies": ["192.0.2.1"] }));
-            let _caddy = node.caddy_from("/usr/bin/caddy");
+            let _caddy = node.start_caddy_with("/usr/bin/caddy");
             let ingress = json!({ "Allow": [node.host.ip()], "BasicAuth": { "a": HASH } });
             node.api.run_one(&echo("app", "app", json!({ "Hostnames": ["app.internal"], "Ingress": ingress })));
             node.wait_for("https://app.internal/", "HTTP/2 401");

@@ -66,7 +66,7 @@ mod slow {
             let reader = api.run_one(&live_template(service("reader", script), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
             api.wait_output(&reader, "t", "10.1.2.3");
             let rendered = || fs::read_to_string(agent.data().join(format!("alloc/{reader}/t/local/out"))).unwrap();
-            eventually("the template has both", || (rendered() == "1 10.1.2.3").then_some(()));
+            eventually("the template shows both services", || (rendered() == "1 10.1.2.3").then_some(()));
 
             fs::remove_file(page_path(&agent, &alloc)).unwrap();
             eventually("the service is critical", || (listed("?passing") == json!([]) && listed("") != json!([])).then_some(()));

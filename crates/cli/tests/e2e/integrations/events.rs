@@ -24,7 +24,7 @@ fn every_server_streams_the_same_events() {
 }
 
 #[test]
-fn events_outlast_a_restart_and_status_takes_any_id() {
+fn event_stream_survives_a_restart_and_status_accepts_any_id() {
     world(|world| {
         let agent = world.start_agent("n1");
         let follower = Running::start(world.command(&["events", "-index", "0", "-address", &format!("http://{}", agent.http())]));

@@ -49,7 +49,7 @@ fn images_and_artifacts_use_the_proxy_except_on_loopback() {
         socks.wait_for(&format!("{HOST}:5000"));
         socks.wait_for(&format!("{HOST}:8080"));
         let requests = registry.wait_for("HEAD /v2/web/manifests/latest");
-        assert_eq!(requests.matches("GET /v2/web/manifests/").count(), 2, "one counted pull for each node:\n{requests}");
+        assert_eq!(requests.matches("GET /v2/web/manifests/").count(), 2, "each node downloads the manifest once:\n{requests}");
         let message = driver_failure(&start("c", "http://floe:hunter3@127.0.0.1:3128"), &web("denied").restarts(0, 0));
         assert!(message.contains("proxy http://127.0.0.1:3128") && !message.contains("hunter"), "{message}");
     });

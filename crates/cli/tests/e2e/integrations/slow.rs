@@ -104,7 +104,7 @@ fn prometheus_is_queried_below_a_prefix_over_plain_http_or_with_a_password() {
 }
 
 #[test]
-fn minio_takes_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() {
+fn minio_accepts_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() {
     isolated(|world| {
         shell(world, "mkdir certs; cp cert.pem certs/public.crt; cp key.pem certs/private.key");
         shell(world, "umask 077; openssl rand -base64 32 >sse; openssl rand 32 >other");
@@ -160,7 +160,7 @@ fn minio_takes_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() {
         world.file("policy", json!({ "Version": "2012-10-17", "Statement": [read] }).to_string());
         shell(world, &format!("{curl} -f -X PUT -d @policy '{url}/backups?policy='"));
         let get = format!("curl -sS --cacert cert.pem -o latest.snap -w '%{{http_code}}' {url}/backups/floe/{}", snapshot.name);
-        assert_eq!(shell(world, &get), "400", "it cannot be read without the key");
+        assert_eq!(shell(world, &get), "400", "the snapshot cannot be read without the key");
         let sse = "-H x-amz-server-side-encryption-customer";
         let with_key =
             format!("{get} {sse}-algorithm:AES256 {sse}-key:$(cat sse) {sse}-key-md5:$(base64 -d sse | openssl md5 -binary | base64)");

@@ -14,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 #[test]
-fn a_task_knows_its_user_and_its_dns_is_interpolated() {
+fn task_gets_user_variables_and_interpolated_dns_servers() {
     world(|world| {
         let agent = world.start_agent("n1");
         let user = |name| batch(name, "echo $USER $LOGNAME $HOME");

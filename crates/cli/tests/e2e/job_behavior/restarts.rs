@@ -31,7 +31,7 @@ fn a_task_that_lists_its_own_service_stays_registered_while_a_template_restarts_
 }
 
 #[test]
-fn a_restart_deregisters_then_delays_and_returns_after_the_exit() {
+fn restart_deregisters_services_applies_shutdown_delay_and_waits_for_exit() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "trap 'echo signaled $(date +%s%N); until [ -e /local/go ]; do sleep 0.1; done; exit 0' INT

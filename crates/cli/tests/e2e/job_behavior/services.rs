@@ -57,7 +57,7 @@ fn services_and_checks_are_interpolated_and_follow_the_node() {
 }
 
 #[test]
-fn reload_needs_no_slot_even_when_a_restart_is_pending() {
+fn reload_signal_is_sent_while_a_template_restart_is_blocked() {
     world(|world| {
         let agent = world.start_agent("n1");
         let source = "backends={{ len (nomadService \"backend\") }}\n";

@@ -9,20 +9,20 @@ use serde_json::json;
 use std::{thread::sleep, time::Duration};
 
 #[test]
-fn a_combined_agent_stalls_for_12_and_25_seconds() {
+fn combined_agent_survives_stalls_of_12_and_25_seconds() {
     world(|world| {
         let agent = world.start_agent("n1");
         let task = Task::run(&agent, &agent, sleeper("app"));
         for seconds in [12, 25] {
             stall(&[&agent], seconds);
             sleep(Duration::from_secs(5));
-            task.assert_never_missed(&agent);
+            task.assert_no_missed_heartbeat(&agent);
         }
     });
 }
 
 #[test]
-fn each_of_three_servers_stalls_and_then_the_quorum() {
+fn tasks_survive_stalls_of_each_server_and_of_a_majority() {
     world(|world| {
         let servers = three_servers(world);
         let clients: Vec<_> = servers.iter().map(|s| world.agent(&format!("c-{}", s.name())).client_of(s).start()).collect();
@@ -37,12 +37,12 @@ fn each_of_three_servers_stalls_and_then_the_quorum() {
         stall(&[followers[0], followers[1]], 25);
         // Sleep for longer than a new leader waits for a node's heartbeat.
         sleep(Duration::from_secs(20));
-        tasks.iter().for_each(|task| task.assert_never_missed(&servers[0]));
+        tasks.iter().for_each(|task| task.assert_no_missed_heartbeat(&servers[0]));
     });
 }
 
 #[test]
-fn the_restart_grace_and_lost_after_outlive_the_leader() {
+fn restart_grace_and_lost_after_survive_leader_failover() {
     world(|world| {
         let servers = three_servers(world);
         let restarted = world.agent("c1").client_of(&servers[0]).start();
@@ -59,7 +59,7 @@ fn the_restart_grace_and_lost_after_outlive_the_leader() {
         wait_node(server, "c2", "down");
         server.api().wait_status(&expires.alloc, "lost");
         [old, &restarted, &killed].iter().for_each(|agent| agent.start());
-        kept.assert_never_missed(server);
+        kept.assert_no_missed_heartbeat(server);
         expires.assert_still_running(server, 1);
     });
 }

@@ -22,12 +22,12 @@ fn set_up(world: &World, script: &str) -> (Arc<Agent>, Job) {
 #[test]
 fn container_has_its_own_network_unless_host_mode_is_set() {
     world(|world| {
-        let (agent, alone) = set_up(world, "busybox httpd -p 80 && echo bound");
-        let alloc = agent.api().run_one(&alone);
+        let (agent, single_task) = set_up(world, "busybox httpd -p 80 && echo bound");
+        let alloc = agent.api().run_one(&single_task);
         assert_eq!(agent.api().wait_output(&alloc, "t", "done"), "bound\ndone\n");
         assert!(!responds(world, HOST, 80));
 
-        let mixed = alone.set(|j| j["ID"] = json!("mixed")).group(|g| {
+        let mixed = single_task.set(|j| j["ID"] = json!("mixed")).group(|g| {
             let mut on_host = g["Tasks"][0].clone();
             (on_host["Name"], on_host["Config"]["network_mode"]) = (json!("host"), json!("host"));
             g["Tasks"].as_array_mut().unwrap().push(on_host);

@@ -8,7 +8,7 @@ use crate::{
 use std::time::{Duration, Instant};
 
 #[test]
-fn ports_return_after_a_flush_and_a_dropping_firewall_is_reported() {
+fn port_mappings_survive_a_flush_and_a_drop_policy_is_reported() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").static_port("fixed", 8401, 8080);
@@ -33,7 +33,7 @@ fn ports_return_after_a_flush_and_a_dropping_firewall_is_reported() {
 
         advice.split('`').skip(1).step_by(2).for_each(|command| shell(world, command));
         wait_for_port();
-        eventually("the report is gone", || problem().is_none().then_some(()));
+        eventually("the firewall warning clears", || problem().is_none().then_some(()));
         assert_eq!(agent.task_pid(&alloc, "t"), pid);
         shell(world, "nft delete table ip filter");
     });

@@ -21,11 +21,11 @@ fn ports_listen_on_the_address_in_alloc_status() {
         let agent = world.start_agent("n1");
         let private = agent.api().run_one(&job_on("", "private", 8400));
         let pid = agent.task_pid(&private, "t");
-        let expect = |alloc: &str, port, reachable: [bool; 2], listens: &str| {
-            eventually(listens, || ([HOST, PUBLIC].map(|ip| responds(world, ip, port)) == reachable).then_some(()));
-            eventually("the status agrees", || {
+        let expect = |alloc: &str, port, reachable: [bool; 2], listen_address: &str| {
+            eventually(listen_address, || ([HOST, PUBLIC].map(|ip| responds(world, ip, port)) == reachable).then_some(()));
+            eventually("alloc status shows the listen address", || {
                 let status = world.floe(&["alloc", "status", alloc]).ok();
-                status.lines().any(|line| line.starts_with("fixed") && line.trim_end().ends_with(listens)).then_some(())
+                status.lines().any(|line| line.starts_with("fixed") && line.trim_end().ends_with(listen_address)).then_some(())
             });
         };
         let restart_with = |key: &str, value| {
@@ -44,15 +44,15 @@ fn ports_listen_on_the_address_in_alloc_status() {
 
         let edge = agent.api().run_one(&job_on("public", "edge", 8443));
         expect(&edge, 8443, [false, true], "192.0.2.130:8443");
-        let same_number = agent.api().run_one(&job_on("public", "same", 8400));
-        expect(&same_number, 8400, [true, true], "192.0.2.130:8400");
+        let same_port = agent.api().run_one(&job_on("public", "same", 8400));
+        expect(&same_port, 8400, [true, true], "192.0.2.130:8400");
         assert!(world.floe(&["node", "status", "-self"]).ok().contains("<no matching address>"));
         assert_eq!(agent.task_pid(&private, "t"), pid);
     });
 }
 
 #[test]
-fn placement_waits_for_an_address_and_ports_follow_a_new_one() {
+fn placement_waits_for_an_address_and_ports_follow_address_changes() {
     world(|world| {
         shell(world, "ip address add 192.0.2.131/32 dev up0");
         let networks = json!({ "public": { "cidr": "192.0.2.128/25", "reserved_ports": "22" }, "late": { "cidr": "192.0.2.130/32" } });
@@ -73,7 +73,7 @@ fn placement_waits_for_an_address_and_ports_follow_a_new_one() {
 }
 
 #[test]
-fn invalid_host_networks_are_refused_by_name() {
+fn invalid_host_network_errors_name_the_network() {
     world(|world| {
         for (body, reason) in [
             ("", "set cidr, interface or both"),

@@ -35,7 +35,7 @@ pub(super) struct Project {
     /// The accepted create requests, by server ID.
     pub(super) requests: BTreeMap<u64, Value>,
     /// When each create request arrived.
-    pub(super) arrivals: Vec<Instant>,
+    pub(super) create_times: Vec<Instant>,
     pub(super) deleted: Vec<u64>,
     pub(super) peak_servers: usize,
     pub(super) sold_out: Vec<&'static str>,
@@ -100,7 +100,7 @@ impl Project {
     }
 
     fn create(&mut self, request: Value) -> Option<(u16, Value)> {
-        self.arrivals.push(Instant::now());
+        self.create_times.push(Instant::now());
         let name = request["name"].as_str().unwrap_or_default();
         let is_host_name = (1..=63).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
         if !is_host_name || request["image"].is_null() || request["server_type"].is_null() {

@@ -11,7 +11,7 @@ use crate::{
 use serde_json::{Value, json};
 
 /// Adds nodes n1 and n2 to the mock as servers 1 and 2, and returns the `floating_ip` block for them.
-fn block(world: &World, cloud: &Cloud) -> Value {
+fn floating_ip_config(world: &World, cloud: &Cloud) -> Value {
     let servers = json!({ "n1": cloud.project().add("n1", json!({})), "n2": 2 });
     cloud.project().add("n2", json!({}));
     let hcloud = json!({ "address": cloud.url, "token_file": private_file(world, "hcloud.token", cloud::TOKEN) });
@@ -20,14 +20,14 @@ fn block(world: &World, cloud: &Cloud) -> Value {
 
 fn wait_reported(world: &World, server: &Agent, message: &str) {
     eventually(&format!("a log line with {message:?}"), || server.log().contains(message).then_some(()));
-    eventually("the doctor names it", || crate::files::floe(world, server, &["doctor"]).stdout.contains(message).then_some(()));
+    eventually("floe doctor reports the problem", || crate::files::floe(world, server, &["doctor"]).stdout.contains(message).then_some(()));
 }
 
 #[test]
-fn a_floating_ip_that_cannot_be_placed_is_reported_and_left_alone() {
+fn unassignable_floating_ip_is_reported_and_not_moved() {
     world(|world| {
         let cloud = Cloud::start();
-        let mut config = block(world, &cloud);
+        let mut config = floating_ip_config(world, &cloud);
         config["address"] = json!("203.0.113.81");
         private_file(world, "hcloud.token", "a-wrong-token");
         let server = world.agent("s").server_only().set(|c| c["floating_ip"] = config).start();
@@ -61,13 +61,14 @@ mod slow {
 
     /// Prints the failover times with `--nocapture`.
     #[test]
-    fn the_address_follows_failures_and_does_not_return() {
+    fn floating_ip_fails_over_and_does_not_fail_back() {
         world(|world| {
             let host = world.host();
             let (cloud, key) = (host.run(Cloud::start), crate::keyring::kek(world, "a.kek"));
             let server = world.agent("s").server_only().on(host).set(|c| c["server"]["ingress_nodes"] = json!(["n1", "n2"]));
-            let server =
-                server.set(|c| (c["floating_ip"], c["keyring"]) = (block(world, &cloud), json!({ "file": { "path": key } }))).start();
+            let server = server
+                .set(|c| (c["floating_ip"], c["keyring"]) = (floating_ip_config(world, &cloud), json!({ "file": { "path": key } })))
+                .start();
             let node = |name: &str| {
                 let (host, dir) = (world.host(), world.dir().join(format!("caddy-{name}")));
                 let ingress = json!({ "directory": dir, "acme_directory": "https://127.0.0.1:1/dir" });
@@ -92,7 +93,7 @@ mod slow {
             server.start();
             n2.terminate();
             n2.start();
-            eventually("both nodes serve", || {
+            eventually("both ingress nodes are healthy", || {
                 let nodes = server.api().try_get("/v1/nodes")?;
                 let mut nodes = nodes.as_array()?.iter().map(|node| server.api().get(&format!("/v1/node/{}", crate::api::id(node))));
                 nodes.all(|node| node["Status"] == "ready" && node["Attributes"]["unique.ingress.problem"].is_null()).then_some(())
@@ -108,7 +109,7 @@ mod slow {
             host.run(|| crate::files::floe(world, &server, &["node", "eligibility", "-enable", "n2"]).ok());
             server.terminate();
             server.start();
-            eventually("the server leads again", || server.api().try_get("/v1/nodes"));
+            eventually("the server is leader again", || server.api().try_get("/v1/nodes"));
             proxy1.signal(Signal::SIGSTOP);
             n1.kill();
             let frozen = Instant::now();

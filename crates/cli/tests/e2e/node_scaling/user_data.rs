@@ -24,7 +24,7 @@ fn serve_once(status: u16, body: String) -> String {
 }
 
 #[test]
-fn user_data_becomes_configuration_and_its_faults_are_named() {
+fn user_data_becomes_configuration_and_invalid_data_is_explained() {
     world(|world| {
         let server = world.agent("s").server_only().start();
         let token = crate::files::floe(world, &server, &["server", "token", "-client"]).ok().trim().to_owned();

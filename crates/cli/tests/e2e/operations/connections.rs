@@ -39,7 +39,7 @@ fn is_closed(mut stream: impl Read) -> bool {
     !stream.read_to_end(&mut Vec::new()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-fn sending<S: Write>(mut stream: S, bytes: &[u8]) -> S {
+fn send<S: Write>(mut stream: S, bytes: &[u8]) -> S {
     stream.write_all(bytes).unwrap();
     stream
 }
@@ -58,8 +58,8 @@ fn stalled_connections_close_while_blocking_queries_and_streams_stay() {
             let query = scope.spawn(|| anonymous("/v1/nodes?index=1000000&wait=13s").send(agent.http()).unwrap().status());
             let https =
                 scope.spawn(|| run(world.program("timeout", &["25", "openssl", "s_client", "-ign_eof", "-connect", "192.0.2.1:4646"])));
-            let rpc = [&b""[..], &HTTP2[..5], HTTP2].map(|bytes| sending(rpc_tls(), bytes));
-            let http = [&b"GET /"[..], &HTTP2[..5], HTTP2].map(|bytes| sending(connect(4646), bytes));
+            let rpc = [&b""[..], &HTTP2[..5], HTTP2].map(|bytes| send(rpc_tls(), bytes));
+            let http = [&b"GET /"[..], &HTTP2[..5], HTTP2].map(|bytes| send(connect(4646), bytes));
             assert!(rpc.into_iter().all(is_closed) && http.into_iter().all(is_closed));
             let https = https.join().unwrap();
             assert!(https.stdout.contains("BEGIN CERTIFICATE") && https.code != Some(124), "{https:?}");
@@ -79,7 +79,7 @@ fn only_unauthenticated_connections_are_limited_per_address() {
         let root = std::fs::read_to_string("/run/floe/tokens/4646").unwrap();
         let queries = |token: &str, count: usize| -> Vec<TcpStream> {
             let request = format!("GET /v1/nodes?index=1000000&wait=7s HTTP/1.1\r\nHost: a\r\nX-Nomad-Token: {token}\r\n\r\n");
-            (0..count).map(|_| sending(connect(4646), request.as_bytes())).collect()
+            (0..count).map(|_| send(connect(4646), request.as_bytes())).collect()
         };
         let served = |streams: Vec<TcpStream>| {
             let mut status = [0; 12];
@@ -103,7 +103,7 @@ fn an_oversized_upload_gets_a_readable_413() {
         for framing in [format!("Content-Length: {}\r\n", body.len()), format!("Transfer-Encoding: chunked\r\n\r\n{:x}", body.len())] {
             let head = format!("PUT /v1/jobs HTTP/1.1\r\nHost: a\r\n{token}\r\n{framing}\r\n");
             let mut response = String::new();
-            sending(sending(connect(4646), head.as_bytes()), &body).read_to_string(&mut response).unwrap();
+            send(send(connect(4646), head.as_bytes()), &body).read_to_string(&mut response).unwrap();
             assert!(response.starts_with("HTTP/1.1 413") && response.contains("4194304"), "{response}");
         }
         let file = world.file("large.json", &body);
@@ -134,7 +134,7 @@ mod slow {
         world(|world| {
             world.agent("s1").server_only().start();
             let head = format!("POST {} HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n", floe_api::rpc::JOIN);
-            let stream = sending(rpc_tls(), head.as_bytes());
+            let stream = send(rpc_tls(), head.as_bytes());
             stream.sock.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
             assert!(is_closed(stream));
         });

@@ -34,7 +34,7 @@ impl Operator<'_> {
     }
 
     /// Asserts that the agent refuses to start because of `cause`, and returns the error message.
-    fn refusal(&self, cause: &str) -> String {
+    fn startup_error(&self, cause: &str) -> String {
         run(self.agent.base_command()).fails(1, &[cause])
     }
 
@@ -48,7 +48,7 @@ impl Operator<'_> {
     }
 
     /// Follows the numbered steps under `heading`, and returns the warnings that their commands print.
-    fn follow(&self, steps: &str, heading: &str) -> String {
+    fn follow_steps(&self, steps: &str, heading: &str) -> String {
         let mut warnings = String::new();
         for step in steps.split_once(heading).unwrap().1.lines().skip(1).take_while(|line| !line.is_empty()) {
             if step.to_lowercase().contains("start the agent") {
@@ -66,7 +66,7 @@ impl Operator<'_> {
         warnings
     }
 
-    fn damage(&self, file: &str) {
+    fn corrupt(&self, file: &str) {
         assert!(self.agent.terminate().success());
         fs::write(self.agent.data().join(file), "damaged").unwrap();
     }
@@ -108,19 +108,19 @@ fn a_client_recovers_from_damaged_state_a_damaged_identity_and_revocation() {
         operator.run("`floe operator reset -data-dir DIR -confirm`", "reset", &[]).fails(1, &["in use by process"]);
         world.floe(&["operator", "reset", "-data-dir", world.dir().to_str().unwrap(), "-confirm"]).fails(1, &["no agent state"]);
 
-        operator.damage("client/state.redb");
-        operator.refusal("move it away and restart the agent");
+        operator.corrupt("client/state.redb");
+        operator.startup_error("move it away and restart the agent");
         fs::rename(client.data().join("client/state.redb"), world.dir().join("state.old")).unwrap();
         client.start();
         database.assert_runs_again();
 
         let node = id(&server.api().get("/v1/nodes")[0]);
         assert!(client.terminate().success());
-        operator.follow(&operator.reset(&world.floe(&["node", "revoke", &node]).stderr), "To rejoin");
+        operator.follow_steps(&operator.reset(&world.floe(&["node", "revoke", &node]).stderr), "To rejoin");
         database.assert_runs_again();
 
-        operator.damage("identity");
-        operator.follow(&operator.reset(&operator.refusal("is damaged")), "To rejoin");
+        operator.corrupt("identity");
+        operator.follow_steps(&operator.reset(&operator.startup_error("is damaged")), "To rejoin");
         database.assert_runs_again();
     });
 }
@@ -134,8 +134,8 @@ fn a_server_rejoins_after_a_damaged_log_and_after_its_removal() {
         wait_voters(&first, &["s1", "s2", "s3"]);
         let (operator, mut database) = (Operator { world, agent: &third }, Database::start(world, &first));
 
-        operator.damage("server/raft.redb");
-        operator.follow(&operator.reset(&operator.refusal("is damaged")), "To rejoin");
+        operator.corrupt("server/raft.redb");
+        operator.follow_steps(&operator.reset(&operator.startup_error("is damaged")), "To rejoin");
         wait_voters(&first, &["s1", "s2", "s3"]);
         database.assert_runs_again();
         assert_eq!(fs::read(third.data().join("before-reset.1/server/raft.redb")).unwrap(), b"damaged");
@@ -143,14 +143,14 @@ fn a_server_rejoins_after_a_damaged_log_and_after_its_removal() {
         world.floe(&["operator", "raft", "remove-peer", "-peer-address", &third.rpc()]).ok();
         let advice = eventually("the advice is logged", || third.log().lines().find(|l| l.contains("under a new ID")).map(str::to_owned));
         third.terminate();
-        operator.follow(&operator.reset(&advice), "To rejoin");
+        operator.follow_steps(&operator.reset(&advice), "To rejoin");
         wait_voters(&first, &["s1", "s2", "s3"]);
         database.assert_runs_again();
     });
 }
 
 #[test]
-fn the_only_server_recovers_from_a_backup_and_lists_the_tokens_that_return() {
+fn single_server_recovers_from_a_backup_and_lists_restored_tokens() {
     world(|world| {
         let server = world.start_agent("s1");
         let (operator, mut database) = (Operator { world, agent: &server }, Database::start(world, &server));
@@ -163,10 +163,10 @@ fn the_only_server_recovers_from_a_backup_and_lists_the_tokens_that_return() {
         let warning = operator.run("`floe operator snapshot restore FILE`", "restore", &[]).fails(0, &[leaked, "floe acl token delete"]);
         assert!(!warning.contains(kept), "{warning}");
 
-        operator.damage("server/raft.redb");
-        let steps = operator.reset(&operator.refusal("is damaged"));
-        operator.refusal("does not bootstrap a new cluster");
-        let warnings = operator.follow(&steps, "If no other server is left");
+        operator.corrupt("server/raft.redb");
+        let steps = operator.reset(&operator.startup_error("is damaged"));
+        operator.startup_error("does not bootstrap a new cluster");
+        let warnings = operator.follow_steps(&steps, "If no other server is left");
         assert!(warnings.contains(leaked) && warnings.contains(kept), "{warnings}");
         database.assert_runs_again();
         eventually("the client is trusted as before", || client.api().try_get("/v1/status/leader"));
@@ -174,7 +174,7 @@ fn the_only_server_recovers_from_a_backup_and_lists_the_tokens_that_return() {
 }
 
 #[test]
-fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
+fn recovers_from_a_lost_log_without_quorum_and_a_corrupt_snapshot_without_backup() {
     world(|world| {
         let first = fast_autopilot(world.agent("s1").server_only()).start();
         let second = fast_autopilot(world.agent("s2")).joins(&first).start();
@@ -183,11 +183,11 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
         let (on_first, on_second) = (Operator { world, agent: &first }, Operator { world, agent: &second });
         second.kill();
         fs::remove_file(second.data().join("server/raft.redb")).unwrap();
-        let steps = on_second.reset(&on_second.refusal("log is gone"));
+        let steps = on_second.reset(&on_second.startup_error("log is gone"));
         first.kill();
         on_first.run(&steps, "recover -data-dir", &["-confirm"]).ok();
         first.start();
-        on_second.follow(&steps, "To rejoin");
+        on_second.follow_steps(&steps, "To rejoin");
         wait_voters(&first, &["s1", "s2"]);
         assert_eq!(job_ids(&second), ["before"]);
 
@@ -197,7 +197,7 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
         for snapshot in fs::read_dir(first.data().join("server/snapshots")).unwrap() {
             fs::write(snapshot.unwrap().path(), "damaged").unwrap();
         }
-        let steps = on_first.reset(&on_first.refusal("newest intact snapshot"));
+        let steps = on_first.reset(&on_first.startup_error("newest intact snapshot"));
         on_first.run(&steps, "-new-cluster", &[]).ok();
         first.start();
         write_retrying(&first, "after");
@@ -205,7 +205,7 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
 }
 
 #[test]
-fn orphaned_tasks_are_stopped_and_those_of_another_agent_are_not() {
+fn orphaned_tasks_are_stopped_but_another_agents_tasks_are_not() {
     world(|world| {
         let parent = format!("{}.n1.slice", world.tag());
         let [agent, other] = ["n1", "n2"].map(|name| world.agent(name).set(|c| c["client"]["cgroup_parent"] = json!(parent)).start());
@@ -213,16 +213,16 @@ fn orphaned_tasks_are_stopped_and_those_of_another_agent_are_not() {
             let alloc = agent.api().run_one(&service(driver, "exec sleep 10000").driver(driver));
             ProcessId::of(agent.task_pid(&alloc, "t")).unwrap()
         };
-        let bystander = task(&other, "exec");
-        for deletes in [false, true] {
+        let unrelated_task = task(&other, "exec");
+        for delete_data_dir in [false, true] {
             let orphans = ["exec", "raw_exec"].map(|driver| task(&agent, driver));
             agent.kill();
             umount2(&agent.data().join("alloc"), MntFlags::MNT_DETACH).unwrap();
-            if deletes { fs::remove_dir_all(agent.data()) } else { fs::rename(agent.data(), world.dir().join("moved")) }.unwrap();
+            if delete_data_dir { fs::remove_dir_all(agent.data()) } else { fs::rename(agent.data(), world.dir().join("moved")) }.unwrap();
             assert!(orphans.iter().all(ProcessId::is_running));
             agent.start();
-            assert!(!orphans.iter().any(ProcessId::is_running), "deletes: {deletes}");
-            assert!(bystander.is_running());
+            assert!(!orphans.iter().any(ProcessId::is_running), "deletes: {delete_data_dir}");
+            assert!(unrelated_task.is_running());
         }
         fs::remove_dir_all(world.dir().join("moved")).unwrap();
 
@@ -235,6 +235,6 @@ fn orphaned_tasks_are_stopped_and_those_of_another_agent_are_not() {
         agent.reconfigure(|c| c["data_dir"] = json!(other.data()));
         other.start();
         agent.start();
-        assert!(bystander.is_running());
+        assert!(unrelated_task.is_running());
     });
 }

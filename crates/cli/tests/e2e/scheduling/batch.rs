@@ -31,13 +31,13 @@ fn drained_batch_job_reruns_and_is_not_reported_complete_meanwhile() {
         let agent = agent_with_keyring(world);
         let script = "trap 'exit 0' TERM; echo started; until grep -q 1 /local/go; do sleep 0.1; done; echo finished";
         let job = |id: &str| batch(id, script).template("{{ if nomadVarExists \"nomad/jobs/work\" }}1{{ end }}", "local/go");
-        let (waiter, per_node) =
+        let (waiter, sysbatch_waiter) =
             (dispatch(world, &agent, job("work")), dispatch(world, &agent, batch("sweep", "exec sleep 600").kind("sysbatch")));
         let first = child_alloc(&agent, "work", "running");
         agent.api().wait_output(&id(&first), "t", "started");
         child_alloc(&agent, "sweep", "running");
         floe(world, &agent, &["node", "drain", "-enable", "-force", "-self"]).ok();
-        assert_eq!(per_node.wait().code(), Some(2), "{}", per_node.stdout());
+        assert_eq!(sysbatch_waiter.wait().code(), Some(2), "{}", sysbatch_waiter.stdout());
 
         let status = floe(world, &agent, &["job", "status", text(&first["JobID"])]).ok();
         assert!(status.contains("= pending") && status.contains("interrupted: migrated") && !status.contains("complete"), "{status}");

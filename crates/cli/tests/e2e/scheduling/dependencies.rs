@@ -19,7 +19,7 @@ fn target(prepare: &str) -> Job {
 }
 
 /// Submits a dependent job and asserts that it stays blocked until the target's check is fixed.
-fn dependent_starts_after_repair(world: &World, agent: &Agent, alloc: &str) {
+fn assert_dependent_starts_after_repair(world: &World, agent: &Agent, alloc: &str) {
     let (api, job) = (agent.api(), service("app", "exec sleep 600").group(|g| g["DependsOn"] = json!([{"Job": "store"}])));
     api.evaluate(&job);
     assert_eq!((api.allocs(&job).len(), &api.get("/v1/job/app/depends-on")[0]["Blocking"]), (0, &json!(true)));
@@ -28,17 +28,17 @@ fn dependent_starts_after_repair(world: &World, agent: &Agent, alloc: &str) {
 }
 
 #[test]
-fn a_target_that_passes_after_its_deadline_counts() {
+fn target_that_becomes_healthy_after_its_deadline_unblocks_dependents() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = target("true").set(|j| (j["Update"]["HealthyDeadline"], j["Update"]["ProgressDeadline"]) = (json!("1s"), json!(0)));
         run(world, &agent, &job).fails(2, &[]);
-        dependent_starts_after_repair(world, &agent, &id(&running(&agent, &job, 1)[0]));
+        assert_dependent_starts_after_repair(world, &agent, &id(&running(&agent, &job, 1)[0]));
     });
 }
 
 #[test]
-fn a_target_with_a_critical_check_does_not_count() {
+fn target_with_a_critical_check_blocks_dependents() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = target("echo ok >/local/index.html");
@@ -47,7 +47,7 @@ fn a_target_with_a_critical_check_does_not_count() {
         floe(world, &agent, &["alloc", "exec", &alloc, "/bin/sh", "-c", "rm /local/index.html"]).ok();
         agent
             .api()
-            .wait_alloc(&alloc, "its check is critical", |a| a["Checks"].as_object().unwrap().values().any(|c| c["Status"] == "critical"));
-        dependent_starts_after_repair(world, &agent, &alloc);
+            .wait_alloc(&alloc, "has a critical check", |a| a["Checks"].as_object().unwrap().values().any(|c| c["Status"] == "critical"));
+        assert_dependent_starts_after_repair(world, &agent, &alloc);
     });
 }

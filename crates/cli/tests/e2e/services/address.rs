@@ -23,7 +23,7 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
         let api = server.api();
         let shop =
             |count, version: &str| on_node("n1", checked_web("shop").copies(count)).task(|t| t["Env"] = json!({ "VERSION": version }));
-        let passing = |count: usize, version: u64| {
+        let wait_healthy = |count: usize, version: u64| {
             api.wait("the update is complete", "/v1/job/shop/allocations", |all| {
                 let live: Vec<_> = all.as_array()?.iter().filter(|a| a["ClientStatus"] != "complete").collect();
                 let is_done = live.iter().all(|a| a["JobVersion"] == version && a["DeploymentStatus"]["Healthy"] == true);
@@ -31,7 +31,7 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
             })
         };
         api.submit(&shop(1, "a"));
-        eventually("the instance passes", || host.run(|| lookup("172.26.64.1:53", "shop.service.consul").ok()));
+        eventually("the instance is passing", || host.run(|| lookup("172.26.64.1:53", "shop.service.consul").ok()));
         let address = host.run(|| lookup("172.26.64.1:53", "shop.service.floe")).unwrap();
         let is_done = AtomicBool::new(false);
         let requests = || {
@@ -45,14 +45,14 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
         thread::scope(|scope| {
             let requests = scope.spawn(|| host.run(requests));
             api.submit(&shop(1, "b"));
-            passing(1, 1);
+            wait_healthy(1, 1);
             api.submit(&shop(2, "b"));
-            let alloc = passing(2, 2);
+            let alloc = wait_healthy(2, 2);
             api.put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
             is_done.store(true, Ordering::Relaxed);
             assert_eq!(requests.join().unwrap().len(), 3);
         });
-        assert!(!server.log().contains("stopping a task"), "a withdrawal was not acknowledged");
+        assert!(!server.log().contains("stopping a task"), "a node did not acknowledge the removal of an instance");
     });
 }
 
@@ -107,7 +107,7 @@ fn node_avoids_a_dead_peer_but_not_a_frozen_agent_during_a_server_outage() {
 
         far.signal(nix::sys::signal::Signal::SIGSTOP);
         let before = pings();
-        eventually("several rounds pass", || (pings() > before + 5).then_some(()));
+        eventually("the far node receives several pings", || (pings() > before + 5).then_some(()));
         far.signal(nix::sys::signal::Signal::SIGCONT);
         assert!(!near.log().contains("does not respond; avoiding"));
 

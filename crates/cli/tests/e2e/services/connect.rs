@@ -78,7 +78,7 @@ fn only_declared_upstreams_reach_a_service() {
                 let descriptors = count("fd");
                 kill(pid, Signal::SIGSTOP).unwrap();
                 let waiting: Vec<_> = (0..120).map(|_| dial()).collect();
-                eventually("the agent dials for all", || (count("fd") > descriptors + 200).then_some(()));
+                eventually("the agent opens an upstream connection for each caller", || (count("fd") > descriptors + 200).then_some(()));
                 let threads = count("task");
                 drop(waiting);
                 kill(pid, Signal::SIGCONT).unwrap();
@@ -86,8 +86,8 @@ fn only_declared_upstreams_reach_a_service() {
             }
         }
 
-        let inside = format!("{}:9001", text(&api.alloc(&echo)["NetworkStatus"]["Address"]));
-        for address in [inside, format!("{}:{}", host.ip(), registration["Port"])] {
+        let alloc_address = format!("{}:9001", text(&api.alloc(&echo)["NetworkStatus"]["Address"]));
+        for address in [alloc_address, format!("{}:{}", host.ip(), registration["Port"])] {
             let reached = host.run(|| TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(1)));
             assert!(reached.is_err(), "{address} is open");
         }

@@ -11,7 +11,7 @@ use serde_json::json;
 use std::fs;
 
 #[test]
-fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
+fn templates_and_consul_endpoints_reflect_instance_health() {
     world(|world| {
         let agent = world.agent("n1").set(|c| c["datacenter"] = json!("fsn1")).start();
         let api = agent.api();

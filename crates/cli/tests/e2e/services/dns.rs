@@ -33,7 +33,7 @@ fn query(name: &str) -> Vec<u8> {
 }
 
 /// Returns the address in the last record, or the response code if there are no answers.
-fn outcome(response: &[u8]) -> Result<Ipv4Addr, u8> {
+fn parse_response(response: &[u8]) -> Result<Ipv4Addr, u8> {
     if response[7] == 0 { Err(response[3] & 0x0f) } else { Ok((*response.last_chunk::<4>().unwrap()).into()) }
 }
 
@@ -47,7 +47,7 @@ fn exchange(server: &str, packet: &[u8], seconds: u64) -> Option<Vec<u8>> {
 }
 
 pub(super) fn lookup(server: &str, name: &str) -> Result<Ipv4Addr, u8> {
-    outcome(&exchange(server, &query(name), 20).expect("a response"))
+    parse_response(&exchange(server, &query(name), 20).expect("a response"))
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
         }
 
         fs::remove_file(page_path(&agent, &alloc)).unwrap();
-        eventually("the instance is withdrawn", || (lookup(GATEWAY, "web.service.consul") == Err(NXDOMAIN)).then_some(()));
+        eventually("the instance is removed from DNS", || (lookup(GATEWAY, "web.service.consul") == Err(NXDOMAIN)).then_some(()));
         assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
         assert_eq!(TcpStream::connect((address, 8080)).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     });
@@ -102,14 +102,14 @@ fn dnsmasq(mode: &str, to: u16, answer: Ipv4Addr) -> Job {
 }
 
 /// Resolves `names` with glibc in a new task. Returns the space-separated addresses, with `-` for a failed lookup.
-fn resolved(agent: &Agent, job: &str, mode: &str, names: &str) -> String {
+fn resolve_in_task(agent: &Agent, job: &str, mode: &str, names: &str) -> String {
     let script = format!("for name in {names}; do echo $(getent hosts $name || echo -) | cut -d' ' -f1; done; echo end; exec sleep 10000");
     let alloc = agent.api().run_one(&service(job, &script).network(mode));
     agent.api().wait_output(&alloc, "t", "end").trim_end_matches("end\n").split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_job_serves_port_53_beside_the_nodes_server() {
+fn job_serves_port_53_alongside_the_node_dns_server() {
     world(|world| {
         let agent = world.agent("n1").set(|c| c["client"]["dns"] = json!({ "host_address": "127.0.0.153" })).start();
         // As on NixOS: the bridge may reach nothing on the host but port 53.
@@ -119,7 +119,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         let (node_answer, job_answer) = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 9, 8, 7));
         let both_respond = || {
             let query_host = || world.outside(|| exchange(&format!("{HOST}:53"), &query("a.test"), 1));
-            assert_eq!(outcome(&eventually("the job responds", query_host)), Ok(job_answer));
+            assert_eq!(parse_response(&eventually("the job responds", query_host)), Ok(job_answer));
             assert_eq!([GATEWAY, "127.0.0.153:53"].map(|server| lookup(server, "0a000001.addr.floe")), [Ok(node_answer); 2]);
         };
         // Bind the stub resolver address, as systemd-resolved does.
@@ -127,7 +127,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         let mapped = dnsmasq("bridge", 5353, job_answer);
         agent.api().run_one(&mapped);
         both_respond();
-        assert_eq!(resolved(&agent, "a", "bridge", "0a000001.addr.floe"), node_answer.to_string());
+        assert_eq!(resolve_in_task(&agent, "a", "bridge", "0a000001.addr.floe"), node_answer.to_string());
         stub.send_to(b"?", "127.0.0.53:53").unwrap();
         stub.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         assert_eq!(stub.recv(&mut [0; 8]).unwrap(), 1);
@@ -145,7 +145,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         both_respond();
         run(world.program("nft", &["flush ruleset"])).ok();
         eventually("the rules are restored", || {
-            exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| outcome(r) == Ok(node_answer))
+            exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| parse_response(r) == Ok(node_answer))
         });
 
         // Disable DNS, or the standby process would keep serving the host for a minute after the test.
@@ -172,12 +172,12 @@ fn plain_ports_aliases_and_reverse_names_resolve_and_task_names_are_not_domains(
         eventually("the upstream responds", || lookup(GATEWAY, "redis.t").ok());
         eventually("the aliases are registered", || (lookup(GATEWAY, "loop.service.floe") == Err(2)).then_some(()));
         let names = format!("pg.service.consul db.service.floe redis {address}");
-        assert_eq!(resolved(&agent, "caller", "host", &names), format!("10.1.2.3 10.1.2.3 - {address}"));
+        assert_eq!(resolve_in_task(&agent, "caller", "host", &names), format!("10.1.2.3 10.1.2.3 - {address}"));
     });
 }
 
 #[test]
-fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
+fn forwarding_is_limited_to_the_node_and_malformed_packets_are_ignored() {
     world(|world| {
         let upstream = UdpSocket::bind("127.0.0.1:0").unwrap();
         upstream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -209,7 +209,7 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
         stream.write_all(&[&[0, u8::try_from(packet.len()).unwrap()], packet.as_slice()].concat()).unwrap();
         stream.shutdown(std::net::Shutdown::Write).unwrap();
         stream.read_to_end(&mut response).unwrap();
-        assert_eq!(outcome(&response[2..]), Ok(Ipv4Addr::new(10, 0, 0, 1)));
+        assert_eq!(parse_response(&response[2..]), Ok(Ipv4Addr::new(10, 0, 0, 1)));
 
         // The standby process serves the host for a minute after the agent stops. Check that, then disable DNS to stop it.
         assert!(agent.terminate().success());
@@ -225,11 +225,13 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_down() {
         let server = world.agent("s1").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
         server.api().run_one(&checked_web("web"));
-        eventually("the instance passes", || lookup(GATEWAY, "web.service.consul").ok());
+        eventually("the instance is passing", || lookup(GATEWAY, "web.service.consul").ok());
         let address = lookup(GATEWAY, "web.service.floe").unwrap();
         // Poll, because the catalog journal is written shortly after the update.
         let journal = client.data().join("client/catalog/journal");
-        eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));
+        eventually("the journal records the passing instance", || {
+            fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(())
+        });
         assert!(server.terminate().success());
         let is_done = AtomicBool::new(false);
         // Pause lookups during the kill. A query that the agent has already read when SIGKILL arrives is lost; resolvers retry, but

@@ -76,7 +76,7 @@ fn scripts_run_in_the_task_and_a_hanging_check_affects_no_other() {
 }
 
 #[test]
-fn https_checks_verify_the_certificate_unless_told_otherwise() {
+fn https_checks_verify_the_certificate_unless_skip_verify_is_set() {
     world(|world| {
         let agent = world.start_agent("n1");
         // Without extensions, OpenSSL before 3.2 makes version 1 certificates.
@@ -102,6 +102,8 @@ fn https_checks_verify_the_certificate_unless_told_otherwise() {
         wait_health(&agent, "strict", "critical");
         wait_health(&agent, "p521", "passing");
         wait_health(&agent, "rsa1024", "passing");
-        eventually("the ciphers are named", || agent.api().get(&path).to_string().contains("not only CBC").then_some(()));
+        eventually("the check output explains the cipher mismatch", || {
+            agent.api().get(&path).to_string().contains("not only CBC").then_some(())
+        });
     });
 }

@@ -33,7 +33,7 @@ fn visit(world: &World, greeting: &str, visits: &mut u64) {
         let curl = world.program("curl", &["--silent", "--fail", "--insecure", "--connect-to", &to, "https://app.localhost:8443/"]);
         let page = Some(world.outside(|| run(curl)).stdout).filter(|page| !page.is_empty())?;
         assert!(page.starts_with(greeting), "{page}");
-        assert!(number(&page, "visits: ") > *visits, "rows are lost: {visits} before, now {page}");
+        assert!(number(&page, "visits: ") > *visits, "database rows were lost: {visits} visits before, now {page}");
         *visits = number(&page, "visits: ");
         instances.insert(number(&page, "instance: "));
         (instances.len() == 2).then_some(())

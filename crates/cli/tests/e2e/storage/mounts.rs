@@ -1,6 +1,6 @@
 //! Volumes that are files or sockets, network shares without ID-mapped mounts, and Docker Compose syntax.
 
-use super::{assert_has, printed};
+use super::{assert_contains, combined_output};
 use crate::{
     containers::{docker, output},
     images::{driver_failure, registry::Registry},
@@ -49,7 +49,7 @@ fn mount_new(fs_type: &str, path: &Path) {
 
 /// Creates the directory `local`, with a share mounted at `local/share` and a tmpfs, which supports ID-mapped mounts, at `local/disk`.
 /// Returns the paths of the share and of `local`.
-fn storage(world: &World, mount_share: fn(&World, &Path)) -> (PathBuf, PathBuf) {
+fn create_mounts(world: &World, mount_share: fn(&World, &Path)) -> (PathBuf, PathBuf) {
     let local = world.dir().join("local");
     mount_share(world, &local.join("share"));
     mount_new("tmpfs", &local.join("disk"));
@@ -61,14 +61,14 @@ fn owner(path: PathBuf) -> u32 {
 }
 
 #[test]
-fn files_on_a_share_get_their_owner_or_the_task_fails_with_the_remedy() {
+fn files_on_a_share_get_the_right_owner_or_the_task_fails_with_advice() {
     // Like NFS, ramfs has no ID-mapped mounts.
     check_owners_on_share(|_, path| mount_new("ramfs", path));
 }
 
 pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
     world(|world| {
-        let (registry, (share, local)) = (Registry::start(), storage(world, mount_share));
+        let (registry, (share, local)) = (Registry::start(), create_mounts(world, mount_share));
         let agent = world.agent("n1").set(|c| {
             c["client"]["images"] = json!({ "host_paths": true });
             c["client"]["host_volume"] = json!({ "share": { "path": share } });
@@ -79,13 +79,16 @@ pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
         let as_user = |job: Job| job.task(|t| t["User"] = json!("1000"));
 
         for refused in [as_user(bind(job("bind", "touch /data/f"), &share)), with_volume(job("volume", "touch /data/it/f"), "share")] {
-            assert_has(&driver_failure(&agent, &refused), &[share.to_str().unwrap(), "client.host_namespaces", "userns_mode = \"host\""]);
+            assert_contains(
+                &driver_failure(&agent, &refused),
+                &[share.to_str().unwrap(), "client.host_namespaces", "userns_mode = \"host\""],
+            );
         }
         let script = "busybox stat -c %u /data /data/disk; touch /data/f /data/disk/f; touch /data/share/f || echo refused";
         assert_eq!(output(&agent, &bind(job("below", script), &local)), "0\n0\nrefused\n");
         assert_eq!([owner(local.join("f")), owner(local.join("disk/f"))], [0, 0]);
         assert_eq!(fs::read_dir(&share).unwrap().count(), 0);
-        assert_has(&agent.api().get("/v1/job/below/allocations").to_string(), &["it is read-only"]);
+        assert_contains(&agent.api().get("/v1/job/below/allocations").to_string(), &["it is read-only"]);
         let script = format!("cd /host{}; busybox stat -c %u f disk/f; touch disk/g || echo refused", local.display());
         let root = job("root", &script).task(|t| t["Config"]["volumes"] = json!(["/:/host:ro,rslave"]));
         assert_eq!(output(&agent, &root), "0\n0\nrefused\n");
@@ -97,9 +100,9 @@ pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
         output(&agent, &bind(job("chown", "busybox mkdir /data/share/app; busybox chown 1000:1000 /data/share/app"), &local));
         output(&agent, &with_volume(batch("exec", "touch /data/it/exec"), "share"));
         assert_eq!(["user", "app", "exec"].map(|name| owner(share.join(name))), [1000, 1000, 65_534]);
-        assert_has(&agent.api().get("/v1/job/user/allocations").to_string(), &["Running with the node's user IDs"]);
-        let own_ids = output(&agent, &bind(job("disk", "cat /proc/self/uid_map"), &local.join("disk")));
-        assert_ne!(own_ids.split_whitespace().nth(1), Some("0"), "a task without a share keeps its user namespace");
+        assert_contains(&agent.api().get("/v1/job/user/allocations").to_string(), &["Running with the node's user IDs"]);
+        let uid_map = output(&agent, &bind(job("disk", "cat /proc/self/uid_map"), &local.join("disk")));
+        assert_ne!(uid_map.split_whitespace().nth(1), Some("0"), "a task without a share keeps its user namespace");
         [share, local.join("disk")].iter().for_each(|path| umount(path).unwrap());
     });
 }
@@ -113,14 +116,14 @@ fn compose_syntax_gets_a_hint_with_the_supported_form() {
             world.file("web.json", json!({ "Job": job.json() }).to_string()).to_str().unwrap().to_owned()
         };
         world.agent("s").server_only().start();
-        let validate = |config: Value| printed(world, &["job", "validate", &file(config)]);
+        let validate = |config: Value| combined_output(world, &["job", "validate", &file(config)]);
         for port in ["8080:80", "127.0.0.1:8080:80/udp"] {
             world.floe(&["job", "validate", &file(json!({ "ports": [port] }))]).fails(1, &["static = 8080, to = 80", "ports = [\"http\"]"]);
         }
-        assert_has(&validate(json!({ "ports": ["htp"] })), &["has no port \"htp\""]);
-        assert_has(&validate(json!({ "volumes": ["./data:/data"] })), &["\"./data\" is a directory of the allocation", "host volume"]);
-        let submitted = printed(world, &["job", "run", "-detach", &file(json!({ "volumes": ["notes:/data"] }))]);
-        assert_has(&submitted, &["\"notes\" is a directory of the allocation", "volume_driver = \"local\"", "host volume"]);
+        assert_contains(&validate(json!({ "ports": ["htp"] })), &["has no port \"htp\""]);
+        assert_contains(&validate(json!({ "volumes": ["./data:/data"] })), &["\"./data\" is a directory of the allocation", "host volume"]);
+        let submitted = combined_output(world, &["job", "run", "-detach", &file(json!({ "volumes": ["notes:/data"] }))]);
+        assert_contains(&submitted, &["\"notes\" is a directory of the allocation", "volume_driver = \"local\"", "host volume"]);
         let volumes = ["notes:/a", "local/x:/b", "../alloc/data:/c", "./conf:/d", "conf/app.conf:/e", "/srv:/f", "${NOMAD_TASK_DIR}:/g"];
         let fine = validate(json!({ "volumes": volumes, "volume_driver": "local", "ports": ["http"] }));
         assert!(fine.contains("valid") && !fine.contains("volumes:") && !fine.contains("ports:"), "{fine}");

@@ -1,7 +1,7 @@
 //! Storage tests with real software: the example's PostgreSQL on three nodes that each have a volume of the same name, and a FUSE file
 //! system.
 
-use super::{assert_has, power_off, printed};
+use super::{assert_contains, combined_output, power_off};
 use crate::{
     api::{id, text},
     world::{eventually, world},
@@ -10,7 +10,7 @@ use serde_json::json;
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 #[test]
-fn files_on_fuse_get_their_owner_or_the_task_fails_with_the_remedy() {
+fn files_on_fuse_get_the_right_owner_or_the_task_fails_with_advice() {
     super::mounts::check_owners_on_share(|world, path| {
         let backing = world.dir().join("backing");
         [backing.as_path(), path].iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
@@ -55,22 +55,22 @@ fn postgres_keeps_its_rows_through_updates_a_drain_and_a_reboot() {
         };
         run(256);
         let first = add_row();
-        let home = nodes.iter().find(|node| first["NodeName"] == node.name()).unwrap();
+        let data_node = nodes.iter().find(|node| first["NodeName"] == node.name()).unwrap();
         for memory in [300, 320, 340] {
             run(memory);
             add_row();
         }
 
-        let drain = printed(world, &["node", "drain", "-enable", "-deadline", "2s", home.name()]);
-        assert_has(&drain, &["cannot move", "The drain is complete", "db.db[0] is stopped until"]);
-        world.floe(&["node", "eligibility", "-enable", home.name()]).ok();
+        let drain = combined_output(world, &["node", "drain", "-enable", "-deadline", "2s", data_node.name()]);
+        assert_contains(&drain, &["cannot move", "The drain is complete", "db.db[0] is stopped until"]);
+        world.floe(&["node", "eligibility", "-enable", data_node.name()]).ok();
         let alloc = add_row();
 
-        power_off(home, &[(&id(&alloc), "postgres")]);
+        power_off(data_node, &[(&id(&alloc), "postgres")]);
         api.wait("the node is no longer ready", &format!("/v1/node/{}", text(&alloc["NodeID"])), |node| {
             (node["Status"] != "ready").then_some(())
         });
-        home.start();
+        data_node.start();
         assert_eq!(add_row()["NodeID"], first["NodeID"]);
     });
 }

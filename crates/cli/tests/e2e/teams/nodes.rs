@@ -8,7 +8,7 @@ use crate::{
 use serde_json::json;
 
 #[test]
-fn a_client_needs_the_servers_to_become_an_ingress_node_or_change_its_name() {
+fn client_cannot_make_itself_an_ingress_node_or_rename_itself() {
     world(|world| {
         let server = world.agent("s1").server_only().start();
         let ingress = json!({ "directory": world.dir().join("caddy") });
@@ -21,7 +21,7 @@ fn a_client_needs_the_servers_to_become_an_ingress_node_or_change_its_name() {
         let doctor = || world.floe(&["doctor"]).stdout;
         let refusal = "node \"n1\" is not allowed to be an ingress node";
         assert!(plan().contains(refusal) && doctor().contains(refusal), "{}{}", plan(), doctor());
-        eventually("the node reports it", || world.floe(&["node", "status", "n1"]).ok().contains(refusal).then_some(()));
+        eventually("node status reports the refusal", || world.floe(&["node", "status", "n1"]).ok().contains(refusal).then_some(()));
 
         let allow = |name: &str| {
             server.reconfigure(|c| c["server"]["ingress_nodes"] = json!([name]));

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 const PUBLIC: &str = "198.51.100.1";
 
 #[test]
-fn public_ports_are_warned_about_until_the_manuals_settings_close_them() {
+fn public_ports_cause_a_warning_until_the_documented_settings_close_them() {
     world(|world| {
         let host = world.host();
         let public = format!(

@@ -13,7 +13,7 @@ use std::fs;
 const RULES: &str = r#"namespace "default" { capabilities = ["read-job", "read-logs", "read-fs", "alloc-exec"] }"#;
 
 #[test]
-fn sessions_and_streams_end_with_their_permission() {
+fn sessions_and_streams_close_when_their_permission_is_revoked() {
     world(|world| {
         let server = signing_agent(world, "s1").server_only().start();
         let (node, api) = (world.agent("n1").client_of(&server).start(), server.api());

@@ -8,7 +8,7 @@ use crate::{
 };
 use serde_json::json;
 
-const HOSTILE: &str = "x\nforged\u{1b}]0;title\u{7}\u{1b}[2J\u{1b}[35m\r\u{9b}";
+const MALICIOUS_TEXT: &str = "x\nforged\u{1b}]0;title\u{7}\u{1b}[2J\u{1b}[35m\r\u{9b}";
 
 #[test]
 fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
@@ -22,22 +22,22 @@ fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
             assert!(!plain.contains("\nforged") && !plain.contains(|c: char| c.is_control() && c != '\n'), "{arguments:?}: {plain:?}");
         };
 
-        let check = json!({ "Name": HOSTILE, "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(1) });
+        let check = json!({ "Name": MALICIOUS_TEXT, "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(1) });
         let alloc = api.run_one(&web("checked").with_service("checked", &[]).group(|g| g["Services"][0]["Checks"] = json!([check])));
-        api.wait_alloc(&alloc, "the check is reported", |alloc| alloc.to_string().contains("\"passing\""));
+        api.wait_alloc(&alloc, "has a passing check", |alloc| alloc.to_string().contains("\"passing\""));
         expect_escaped(&["alloc", "checks", &alloc]);
         expect_escaped(&["alloc", "status", &alloc]);
-        api.put("/v1/job/checked/scale", &json!({ "Target": { "Group": "g" }, "Message": HOSTILE }));
+        api.put("/v1/job/checked/scale", &json!({ "Target": { "Group": "g" }, "Message": MALICIOUS_TEXT }));
         expect_escaped(&["job", "scaling-events", "checked"]);
 
-        let constraint = json!([{ "LTarget": "${attr.kernel.name}", "Operand": "=", "RTarget": HOSTILE }]);
+        let constraint = json!([{ "LTarget": "${attr.kernel.name}", "Operand": "=", "RTarget": MALICIOUS_TEXT }]);
         let unplaced = job_file(world, &service("unplaced", "true").kind("batch").set(|j| j["Constraints"] = constraint));
         expect_escaped(&["job", "plan", &unplaced]);
         expect_escaped(&["job", "run", &unplaced]);
         expect_escaped(&["job", "status", "unplaced"]);
 
-        let missing = service("missing", "").task(|t| t["Config"] = json!({ "command": HOSTILE }));
-        let named = web("named").with_service("${NOMAD_META_n}", &[]).set(|j| j["Meta"] = json!({ "n": HOSTILE }));
+        let missing = service("missing", "").task(|t| t["Config"] = json!({ "command": MALICIOUS_TEXT }));
+        let named = web("named").with_service("${NOMAD_META_n}", &[]).set(|j| j["Meta"] = json!({ "n": MALICIOUS_TEXT }));
         for (job, reason) in [(missing, "command"), (named, "service name")] {
             // Disable the progress deadline, so that the deployment fails as soon as its allocation does.
             let job = job.set(|j| j["Update"]["ProgressDeadline"] = json!(0));

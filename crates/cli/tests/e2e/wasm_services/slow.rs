@@ -82,7 +82,7 @@ fn a_component_serves_requests_and_finishes_them_when_it_is_stopped() {
 }
 
 #[test]
-fn an_invalid_module_gives_an_event_with_the_cause() {
+fn invalid_module_produces_an_event_with_the_cause() {
     world(|world| {
         let (_programs, agent) = start(world);
         for (job, cause) in [

@@ -80,24 +80,24 @@ impl Footprint {
         let mut add = |kind: &str, now: &BTreeSet<String>, then: &BTreeSet<String>, allowed: &dyn Fn(&str) -> bool| {
             leaks.extend(now.difference(then).filter(|n| !allowed(n)).map(|n| format!("{kind}: {n}")));
         };
-        let ours = |name: &str| bridges.iter().any(|b| b == name);
-        add("link", &self.links, &before.links, &ours);
+        let is_agent_bridge = |name: &str| bridges.iter().any(|b| b == name);
+        add("link", &self.links, &before.links, &is_agent_bridge);
         add("nftables", &self.tables, &before.tables, &|t| {
             t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
                 // The service address and DNS tables stay, so that both keep working while the agent is stopped.
-                ours(name.trim_end_matches("-isolation").trim_end_matches("-dns"))
-                    || name.split_once("-services").is_some_and(|(bridge, _)| ours(bridge))
+                is_agent_bridge(name.trim_end_matches("-isolation").trim_end_matches("-dns"))
+                    || name.split_once("-services").is_some_and(|(bridge, _)| is_agent_bridge(bridge))
             })
         });
         add("mount", &self.mounts, &before.mounts, &|_| false);
         add("file", &self.files, &before.files, &|_| false);
         add("process", &self.processes, &before.processes, &|_| false);
-        let empty = |path: &Path| {
+        let is_kept_cgroup = |path: &Path| {
             let below =
                 path.components().skip_while(|c| !c.as_os_str().to_string_lossy().starts_with(&markers.tag)).skip(1).collect::<PathBuf>();
             !bridges.is_empty() && (below.as_os_str().is_empty() || below == Path::new("shims"))
         };
-        leaks.extend(self.cgroups.difference(&before.cgroups).filter(|c| !empty(c)).map(|c| format!("cgroup: {}", c.display())));
+        leaks.extend(self.cgroups.difference(&before.cgroups).filter(|c| !is_kept_cgroup(c)).map(|c| format!("cgroup: {}", c.display())));
         leaks
     }
 }

@@ -25,7 +25,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("umoci", "umoci"),
 ];
 /// Grace period for unrelated activity on the machine that looks like a leak.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const LEAK_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Number of live worlds, and the machine's resources before the first one was created.
 static WORLDS: Mutex<(usize, BTreeSet<String>)> = Mutex::new((0, BTreeSet::new()));
@@ -53,14 +53,14 @@ impl Drop for LeakGuard {
         if worlds.0 > 0 || thread::panicking() {
             return;
         }
-        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let deadline = Instant::now() + LEAK_GRACE_PERIOD;
         loop {
             let now = resources();
             let leaks: Vec<&String> = now.difference(&worlds.1).collect();
             if leaks.is_empty() {
                 return;
             }
-            assert!(Instant::now() < deadline, "left on the machine itself: {leaks:#?}");
+            assert!(Instant::now() < deadline, "leaked on the real machine: {leaks:#?}");
             thread::sleep(Duration::from_millis(100));
         }
     }
@@ -95,10 +95,10 @@ fn resources() -> BTreeSet<String> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     add("mount", mounts.lines().filter(|l| l.contains(&tag)).map(str::to_owned).collect());
     let names = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.file_name().to_string_lossy().into_owned());
-    let below = |dir: &str| names(dir).filter(|n| n.starts_with(&tag)).map(|n| format!("{dir}/{n}")).collect::<Vec<_>>();
-    add("netns", below("/run/netns"));
-    add("folder", below(&std::env::temp_dir().to_string_lossy()));
+    let tagged_entries = |dir: &str| names(dir).filter(|n| n.starts_with(&tag)).map(|n| format!("{dir}/{n}")).collect::<Vec<_>>();
+    add("netns", tagged_entries("/run/netns"));
+    add("folder", tagged_entries(&std::env::temp_dir().to_string_lossy()));
     let roots = names("/sys/fs/cgroup").map(|n| format!("/sys/fs/cgroup/{n}"));
-    add("cgroup", roots.chain(["/sys/fs/cgroup".to_owned()]).flat_map(|root| below(&root)).collect());
+    add("cgroup", roots.chain(["/sys/fs/cgroup".to_owned()]).flat_map(|root| tagged_entries(&root)).collect());
     found
 }

@@ -11,15 +11,15 @@ use hyper::{Request, client::conn::http2, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 /// The maximum response size that is read.
-const RESPONSE_BYTES: usize = 4 << 10;
+const MAX_RESPONSE_BYTES: usize = 4 << 10;
 /// The tags of field 1 as a string and as a varint.
 const STRING_FIELD: u8 = 0x0a;
 const VARINT_FIELD: u8 = 0x08;
 
 /// Calls the health service at `address`. The check passes only if the status is `SERVING`.
-pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, to: &str) -> Result<Outcome, String> {
+pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, address: &str) -> Result<Outcome, String> {
     let scheme = if check.grpc_use_tls { "https" } else { "http" };
-    let request = Request::post(format!("{scheme}://{to}/grpc.health.v1.Health/Check"))
+    let request = Request::post(format!("{scheme}://{address}/grpc.health.v1.Health/Check"))
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
         .body(Full::new(encode(&check.grpc_service)))
@@ -27,12 +27,12 @@ pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, to: 
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
     let serving = drive(connection, exchange(sender, request)).await?;
     let status = if serving == "SERVING" { CheckStatus::Passing } else { CheckStatus::Critical };
-    Ok(Outcome::new(status, format!("{to} is {serving}")))
+    Ok(Outcome::new(status, format!("{address} is {serving}")))
 }
 
 async fn exchange(mut sender: http2::SendRequest<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<&'static str, String> {
     let (head, body) = sender.send_request(request).await.map_err(|e| floe_errors::chain(&e))?.into_parts();
-    let body = Limited::new(body, RESPONSE_BYTES).collect().await.map_err(|e| e.to_string())?;
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|e| e.to_string())?;
     // Fall back to the headers: a call that fails immediately has its status there instead of in the trailers.
     let field = |name: &str| body.trailers().unwrap_or(&head.headers).get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     match field("grpc-status").as_deref() {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_and_malformed_responses() {
+    fn encodes_long_names_and_rejects_malformed_responses() {
         assert!(encode(&"x".repeat(300)).starts_with(b"\0\0\0\x01\x2f\x0a\xac\x02x"));
         assert_eq!([&b""[..], b"\x01\0\0\0\x02\x08\x01", b"<html>"].map(decode), [None; 3]);
     }

@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 /// How many bytes of the response body are kept as the check's output.
-const OUTPUT_BYTES: usize = 3 << 10;
+const MAX_OUTPUT_BYTES: usize = 3 << 10;
 /// The size and time limits for reading a response body. Exceeding them does not fail the check.
-const RESPONSE_BYTES: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of requests per attempt, as in Nomad and Consul.
 pub(super) const MAX_REQUESTS: usize = 10;
@@ -21,7 +21,7 @@ pub(super) const MAX_REQUESTS: usize = 10;
 const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"), ("accept", "*/*")];
 
 /// One HTTP request of a check attempt: the initial request, or one that follows a redirect.
-pub(super) struct Call<'a> {
+pub(super) struct CheckRequest<'a> {
     check: &'a ServiceCheck,
     /// The host and port to connect to.
     address: &'a str,
@@ -31,18 +31,18 @@ pub(super) struct Call<'a> {
 }
 
 /// The result of one request.
-pub(super) enum Next<'a> {
+pub(super) enum RequestOutcome<'a> {
     Done(Outcome),
-    Redirect(Call<'a>),
+    Redirect(CheckRequest<'a>),
 }
 
-impl<'a> Call<'a> {
+impl<'a> CheckRequest<'a> {
     pub(super) fn new(check: &'a ServiceCheck, address: &'a str) -> Self {
         Self { check, address, method: &check.method, path: format!("/{}", check.path.trim_start_matches('/')), body: &check.body }
     }
 
     /// Sends the request. Status 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
-    pub(super) async fn send(&self, stream: Box<dyn Connection>, deadline: Instant) -> Result<Next<'a>, String> {
+    pub(super) async fn send(&self, stream: Box<dyn Connection>, deadline: Instant) -> Result<RequestOutcome<'a>, String> {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
         let request = self.request()?;
         let exchange = async {
@@ -51,7 +51,7 @@ impl<'a> Call<'a> {
             let location = head.headers.get(header::LOCATION).filter(|_| matches!(status_code, 301..=303 | 307 | 308));
             let output = match location.map(|value| String::from_utf8_lossy(value.as_bytes())) {
                 Some(location) => match self.redirected(status_code, &location) {
-                    Some(next) => return Ok(Next::Redirect(next)),
+                    Some(next) => return Ok(RequestOutcome::Redirect(next)),
                     None => format!("not following the redirect to another server: {location:.512}"),
                 },
                 None => read_body_start(body, deadline.min(Instant::now() + BODY_TIMEOUT)).await,
@@ -61,7 +61,7 @@ impl<'a> Call<'a> {
                 429 => CheckStatus::Warning,
                 _ => CheckStatus::Critical,
             };
-            Ok(Next::Done(Outcome { status, status_code, output }))
+            Ok(RequestOutcome::Done(Outcome { status, status_code, output }))
         };
         drive(connection, exchange).await
     }
@@ -71,8 +71,12 @@ impl<'a> Call<'a> {
     fn redirected(&self, status_code: u16, location: &str) -> Option<Self> {
         let scheme = if self.check.protocol == "https" { "https" } else { "http" };
         let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{}", self.path)).ok();
-        let own: Vec<_> = [self.address].into_iter().chain(self.header("host")).filter_map(url_at).collect();
-        let target = own.first()?.join(location).ok().filter(|target| own.iter().any(|url| url.origin() == target.origin()))?;
+        let same_server_urls: Vec<_> = [self.address].into_iter().chain(self.header("host")).filter_map(url_at).collect();
+        let target = same_server_urls
+            .first()?
+            .join(location)
+            .ok()
+            .filter(|target| same_server_urls.iter().any(|url| url.origin() == target.origin()))?;
         let (method, body) = match (status_code, self.method) {
             (307 | 308, method) => (method, self.body),
             (_, "HEAD") => ("HEAD", ""),
@@ -83,14 +87,15 @@ impl<'a> Call<'a> {
     }
 
     fn header(&self, name: &str) -> Option<&'a str> {
-        self.check.header.iter().find(|(own, _)| own.eq_ignore_ascii_case(name))?.1.first().map(String::as_str)
+        self.check.header.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?.1.first().map(String::as_str)
     }
 
     fn request(&self) -> Result<Request<Full<Bytes>>, String> {
         let defaults = [("host", self.address)].into_iter().chain(DEFAULT_HEADERS).filter(|(name, _)| self.header(name).is_none());
-        let own = self.check.header.iter().flat_map(|(name, values)| values.iter().map(move |value| (name.as_str(), value.as_str())));
+        let configured =
+            self.check.header.iter().flat_map(|(name, values)| values.iter().map(move |value| (name.as_str(), value.as_str())));
         let request = Request::builder().method(self.method).uri(&self.path);
-        let request = defaults.chain(own).fold(request, |request, (name, value)| request.header(name, value));
+        let request = defaults.chain(configured).fold(request, |request, (name, value)| request.header(name, value));
         request.body(Full::new(Bytes::from(self.body.to_owned()))).map_err(|e| format!("cannot run the check: {e}"))
     }
 }
@@ -111,13 +116,13 @@ pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Outp
 /// Reads the start of a body until `deadline`.
 async fn read_body_start(mut body: Incoming, deadline: Instant) -> String {
     let mut bytes = Vec::new();
-    while bytes.len() < RESPONSE_BYTES
+    while bytes.len() < MAX_RESPONSE_BYTES
         && Instant::now() < deadline
         && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
     {
         bytes.extend(frame.data_ref().into_iter().flatten());
     }
-    bytes.truncate(OUTPUT_BYTES);
+    bytes.truncate(MAX_OUTPUT_BYTES);
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -137,7 +142,7 @@ mod tests {
             (302, "//10.0.0.1:82/", None),
             (302, "http://[", None),
         ] {
-            let next = Call::new(&check, "10.0.0.1:81").redirected(status_code, location);
+            let next = CheckRequest::new(&check, "10.0.0.1:81").redirected(status_code, location);
             assert_eq!(next.map(|call| format!("{} {} {}", call.method, call.path, call.body)).as_deref(), expected, "{location}");
         }
     }

@@ -64,35 +64,35 @@ impl Probe {
     pub(super) async fn run(&mut self) -> CheckResult {
         let timeout = self.timeout;
         let outcome = match self.target.clone() {
-            Ok(Target::Address { host, port }) => self.call(&host, port, None).await,
-            Ok(Target::Loopback { netns, port }) => self.call("127.0.0.1", port, Some(netns)).await,
-            Ok(Target::Task { process, exe }) => script(&self.check.check, process, exe, timeout).await,
+            Ok(Target::Address { host, port }) => self.request(&host, port, None).await,
+            Ok(Target::Loopback { netns, port }) => self.request("127.0.0.1", port, Some(netns)).await,
+            Ok(Target::Task { process, exe }) => run_script(&self.check.check, process, exe, timeout).await,
             Err(reason) => Err(reason),
         };
         let Outcome { status, status_code, output } = outcome.unwrap_or_else(|reason| Outcome::new(CheckStatus::Critical, reason));
         CheckResult { status, output, status_code, at: clock::now() }
     }
 
-    async fn call(&mut self, host: &str, port: u16, netns: Option<PathBuf>) -> Result<Outcome, String> {
+    async fn request(&mut self, host: &str, port: u16, netns: Option<PathBuf>) -> Result<Outcome, String> {
         let (timeout, check, address) = (self.timeout, self.check.clone(), host_and_port(host, port.into()));
         let (check, deadline) = (&check.check, Instant::now() + timeout);
         let outcome = async {
-            let mut call = http::Call::new(check, &address);
+            let mut request = http::CheckRequest::new(check, &address);
             for _ in 0..http::MAX_REQUESTS {
                 let stream = match &netns {
                     Some(netns) => floe_services::connect::dial_in_netns(netns.clone(), port).await?,
                     None => TcpStream::connect(&address).await.map_err(|e| e.to_string())?,
                 };
                 let stream = match check.check_type.as_str() {
-                    "http" if check.protocol == "https" => self.encrypt(stream, host, "http/1.1").await?,
+                    "http" if check.protocol == "https" => self.tls_connect(stream, host, "http/1.1").await?,
                     "http" => Box::new(stream),
-                    "grpc" if check.grpc_use_tls => return grpc::call(self.encrypt(stream, host, "h2").await?, check, &address).await,
+                    "grpc" if check.grpc_use_tls => return grpc::call(self.tls_connect(stream, host, "h2").await?, check, &address).await,
                     "grpc" => return grpc::call(Box::new(stream), check, &address).await,
                     _ => return Ok(Outcome::new(CheckStatus::Passing, format!("{address} accepts connections"))),
                 };
-                match call.send(stream, deadline).await? {
-                    http::Next::Done(outcome) => return Ok(outcome),
-                    http::Next::Redirect(next) => call = next,
+                match request.send(stream, deadline).await? {
+                    http::RequestOutcome::Done(outcome) => return Ok(outcome),
+                    http::RequestOutcome::Redirect(next) => request = next,
                 }
             }
             Err(format!("still redirected after {} requests", http::MAX_REQUESTS))
@@ -101,7 +101,7 @@ impl Probe {
         outcome.map_err(|reason| format!("{address}: {reason}"))
     }
 
-    async fn encrypt(&mut self, stream: TcpStream, host: &str, protocol: &'static str) -> Result<Box<dyn Connection>, String> {
+    async fn tls_connect(&mut self, stream: TcpStream, host: &str, protocol: &'static str) -> Result<Box<dyn Connection>, String> {
         let (check, skip_verify) = (&self.check.check, self.check.check.tls_skip_verify);
         let tls = match self.tls.clone() {
             Some(tls) => tls,
@@ -131,7 +131,7 @@ impl Probe {
 }
 
 /// Runs a script check. Exit code 0 passes, 1 is a warning, and anything else is critical.
-async fn script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
+async fn run_script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
     let command = [std::slice::from_ref(&check.command), &check.args].concat();
     // Spawn the command as a separate async task, so that the helper process is reaped even if the check is cancelled.
     let result = tokio::spawn(exec::run_with_timeout(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;

@@ -26,15 +26,15 @@ const CONTAINER_EXE: &str = "/floe";
 /// The fetcher's memory limit, sized for unpacking and for git.
 const MEMORY_BYTES: u64 = 512 << 20;
 /// The fetcher's limit on processes and threads.
-const PIDS: u64 = 256;
+const MAX_PIDS: u64 = 256;
 /// Added to the sum of the artifacts' timeouts.
-const GRACE: Duration = Duration::from_secs(60);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
 /// The maximum size of the fetcher's result file.
 const MAX_OUTCOME_BYTES: usize = 64 << 10;
 
 /// Maps a path in the fetcher's container to the host.
-pub(super) fn host_path(stage: &Path, path: &str) -> PathBuf {
-    stage.join(path.trim_start_matches('/'))
+pub(super) fn host_path(staging_dir: &Path, path: &str) -> PathBuf {
+    staging_dir.join(path.trim_start_matches('/'))
 }
 
 /// The path of this executable. If it was replaced while running, the deleted file cannot be mounted, so its replacement is used.
@@ -54,7 +54,7 @@ enum Launched {
 pub(super) struct Fetcher {
     pub(super) id: String,
     /// The directory that artifacts are downloaded into.
-    pub(super) stage: PathBuf,
+    pub(super) staging_dir: PathBuf,
     pub(super) request: FetchRequest,
     pub(super) host: Arc<Host>,
     pub(super) processes: Arc<Processes>,
@@ -88,7 +88,7 @@ impl Fetcher {
             if exit.oom_killed {
                 return Err(format!("unpacking them took more than {} MiB of memory", MEMORY_BYTES >> 20));
             }
-            let outcome = files::read_beneath(&fetcher.stage, OUTCOME_FILE.trim_start_matches('/'), MAX_OUTCOME_BYTES)
+            let outcome = files::read_beneath(&fetcher.staging_dir, OUTCOME_FILE.trim_start_matches('/'), MAX_OUTCOME_BYTES)
                 .map_err(|e| floe_errors::chain(&e))?;
             let outcome = outcome.and_then(|text| Outcome::read(&text));
             outcome.ok_or_else(|| format!("the process that fetches them ended with exit code {}", exit.code))
@@ -98,8 +98,8 @@ impl Fetcher {
 
     fn timeout(&self) -> Duration {
         let limits = &self.request.limits;
-        let each = limits.http_read_timeout.max(limits.s3_timeout).max(limits.git_timeout);
-        each.saturating_mul(u32::try_from(self.request.artifacts.len()).unwrap_or(u32::MAX)).saturating_add(GRACE)
+        let per_artifact = limits.http_read_timeout.max(limits.s3_timeout).max(limits.git_timeout);
+        per_artifact.saturating_mul(u32::try_from(self.request.artifacts.len()).unwrap_or(u32::MAX)).saturating_add(TIMEOUT_MARGIN)
     }
 
     fn shim_dir(&self) -> PathBuf {
@@ -109,7 +109,7 @@ impl Fetcher {
     fn start(&self) -> Result<Launched, String> {
         // Remove any fetcher that a killed agent left behind.
         floe_runtime::destroy(&self.shim_dir()).map_err(|e| floe_errors::chain(&e))?;
-        let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.stage.display()))?;
+        let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.staging_dir.display()))?;
         let handle = floe_runtime::spawn(&self.spec(), &self.shim_dir(), &self.processes.zygote).map_err(|e| floe_errors::chain(&e))?;
         match floe_runtime::reattach(&handle) {
             Ok(Attached::Running(process)) => Ok(Launched::Running(pipe, Arc::new(process))),
@@ -126,14 +126,14 @@ impl Fetcher {
 
     /// Creates the fetcher's directories and writes its request to a FIFO, so that headers and keys never reach the disk.
     fn prepare(&self) -> std::io::Result<File> {
-        match fs::remove_dir_all(&self.stage) {
+        match fs::remove_dir_all(&self.staging_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         for dir in ["", "alloc", "local", "secrets", "tmp"] {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.stage.join(dir))?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.staging_dir.join(dir))?;
         }
-        let path = host_path(&self.stage, REQUEST_PIPE);
+        let path = host_path(&self.staging_dir, REQUEST_PIPE);
         nix::unistd::mkfifo(&path, Mode::S_IRUSR)?;
         // Make the FIFO world-readable, because the fetcher runs as another user. This is safe because no other user can enter the
         // directory.
@@ -145,9 +145,9 @@ impl Fetcher {
     }
 
     fn spec(&self) -> TaskSpec {
-        let at = |name: &str| self.stage.join(name);
-        let dirs = TaskDirs { alloc: at("alloc"), local: at("local"), secrets: at("secrets"), tmp: at("tmp") };
-        let logs = LogSpec { disabled: true, ..LogSpec::new(at("alloc"), "fetch") };
+        let subdir = |name: &str| self.staging_dir.join(name);
+        let dirs = TaskDirs { alloc: subdir("alloc"), local: subdir("local"), secrets: subdir("secrets"), tmp: subdir("tmp") };
+        let logs = LogSpec { disabled: true, ..LogSpec::new(subdir("alloc"), "fetch") };
         let mut spec = TaskSpec::new(&self.id, Driver::Exec, CONTAINER_EXE, dirs, logs);
         spec.args = vec!["fetch-artifacts".to_owned()];
         // Set `PATH` so that the fetcher finds git, which is on the agent's `PATH` or in the NixOS system profile.
@@ -156,7 +156,7 @@ impl Fetcher {
         spec.env.extend(floe_https::Proxies::from_env().child_environment());
         spec.allocs_mount = Some(self.host.paths.allocs().to_owned());
         spec.cgroup_parent.clone_from(&self.host.config.cgroup_parent);
-        spec.resources = Resources { memory_bytes: MEMORY_BYTES, pids: PIDS, ..Resources::default() };
+        spec.resources = Resources { memory_bytes: MEMORY_BYTES, pids: MAX_PIDS, ..Resources::default() };
         let bind_read_only = |source: &Path, destination: &str| Bind {
             source: source.to_owned(),
             destination: destination.into(),

@@ -46,7 +46,9 @@ impl Drop for StagedArchive {
 
 /// Stages the task's archive, if it has one.
 pub(super) async fn stage(paths: &NodePaths, draft: &Draft) -> Result<Option<StagedArchive>, LaunchError> {
-    let Some(name) = floe_model::container::setting(&draft.task, "load").map(|name| draft.env.interpolate(name)) else { return Ok(None) };
+    let Some(name) = floe_model::container::image_setting(&draft.task, "load").map(|name| draft.env.interpolate(name)) else {
+        return Ok(None);
+    };
     let (local, staging) = (draft.spec.dirs.local.clone(), paths.staged_archives());
     blocking(move || StagedArchive::new(&local, &name, &staging).map_err(|error| format!("config: load: local/{name}: {error}").into()))
         .await

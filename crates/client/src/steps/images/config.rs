@@ -36,7 +36,7 @@ pub(super) const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Config {
     pub(super) image: String,
-    run: Overrides,
+    overrides: Overrides,
     work_dir: Option<String>,
     hostname: Option<String>,
     read_only: bool,
@@ -67,7 +67,7 @@ pub(super) struct Config {
     init: Option<bool>,
 }
 
-pub(super) fn scratch(paths: &NodePaths, alloc: &AllocId, task: &str) -> PathBuf {
+pub(super) fn scratch_dir(paths: &NodePaths, alloc: &AllocId, task: &str) -> PathBuf {
     paths.alloc(alloc).task(task).join("image")
 }
 
@@ -95,9 +95,9 @@ impl Config {
         let non_empty = |s: String| Some(s).filter(|s| !s.is_empty());
         match key {
             "image" => self.image = text()?,
-            "command" => self.run.command = non_empty(text()?),
-            "args" => self.run.args = Some(strings()?).filter(|args| !args.is_empty()),
-            "entrypoint" => self.run.entrypoint = Some(strings()?),
+            "command" => self.overrides.command = non_empty(text()?),
+            "args" => self.overrides.args = Some(strings()?).filter(|args| !args.is_empty()),
+            "entrypoint" => self.overrides.entrypoint = Some(strings()?),
             "work_dir" | "working_dir" => self.work_dir = non_empty(text()?),
             "hostname" => self.hostname = non_empty(text()?),
             "readonly_rootfs" => self.read_only = *value == Value::Bool(true),
@@ -154,7 +154,7 @@ impl Config {
         self.confinement.check(host.config.host_namespaces)
     }
 
-    pub(super) fn pull(&self, alloc: &AllocId, task: &str) -> Result<PullRequest, String> {
+    pub(super) fn pull_request(&self, alloc: &AllocId, task: &str) -> Result<PullRequest, String> {
         let source = self.image.parse::<Source>().map_err(|e| e.to_string())?;
         if let (Some(server), Source::Registry(reference)) = (&self.auth_server, &source) {
             let host = server.split_once("://").map_or(server.as_str(), |(_, rest)| rest).split('/').next().unwrap_or_default();
@@ -167,14 +167,14 @@ impl Config {
             credentials: self.credentials.clone(),
             force: self.force_pull,
             timeout: self.pull_timeout.unwrap_or(DEFAULT_PULL_TIMEOUT),
-            user: shim_id(alloc, task),
+            holder_id: shim_id(alloc, task),
         })
     }
 
     /// Writes the image and these settings into the spec.
     pub(super) fn build_spec(self, draft: &mut Draft, image: &Image, host: &Host, alloc: &Allocation) -> Result<(), String> {
         let image_config = &image.config;
-        let command = image_config.command(&self.run).ok_or("neither the image nor the job specifies what to run: set command")?;
+        let command = image_config.command(&self.overrides).ok_or("neither the image nor the job specifies what to run: set command")?;
         let spec = &mut draft.spec;
         spec.command = command.program;
         spec.args = command.args;
@@ -199,7 +199,7 @@ impl Config {
         spec.hosts = hosts(&self.extra_hosts, &host.address())?;
         spec.image = Some(ImageRoot {
             layers: image.layers.clone(),
-            scratch: scratch(&host.paths, &alloc.id, &draft.task.name),
+            scratch: scratch_dir(&host.paths, &alloc.id, &draft.task.name),
             read_only: self.read_only,
             shm_bytes: self.shm_bytes.unwrap_or(DEFAULT_SHM_BYTES),
             tmpfs: self.tmpfs.iter().map(|text| tmpfs(text)).chain(self.tmpfs_mounts().map(Ok)).collect::<Result<_, _>>()?,
@@ -276,9 +276,9 @@ fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
         let (name, address) = text.split_once(':').unwrap_or((text, ""));
         let address = address.trim_start_matches('[').trim_end_matches(']');
         let address = if address == "host-gateway" { Some(node).filter(|node| !node.is_empty()).unwrap_or("127.0.0.1") } else { address };
-        let plain = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+        let is_valid_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
         match address.parse::<std::net::IpAddr>() {
-            Ok(ip) if plain => Ok(format!("{ip} {name}\n")),
+            Ok(ip) if is_valid_name => Ok(format!("{ip} {name}\n")),
             _ => Err(format!("config: extra_hosts: {text:?} must be name:address")),
         }
     };

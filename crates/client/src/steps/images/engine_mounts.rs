@@ -3,7 +3,7 @@
 use floe_model::{
     Task, Value,
     bind_mount::BindMount,
-    container::{blocks, is_valid_name, requirements, setting, strings},
+    container::{blocks, config_strings, image_setting, is_valid_name, requirements},
 };
 use floe_runtime::{Bind, TaskSpec};
 use floe_tasks::env::TaskEnv;
@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 
 /// Adds these mounts to the task's spec. `volumes_dir` holds the named volumes of the job's namespace.
 pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir: &Path) -> Result<(), String> {
-    for text in strings(task, "volumes").into_iter().map(|text| env.interpolate(text)) {
+    for text in config_strings(task, "volumes").into_iter().map(|text| env.interpolate(text)) {
         let mount = BindMount::parse(&text)?;
         if BindMount::is_shared(&text) {
             spec.options.shared_mounts.push(mount.destination.into());
-        } else if setting(task, "volume_driver").is_some() && is_valid_name(&mount.source) {
+        } else if image_setting(task, "volume_driver").is_some() && is_valid_name(&mount.source) {
             spec.binds.retain(|bind| bind.destination != Path::new(&mount.destination));
             add_volume(spec, mount, volumes_dir, true)?;
         }
@@ -36,7 +36,7 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
             spec.options.shared_mounts.push(text("target").into());
         }
     }
-    mounts_in_dev(spec, env)
+    convert_dev_mounts(spec, env)
 }
 
 fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {
@@ -53,7 +53,7 @@ fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: b
 }
 
 /// Converts bind mounts of host devices into device nodes, and a tmpfs at `/dev/shm` into the shared memory size.
-fn mounts_in_dev(spec: &mut TaskSpec, env: &TaskEnv) -> Result<(), String> {
+fn convert_dev_mounts(spec: &mut TaskSpec, env: &TaskEnv) -> Result<(), String> {
     let has_all_devices = spec.is_privileged();
     let is_device =
         |bind: &mut Bind| [&bind.source, &bind.destination].iter().all(|path| path.starts_with("/dev") && !path.starts_with("/dev/shm"));

@@ -13,7 +13,7 @@ use crate::{
     task::{
         error::LaunchError,
         permit::WritePermit,
-        render::{FilePolicy, Pass, RenderMode, RenderRecord, Renderer, is_disruptive, script_ran_key},
+        render::{FilePolicy, RenderMode, RenderPass, RenderRecord, Renderer, is_disruptive, script_ran_key},
     },
 };
 use floe_inputs::values::{MissingReason, Subscription};
@@ -38,14 +38,14 @@ const DEFAULT_WAIT: (Nanos, Nanos) = (Nanos::from_secs(5), Nanos::from_secs(240)
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The digests of an allocation's rendered templates, by task.
-pub(super) type Rendered = Arc<Mutex<BTreeMap<String, RenderRecord>>>;
+pub(super) type RenderRecords = Arc<Mutex<BTreeMap<String, RenderRecord>>>;
 
 /// A task's templates, with the subscription to their data.
 pub(super) struct Watcher {
     pub(super) db: Db,
     pub(super) link: Link,
     /// The digests of all tasks, shared so that the task's next watcher can continue from this one's record.
-    pub(super) rendered: Rendered,
+    pub(super) rendered: RenderRecords,
     pub(super) alloc: AllocId,
     pub(super) task: String,
     pub(super) events: mpsc::Sender<Event>,
@@ -62,7 +62,7 @@ impl Watcher {
     ///
     /// # Errors
     /// If a template can never be rendered, or the disk is full.
-    pub(super) async fn render_for_start(&mut self, file_policy: FilePolicy) -> Result<Pass, LaunchError> {
+    pub(super) async fn render_for_start(&mut self, file_policy: FilePolicy) -> Result<RenderPass, LaunchError> {
         let before = self.record.clone();
         if file_policy == FilePolicy::Rewrite {
             self.record.clear();
@@ -82,9 +82,9 @@ impl Watcher {
             // Dependencies that were only just requested are not worth reporting.
             if reason.values().any(Option::is_some) && kinds != reported {
                 reported = kinds;
-                let each =
+                let descriptions =
                     reason.iter().map(|(d, reason)| reason.as_ref().map_or_else(|| d.to_string(), |reason| format!("{d} ({reason})")));
-                let message = format!("Missing: {}", each.collect::<Vec<_>>().join(", "));
+                let message = format!("Missing: {}", descriptions.collect::<Vec<_>>().join(", "));
                 self.notify(TemplateEvent::Message(message)).await;
             }
             self.subscription.any_update().await;
@@ -96,7 +96,7 @@ impl Watcher {
     }
 
     /// Renders from the known data, and repeats while the new dependencies yield more data.
-    async fn render(&mut self, mode: RenderMode) -> Result<Pass, LaunchError> {
+    async fn render(&mut self, mode: RenderMode) -> Result<RenderPass, LaunchError> {
         loop {
             let found = self.subscription.current_values();
             let (renderer, record, values, permit) = (self.renderer.clone(), self.record.clone(), found.clone(), self.permit.clone());
@@ -132,21 +132,21 @@ impl Watcher {
 
     /// Watches the templates' dependencies. It is cancelled when the task exits.
     pub(super) async fn watch(mut self) {
-        self.run_first_scripts().await;
+        self.run_first_render_scripts().await;
         let (mut reported, mut due_since) = (BTreeMap::new(), None);
         loop {
-            let mut pass = self.render(RenderMode::Running).await;
-            self.warn(&pass, &mut reported).await;
-            if let Ok(Pass { due, .. }) = &pass
-                && !due.is_empty()
+            let mut pass = self.render(RenderMode::NoopOnly).await;
+            self.report_warnings(&pass, &mut reported).await;
+            if let Ok(RenderPass { withheld, .. }) = &pass
+                && !withheld.is_empty()
             {
-                let splay = self.renderer.select(due).map(splay).max().unwrap_or_default();
-                let reloads = self.needs_slot && !self.renderer.select(due).all(is_disruptive);
-                let mode = if reloads { RenderMode::Reloading } else { RenderMode::Applying };
+                let splay = self.renderer.select(withheld).map(splay).max().unwrap_or_default();
+                let has_non_disruptive = self.needs_slot && !self.renderer.select(withheld).all(is_disruptive);
+                let mode = if has_non_disruptive { RenderMode::NonDisruptive } else { RenderMode::AllChanges };
                 if !self.wait_to_apply(*due_since.get_or_insert_with(|| Instant::now() + splay), mode).await {
                     continue;
                 }
-                let has_slot = self.needs_slot && mode == RenderMode::Applying;
+                let has_slot = self.needs_slot && mode == RenderMode::AllChanges;
                 if has_slot {
                     rolling::store_slot(&self.db, &self.alloc).await;
                 }
@@ -154,11 +154,11 @@ impl Watcher {
                 if has_slot && !pass.as_ref().is_ok_and(|pass| self.renderer.select(&pass.changed).any(is_disruptive)) {
                     self.notify(TemplateEvent::SlotUnused).await;
                 }
-                self.warn(&pass, &mut reported).await;
+                self.report_warnings(&pass, &mut reported).await;
             }
             due_since = None;
             let has_failed = pass.as_ref().map_or(true, |pass| !pass.failures.is_empty());
-            let awaits_slot = pass.as_ref().is_ok_and(|pass| !pass.due.is_empty());
+            let awaits_slot = pass.as_ref().is_ok_and(|pass| !pass.withheld.is_empty());
             if let Ok(pass) = pass
                 && !pass.changed.is_empty()
             {
@@ -172,14 +172,14 @@ impl Watcher {
             // Retry on a timer, because a full disk may have space later.
             let timeout = if has_failed || awaits_slot { RETRY_INTERVAL } else { Duration::MAX };
             if tokio::time::timeout(timeout, self.subscription.changed()).await.is_ok() {
-                self.settle().await;
+                self.debounce().await;
             }
         }
     }
 
     /// Runs the scripts that are configured to also run after the first render. The record notes that they ran, so neither a task restart
     /// that keeps the files nor a restarted agent runs them again.
-    async fn run_first_scripts(&mut self) {
+    async fn run_first_render_scripts(&mut self) {
         let candidates = self.renderer.templates.iter().filter_map(|t| Some((script_ran_key(t), t.script_at_start()?)));
         let (keys, scripts): (Vec<_>, Vec<_>) = candidates.filter(|(key, _)| !self.record.contains_key(key)).unzip();
         if scripts.is_empty() {
@@ -195,7 +195,7 @@ impl Watcher {
     /// Waits until `from`, then for a rolling change slot if one is needed. Returns false if the data changed again first.
     async fn wait_to_apply(&mut self, from: Instant, mode: RenderMode) -> bool {
         let slot = rolling::wait_for_slot(self.link.clone(), self.alloc.clone(), self.task.clone(), self.events.clone());
-        let needs_slot = self.needs_slot && mode == RenderMode::Applying;
+        let needs_slot = self.needs_slot && mode == RenderMode::AllChanges;
         let waited = async {
             tokio::time::sleep_until(from).await;
             if needs_slot {
@@ -207,12 +207,12 @@ impl Watcher {
             () = waited => return true,
             () = self.subscription.changed() => {}
         }
-        self.settle().await;
+        self.debounce().await;
         false
     }
 
     /// Reports the problems that keep files out of date, unless they were already reported.
-    async fn warn(&self, pass: &Result<Pass, LaunchError>, reported: &mut BTreeMap<String, String>) {
+    async fn report_warnings(&self, pass: &Result<RenderPass, LaunchError>, reported: &mut BTreeMap<String, String>) {
         let warnings = match pass {
             Ok(pass) => self.warnings(pass),
             Err(error) => [(error.message.clone(), error.message.clone())].into(),
@@ -225,7 +225,7 @@ impl Watcher {
     }
 
     /// The problems that keep files out of date, keyed by their subject.
-    fn warnings(&self, pass: &Pass) -> BTreeMap<String, String> {
+    fn warnings(&self, pass: &RenderPass) -> BTreeMap<String, String> {
         let unchanged = |message: String| format!("{message}; the rendered files are unchanged");
         let mut warnings: BTreeMap<String, String> =
             pass.failures.iter().map(|reason| (reason.clone(), unchanged(reason.clone()))).collect();
@@ -240,7 +240,7 @@ impl Watcher {
     }
 
     /// Waits until the data has stopped changing for a while.
-    async fn settle(&mut self) {
+    async fn debounce(&mut self) {
         let (min, max) = wait_bounds(&self.renderer.templates);
         let deadline = Instant::now() + max;
         while !min.is_zero() {
@@ -253,7 +253,7 @@ impl Watcher {
     }
 
     /// Applies the `change_mode` of the changed templates, once for all of them.
-    async fn apply_changes(&mut self, pass: Pass) {
+    async fn apply_changes(&mut self, pass: RenderPass) {
         self.record = pass.record;
         let changed: Vec<&Template> = self.renderer.select(&pass.changed).collect();
         let (mut restart, mut signals, mut scripts) = (false, BTreeSet::new(), Vec::new());
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_splay_is_a_bound() {
+    fn random_delay_is_bounded_by_splay() {
         let template = Template { splay: Some(Nanos::from_secs(3)), ..Template::default() };
         for _ in 0..100 {
             assert!(splay(&template) <= Duration::from_secs(3));

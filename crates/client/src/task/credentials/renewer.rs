@@ -24,17 +24,17 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, watch};
 
-const RECORD: &str = "tokens.json";
+const RECORD_FILE: &str = "tokens.json";
 /// The initial delay after a failure. It doubles up to [`MAX_BACKOFF`].
-const FIRST_RETRY: Nanos = Nanos(250_000_000);
-const MAX_RETRY: Nanos = Nanos::from_secs(15);
+const INITIAL_BACKOFF: Nanos = Nanos(250_000_000);
+const MAX_BACKOFF: Nanos = Nanos::from_secs(15);
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+struct TokenState {
     /// Workload identity tokens, by identity name.
     identities: BTreeMap<String, Token>,
-    vault: vault::Saved,
+    vault: vault::SessionState,
 }
 
 /// The current tokens.
@@ -53,9 +53,9 @@ pub(super) struct Renewer {
     storage: Storage,
     events: mpsc::Sender<Event>,
     session: Option<Session>,
-    saved: Saved,
+    saved: TokenState,
     /// The state as last written to the record file.
-    stored: Saved,
+    stored: TokenState,
     /// The tokens as last written to their files, by path.
     written: StringMap,
     /// Whether the current run of failures has been reported in the task's events.
@@ -69,7 +69,7 @@ impl Renewer {
             (Some(_), None) => return Err("the task has a vault block, but this agent's configuration has none".to_owned().into()),
             (None, _) => None,
         };
-        let saved: Saved = storage.load(RECORD).await?;
+        let saved: TokenState = storage.load(RECORD_FILE).await?;
         Ok(Renewer {
             task: task.clone(),
             link: context.link.clone(),
@@ -114,17 +114,17 @@ impl Renewer {
     pub(super) async fn obtain(&mut self) -> Result<(), LaunchError> {
         self.saved.identities.values_mut().for_each(|token| token.lease.make_due(clock::now()));
         self.saved.vault.revalidate(clock::now());
-        let mut backoff = FIRST_RETRY;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             match self.renew_tokens().await {
                 Err(Failure::Unavailable(reason)) if !self.has_valid_tokens() => {
                     // Report only from the second failure on, because the first may just be a leader election.
-                    if backoff > FIRST_RETRY {
+                    if backoff > INITIAL_BACKOFF {
                         self.report(format!("Waiting for a token: {reason}")).await;
                     }
                 }
                 Ok(()) | Err(Failure::Unavailable(_)) => return self.store().await,
-                Err(refusal) => return Err(LaunchError { message: refusal.reason().to_string(), fatal: false }),
+                Err(failure) => return Err(LaunchError { message: failure.reason().to_string(), fatal: false }),
             }
             tokio::time::sleep(backoff.to_std()).await;
             backoff = next_backoff(backoff);
@@ -139,7 +139,7 @@ impl Renewer {
 
     /// Runs until it is cancelled.
     pub(super) async fn run(mut self, tokens: watch::Sender<Tokens>) {
-        let (mut demand, mut backoff) = (self.values.demand(), FIRST_RETRY);
+        let (mut request_changes, mut backoff) = (self.values.demand(), INITIAL_BACKOFF);
         loop {
             let started = clock::now();
             let renewed = self.renew_tokens().await.map_err(|failure| failure.reason().to_string());
@@ -148,33 +148,33 @@ impl Renewer {
             if stored.is_ok() && *tokens.borrow() != self.tokens() {
                 tokens.send_replace(self.tokens());
             }
-            demand.borrow_and_update();
+            request_changes.borrow_and_update();
             let requests = self.values.vault_requests(&self.reader);
-            let has_all = self.serve(&requests).await;
+            let all_served = self.serve_vault_requests(&requests).await;
             let outcome = renewed.and(stored);
             match &outcome {
                 Ok(()) => self.has_reported = false,
                 Err(reason) => self.report(format!("Failed to renew a token; the task keeps running: {reason}")).await,
             }
-            let retry = (outcome.is_err() || !has_all).then(|| clock::now().plus(backoff));
-            backoff = if retry.is_some() { next_backoff(backoff) } else { FIRST_RETRY };
+            let retry = (outcome.is_err() || !all_served).then(|| clock::now().plus(backoff));
+            backoff = if retry.is_some() { next_backoff(backoff) } else { INITIAL_BACKOFF };
             let wake = self.deadlines(&requests).filter(|due| retry.is_none() || *due > started).chain(retry).min();
-            self.sleep(wake, &mut demand, &requests).await;
+            self.sleep(wake, &mut request_changes, &requests).await;
         }
     }
 
     /// Returns at `wake`, or when the templates make a new request.
-    async fn sleep(&self, wake: Option<Timestamp>, demand: &mut watch::Receiver<u64>, served: &BTreeMap<VaultRequest, bool>) {
+    async fn sleep(&self, wake: Option<Timestamp>, request_changes: &mut watch::Receiver<u64>, served: &BTreeMap<VaultRequest, bool>) {
         let mut served = served.clone();
         loop {
             tokio::select! {
                 Some(()) = OptionFuture::from(wake.map(|wake| tokio::time::sleep_until(clock::instant(wake)))) => return,
-                Ok(()) = demand.changed(), if self.session.is_some() => {}
+                Ok(()) = request_changes.changed(), if self.session.is_some() => {}
                 else => std::future::pending().await,
             }
             // Treat a request that was dropped and made again as new, because it has lost its response.
             let requests = self.values.vault_requests(&self.reader);
-            let is_new = |request: &VaultRequest| !served.contains_key(request) || self.usable(request).is_some();
+            let is_new = |request: &VaultRequest| !served.contains_key(request) || self.cached_response(request).is_some();
             if requests.iter().any(|(request, has_response)| !has_response && is_new(request)) {
                 return;
             }
@@ -215,17 +215,17 @@ impl Renewer {
     }
 
     /// The saved response, unless it has expired.
-    fn usable(&self, request: &VaultRequest) -> Option<&vault::Cached> {
+    fn cached_response(&self, request: &VaultRequest) -> Option<&vault::CachedResponse> {
         self.saved.vault.response(request).filter(|cached| !cached.lease.is_expired(clock::now()))
     }
 
     /// Sends the Vault requests that are due, and delivers the responses to the templates. Returns whether every request has a current
     /// response.
-    async fn serve(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> bool {
+    async fn serve_vault_requests(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> bool {
         let found = |response: serde_json::Value| Found::Vault(Arc::new(response));
-        let (mut results, mut outage, mut has_all) = (Vec::new(), None, true);
+        let (mut results, mut outage, mut all_served) = (Vec::new(), None, true);
         for (request, has_response) in requests {
-            let cached = self.usable(request).map(|cached| (found(cached.response.clone()), cached.lease.is_due(clock::now())));
+            let cached = self.cached_response(request).map(|cached| (found(cached.response.clone()), cached.lease.is_due(clock::now())));
             let Some(session) = &mut self.session else { break };
             let result = match (&cached, &outage) {
                 (Some((response, false)), _) => Ok(response.clone()),
@@ -237,20 +237,20 @@ impl Renewer {
                 outage = Some(failure.clone());
                 results.extend(cached.filter(|_| !has_response).map(|(response, _)| (request, Ok(response))));
             }
-            has_all &= matches!(result, Ok(Found::Vault(_)));
+            all_served &= matches!(result, Ok(Found::Vault(_)));
             results.push((request, result));
         }
         self.saved.vault.prune(requests.keys());
         // Save before delivering: a new secret may restart the task, which must then get the same secret again.
-        has_all &= self.store().await.is_ok();
+        all_served &= self.store().await.is_ok();
         results.into_iter().for_each(|(request, result)| self.values.deliver(&self.reader, request, result));
-        has_all
+        all_served
     }
 
     /// Writes the record and the token files that have changed.
     async fn store(&mut self) -> Result<(), LaunchError> {
         if self.saved != self.stored {
-            self.storage.save(RECORD, self.saved.clone()).await?;
+            self.storage.save(RECORD_FILE, self.saved.clone()).await?;
             self.stored.clone_from(&self.saved);
         }
         let mut changed = self.files();
@@ -265,13 +265,13 @@ impl Renewer {
     async fn report(&mut self, message: String) {
         if !std::mem::replace(&mut self.has_reported, true) {
             tracing::warn!(alloc = %self.reader.alloc, task = %self.task.name, "{message}");
-            send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::Token(message))).await;
+            send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::TokenError(message))).await;
         }
     }
 }
 
 fn next_backoff(backoff: Nanos) -> Nanos {
-    Nanos(backoff.0 * 2).min(MAX_RETRY)
+    Nanos(backoff.0 * 2).min(MAX_BACKOFF)
 }
 
 async fn sign(link: &Link, reader: &Reader, name: &str) -> Result<String, Failure> {

@@ -3,7 +3,7 @@
 use crate::{
     fingerprint::IMAGE_DRIVERS,
     host::Host,
-    secrets::{self, CREDENTIALS},
+    secrets::{self, CREDENTIALS_DIR},
     task::{dirs::Dirs, error::LaunchError, permit::WritePermit, spec::ResolvedTask},
 };
 use floe_model::{Allocation, StringMap, Task};
@@ -12,18 +12,18 @@ use floe_tasks::env::Injected;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The record file with the variables and secrets that the running process was started with.
-const INJECTED: &str = "injected.json";
+const INJECTED_FILE: &str = "injected.json";
 const MAX_RECORD_BYTES: usize = 16 << 20;
 pub(super) const VAULT_TOKEN_FILE: &str = "secrets/vault_token";
 /// The attributes of a token file when the user that reads it is unknown. It is world-readable, but its directory keeps other users out.
-const TOKEN_FILE: Attributes = Attributes { mode: 0o644, uid: None, gid: None };
-const RECORD_FILE: Attributes = Attributes { mode: 0o600, uid: None, gid: None };
+const TOKEN_ATTRIBUTES: Attributes = Attributes { mode: 0o644, uid: None, gid: None };
+const RECORD_ATTRIBUTES: Attributes = Attributes { mode: 0o600, uid: None, gid: None };
 
 #[derive(Clone)]
 pub(super) struct Storage {
     dirs: Dirs,
     permit: WritePermit,
-    identity_file: Attributes,
+    identity_attributes: Attributes,
 }
 
 /// The ID of the task's `user`, unless it has none or only its image or driver can resolve it. Blocks on the user database.
@@ -45,8 +45,9 @@ impl Storage {
         let task_dir = paths.task(&resolved.task.name);
         secrets::mount(&host.paths, &task_dir.join("secrets"), resolved.task)?;
         secrets::mount_credentials(&task_dir)?;
-        let identity_file = user_id(host, resolved.task).map_or(TOKEN_FILE, |uid| Attributes { mode: 0o600, uid: Some(uid), gid: None });
-        Ok(Storage { dirs: Dirs { root: paths.root, task_dir, task_view: resolved.task_view.clone() }, permit, identity_file })
+        let identity_attributes =
+            user_id(host, resolved.task).map_or(TOKEN_ATTRIBUTES, |uid| Attributes { mode: 0o600, uid: Some(uid), gid: None });
+        Ok(Storage { dirs: Dirs { root: paths.root, task_dir, task_view: resolved.task_view.clone() }, permit, identity_attributes })
     }
 
     /// Runs file I/O on a blocking thread. Fails if the write permit was revoked, for example because the task has been started again.
@@ -60,7 +61,7 @@ impl Storage {
     /// Loads a record. A missing or unreadable record yields the default value, so the tokens are obtained again.
     pub(super) async fn load<T: DeserializeOwned + Default + Send + 'static>(&self, record: &'static str) -> Result<T, LaunchError> {
         self.io(move |dirs| {
-            let text = dirs.read(&format!("{CREDENTIALS}/{record}"), MAX_RECORD_BYTES).ok().flatten();
+            let text = dirs.read(&format!("{CREDENTIALS_DIR}/{record}"), MAX_RECORD_BYTES).ok().flatten();
             Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
         })
         .await
@@ -69,15 +70,15 @@ impl Storage {
     pub(super) async fn save(&self, record: &'static str, value: impl Serialize + Send + 'static) -> Result<(), LaunchError> {
         self.io(move |dirs| {
             let json = serde_json::to_vec(&value).map_err(|error| error.to_string())?;
-            dirs.write(&format!("{CREDENTIALS}/{record}"), &json, RECORD_FILE).map_err(|error| error.to_string())
+            dirs.write(&format!("{CREDENTIALS_DIR}/{record}"), &json, RECORD_ATTRIBUTES).map_err(|error| error.to_string())
         })
         .await
     }
 
     /// Writes token files. `files` maps paths in the task's directory to tokens.
     pub(super) async fn write_tokens(&self, files: StringMap) -> Result<(), LaunchError> {
-        let identity_file = self.identity_file;
-        let attributes = move |path: &str| if path == VAULT_TOKEN_FILE { TOKEN_FILE } else { identity_file };
+        let identity_attributes = self.identity_attributes;
+        let attributes = move |path: &str| if path == VAULT_TOKEN_FILE { TOKEN_ATTRIBUTES } else { identity_attributes };
         self.io(move |dirs| {
             files
                 .iter()
@@ -88,10 +89,10 @@ impl Storage {
     }
 
     pub(super) async fn save_injected(&self, injected: Injected) -> Result<(), LaunchError> {
-        self.save(INJECTED, (injected.vars, injected.secrets)).await
+        self.save(INJECTED_FILE, (injected.vars, injected.secrets)).await
     }
 
     pub(super) async fn load_injected(&self) -> Result<Injected, LaunchError> {
-        self.load(INJECTED).await.map(|(vars, secrets)| Injected { vars, secrets })
+        self.load(INJECTED_FILE).await.map(|(vars, secrets)| Injected { vars, secrets })
     }
 }

@@ -18,7 +18,7 @@ pub async fn open(dir: &Path) -> Consensus {
     Consensus::open(config(dir)).await.unwrap()
 }
 
-pub fn register(id: &str) -> Command {
+pub fn register_node(id: &str) -> Command {
     Command::RegisterNode { node: Box::new(Node { id: id.into(), name: id.to_owned(), ..Node::default() }) }
 }
 

@@ -1,6 +1,6 @@
 //! An in-process cluster with a directory per server, on a network that can drop, delay and duplicate RPCs.
 
-use super::{register, wait_for};
+use super::{register_node, wait_for};
 use floe_consensus::{
     Config, Consensus, DataDir, Delivery, Leadership, Rpc, ServerAddress, ServerId, Start, Timings, Transport, TransportError,
 };
@@ -22,7 +22,7 @@ pub fn fast_timings() -> Timings {
         election_max: ms(450),
         deadline: ms(6000),
         leader_wait: ms(1200),
-        recovery: Duration::from_secs(30),
+        startup: Duration::from_secs(30),
     }
 }
 
@@ -54,7 +54,7 @@ struct Shared {
     /// Listening servers by address.
     servers: BTreeMap<String, Consensus>,
     faults: Faults,
-    calls: BTreeMap<(String, &'static str), u64>,
+    call_count: BTreeMap<(String, &'static str), u64>,
 }
 
 /// The fake network.
@@ -87,8 +87,8 @@ impl Net {
     }
 
     /// Number of RPCs of this kind sent to a server.
-    pub fn calls(&self, to: &str, rpc: Rpc) -> u64 {
-        self.lock().calls.get(&(to.to_owned(), rpc.name())).copied().unwrap_or(0)
+    pub fn call_count(&self, to: &str, rpc: Rpc) -> u64 {
+        self.lock().call_count.get(&(to.to_owned(), rpc.name())).copied().unwrap_or(0)
     }
 
     pub fn transport(&self, from: &str) -> Arc<dyn Transport> {
@@ -125,9 +125,9 @@ impl Transport for NetTransport {
         Box::pin(async move {
             let to = address.name.clone();
             let fail = |reason: &str, delivery| TransportError { target: target.clone(), reason: reason.to_owned(), delivery };
-            let (server, is_cut, is_blackhole, drop_response, times, delay) = {
+            let (server, is_cut, is_blackhole, drop_response, deliveries, delay) = {
                 let mut shared = self.net.lock();
-                *shared.calls.entry((to.clone(), rpc.name())).or_default() += 1;
+                *shared.call_count.entry((to.clone(), rpc.name())).or_default() += 1;
                 let faults = &shared.faults;
                 (
                     shared.servers.get(&address.rpc).cloned(),
@@ -145,7 +145,7 @@ impl Transport for NetTransport {
             }
             let Some(server) = server.filter(|_| !is_cut) else { return Err(fail("connection refused", Delivery::Absent)) };
             let mut response = server.handle(target, rpc, &body).await;
-            for _ in 1..times {
+            for _ in 1..deliveries {
                 drop(std::mem::replace(&mut response, server.handle(target, rpc, &body).await));
             }
             if drop_response {
@@ -250,14 +250,14 @@ impl Cluster {
     }
 
     /// Waits until one of these servers is the leader and returns its name.
-    pub async fn leader_of(&self, names: &[&str]) -> String {
+    pub async fn leader_among(&self, names: &[&str]) -> String {
         wait_for("a leader", || names.iter().find(|n| self.get(n).leadership().borrow().is_leader).map(|n| (*n).to_owned())).await
     }
 
     /// Registers a node through whichever of these servers is the leader. Retries, because leadership may change again on a busy machine.
     pub async fn write_via(&self, names: &[&str], node: &str) {
         let deadline = Instant::now() + Duration::from_secs(30);
-        while let Err(error) = self.get(&self.leader_of(names).await).propose(register(node)).await {
+        while let Err(error) = self.get(&self.leader_among(names).await).propose(register_node(node)).await {
             assert!(Instant::now() < deadline, "{error}");
         }
     }
@@ -322,7 +322,7 @@ impl Writer {
                     break;
                 }
                 let id = format!("{prefix}-{n}");
-                match server.propose_within(register(&id), Duration::from_secs(4)).await {
+                match server.propose_within(register_node(&id), Duration::from_secs(4)).await {
                     Ok(_) => acknowledged.push(id),
                     Err(_) => failed += 1,
                 }

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Pair {
+struct KvPair {
     key: String,
     value: Option<String>,
 }
@@ -32,9 +32,9 @@ pub(super) async fn tree(service: &Service, prefix: &str) -> Result<Found, Failu
     let url = format!("/v1/kv/{}/?recurse", encode_path(prefix));
     let Some(response) = get(service, &url, error_text, &permission(prefix)).await? else { return Ok(Found::Tree(Arc::default())) };
     let invalid = || Failure::Transient("not a Consul response: check the address".to_owned());
-    let pairs: Vec<Pair> = serde_json::from_slice(&response.body).map_err(|_| invalid())?;
+    let pairs: Vec<KvPair> = serde_json::from_slice(&response.body).map_err(|_| invalid())?;
     let mut entries = BTreeMap::new();
-    for Pair { key, value } in pairs {
+    for KvPair { key, value } in pairs {
         let Some(name) = key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/')).filter(|n| !n.is_empty() && !n.ends_with('/'))
         else {
             continue;

@@ -12,7 +12,7 @@ use std::{
 };
 
 #[derive(Deserialize)]
-struct Data<T> {
+struct Envelope<T> {
     data: T,
     #[serde(default)]
     lease_id: String,
@@ -31,9 +31,9 @@ struct Mount {
 
 /// The mount points that were found to be KV v2.
 #[derive(Default)]
-pub(super) struct Mounts(Mutex<Vec<String>>);
+pub(super) struct Kv2Mounts(Mutex<Vec<String>>);
 
-impl Mounts {
+impl Kv2Mounts {
     fn record(&self, mount: Mount, path: &str) {
         let version = mount.options.as_ref().and_then(|options| options.get("version"));
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,8 +60,8 @@ pub(super) fn client_options(settings: &StoreSettings) -> ServiceOptions {
 }
 
 /// Reads the secret at `path`. The engine check is skipped for a secret that was read before.
-pub(super) async fn secret(service: &Service, mounts: &Mounts, path: &str, is_known: bool) -> Result<Found, Failure> {
-    if !is_known {
+pub(super) async fn secret(service: &Service, mounts: &Kv2Mounts, path: &str, was_read_before: bool) -> Result<Found, Failure> {
+    if !was_read_before {
         let url = format!("/v1/sys/internal/ui/mounts/{}", encode_path(path));
         // Name both permissions in the error: any token may query the mounts that it can use, but some policies hide them.
         let permission = format!("\"read\" on {path} or on sys/internal/ui/mounts/{path}");
@@ -97,7 +97,7 @@ fn unsupported(path: &str, what: &str) -> String {
     format!("not supported yet with the node's token: {path} is a secret {what}; add vault {{}} to the task, so that it renews the lease")
 }
 
-fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Data<T>, Failure> {
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Envelope<T>, Failure> {
     // Omit the parser's message, which may quote the secret.
     serde_json::from_slice(body).map_err(|_| Failure::Transient("not a Vault response: check the address".to_owned()))
 }

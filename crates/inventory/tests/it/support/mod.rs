@@ -110,5 +110,5 @@ pub(crate) fn assert_golden(name: &str, actual: &str) {
         std::fs::write(&path, actual).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(actual, golden, "INVENTORY_ACCEPT=1 cargo test -p floe-inventory accepts it");
+    assert_eq!(actual, golden, "to update the golden file: INVENTORY_ACCEPT=1 cargo test -p floe-inventory");
 }

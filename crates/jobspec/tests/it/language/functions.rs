@@ -1,18 +1,18 @@
 //! Results and errors of functions and operators.
 
-use super::value;
+use super::eval_to_json;
 
 #[track_caller]
 fn check(cases: &[(&str, &str)]) {
     for (expression, expected) in cases {
-        assert_eq!(value(expression).as_deref(), Ok(*expected), "{expression}");
+        assert_eq!(eval_to_json(expression).as_deref(), Ok(*expected), "{expression}");
     }
 }
 
 #[track_caller]
 fn check_errors(cases: &[(&str, &str)]) {
     for (expression, expected) in cases {
-        let message = value(expression).expect_err(expression);
+        let message = eval_to_json(expression).expect_err(expression);
         assert!(message.contains(expected), "{expression}: {message}");
     }
 }

@@ -1,9 +1,9 @@
 //! Strings: heredocs, templates, escapes and run-time references.
 
-use super::hcl;
+use super::parse_hcl;
 
 fn eval_string(expression: &str) -> String {
-    hcl(&format!("job \"j\" {{\n  name = {expression}\n}}\n")).unwrap_or_else(|e| panic!("{e}")).job.name
+    parse_hcl(&format!("job \"j\" {{\n  name = {expression}\n}}\n")).unwrap_or_else(|e| panic!("{e}")).job.name
 }
 
 #[test]
@@ -51,12 +51,13 @@ fn escapes() {
 
 #[test]
 fn a_lone_interpolation_keeps_its_type() {
-    let job =
-        hcl("locals {\n  n = [1]\n}\njob \"j\" {\n  priority = \"${length(local.n)}\"\n  datacenters = \"${[\"a\"]}\"\n}\n").unwrap().job;
+    let job = parse_hcl("locals {\n  n = [1]\n}\njob \"j\" {\n  priority = \"${length(local.n)}\"\n  datacenters = \"${[\"a\"]}\"\n}\n")
+        .unwrap()
+        .job;
     assert_eq!((job.priority, job.datacenters), (Some(1), vec!["a".to_owned()]));
 }
 
 #[test]
 fn byte_order_mark_is_ignored() {
-    assert!(hcl("\u{feff}job \"j\" {}\n").is_ok());
+    assert!(parse_hcl("\u{feff}job \"j\" {}\n").is_ok());
 }

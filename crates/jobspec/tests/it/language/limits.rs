@@ -3,7 +3,7 @@
 
 use floe_jobspec::{Format, Limits, ParseInput, limits, parse};
 
-use super::{hcl, value};
+use super::{eval_to_json, parse_hcl};
 
 fn parse_with_limits(source: &str, limits: Limits) -> Result<floe_jobspec::Parsed, String> {
     parse(&ParseInput { limits, ..ParseInput::text(source, "job.hcl", Format::Hcl2) }).map_err(|e| e.to_string())
@@ -29,13 +29,13 @@ fn depth_in_all_syntaxes() {
     let json = |n: usize| format!("{{\"job\":{{\"j\":{{\"meta\":{}1{}}}}}}}", "[".repeat(n), "]".repeat(n));
     let nix = |n: usize| format!("{{ job.j.meta = {}1{}; }}", "[".repeat(n), "]".repeat(n));
     let error = |source: &str, format| parse(&ParseInput::text(source, "job", format)).unwrap_err().to_string();
-    for (source, past, format) in [
+    for (source, past_limit, format) in [
         (hcl(limits::MAX_DEPTH - 1), hcl(limits::MAX_DEPTH), Format::Hcl2),
         (json(limits::MAX_DEPTH - 3), json(limits::MAX_DEPTH - 2), Format::Json),
         (nix(limits::MAX_DEPTH - 3), nix(limits::MAX_DEPTH - 2), Format::Nix),
     ] {
         assert!(error(&source, format).contains("meta: expected a map, found a list"), "{}", error(&source, format));
-        assert!(error(&past, format).contains("deeper than 32 levels, the limit"), "{}", error(&past, format));
+        assert!(error(&past_limit, format).contains("deeper than 32 levels, the limit"), "{}", error(&past_limit, format));
     }
 }
 
@@ -91,40 +91,40 @@ fn chains_of_locals() {
         let lines: String = (1..n).map(|i| format!("locals {{\n  l{i} = local.l{}\n}}\n", i - 1)).collect();
         format!("locals {{\n  l0 = 1\n}}\n{lines}job \"j\" {{\n  priority = local.l{}\n}}\n", n - 1)
     };
-    let longest = (1..250).rev().find(|n| hcl(&chain(*n)).is_ok()).unwrap();
+    let longest = (1..250).rev().find(|n| parse_hcl(&chain(*n)).is_ok()).unwrap();
     assert!(longest >= limits::MAX_EVAL_DEPTH - 1, "{longest}");
-    let error = hcl(&chain(5_000)).unwrap_err().to_string();
+    let error = parse_hcl(&chain(5_000)).unwrap_err().to_string();
     assert!(error.contains("nests deeper than 200 levels: shorten the chain of locals"), "{error}");
 }
 
 #[test]
 fn elements() {
-    assert!(value(&format!("length(range({}))", limits::MAX_ELEMENTS)).is_ok());
-    assert!(value(&format!("range({})", limits::MAX_ELEMENTS + 1)).unwrap_err().contains("more than 65536 elements, the limit"));
-    assert!(value("length(setproduct(range(256), range(256)))").is_ok());
-    assert!(value("setproduct(range(256), range(257))").unwrap_err().contains("more than 65536 elements, the limit"));
+    assert!(eval_to_json(&format!("length(range({}))", limits::MAX_ELEMENTS)).is_ok());
+    assert!(eval_to_json(&format!("range({})", limits::MAX_ELEMENTS + 1)).unwrap_err().contains("more than 65536 elements, the limit"));
+    assert!(eval_to_json("length(setproduct(range(256), range(256)))").is_ok());
+    assert!(eval_to_json("setproduct(range(256), range(257))").unwrap_err().contains("more than 65536 elements, the limit"));
 }
 
 #[test]
-fn patterns() {
-    let pattern = |n: usize| value(&format!("regex_replace(\"a\", \"{}\", \"b\")", "a".repeat(n)));
+fn regex_size() {
+    let pattern = |n: usize| eval_to_json(&format!("regex_replace(\"a\", \"{}\", \"b\")", "a".repeat(n)));
     assert!(pattern(limits::MAX_REGEX_BYTES).is_ok());
     assert!(pattern(limits::MAX_REGEX_BYTES + 1).unwrap_err().contains("more than 4096 bytes, the limit"));
-    assert!(value("regex_replace(\"a\", \"(a{1000}){1000}\", \"b\")").unwrap_err().contains("invalid pattern"));
+    assert!(eval_to_json("regex_replace(\"a\", \"(a{1000}){1000}\", \"b\")").unwrap_err().contains("invalid pattern"));
 }
 
 #[test]
 fn errors() {
     let source = |n: usize| format!("job \"j\" {{\n{}}}\n", (0..n).map(|i| format!("  x{i} = 1\n")).collect::<String>());
-    let report = |n| hcl(&source(n)).unwrap_err();
+    let report = |n| parse_hcl(&source(n)).unwrap_err();
     assert_eq!((report(limits::MAX_ERRORS).errors.len(), report(limits::MAX_ERRORS).truncated), (limits::MAX_ERRORS, false));
     assert_eq!((report(limits::MAX_ERRORS + 1).errors.len(), report(limits::MAX_ERRORS + 1).truncated), (limits::MAX_ERRORS, true));
 }
 
 #[test]
 fn limit_errors_cannot_be_caught() {
-    assert!(value("try(range(100000), 1)").unwrap_err().contains("the limit"));
-    assert!(value("can(range(100000))").unwrap_err().contains("the limit"));
+    assert!(eval_to_json("try(range(100000), 1)").unwrap_err().contains("the limit"));
+    assert!(eval_to_json("can(range(100000))").unwrap_err().contains("the limit"));
 }
 
 /// The evaluation depth limit must prevent overflow of a default thread stack, even when each level uses a lot of stack.
@@ -140,7 +140,7 @@ fn deep_chains_fit_the_stack() {
         let lines: String =
             (1..300).map(|i| format!("  l{} = {}\n", 300 - i, level.replace('P', &format!("local.l{}", 300 - i + 1)))).collect();
         let source = format!("locals {{\n  l300 = 1\n{lines}}}\njob \"j\" {{}}\n");
-        let error = hcl(&source).unwrap_err().to_string();
+        let error = parse_hcl(&source).unwrap_err().to_string();
         assert!(error.contains("nests deeper than 200 levels"), "{level}: {error}");
     }
 }

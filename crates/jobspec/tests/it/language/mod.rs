@@ -3,15 +3,15 @@
 
 mod functions;
 mod heredocs;
-mod hostile;
 mod limits;
+mod malicious_input;
 mod nomad;
 mod variables;
 
 use floe_jobspec::{Format, MemoryFiles, ParseErrors, ParseInput, Parsed, parse};
 
 /// Parses HCL with a few fixture files in its directory.
-fn hcl(source: &str) -> Result<Parsed, ParseErrors> {
+fn parse_hcl(source: &str) -> Result<Parsed, ParseErrors> {
     let files = MemoryFiles(
         [
             ("a.txt".to_owned(), b"text of a".to_vec()),
@@ -25,7 +25,7 @@ fn hcl(source: &str) -> Result<Parsed, ParseErrors> {
 }
 
 /// Evaluates an expression and returns its value as JSON text.
-fn value(expression: &str) -> Result<String, String> {
+fn eval_to_json(expression: &str) -> Result<String, String> {
     let source = format!("locals {{\n  x = {expression}\n}}\njob \"j\" {{\n  name = jsonencode(local.x)\n}}\n");
-    hcl(&source).map(|p| p.job.name).map_err(|e| e.errors[0].message.clone())
+    parse_hcl(&source).map(|p| p.job.name).map_err(|e| e.errors[0].message.clone())
 }

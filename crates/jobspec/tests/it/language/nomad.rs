@@ -1,9 +1,9 @@
 //! Results compared with Nomad 2.0, OpenSSL and libxcrypt.
 
-use super::{hcl, value};
+use super::{eval_to_json, parse_hcl};
 use floe_jobspec::{Format, ParseInput, RandomOnly, format_hcl, parse, parse_hcl_text_with};
 
-fn text(expression: &str) -> Result<String, String> {
+fn eval_string(expression: &str) -> Result<String, String> {
     let source = format!("job \"j\" {{\n name = {expression}\n}}\n");
     parse_hcl_text_with(&source, "", &RandomOnly(|| [0; 16])).map(|parsed| parsed.job.name).map_err(|error| error.to_string())
 }
@@ -27,16 +27,16 @@ fn functions_and_heredocs_give_nomads_results() {
         ("<<-E\n    a\n \n    b\n  E", "a\n \nb\n"),
         ("<<E\na:\n%{ for x in [1, 2] ~}\n  - ${x}\n%{ endfor ~}\nE", "a:\n  - 1\n  - 2\n"),
     ] {
-        assert_eq!(text(expression).unwrap(), expected, "{expression}");
+        assert_eq!(eval_string(expression).unwrap(), expected, "{expression}");
     }
-    assert!(text(r#"bcrypt("a", 15)"#).unwrap_err().contains("at most 14"));
-    assert_eq!(value(r#"fileset(".", "**/[ax].{txt,conf}")"#).unwrap(), r#"["a.txt","conf/x.conf"]"#);
+    assert!(eval_string(r#"bcrypt("a", 15)"#).unwrap_err().contains("at most 14"));
+    assert_eq!(eval_to_json(r#"fileset(".", "**/[ax].{txt,conf}")"#).unwrap(), r#"["a.txt","conf/x.conf"]"#);
 }
 
 #[test]
 fn yaml_round_trips_awkward_strings() {
     let strings = r#"{ "a: b" = ["", "no", " x\ny", "a \nb", "x\n\n", "é\t\"\\😀\u0001", "- a\n# b\n---\n"] }"#;
-    assert_eq!(value(&format!("yamldecode(yamlencode({strings}))")).unwrap(), value(strings).unwrap());
+    assert_eq!(eval_to_json(&format!("yamldecode(yamlencode({strings}))")).unwrap(), eval_to_json(strings).unwrap());
 }
 
 #[test]
@@ -51,7 +51,7 @@ YgVnC7Xa8Xn3kaQ1scdugB7i6vleXKkCIQDurXRJHemCAVXVMjTrIKDDiJjLBM9K
 OCp1dejku0rLWQIgYkvXr3GbD6YxmKWRa/UDRJMhxHF3CXWQyR5ySe8w2gECIQC9
 JmkvD5WPecjJlf/0TYumIAN9vQI8QTUOlzxaRHtaJw==
 -----END RSA PRIVATE KEY-----";
-    let decrypt = |ciphertext: &str, key: &str| text(&format!("rsadecrypt({ciphertext:?}, {key:?})"));
+    let decrypt = |ciphertext: &str, key: &str| eval_string(&format!("rsadecrypt({ciphertext:?}, {key:?})"));
     assert_eq!(decrypt("nCcnyn+gZJqv1VaGs3vk3THogS6v7NGO1Bw905wmHwMh6W2op00OTqE/eiKpmlflCVUYCFxJDsRX9+ANYdlR4Q==", key).unwrap(), "hello");
     assert!(decrypt("AAAB", key).unwrap_err().contains("not encrypted for this key"));
     assert!(decrypt("AAAB", &key[..100]).unwrap_err().contains("PEM"));
@@ -59,7 +59,7 @@ JmkvD5WPecjJlf/0TYumIAN9vQI8QTUOlzxaRHtaJw==
 
 #[test]
 fn bare_name_is_deferred_to_runtime_with_a_warning() {
-    let parsed = hcl("job \"j\" {\n datacenters = [PEER, a.b[0], NOMAD_DC]\n}").unwrap();
+    let parsed = parse_hcl("job \"j\" {\n datacenters = [PEER, a.b[0], NOMAD_DC]\n}").unwrap();
     assert_eq!(parsed.job.datacenters, ["${PEER}", "${a.b[0]}", "${NOMAD_DC}"]);
     assert_eq!(parsed.warnings.len(), 2);
 }
@@ -74,12 +74,12 @@ fn lowercase_api_json_is_distinguished_from_the_job_language() {
 #[test]
 fn a_nix_job_and_its_json_rendering_are_the_same_job() {
     let job = |source: &str, format| parse(&ParseInput::text(source, "j", format)).map(|parsed| parsed.job);
-    for text in ["echo ${PORT:-80} ${HOME}", "${#list[@]}", "curl -w %{http_code}", "${NOMAD_PORT_http}", "${"] {
-        let nix = format!("{{ job.a.meta.m = \"{}\"; }}", text.replace("${", "\\${"));
-        let mut json = serde_json::json!({ "job": { "a": { "meta": { "m": text } } } });
-        assert_eq!(job(&json.to_string(), Format::Json).unwrap(), job(&nix, Format::Nix).unwrap(), "{text}");
+    for literal in ["echo ${PORT:-80} ${HOME}", "${#list[@]}", "curl -w %{http_code}", "${NOMAD_PORT_http}", "${"] {
+        let nix = format!("{{ job.a.meta.m = \"{}\"; }}", literal.replace("${", "\\${"));
+        let mut json = serde_json::json!({ "job": { "a": { "meta": { "m": literal } } } });
+        assert_eq!(job(&json.to_string(), Format::Json).unwrap(), job(&nix, Format::Nix).unwrap(), "{literal}");
         json["locals"] = serde_json::json!({ "l": 1 });
-        assert_eq!(job(&json.to_string(), Format::Json).is_ok(), text == "${NOMAD_PORT_http}", "{text}");
+        assert_eq!(job(&json.to_string(), Format::Json).is_ok(), literal == "${NOMAD_PORT_http}", "{literal}");
     }
 }
 

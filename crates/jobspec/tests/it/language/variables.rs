@@ -112,7 +112,7 @@ fn nix_gets_variables_as_arguments() {
 }
 
 #[test]
-fn the_api_form_has_no_variables() {
+fn api_format_rejects_variables() {
     let variables = Variables { flags: map(&[("a", "1")]), ..Variables::default() };
     assert!(parse_with("{\"ID\": \"x\"}", Format::Json, variables).unwrap_err().contains("remove -var"));
 }

@@ -1,7 +1,7 @@
 //! Size limits, at the limit and one past it.
 
 use super::problems;
-use crate::generate::{self, canonical, changed, set};
+use crate::generate::{self, canonical, job_with, set};
 use floe_model::{
     JobType,
     canonical::canonicalize,
@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 
 /// Asserts that `build(n)` is accepted at the limit and rejected one past it.
 fn assert_limit(limit: usize, message: &str, build: impl Fn(usize) -> Vec<(&'static str, Value)>) {
-    let at = problems(&changed(&build(limit)));
+    let at = problems(&job_with(&build(limit)));
     assert!(!at.iter().any(|l| l.contains(message)), "at {limit}: {at:#?}");
-    let past = problems(&changed(&build(limit + 1)));
+    let past = problems(&job_with(&build(limit + 1)));
     assert!(past.iter().any(|l| l.contains(message)), "past {limit}: {past:#?}");
 }
 
 #[test]
-fn every_bound_holds_at_the_limit_and_one_past_it() {
+fn limits_are_enforced_exactly() {
     let text = |n: usize| json!("a".repeat(n));
     assert_limit(MAX_JOB_ID_BYTES, "id must be at most", |n| vec![("/ID", text(n))]);
     assert_limit(MAX_JOB_ID_BYTES, "name must be at most", |n| vec![("/Name", text(n))]);
@@ -59,20 +59,20 @@ fn every_bound_holds_at_the_limit_and_one_past_it() {
 }
 
 #[test]
-fn hostile_patterns_are_refused_quickly() {
+fn oversized_patterns_are_refused_quickly() {
     // Each pattern would compile to gigabytes.
-    let hostile = json!({"LTarget": "a", "RTarget": "((a{1000}){1000}){1000}", "Operand": "regexp"});
-    let found = problems(&changed(&[("/Constraints", Value::Array(vec![hostile; MAX_PATTERNS]))]));
+    let oversized = json!({"LTarget": "a", "RTarget": "((a{1000}){1000}){1000}", "Operand": "regexp"});
+    let found = problems(&job_with(&[("/Constraints", Value::Array(vec![oversized; MAX_PATTERNS]))]));
     assert_eq!(found.len(), MAX_PATTERNS);
     assert!(found[0].contains("is not a regular expression: "), "{}", found[0]);
     let deep = json!([{"LTarget": "a", "RTarget": "(".repeat(100_000), "Operand": "regexp"}]);
-    assert_eq!(problems(&changed(&[("/Constraints", deep)])).len(), 1);
+    assert_eq!(problems(&job_with(&[("/Constraints", deep)])).len(), 1);
 }
 
 #[test]
 fn counts_are_bounded_over_all_groups() {
     let with = |second: i64| {
-        let mut job = generate::ordinary(JobType::Service);
+        let mut job = generate::basic(JobType::Service);
         set(&mut job, "/TaskGroups/0/Count", json!(MAX_JOB_COUNT - 1));
         set(&mut job, "/TaskGroups/1", json!({"Name": "b", "Count": second, "Tasks": [{"Name": "t", "Driver": "x"}]}));
         problems(&canonical(job))
@@ -83,7 +83,7 @@ fn counts_are_bounded_over_all_groups() {
 
 #[test]
 fn a_job_is_bounded_in_bytes() {
-    let mut job = changed(&[]);
+    let mut job = job_with(&[]);
     let padding = MAX_JOB_BYTES - serde_json::to_vec(&job).unwrap().len();
     job.status_description = "a".repeat(padding);
     assert_eq!(problems(&job), Vec::<String>::new());

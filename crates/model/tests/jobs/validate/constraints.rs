@@ -1,15 +1,15 @@
 //! Constraints, affinities and spreads.
 
-use super::{accept, expect, problems};
-use crate::generate::changed;
+use super::{assert_invalid, assert_valid, problems};
+use crate::generate::job_with;
 use serde_json::{Value, json};
 
 #[test]
-fn rules_of_constraints_affinities_and_spreads() {
+fn validates_constraints_affinities_and_spreads() {
     let c = |l: &str, op: &str, r: &str| json!([{"LTarget": l, "RTarget": r, "Operand": op}]);
     let g = "/TaskGroups/0/Constraints";
     let at = "group \"front\" -> constraint 1: ";
-    let rows: &[(Value, &str)] = &[
+    let cases: &[(Value, &str)] = &[
         (
             c("a", "~", "b"),
             "operator \"~\" is unknown; use one of: = == is != not < <= > >= regexp version semver set_contains set_contains_all set_contains_any is_set is_not_set distinct_hosts distinct_property",
@@ -27,12 +27,12 @@ fn rules_of_constraints_affinities_and_spreads() {
             "value of distinct_property must be a number from 1 (it is \"0\"); it bounds how many allocations share one value",
         ),
     ];
-    for (value, want) in rows {
-        let found = problems(&changed(&[(g, value.clone())]));
+    for (value, want) in cases {
+        let found = problems(&job_with(&[(g, value.clone())]));
         let found: Vec<String> = found.iter().map(|l| without_suggestion(l)).collect();
         assert_eq!(found, [format!("{at}{want}")], "{value}");
     }
-    accept(&[
+    assert_valid(&[
         (g, c("a", "regexp", "^x[0-9]+$")),
         (g, c("a", "regexp", "${meta.pattern}(")),
         (g, c("a", "version", ">= 1.2, < 2.0, ~> 1.5")),
@@ -46,7 +46,7 @@ fn rules_of_constraints_affinities_and_spreads() {
         ("/Affinities", json!([{"LTarget": "a", "RTarget": "b", "Weight": -100}])),
         ("/Spreads", json!([{"Attribute": "a", "SpreadTarget": [{"Value": "x", "Percent": 60}, {"Value": "y", "Percent": 40}]}])),
     ]);
-    expect(&[
+    assert_invalid(&[
         ("/Affinities", json!([{"LTarget": "a", "RTarget": "b", "Weight": 101}]), "affinity 1: weight must be at most 100 (it is 101)"),
         (
             "/Affinities",
@@ -62,12 +62,12 @@ fn rules_of_constraints_affinities_and_spreads() {
         ("/Spreads", json!([{"Attribute": "a", "Weight": 101}]), "spread 1: weight must be at most 100 (it is 101)"),
         ("/Spreads", json!([{"Attribute": "a", "Weight": 0}]), "spread 1: weight must be at least 1 (it is 0)"),
     ]);
-    let over = problems(&changed(&[(
+    let over = problems(&job_with(&[(
         "/Spreads",
         json!([{"Attribute": "a", "SpreadTarget": [{"Value": "x", "Percent": 60}, {"Value": "y", "Percent": 41}]}]),
     )]));
     assert_eq!(over, ["spread 1: the percentages of the targets must be at most 100 together (they are 101); lower them"]);
-    let in_task = problems(&changed(&[("/TaskGroups/0/Tasks/0/Constraints", c("", "distinct_hosts", "true"))]));
+    let in_task = problems(&job_with(&[("/TaskGroups/0/Tasks/0/Constraints", c("", "distinct_hosts", "true"))]));
     assert_eq!(
         in_task,
         ["group \"front\" -> task \"server\": constraint \"distinct_hosts\" is not allowed in a task; move it to the group"]

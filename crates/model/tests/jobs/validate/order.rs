@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// Validates the basic test job with the tasks in `others` added after its `server` task. Each entry of `fields` sets a field of the task
 /// at the given index; `server` has index 0.
 fn group_problems(job_type: JobType, others: &[&str], fields: &[(usize, &str, Value)]) -> Vec<String> {
-    let mut job = generate::ordinary(job_type);
+    let mut job = generate::basic(job_type);
     let server = job["TaskGroups"][0]["Tasks"][0].clone();
     for (i, name) in others.iter().enumerate() {
         let mut task = server.clone();
@@ -103,7 +103,7 @@ fn dependency_cycles_are_refused() {
 }
 
 #[test]
-fn rules_of_lifecycle_hooks() {
+fn validates_lifecycle_hooks() {
     let leader = [(1, "Lifecycle", hook("prestart", true)), (1, "Leader", json!(true))];
     let want = " -> task \"db\": leader is for main tasks (this one has the hook prestart); remove leader, or lifecycle";
     assert_eq!(single_problem(JobType::Service, &["db"], &leader), want);
@@ -115,8 +115,8 @@ fn rules_of_lifecycle_hooks() {
 }
 
 #[test]
-fn longest_stop_sums_the_shutdown_phases() {
-    let mut job = canonical(generate::ordinary(JobType::Service));
+fn max_stop_duration_sums_shutdown_phases() {
+    let mut job = canonical(generate::basic(JobType::Service));
     let group = &mut job.task_groups[0];
     let secs = floe_model::Nanos::from_secs;
     let task = |name: &str, kill: i64, delay: i64, edit: fn(&mut floe_model::Task)| {

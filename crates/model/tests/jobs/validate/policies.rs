@@ -1,14 +1,14 @@
 //! Groups, and their restart, reschedule and update policies.
 
-use super::{accept, expect, problems};
-use crate::generate::{self, canonical, changed, set};
+use super::{assert_invalid, assert_valid, problems};
+use crate::generate::{self, canonical, job_with, set};
 use floe_model::JobType;
 use serde_json::{Value, json};
 
 #[test]
-fn an_older_spelling_may_repeat_the_disconnect_block_but_not_contradict_it() {
+fn legacy_disconnect_field_must_agree_with_disconnect_block() {
     let found = |old: &str| {
-        problems(&changed(&[("/TaskGroups/0/Disconnect", json!({"LostAfter": "1h"})), ("/TaskGroups/0/MaxClientDisconnect", json!(old))]))
+        problems(&job_with(&[("/TaskGroups/0/Disconnect", json!({"LostAfter": "1h"})), ("/TaskGroups/0/MaxClientDisconnect", json!(old))]))
     };
     assert!(found("1h").is_empty());
     let message = "max_client_disconnect contradicts disconnect.lost_after, which replaces it; remove max_client_disconnect";
@@ -16,8 +16,8 @@ fn an_older_spelling_may_repeat_the_disconnect_block_but_not_contradict_it() {
 }
 
 #[test]
-fn rules_of_groups_and_restarts() {
-    expect(&[
+fn validates_groups_and_restart_policies() {
+    assert_invalid(&[
         ("/TaskGroups/0/Tasks", json!([]), "group \"front\": a group needs at least one main task; add a task"),
         (
             "/TaskGroups/0/Tasks/0/Lifecycle",
@@ -26,27 +26,27 @@ fn rules_of_groups_and_restarts() {
         ),
     ]);
     // Tasks inherit the group's restart policy, but its error is reported once.
-    let once = |value: Value, message: &str| {
-        let found = problems(&changed(&[("/TaskGroups/0/RestartPolicy", value)]));
+    let assert_single_error = |value: Value, message: &str| {
+        let found = problems(&job_with(&[("/TaskGroups/0/RestartPolicy", value)]));
         assert_eq!(found, [format!("group \"front\" -> restart: {message}")]);
     };
-    once(json!({"Interval": "4s", "Attempts": 0}), "interval must be at least 5s (it is 4s)");
-    once(json!({"Delay": "-1s"}), "delay must be at least 0s (it is -1s)");
-    once(
+    assert_single_error(json!({"Interval": "4s", "Attempts": 0}), "interval must be at least 5s (it is 4s)");
+    assert_single_error(json!({"Delay": "-1s"}), "delay must be at least 0s (it is -1s)");
+    assert_single_error(
         json!({"Attempts": 0, "Mode": "delay"}),
         "mode \"delay\" with 0 attempts never restarts and never fails; set attempts to at least 1, or mode to \"fail\"",
     );
-    once(
+    assert_single_error(
         json!({"Attempts": 5, "Delay": "1m", "Interval": "4m"}),
         "5 attempts with a delay of 1m0s take 5m0s, more than the interval of 4m0s; raise interval or lower attempts",
     );
 }
 
 #[test]
-fn rules_of_reschedule_update_and_the_other_policies() {
+fn validates_reschedule_update_and_other_policies() {
     let r = "/TaskGroups/0/ReschedulePolicy";
     let u = "/TaskGroups/0/Update";
-    expect(&[
+    assert_invalid(&[
         (r, json!({"Delay": "4s"}), "group \"front\" -> reschedule: delay must be at least 5s (it is 4s)"),
         (r, json!({"MaxDelay": "10s"}), "group \"front\" -> reschedule: max_delay (10s) must be at least the delay (30s); raise max_delay"),
         (
@@ -121,7 +121,7 @@ fn rules_of_reschedule_update_and_the_other_policies() {
             "group \"front\" -> scaling: max is missing; set it to the most allocations that scaling may ask for",
         ),
     ]);
-    accept(&[
+    assert_valid(&[
         (r, json!({"Attempts": 3, "Interval": "70s", "Delay": "10s", "MaxDelay": "1h"})),
         (r, json!({"Attempts": 4, "Interval": "70s", "Delay": "10s", "MaxDelay": "1h", "DelayFunction": "fibonacci"})),
         (r, json!({"Attempts": 3, "Interval": "40s", "Delay": "10s", "MaxDelay": "15s"})),
@@ -133,7 +133,7 @@ fn rules_of_reschedule_update_and_the_other_policies() {
         ("/TaskGroups/0/EphemeralDisk", json!({"SizeMB": 101})),
     ]);
     let small =
-        changed(&[("/TaskGroups/0/EphemeralDisk", json!({"SizeMB": 9})), ("/TaskGroups/0/Tasks/0/LogConfig", json!({"Disabled": true}))]);
+        job_with(&[("/TaskGroups/0/EphemeralDisk", json!({"SizeMB": 9})), ("/TaskGroups/0/Tasks/0/LogConfig", json!({"Disabled": true}))]);
     assert_eq!(problems(&small), ["group \"front\" -> ephemeral_disk: size must be at least 10 MB (it is 9)"]);
 }
 
@@ -141,14 +141,14 @@ fn rules_of_reschedule_update_and_the_other_policies() {
 fn huge_attempt_counts_are_validated_quickly() {
     for delay_function in ["exponential", "fibonacci", "constant"] {
         let policy = json!({"Attempts": i64::MAX, "Interval": "1h", "Delay": 0, "MaxDelay": i64::MAX, "DelayFunction": delay_function});
-        assert!(!problems(&changed(&[("/TaskGroups/0/ReschedulePolicy", policy)])).is_empty());
+        assert!(!problems(&job_with(&[("/TaskGroups/0/ReschedulePolicy", policy)])).is_empty());
     }
 }
 
 #[test]
 fn policies_are_restricted_by_job_type() {
     let problems_for = |job_type: JobType, pointer: &str, value: Value| {
-        let mut job = generate::ordinary(job_type);
+        let mut job = generate::basic(job_type);
         set(&mut job, pointer, value);
         problems(&canonical(job))
     };

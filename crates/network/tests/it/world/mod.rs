@@ -145,7 +145,7 @@ impl Drop for World {
         }
         assert!(leaked_mounts.is_empty() && leaked_files.is_empty(), "left: {leaked_mounts:?} {leaked_files:?}");
         assert!(!self.directory.exists(), "{} is left", self.directory.display());
-        assert_eq!(MachineState::observe(), self.before, "the machine was touched");
+        assert_eq!(MachineState::observe(), self.before, "the test changed the real machine's network");
     }
 }
 
@@ -187,7 +187,7 @@ fn create_netns(path: &Path) {
 }
 
 /// Runs `job` in a namespace, on a separate thread.
-pub(crate) fn inside<T: Send + 'static>(netns: &Path, job: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) fn in_netns<T: Send + 'static>(netns: &Path, job: impl FnOnce() -> T + Send + 'static) -> T {
     let file = File::open(netns).unwrap();
     std::thread::spawn(move || {
         setns(file, CloneFlags::CLONE_NEWNET).unwrap();
@@ -221,7 +221,7 @@ pub(crate) fn address(attachment: &Attachment) -> Ipv4Addr {
 /// server sees.
 pub(crate) fn serve(netns: &Path, name: &str, server_port: u16) {
     let name = name.to_owned();
-    inside(netns, move || {
+    in_netns(netns, move || {
         let (listener, socket) = (TcpListener::bind(("0.0.0.0", server_port)).unwrap(), UdpSocket::bind(("0.0.0.0", server_port)).unwrap());
         let tcp_name = name.clone();
         std::thread::spawn(move || {
@@ -269,12 +269,12 @@ pub(crate) fn tcp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, Stri
 /// Opens a TCP connection from this namespace.
 pub(crate) fn connect(netns: &Path, to: (Ipv4Addr, u16), timeout: Duration) -> Result<TcpStream, String> {
     let to = SocketAddr::from(to);
-    inside(netns, move || TcpStream::connect_timeout(&to, timeout)).map_err(|e| e.to_string())
+    in_netns(netns, move || TcpStream::connect_timeout(&to, timeout)).map_err(|e| e.to_string())
 }
 
 /// The response to a UDP request from this namespace.
 pub(crate) fn udp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, String> {
-    inside(netns, move || {
+    in_netns(netns, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         udp_request(&socket, to, RESPONSE_TIMEOUT)
     })
@@ -291,10 +291,10 @@ pub(crate) fn udp_request(socket: &UdpSocket, to: (Ipv4Addr, u16), timeout: Dura
 
 /// Asserts that `to` responds to neither TCP nor UDP.
 pub(crate) fn assert_unreachable(netns: &Path, to: (Ipv4Addr, u16)) {
-    assert!(connect(netns, to, NO_RESPONSE_TIMEOUT).is_err(), "{to:?} answers by tcp");
-    let response = inside(netns, move || {
+    assert!(connect(netns, to, NO_RESPONSE_TIMEOUT).is_err(), "{to:?} is reachable over TCP");
+    let response = in_netns(netns, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         udp_request(&socket, to, NO_RESPONSE_TIMEOUT)
     });
-    assert!(response.is_err(), "{to:?} answers by udp: {response:?}");
+    assert!(response.is_err(), "{to:?} is reachable over UDP: {response:?}");
 }

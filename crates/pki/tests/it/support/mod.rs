@@ -1,5 +1,5 @@
 //! Test CAs and agents, with a controllable clock.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses its part")]
+#![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses only some of these items")]
 
 use floe_model::{Nanos, Timestamp};
 use floe_pki::{Ca, CertificateDer, Clock, ClusterId, Credentials, Keypair, Request, Role, Trust};

@@ -229,7 +229,7 @@ pub async fn call(channels: &Channels, address: &str, path: &str, deadline: Dura
 }
 
 /// The response body for `path`. Panics if the call fails.
-pub async fn text(channels: &Channels, host: &Host, path: &str) -> String {
+pub async fn get_text(channels: &Channels, host: &Host, path: &str) -> String {
     let response = call(channels, &host.address, path, TIMEOUT).await.unwrap();
     let body = read_body(response.into_body(), 1000, TIMEOUT).await.unwrap();
     String::from_utf8(body.to_vec()).unwrap()

@@ -31,7 +31,7 @@ use crate::enter::{EXITED, EnterRequest, FAILED, STARTED, receive_descriptor};
 use crate::error::{Context, SystemError, chain};
 use crate::mount::Root;
 use crate::process::{parent_of, pidfd_open};
-use crate::records::{self, TASK, TaskHandle};
+use crate::records::{self, TASK_FILE, TaskHandle};
 use crate::spec::{DEFAULT_IMAGE_USER, Driver, TaskSpec};
 use crate::user;
 use privileges::Privileges;
@@ -70,11 +70,11 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     nix::sys::prctl::set_child_subreaper(true).context(|| "become a subreaper")?;
     let (request, stdin) = read_request(control)?;
     let ended = || StartError::Exec("the task has ended".to_owned());
-    let mut spec: TaskSpec = records::read(&dir.join(TASK))?.ok_or_else(ended)?;
+    let mut spec: TaskSpec = records::read(&dir.join(TASK_FILE))?.ok_or_else(ended)?;
     if let Some(task) = &spec.external {
         return Err(StartError::Exec(format!("not supported yet: exec in tasks of the external driver {:?}", task.driver.name)));
     }
-    let started: records::Started = records::read(&dir.join(records::STARTED))?.ok_or_else(ended)?;
+    let started: records::Started = records::read(&dir.join(records::STARTED_FILE))?.ok_or_else(ended)?;
     let handle = TaskHandle::load(dir)?.ok_or_else(ended)?;
     let (target, privileges) = find_target(&spec, &started)?.ok_or_else(ended)?;
     if let Some(privileges) = &privileges {
@@ -223,7 +223,7 @@ fn supervise(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
 fn enter_and_fork(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
     let is_container = plan.spec.driver != Driver::RawExec;
     plan.session.join(getpid().as_raw().unsigned_abs())?;
-    plan.session.join_parent_elsewhere(getpid().as_raw().unsigned_abs())?;
+    plan.session.join_parent_in_other_hierarchies(getpid().as_raw().unsigned_abs())?;
     super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
     if let Some(privileges) = &plan.privileges {
         privileges.apply_limits().context(|| "apply the task's limits")?;

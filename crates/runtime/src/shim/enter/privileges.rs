@@ -124,7 +124,7 @@ struct CapData {
 
 const VERSION_3: u32 = 0x2008_0522;
 
-#[allow(clippy::cast_possible_truncation, reason = "halves of a number")]
+#[allow(clippy::cast_possible_truncation, reason = "splits a u64 into two u32 halves")]
 fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> nix::Result<()> {
     let header = CapHeader { version: VERSION_3, pid: 0 };
     let half = |shift: u32| CapData {

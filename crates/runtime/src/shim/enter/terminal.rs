@@ -48,7 +48,7 @@ pub(super) fn set_controlling(slave: &OwnedFd) -> nix::Result<()> {
 }
 
 /// Makes a new terminal the standard streams of a container's init, and sends its master over `link`, init's socket to the shim.
-pub(in crate::shim) fn become_console(link: std::os::fd::RawFd) -> io::Result<()> {
+pub(in crate::shim) fn set_up_console(link: std::os::fd::RawFd) -> io::Result<()> {
     let Terminal { master, slave } = create(true)?;
     // SAFETY: init keeps the link open for as long as it runs.
     let link = unsafe { std::os::fd::BorrowedFd::borrow_raw(link) }.try_clone_to_owned()?;

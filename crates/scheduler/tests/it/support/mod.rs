@@ -47,7 +47,7 @@ impl World {
     pub fn with_nodes(n: usize) -> Self {
         let mut world = World::default();
         for i in 1..=n {
-            world.add(node(i));
+            world.add_node(node(i));
         }
         world
     }
@@ -74,7 +74,7 @@ impl World {
         self.state.apply(index, &entry).outcome
     }
 
-    pub fn wait(&mut self, seconds: i64) {
+    pub fn advance_clock(&mut self, seconds: i64) {
         self.now = self.now.plus(Nanos::from_secs(seconds));
     }
 
@@ -82,7 +82,7 @@ impl World {
         writeln!(self.log, "## {text}").unwrap();
     }
 
-    pub fn add(&mut self, node: Node) {
+    pub fn add_node(&mut self, node: Node) {
         self.run(Command::RegisterNode { node: Box::new(node) });
     }
 
@@ -107,22 +107,22 @@ impl World {
     }
 
     /// The newest non-terminal allocation with this name.
-    pub fn find(&self, name: &str) -> Arc<Allocation> {
+    pub fn find_alloc(&self, name: &str) -> Arc<Allocation> {
         let live = |a: &&Arc<Allocation>| a.name == name && !a.is_terminal();
         self.state.allocs().filter(live).max_by_key(|a| a.create_index).unwrap_or_else(|| panic!("no live allocation {name}")).clone()
     }
 
-    pub fn live(&self, id: &str) -> Vec<Arc<Allocation>> {
+    pub fn live_allocs(&self, id: &str) -> Vec<Arc<Allocation>> {
         self.state.allocs_of_job(&key(id)).filter(|a| !a.is_terminal()).cloned().collect()
     }
 
     pub fn report(&mut self, name: &str, status: AllocClientStatus) {
-        let alloc = self.find(name);
+        let alloc = self.find_alloc(name);
         self.report_alloc(&alloc, status, None);
     }
 
     pub fn report_health(&mut self, name: &str, healthy: bool) {
-        let alloc = self.find(name);
+        let alloc = self.find_alloc(name);
         self.report_alloc(&alloc, AllocClientStatus::Running, Some(healthy));
     }
 
@@ -151,7 +151,7 @@ impl World {
 
     /// Reports all live allocations of a job as running, with the given health.
     pub fn report_running(&mut self, id: &str, healthy: Option<bool>) {
-        for alloc in self.live(id) {
+        for alloc in self.live_allocs(id) {
             self.report_alloc(&alloc, AllocClientStatus::Running, healthy);
         }
     }
@@ -190,7 +190,7 @@ impl World {
     }
 
     /// Processes due evaluations until there are none.
-    pub fn settle(&mut self) {
+    pub fn process_due_evals(&mut self) {
         for _ in 0..100 {
             let Some(eval) = self.due_evals().first().cloned() else { return };
             self.process(&eval);
@@ -199,7 +199,7 @@ impl World {
     }
 
     /// Processes all blocked evaluations, as after a cluster change.
-    pub fn unblock(&mut self) {
+    pub fn process_blocked_evals(&mut self) {
         let blocked: Vec<_> = self.state.evals().filter(|e| e.status == EvalStatus::Blocked).cloned().collect();
         for eval in blocked {
             self.process(&eval);
@@ -276,7 +276,7 @@ pub fn service(count: i64) -> Job {
 }
 
 /// The same job with an environment variable set to `value`, which requires a destructive update.
-pub fn changed(job: &Job, value: &str) -> Job {
+pub fn with_new_env(job: &Job, value: &str) -> Job {
     let mut job = job.clone();
     job.task_groups[0].tasks[0].env.insert("V".to_owned(), value.to_owned());
     job

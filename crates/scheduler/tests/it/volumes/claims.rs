@@ -1,7 +1,7 @@
 //! Tests that volume claims keep a replacement on the node that holds its predecessor's data.
 
 use super::{placed, volume_job, volume_request, with_volume};
-use crate::support::{World, changed, constraint, key, service};
+use crate::support::{World, constraint, key, service, with_new_env};
 use floe_model::{
     AllocClientStatus, Job, JobType, Nanos, Node, NodeStatus, TaskState, Timestamp,
     alloc::AllocUpdate,
@@ -59,9 +59,9 @@ fn report(w: &mut World, status: AllocClientStatus, started_at: Timestamp, only_
 }
 
 /// Schedules, and returns the nodes of the live allocations.
-fn schedule_nodes(w: &mut World) -> String {
-    w.settle();
-    w.unblock();
+fn schedule_and_list_nodes(w: &mut World) -> String {
+    w.process_due_evals();
+    w.process_blocked_evals();
     let now = w.now;
     report(w, AllocClientStatus::Complete, now, true);
     w.report_running("web", Some(true));
@@ -73,10 +73,10 @@ fn schedule_nodes(w: &mut World) -> String {
 fn running_at(version: u32, job: &Job, node: fn(usize) -> Node) -> World {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version });
-    w.add(node(1));
+    w.add_node(node(1));
     w.register(job);
-    assert_eq!(schedule_nodes(&mut w), "n1");
-    w.add(node(2));
+    assert_eq!(schedule_and_list_nodes(&mut w), "n1");
+    w.add_node(node(2));
     w
 }
 
@@ -85,8 +85,8 @@ fn running(job: &Job) -> World {
 }
 
 fn update(w: &mut World, job: &Job) -> String {
-    w.register(&changed(job, "next"));
-    schedule_nodes(w)
+    w.register(&with_new_env(job, "next"));
+    schedule_and_list_nodes(w)
 }
 
 fn drain(w: &mut World) -> String {
@@ -96,24 +96,24 @@ fn drain(w: &mut World) -> String {
         ignore_system_jobs: false,
         meta: [].into(),
     })));
-    let allocs = w.live("web").iter().map(|a| a.id.clone()).collect();
+    let allocs = w.live_allocs("web").iter().map(|a| a.id.clone()).collect();
     w.run(Command::Drain(Box::new(DrainChange::Move { allocs })));
-    schedule_nodes(w)
+    schedule_and_list_nodes(w)
 }
 
 fn lose_node(w: &mut World) -> String {
     w.set_node_status("n1", NodeStatus::Disconnected);
-    w.settle();
-    w.wait(3_600);
+    w.process_due_evals();
+    w.advance_clock(3_600);
     w.run(Command::ExpireDisconnected { node: "n1".into() });
-    schedule_nodes(w)
+    schedule_and_list_nodes(w)
 }
 
 fn fail_alloc(w: &mut World, started_at: Timestamp) -> String {
     report(w, AllocClientStatus::Failed, started_at, false);
-    w.settle();
-    w.wait(3_600);
-    schedule_nodes(w)
+    w.process_due_evals();
+    w.advance_clock(3_600);
+    schedule_and_list_nodes(w)
 }
 
 fn release_claim(w: &mut World) {
@@ -121,7 +121,7 @@ fn release_claim(w: &mut World) {
     w.run(Command::HostVolume(Box::new(HostVolumeChange::DeleteClaim { id })));
 }
 
-fn collect(w: &mut World, id: &str) {
+fn garbage_collect(w: &mut World, id: &str) {
     let (evals, allocs) = (w.state.evals().map(|e| e.id.clone()).collect(), w.state.allocs().map(|a| a.id.clone()).collect());
     let deployments = w.state.deployments().map(|d| d.id.clone()).collect();
     w.run(Command::Collect { evals, allocs, jobs: vec![key(id)], deployments });
@@ -135,7 +135,7 @@ fn warnings(w: &World, job: &Job) -> Vec<String> {
 }
 
 #[test]
-fn a_replacement_stays_or_waits() {
+fn replacement_stays_on_the_data_node_or_waits() {
     for job in [database(), named_volume_job(), Job { job_type: JobType::Batch, ..database() }] {
         assert_eq!(update(&mut running(&job), &job), "n1");
         let mut w = running(&job);
@@ -147,26 +147,26 @@ fn a_replacement_stays_or_waits() {
         assert!(w.log.contains("(the data is on node node-1, which is draining; to start without it, run `floe volume claim"), "{}", w.log);
         assert!(w.state.node(&"n1".into()).unwrap().events.iter().any(|event| event.message.contains("cannot move")));
         release_claim(&mut w);
-        assert_eq!(schedule_nodes(&mut w), "n2");
+        assert_eq!(schedule_and_list_nodes(&mut w), "n2");
 
         let mut w = running(&job);
         assert_eq!(lose_node(&mut w), "");
-        w.add(volume_node(1, true));
-        assert_eq!(schedule_nodes(&mut w), "n1");
+        w.add_node(volume_node(1, true));
+        assert_eq!(schedule_and_list_nodes(&mut w), "n1");
 
         let mut w = running(&job);
         w.deregister("web", false);
-        schedule_nodes(&mut w);
-        collect(&mut w, "web");
+        schedule_and_list_nodes(&mut w);
+        garbage_collect(&mut w, "web");
         w.set_node_status("n1", NodeStatus::Down);
         w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
         assert_eq!(update(&mut w, &job), "");
         assert!(w.log.contains("node-1, which is gone"), "{}", w.log);
         // The machine is back under a new ID.
-        w.add(Node { id: "again".into(), ..volume_node(1, true) });
-        assert_eq!(schedule_nodes(&mut w), "");
+        w.add_node(Node { id: "again".into(), ..volume_node(1, true) });
+        assert_eq!(schedule_and_list_nodes(&mut w), "");
         w.run(Command::RefuseClient { id: "n1".to_owned() });
-        assert_eq!(schedule_nodes(&mut w), "again");
+        assert_eq!(schedule_and_list_nodes(&mut w), "again");
     }
 }
 
@@ -182,45 +182,45 @@ fn work_without_local_data_moves() {
     assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| volume_node(i, false))), "n2", "shared storage");
     assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"))), "n2", "an older client");
     let mut w = running(&database());
-    w.add(volume_node(1, false));
+    w.add_node(volume_node(1, false));
     assert_eq!(drain(&mut w), "n2", "declared as shared later");
     assert_eq!(running(&Job { job_type: JobType::System, affinities: Vec::new(), ..database() }).state.volume_claims().count(), 0);
 
     let mut w = World::default().upgraded();
-    w.add(volume_node(1, true));
+    w.add_node(volume_node(1, true));
     w.register(&database());
-    w.settle();
-    w.add(volume_node(2, true));
+    w.process_due_evals();
+    w.add_node(volume_node(2, true));
     assert_eq!(fail_alloc(&mut w, Timestamp::NEVER), "n2", "it never started");
 }
 
 #[test]
-fn a_disconnect_block_allows_a_failover_and_nothing_else() {
+fn disconnect_block_allows_moving_only_on_node_loss() {
     let job = with_lost_after(60);
     assert_eq!(drain(&mut running(&job)), "");
     let mut w = running(&job);
     assert!(warnings(&w, &job).concat().contains("set replace = false"));
     assert_eq!(warnings(&running_at(DATA_CLAIMS, &job, |i| volume_node(i, false)), &job), [""; 0], "shared storage");
-    assert_eq!(w.find("web.g[0]").desired_description, "");
+    assert_eq!(w.find_alloc("web.g[0]").desired_description, "");
     assert_eq!(lose_node(&mut w), "n2");
-    assert_eq!(w.find("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
+    assert_eq!(w.find_alloc("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
     // The original allocation reconnects and is kept, so the claim returns to its node.
     let mut w = running(&job);
     w.set_node_status("n1", NodeStatus::Disconnected);
-    w.settle();
+    w.process_due_evals();
     assert_eq!(w.state.volume_claims().next().unwrap().node_id, "n2");
-    w.add(volume_node(1, true));
-    assert_eq!(schedule_nodes(&mut w), "n1");
+    w.add_node(volume_node(1, true));
+    assert_eq!(schedule_and_list_nodes(&mut w), "n1");
     assert_eq!(update(&mut w, &job), "n1");
 }
 
 #[test]
-fn released_data_is_left_only_when_it_must_be_and_with_a_warning() {
+fn released_claim_is_preferred_and_moving_away_warns() {
     let job = database();
     let elsewhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "node-2")], ..job.clone() };
     let mut w = running(&job);
     w.deregister("web", true);
-    schedule_nodes(&mut w);
+    schedule_and_list_nodes(&mut w);
     assert_eq!(warnings(&w, &job), [""; 0]);
     assert_eq!(warnings(&w, &elsewhere), ["web.g[0] leaves node node-1 without the data in host volume \"data\", which stays there"]);
     assert_eq!(update(&mut w, &job), "n1");
@@ -246,22 +246,22 @@ fn cluster_version_13_claims_no_data_and_14_claims_what_runs() {
         assert_eq!(drain(&mut w), "");
     }
     let mut w = running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"));
-    w.add(volume_node(1, true));
+    w.add_node(volume_node(1, true));
     assert_eq!(drain(&mut w), "", "the client was upgraded");
 }
 
 #[test]
 fn claims_of_removed_jobs_are_bounded() {
     let mut w = World::default().upgraded();
-    w.add(volume_node(1, true));
+    w.add_node(volume_node(1, true));
     for (id, claims) in [("first", MAX_RETAINED_CLAIMS), ("second", 1)] {
         let mut job = Job { id: id.into(), ..named_volume_job() };
         let mount = |n: usize| [("source", format!("v{n}"))].into_iter().collect::<floe_model::Value>();
         job.task_groups[0].tasks[0].config.insert("mount".to_owned(), (0..claims).map(mount).collect());
         w.register(&job);
-        w.settle();
+        w.process_due_evals();
         w.deregister(id, true);
-        w.settle();
+        w.process_due_evals();
         assert_eq!((w.state.volume_claims().count(), w.state.claims_of_job(&key(id)).count()), (MAX_RETAINED_CLAIMS, claims));
     }
 }

@@ -49,13 +49,13 @@ fn fixture() -> Fixture {
     Fixture { target: Target::Bucket(Box::new(config)), fake, scope, _dir: dir }
 }
 
-fn at(round: usize) -> Timestamp {
+fn round_time(round: usize) -> Timestamp {
     Timestamp(1_700_000_000_000_000_000).plus(Nanos::from_secs(i64::try_from(round).unwrap() * 3600))
 }
 
 impl Fixture {
     fn name(&self, round: usize) -> String {
-        self.scope.schedule.name(CLUSTER, at(round), 7)
+        self.scope.schedule.name(CLUSTER, round_time(round), 7)
     }
 
     /// The backup content for a round. Every second one is large enough for a multipart upload.
@@ -65,12 +65,12 @@ impl Fixture {
     }
 
     /// Runs the agent's steps for each round, checking every listing.
-    async fn run_rounds(&self, run_rounds: std::ops::Range<usize>) {
-        for round in run_rounds {
+    async fn run_rounds(&self, rounds: std::ops::Range<usize>) {
+        for round in rounds {
             let Ok(backups) = self.target.list(&self.scope).await else { continue };
             self.assert_newest_complete(&backups);
             if self.target.store(&self.name(round), Self::content(round)).await.is_ok()
-                && let Ok(backups) = self.target.prune(&self.scope, at(round)).await
+                && let Ok(backups) = self.target.prune(&self.scope, round_time(round)).await
             {
                 self.assert_newest_complete(&backups);
                 assert_eq!(backups.last().map(|k| &k.name), Some(&self.name(round)));
@@ -89,9 +89,9 @@ impl Fixture {
 
 /// Keys of unrelated objects, one for each way of mistaking an object for this cluster's backup.
 fn foreign_keys(scope: &BackupScope) -> Vec<String> {
-    let other = scope.schedule.name("ffffffffffffffff", at(0), 1);
+    let other = scope.schedule.name("ffffffffffffffff", round_time(0), 1);
     let stem = scope.schedule.stem(CLUSTER);
-    vec![other.clone(), format!("floe/{other}"), format!("floe/{stem}notes.txt"), scope.schedule.name(CLUSTER, at(0), 1)]
+    vec![other.clone(), format!("floe/{other}"), format!("floe/{stem}notes.txt"), scope.schedule.name(CLUSTER, round_time(0), 1)]
 }
 
 fn fault() -> impl Strategy<Value = (&'static str, Fault)> {
@@ -138,12 +138,12 @@ proptest! {
 #[test]
 fn an_upload_of_another_cluster_is_left_alone() {
     let fixture = fixture();
-    let (ours, theirs) = (fixture.name(0), fixture.scope.schedule.name("ffffffffffffffff", at(0), 1));
+    let (ours, theirs) = (fixture.name(0), fixture.scope.schedule.name("ffffffffffffffff", round_time(0), 1));
     for (id, name) in [("1", &ours), ("2", &theirs)] {
         let upload = support::MultipartUpload { key: format!("floe/{name}"), ..support::MultipartUpload::default() };
         fixture.fake.state().uploads.insert(id.to_owned(), upload);
     }
-    runtime().block_on(fixture.target.prune(&fixture.scope, at(1))).unwrap();
+    runtime().block_on(fixture.target.prune(&fixture.scope, round_time(1))).unwrap();
     assert_eq!(fixture.fake.state().uploads.keys().collect::<Vec<_>>(), ["2"]);
 }
 

@@ -48,7 +48,7 @@ impl From<CsiError> for Failure {
 }
 
 /// Selects the actual route: Nomad lists both volume types under one path, with different permissions.
-pub(super) fn refine(route: Route, request: &Request) -> Result<Route, Failure> {
+pub(super) fn refine_route(route: Route, request: &Request) -> Result<Route, Failure> {
     if request.headers().get("x-nomad-csi-secrets").is_some_and(|secrets| !secrets.is_empty()) {
         let message = "not supported yet: X-Nomad-CSI-Secrets; set secrets in the volume specification";
         return Err(Failure::text(StatusCode::NOT_IMPLEMENTED, message));
@@ -169,7 +169,7 @@ pub(super) async fn plugin(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     .await
 }
 
-fn required<'c>(ctx: &'c Ctx, name: &str) -> Result<&'c str, Failure> {
+fn required_param<'c>(ctx: &'c Ctx, name: &str) -> Result<&'c str, Failure> {
     ctx.query.get(name).filter(|value| !value.is_empty()).ok_or_else(|| Failure::bad(format!("query parameter {name} is missing")))
 }
 
@@ -191,21 +191,24 @@ pub(super) async fn create_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn snapshots(ctx: &Ctx) -> Result<Reply, Failure> {
     let per_page = ctx.query.number("per_page").map_err(Failure::bad)?.map_or(0, |n| i32::try_from(n).unwrap_or(i32::MAX));
-    on_snapshots(ctx, CsiOperation::ListSnapshots { per_page, next_token: ctx.query.get("next_token").unwrap_or_default().to_owned() })
-        .await
+    call_snapshot_operation(
+        ctx,
+        CsiOperation::ListSnapshots { per_page, next_token: ctx.query.get("next_token").unwrap_or_default().to_owned() },
+    )
+    .await
 }
 
 pub(super) async fn delete_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
-    on_snapshots(ctx, CsiOperation::DeleteSnapshot { id: required(ctx, "snapshot_id")?.to_owned() }).await
+    call_snapshot_operation(ctx, CsiOperation::DeleteSnapshot { id: required_param(ctx, "snapshot_id")?.to_owned() }).await
 }
 
 /// Runs a snapshot operation on the plugin's controller. Requires `plugin:read`, because snapshots belong to a plugin, not to a namespace.
-async fn on_snapshots(ctx: &Ctx, operation: CsiOperation) -> Result<Reply, Failure> {
-    if !ctx.principal.has(|rights| rights.allows_area(Area::Plugin, Level::Read)) {
+async fn call_snapshot_operation(ctx: &Ctx, operation: CsiOperation) -> Result<Reply, Failure> {
+    if !ctx.principal.has_permission(|permissions| permissions.allows_area(Area::Plugin, Level::Read)) {
         return Err(ctx.principal.denied("plugin:read"));
     }
     let state = linearizable(ctx.server()?).await?;
-    let volume = CsiVolume { plugin_id: required(ctx, "plugin_id")?.to_owned(), ..CsiVolume::default() };
+    let volume = CsiVolume { plugin_id: required_param(ctx, "plugin_id")?.to_owned(), ..CsiVolume::default() };
     let reply = call(&ctx.agent, &state, &volume, operation).await?;
     Reply::read(&CsiSnapshots { snapshots: reply.snapshots, next_token: reply.next_token }, ctx.meta(state.index())?)
 }

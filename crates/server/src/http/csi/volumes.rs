@@ -3,7 +3,7 @@
 //! A row is written before the provider creates its volume and removed after the provider has deleted it. So an interrupted request leaves
 //! a row, and repeating it finishes the work.
 
-use super::{Ctx, Failure, OBJECT, Reply, all_plugins, details, linearizable, required};
+use super::{Ctx, Failure, OBJECT, Reply, all_plugins, details, linearizable, required_param};
 use crate::{
     Server,
     csi::{call, call_node, controller, with_secrets},
@@ -80,7 +80,7 @@ async fn store(server: &Server, volume: &CsiVolume) -> Result<u64, Failure> {
         ),
     };
     let row = Box::new(CsiVolume { secrets: StringMap::new(), ..volume.clone() });
-    Ok(server.propose(CsiAction::Put { volume: row, secrets }.on(volume.key())).await?.0)
+    Ok(server.propose(CsiAction::Put { volume: row, secrets }.into_command(volume.key())).await?.0)
 }
 
 async fn apply(server: &Server, agent: &Agent, requested: CsiVolume, operation: VolumeOperation) -> Result<(u64, CsiVolume), Failure> {
@@ -134,7 +134,7 @@ async fn create(server: &Server, agent: &Agent, state: &State, volume: &mut CsiV
     let created = match call_node(agent, node, volume, CsiOperation::Create).await {
         Ok(created) => created,
         Err(error) if !error.in_doubt && pending.is_none() => {
-            server.propose(CsiAction::Remove { force: false }.on(volume.key())).await?;
+            server.propose(CsiAction::Remove { force: false }.into_command(volume.key())).await?;
             return Err(error.into());
         }
         Err(mut error) => {
@@ -194,7 +194,7 @@ async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, 
 }
 
 async fn propose_action(ctx: &Ctx, id: String, action: CsiAction) -> Result<Reply, Failure> {
-    let (index, _) = ctx.server()?.propose(action.on((ctx.query.namespace(), id))).await?;
+    let (index, _) = ctx.server()?.propose(action.into_command((ctx.query.namespace(), id))).await?;
     Reply::written(&serde_json::json!({}), index)
 }
 
@@ -203,7 +203,7 @@ pub(in crate::http) async fn deregister(ctx: &Ctx, id: String) -> Result<Reply, 
 }
 
 pub(in crate::http) async fn detach(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    propose_action(ctx, id, CsiAction::Revoke { node: required(ctx, "node")?.into(), force: true }).await
+    propose_action(ctx, id, CsiAction::Revoke { node: required_param(ctx, "node")?.into(), force: true }).await
 }
 
 pub(in crate::http) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -228,12 +228,12 @@ async fn destroy(server: &Server, agent: &Agent, key: CsiKey) -> Result<u64, Fai
             .external_id;
         store(server, &volume).await?;
     }
-    server.propose(CsiAction::Close.on(key.clone())).await?;
+    server.propose(CsiAction::Close.into_command(key.clone())).await?;
     if let Err(error) = call_node(agent, node, &volume, CsiOperation::Delete).await {
         if !error.in_doubt && !row.deleting {
             store(server, &volume).await?;
         }
         return Err(error.into());
     }
-    Ok(server.propose(CsiAction::Remove { force: false }.on(key)).await?.0)
+    Ok(server.propose(CsiAction::Remove { force: false }.into_command(key)).await?.0)
 }

@@ -12,21 +12,21 @@ use std::{
 
 /// The events of one entry, in an order that all servers share.
 pub(super) fn events(changes: &[Change], before: &State, after: &State) -> Vec<Event> {
-    let mut entry = Entry { before, after, events: Vec::new() };
+    let mut collector = EventCollector { before, after, events: Vec::new() };
     for change in changes.iter().collect::<BTreeSet<_>>() {
-        entry.namespaced(change);
-        entry.global(change);
+        collector.push_namespaced(change);
+        collector.push_global(change);
     }
-    entry.events
+    collector.events
 }
 
-struct Entry<'s> {
+struct EventCollector<'s> {
     before: &'s State,
     after: &'s State,
     events: Vec<Event>,
 }
 
-impl<'s> Entry<'s> {
+impl<'s> EventCollector<'s> {
     /// Returns the last version of a row, and whether the entry deleted it.
     fn row<T: 's>(&self, find: impl Fn(&'s State) -> Option<&'s Arc<T>>) -> Option<(Arc<T>, bool)> {
         find(self.after).map(|row| (row.clone(), false)).or_else(|| Some((find(self.before)?.clone(), true)))
@@ -49,7 +49,7 @@ impl<'s> Entry<'s> {
 
     /// Appends the events for a change to a namespaced object. Garbage collection of allocations, evaluations and deployments produces no
     /// events.
-    fn namespaced(&mut self, change: &Change) -> Option<()> {
+    fn push_namespaced(&mut self, change: &Change) -> Option<()> {
         match change {
             Change::Job(key) => {
                 let (job, deleted) = self.row(|state| state.job(key))?;
@@ -79,7 +79,7 @@ impl<'s> Entry<'s> {
                 let kind = self.before.deployment(id).map_or("PlanResult", |old| deployment_kind(old, new));
                 self.push(("Deployment", kind), &new.namespace, &[id.as_str(), new.job_id.as_str()], row_payload("Deployment", new));
             }
-            Change::Service { namespace, name } => self.services(namespace, name),
+            Change::Service { namespace, name } => self.push_services(namespace, name),
             Change::HostVolume(id) => {
                 let (volume, deleted) = self.row(|state| state.host_volume(id))?;
                 let kind = if deleted { "HostVolumeDeleted" } else { "HostVolumeRegistered" };
@@ -109,7 +109,7 @@ impl<'s> Entry<'s> {
         Some(())
     }
 
-    fn services(&mut self, namespace: &Namespace, name: &str) {
+    fn push_services(&mut self, namespace: &Namespace, name: &str) {
         let (before, after) = (self.before, self.after);
         let mut old: BTreeMap<_, _> = before.service(namespace, name).map(|row| (&row.id, row)).collect();
         let new = after.service(namespace, name).filter(|row| old.remove(&row.id).is_none_or(|was| !Arc::ptr_eq(was, row) && was != *row));
@@ -119,7 +119,7 @@ impl<'s> Entry<'s> {
         }
     }
 
-    fn global(&mut self, change: &Change) -> Option<()> {
+    fn push_global(&mut self, change: &Change) -> Option<()> {
         match change {
             Change::Node(id) => {
                 let (node, deleted) = self.row(|state| state.node(id))?;
@@ -136,35 +136,40 @@ impl<'s> Entry<'s> {
                 let find = |state: &State| state.node_pools().remove(name.as_str());
                 let new = find(self.after);
                 let (deleted, pool) = (new.is_none(), new.or_else(|| find(self.before))?);
-                self.upserted("NodePool", deleted, &[name], row_payload("NodePool", &pool));
+                self.push_upsert_or_delete("NodePool", deleted, &[name], row_payload("NodePool", &pool));
             }
             Change::Policy(name) => {
                 let (policy, deleted) = self.row(|state| state.policy(name))?;
-                self.upserted("ACLPolicy", deleted, &[name], Box::new(move || json!({"ACLPolicy": AclPolicy::from(&*policy)})));
+                self.push_upsert_or_delete(
+                    "ACLPolicy",
+                    deleted,
+                    &[name],
+                    Box::new(move || json!({"ACLPolicy": AclPolicy::from(&*policy)})),
+                );
             }
             Change::Token(accessor) => {
                 let (token, deleted) = self.row(|state| state.token(accessor))?;
                 let token = Arc::new(crate::http::acl::to_api_token(self.after, &token));
-                self.upserted("ACLToken", deleted, &[accessor], row_payload("ACLToken", &token));
+                self.push_upsert_or_delete("ACLToken", deleted, &[accessor], row_payload("ACLToken", &token));
             }
             Change::Role(id) => {
                 let (role, deleted) = self.row(|state| state.role(id))?;
-                self.upserted("ACLRole", deleted, &[id, &role.name], row_payload("ACLRole", &role));
+                self.push_upsert_or_delete("ACLRole", deleted, &[id, &role.name], row_payload("ACLRole", &role));
             }
             Change::AuthMethod(name) => {
                 let (method, deleted) = self.row(|state| state.auth_method(name))?;
-                self.upserted("ACLAuthMethod", deleted, &[name], row_payload("AuthMethod", &method));
+                self.push_upsert_or_delete("ACLAuthMethod", deleted, &[name], row_payload("AuthMethod", &method));
             }
             Change::BindingRule(id) => {
                 let (rule, deleted) = self.row(|state| state.binding_rule(id))?;
-                self.upserted("ACLBindingRule", deleted, &[id, &rule.auth_method], row_payload("ACLBindingRule", &rule));
+                self.push_upsert_or_delete("ACLBindingRule", deleted, &[id, &rule.auth_method], row_payload("ACLBindingRule", &rule));
             }
             _ => {}
         }
         Some(())
     }
 
-    fn upserted(&mut self, topic: &str, deleted: bool, keys: &[&str], payload: Payload) {
+    fn push_upsert_or_delete(&mut self, topic: &str, deleted: bool, keys: &[&str], payload: Payload) {
         let kind = format!("{topic}{}", if deleted { "Deleted" } else { "Upserted" });
         self.push((topic, &kind), &Namespace::default(), keys, payload);
     }

@@ -9,14 +9,14 @@ use floe_model::{
         Service,
         ingress::{self, wildcard_of},
         requirements::group_services,
-        routes::{self, INGRESS_ROUTES, route_name},
+        routes::{self, INGRESS_ROUTES_SINCE, route_name},
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why another job's routes are reserved.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Hold {
+enum Reservation {
     /// The job's newest version declares the routes.
     Declared,
     /// One of the job's allocations serves the routes, or is about to.
@@ -34,11 +34,11 @@ struct RequestedRoutes<'a> {
     wildcards: BTreeSet<String>,
 }
 
-fn taken(name: &str, owner: &Job) -> RolloutRefusal {
+fn hostname_taken(name: &str, owner: &Job) -> RolloutRefusal {
     RolloutRefusal::HostnameTaken(name.to_owned(), owner.id.clone(), owner.namespace.clone())
 }
 
-fn differs(name: &str, owner: &Job) -> RolloutRefusal {
+fn settings_conflict(name: &str, owner: &Job) -> RolloutRefusal {
     let id = &owner.id;
     RolloutRefusal::Route(format!(
         "job {id:?} also declares {name:?}, with another ingress block; make the blocks equal, or remove one route"
@@ -51,8 +51,8 @@ impl<'a> RequestedRoutes<'a> {
         for service in routes::services(job).filter(|_| !job.stop) {
             for (host, path) in service.routes() {
                 match requested.routes.insert((host, path), service) {
-                    Some(other) if other.name != service.name => return Err(taken(&route_name(host, path), job)),
-                    Some(other) if !other.has_settings_of(service) => return Err(differs(&route_name(host, path), job)),
+                    Some(other) if other.name != service.name => return Err(hostname_taken(&route_name(host, path), job)),
+                    Some(other) if !other.has_same_settings(service) => return Err(settings_conflict(&route_name(host, path), job)),
                     _ => {}
                 }
                 requested.hosts.insert(host);
@@ -67,18 +67,18 @@ impl<'a> RequestedRoutes<'a> {
     }
 
     /// Checks these routes against one service of another job.
-    fn check(&self, job: &Job, (owner, service, hold): (&Job, &Service, Hold)) -> Result<(), RolloutRefusal> {
-        let held = |name: &str, reason: &str| {
+    fn check(&self, job: &Job, (owner, service, reservation): (&Job, &Service, Reservation)) -> Result<(), RolloutRefusal> {
+        let reserved_error = |name: &str, reason: &str| {
             let (id, namespace, version) = (&owner.id, &owner.namespace, owner.version);
             RolloutRefusal::Route(format!(
                 "host name {name:?} belongs to version {version} of job {id:?} in namespace {namespace:?}, {reason}; \
                  wait until that job is updated or has stopped"
             ))
         };
-        let refuse = |name: &str| match hold {
-            Hold::Declared => Err(taken(name, owner)),
-            Hold::Served => Err(held(name, "which still runs")),
-            Hold::Revertible => Err(held(name, "to which auto_revert may return")),
+        let refuse = |name: &str| match reservation {
+            Reservation::Declared => Err(hostname_taken(name, owner)),
+            Reservation::Served => Err(reserved_error(name, "which still runs")),
+            Reservation::Revertible => Err(reserved_error(name, "to which auto_revert may return")),
         };
         if owner.namespace != job.namespace {
             return service.all_hostnames().find(|host| self.overlaps(host)).map_or(Ok(()), refuse);
@@ -86,8 +86,8 @@ impl<'a> RequestedRoutes<'a> {
         for (host, path) in service.routes() {
             match self.routes.get(&(host, path)) {
                 Some(own) if own.name != service.name => return refuse(&route_name(host, path)),
-                Some(own) if hold == Hold::Declared && !own.has_settings_of(service) => {
-                    return Err(differs(&route_name(host, path), owner));
+                Some(own) if reservation == Reservation::Declared && !own.has_same_settings(service) => {
+                    return Err(settings_conflict(&route_name(host, path), owner));
                 }
                 _ => {}
             }
@@ -108,33 +108,34 @@ fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
 impl Writer<'_> {
     /// Refuses a job that declares a route reserved by another job.
     pub(in crate::apply) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        if self.state.cluster_version() < INGRESS_ROUTES {
-            return self.refuse_declared_hostname(job);
+        if self.state.cluster_version() < INGRESS_ROUTES_SINCE {
+            return self.refuse_claimed_hostname_legacy(job);
         }
         let requested = RequestedRoutes::of(job)?;
         if requested.routes.is_empty() {
             return Ok(());
         }
         let is_other = |other: &Job| (&other.id, &other.namespace) != (&job.id, &job.namespace);
-        let check = |owner: &Job, hold| routes::services(owner).try_for_each(|service| requested.check(job, (owner, service, hold)));
+        let check =
+            |owner: &Job, reservation| routes::services(owner).try_for_each(|service| requested.check(job, (owner, service, reservation)));
         let others = || self.state.jobs().filter(|other| !other.stop && is_other(other));
-        others().try_for_each(|other| check(other, Hold::Declared))?;
+        others().try_for_each(|other| check(other, Reservation::Declared))?;
         for alloc in self.state.allocs().filter(|alloc| !alloc.client_status.is_terminal()) {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
             if alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc) {
                 let mut services = owner.group(&alloc.task_group).into_iter().flat_map(group_services);
-                services.try_for_each(|service| requested.check(job, (owner, service, Hold::Served)))?;
+                services.try_for_each(|service| requested.check(job, (owner, service, Reservation::Served)))?;
             }
         }
-        others().filter_map(|other| revert_target(self.state, other)).try_for_each(|old| check(&old, Hold::Revertible))
+        others().filter_map(|other| revert_target(self.state, other)).try_for_each(|old| check(&old, Reservation::Revertible))
     }
 
-    /// The check used before cluster version [`INGRESS_ROUTES`]. It considers only each job's newest version.
-    fn refuse_declared_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
+    /// The check used before cluster version [`INGRESS_ROUTES_SINCE`]. It considers only each job's newest version.
+    fn refuse_claimed_hostname_legacy(&self, job: &Job) -> Result<(), RolloutRefusal> {
         let mut requested = BTreeMap::new();
         for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
             if requested.insert(host, service).is_some_and(|other| other != service) {
-                return Err(taken(host, job));
+                return Err(hostname_taken(host, job));
             }
         }
         if requested.is_empty() {
@@ -145,7 +146,7 @@ impl Writer<'_> {
             if let Some((host, _)) =
                 ingress::claims(other).find(|(host, service)| requested.get(host).is_some_and(|own| differs(service, own)))
             {
-                return Err(taken(host, other));
+                return Err(hostname_taken(host, other));
             }
         }
         Ok(())

@@ -142,7 +142,7 @@ fn hooks_start_in_lifecycle_order() {
     assert_eq!(sim.started("init"), "");
     assert_eq!(sim.status(), AllocClientStatus::Running);
     assert_eq!(sim.exited("init", 0), "", "the sidecar does not run yet");
-    assert_eq!(sim.status(), AllocClientStatus::Running, "between two of its tasks");
+    assert_eq!(sim.status(), AllocClientStatus::Running, "still running between one task's exit and the next one's start");
     assert_eq!(sim.started("proxy"), "start web");
     assert_eq!(sim.started("web"), "start logs, start warm");
     sim.started("warm");
@@ -317,7 +317,7 @@ fn shutdown_delays_can_be_skipped() {
 }
 
 #[test]
-fn a_group_that_runs_for_too_long_is_complete_and_names_the_limit() {
+fn exceeding_max_run_duration_completes_the_allocation() {
     let tasks = vec![task("work", None, 3), task("bye", POSTSTOP, 0)];
     let group = || TaskGroup { tasks: tasks.clone(), max_run_duration: Some(Nanos::from_secs(30)), ..TaskGroup::default() };
     let mut sim = Sim::new(&with_group(JobType::Batch, group()));
@@ -329,7 +329,7 @@ fn a_group_that_runs_for_too_long_is_complete_and_names_the_limit() {
     sim.started("work");
     assert_eq!(sim.advance(4), "");
     let actions = sim.machine.handle(Input::Tick, at(sim.now), 0);
-    assert!(actions.contains(&Action::WakeAt(at(30))), "from its first start: {actions:?}");
+    assert!(actions.contains(&Action::WakeAt(at(30))), "the limit counts from the first start: {actions:?}");
     assert_eq!(sim.advance(1), "signal work");
     assert_eq!(sim.exited("work", 0), "start bye");
     sim.started("bye");
@@ -420,7 +420,7 @@ fn after_waits_for_started_healthy_and_exited() {
     assert!(actions.contains(&Action::WakeAt(at(23))), "ten uninterrupted seconds: {actions:?}");
     assert_eq!(sim.advance(9), "");
     assert_eq!(sim.advance(1), "start web");
-    assert_eq!(sim.started("web"), "start seed", "after all main tasks, those that waited too");
+    assert_eq!(sim.started("web"), "start seed", "poststart follows all main tasks, including those with an after condition");
 
     let tasks = vec![task("fetch", None, 0), after(task("build", None, 0), "fetch", AfterState::Exited)];
     let mut sim = Sim::new(&alloc(JobType::Batch, tasks));

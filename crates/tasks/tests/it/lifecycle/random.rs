@@ -54,7 +54,7 @@ struct Process {
     starts: usize,
 }
 
-struct Node {
+struct SimNode {
     alloc: Allocation,
     machine: AllocMachine,
     now: i64,
@@ -68,11 +68,11 @@ struct Node {
     is_cleaned_up: bool,
 }
 
-impl Node {
-    fn new(alloc: Allocation) -> Node {
+impl SimNode {
+    fn new(alloc: Allocation) -> SimNode {
         let machine = AllocMachine::new(&alloc, at(0));
         let processes = alloc.job.as_ref().unwrap().task_groups[0].tasks.iter().map(|t| (t.name.clone(), Process::default())).collect();
-        let mut node = Node {
+        let mut node = SimNode {
             machine,
             alloc,
             now: 0,
@@ -305,7 +305,7 @@ proptest! {
         operations in proptest::collection::vec((0u8..10, 0usize..6, any::<u64>()), 0..60),
     ) {
         let job_type = if batch { JobType::Batch } else { JobType::Service };
-        let mut node = Node::new(group(job_type, &shapes, leader_index));
+        let mut node = SimNode::new(group(job_type, &shapes, leader_index));
         for (kind, which, bits) in operations {
             node.now += i64::try_from(bits % 7).unwrap();
             node.send(Input::Tick);

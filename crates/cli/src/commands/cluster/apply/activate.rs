@@ -3,11 +3,11 @@
 
 use super::{
     POLL_INTERVAL,
-    health::{Services, member_problem},
-    run::{REBOOT_TIMEOUT, Run, journal},
+    health::{ServiceHealth, member_problem},
+    run::{REBOOT_TIMEOUT, StepRunner, journal_tail},
 };
 use crate::commands::cluster::{
-    remote::{GUARD_SCRIPT, Remote, Trial, View},
+    remote::{ClusterView, GUARD_SCRIPT, Remote, Trial},
     secrets,
 };
 use anyhow::{Context, anyhow, bail, ensure};
@@ -34,18 +34,18 @@ pub(super) fn roll_back(remote: Remote<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Run<'_> {
+impl StepRunner<'_> {
     pub(super) fn activate(&self, activation: &Activation) -> anyhow::Result<()> {
         let (host, machine) = self.host(&activation.host)?;
         let (remote, name) = (Remote(host), &host.name);
-        let before = if activation.id.is_some() { Services::from_view(&self.view()?) } else { Services::default() };
-        let is_resumed = machine.facts.on_trial.is_some();
+        let before = if activation.id.is_some() { ServiceHealth::from_view(&self.view()?) } else { ServiceHealth::default() };
+        let is_resumed = machine.facts.unconfirmed_system.is_some();
         let mut is_drained = machine.facts.is_drained;
         if !is_resumed {
             if let Some(id) = &activation.id {
                 is_drained |= self.prepare_host(host, id, activation).with_context(|| format!("{name}: it was not changed"))?;
             }
-            self.arm_guard(host, machine, activation)?;
+            self.start_guard(host, machine, activation)?;
         }
         // Make the node eligible again as soon as it is a healthy member, because services may need it to recover.
         let mut drained = activation.id.as_deref().filter(|_| is_drained && host.role.is_client());
@@ -56,7 +56,7 @@ impl Run<'_> {
                 self.undrain(host, id)?;
                 (drained, view) = (None, self.apply.api.view()?);
             }
-            Services::from_view(&view).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
+            ServiceHealth::from_view(&view).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
         };
         let (status, problem) = self.supervise(remote, is_healthy)?;
         let undrained = drained.map_or(Ok(()), |id| self.undrain(host, id));
@@ -65,12 +65,12 @@ impl Run<'_> {
             "rolled-back" | "rebooting-back" => bail!(
                 "{name}: the new generation failed, and the host returned to its previous one: {problem}. The rollout has stopped; fix the \
                  configuration and apply again{}",
-                journal(remote)
+                journal_tail(remote)
             ),
             _ => bail!(
                 "{name}: the new generation failed ({problem}), and the rollback is not confirmed: check the host, and run there if \
                  needed: /var/lib/floe-apply/previous/bin/switch-to-configuration switch{}",
-                journal(remote)
+                journal_tail(remote)
             ),
         }
     }
@@ -87,7 +87,7 @@ impl Run<'_> {
             self.drain(id)?;
         }
         if activation.restarts_agent && host.role.is_server() {
-            self.wait(self.timeout(), || {
+            self.retry(self.timeout(), || {
                 ensure!(may_stop(&self.apply.api.view()?.servers(), id), "stopping it would lose quorum: repair the unhealthy servers");
                 Ok(())
             })?;
@@ -96,7 +96,7 @@ impl Run<'_> {
         Ok(was_eligible)
     }
 
-    fn arm_guard(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
+    fn start_guard(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
         secrets::copy(&self.apply.store, host, self.uploads(host)?)?;
         let mode = if activation.reboot { "boot" } else { "switch" };
         let seconds = (self.timeout() + GUARD_GRACE).as_secs().to_string();
@@ -109,8 +109,8 @@ impl Run<'_> {
         Remote(host).run(&["arm", GUARD_SCRIPT, mode, &target.system.path, &seconds, restart, &keep_open]).map(drop)
     }
 
-    fn check_member(&self, host: &Host, id: &str, system: &str) -> anyhow::Result<View> {
-        Remote(host).healthy_agent()?;
+    fn check_member(&self, host: &Host, id: &str, system: &str) -> anyhow::Result<ClusterView> {
+        Remote(host).healthy_agent_id()?;
         let view = self.apply.api.view()?;
         if let Some(problem) = member_problem(&view, id, host.role) {
             bail!(problem);
@@ -174,6 +174,6 @@ impl Run<'_> {
 
 fn check_units(trial: &Trial) -> anyhow::Result<()> {
     ensure!(trial.failed_units.is_empty(), "these units failed: {}", trial.failed_units.join(", "));
-    ensure!(trial.agent == "active", "floe.service is {}", trial.agent);
+    ensure!(trial.agent_state == "active", "floe.service is {}", trial.agent_state);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Health checks for hosts and services, based on a single point-in-time view of the cluster.
 
-use crate::commands::cluster::remote::View;
+use crate::commands::cluster::remote::ClusterView;
 use floe_api::types::{AllocationListStub, JobListStub};
 use floe_inventory::Role;
 use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, declared::owner_of, service::CheckStatus};
@@ -18,20 +18,20 @@ struct GroupCounts {
 
 /// Allocation counts for the task groups of all running service and system jobs.
 #[derive(Debug, Default)]
-pub(super) struct Services(BTreeMap<GroupKey, GroupCounts>);
+pub(super) struct ServiceHealth(BTreeMap<GroupKey, GroupCounts>);
 
-impl Services {
-    pub(super) fn from_view(view: &View) -> Self {
+impl ServiceHealth {
+    pub(super) fn from_view(view: &ClusterView) -> Self {
         Self::count(view, |_| true, |_, _| true)
     }
 
     /// Counts only the jobs of `owner`. Only allocations of the current job version count as healthy.
-    pub(super) fn declared_by(view: &View, owner: &str) -> Self {
+    pub(super) fn declared_by(view: &ClusterView, owner: &str) -> Self {
         Self::count(view, |job| job.meta.as_ref().and_then(owner_of) == Some(owner), |job, alloc| alloc.job_version == job.version)
     }
 
     fn count(
-        view: &View,
+        view: &ClusterView,
         include_job: impl Fn(&JobListStub) -> bool,
         counts_as_healthy: impl Fn(&JobListStub, &AllocationListStub) -> bool,
     ) -> Self {
@@ -55,16 +55,16 @@ impl Services {
 
     /// Describes the first group whose healthy count is below both its healthy count in `before` and its desired count. Failures that
     /// already existed in `before` are thus ignored.
-    pub(super) fn worse_than(&self, before: &Services) -> Option<String> {
-        self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.desired))
+    pub(super) fn worse_than(&self, before: &ServiceHealth) -> Option<String> {
+        self.first_shortfall(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.desired))
     }
 
     /// Describes the first group whose healthy count is below its desired count.
     pub(super) fn incomplete(&self) -> Option<String> {
-        self.first_below(|_, count| count.desired)
+        self.first_shortfall(|_, count| count.desired)
     }
 
-    fn first_below(&self, required: impl Fn(&GroupKey, &GroupCounts) -> i64) -> Option<String> {
+    fn first_shortfall(&self, required: impl Fn(&GroupKey, &GroupCounts) -> i64) -> Option<String> {
         let (group, count) = self.0.iter().find(|(group, count)| count.healthy < required(group, count))?;
         let (_, job, name) = group;
         Some(format!("group {name} of job {job} has {} of {} healthy allocations", count.healthy, required(group, count)))
@@ -81,7 +81,7 @@ fn is_healthy(alloc: &AllocationListStub) -> bool {
 }
 
 /// Returns the reason why agent `id` is not a healthy member in its role, if any.
-pub(super) fn member_problem(view: &View, id: &str, role: Role) -> Option<String> {
+pub(super) fn member_problem(view: &ClusterView, id: &str, role: Role) -> Option<String> {
     let server = view.health.servers.iter().find(|server| server.id == id);
     let node = view.nodes.iter().find(|node| node.id.as_str() == id);
     let problem = match (role.is_server().then_some(server), role.is_client().then_some(node)) {
@@ -101,14 +101,14 @@ mod tests {
     use serde_json::json;
 
     /// Builds a job with allocations in the given states; `critical` is a running allocation with a failing check.
-    fn services(states: &[&str], queued: i64) -> Services {
+    fn services(states: &[&str], queued: i64) -> ServiceHealth {
         let alloc = |state: &&str| {
             let (status, check) = if *state == "critical" { ("running", "critical") } else { (*state, "passing") };
             json!({ "JobID": "web", "TaskGroup": "g", "DesiredStatus": "run", "ClientStatus": status, "Checks": { "c": { "Status": check } } })
         };
         let job = json!([{ "ID": "web", "Type": "service", "JobSummary": { "Summary": { "g": { "Queued": queued } } } }]);
         let allocs = serde_json::from_value(states.iter().map(alloc).collect()).expect("allocations");
-        Services::from_view(&View { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..View::default() })
+        ServiceHealth::from_view(&ClusterView { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..ClusterView::default() })
     }
 
     #[test]

@@ -20,7 +20,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const IGNORED_SETTINGS: [&str; 3] = ["userknownhostsfile", "globalknownhostsfile", "stricthostkeychecking"];
 
 /// Erases a machine and installs a system plus the files in `extra`. The machine keeps its SSH host keys.
-pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
+pub(super) fn run(flake: &Path, host: &Host, disko_script: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
     let (name, destination) = (&host.name, Remote(host).destination());
     let settings = ssh_settings(&ssh_options(), &destination).with_context(|| format!("{name}: it was not erased"))?;
     let is_on_path = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("nixos-anywhere").is_file());
@@ -28,7 +28,7 @@ pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, ex
     if !is_on_path {
         command.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
     }
-    command.args(["--store-paths", partitioner, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
+    command.args(["--store-paths", disko_script, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
     command.args(["--target-host", &destination]).args(settings.iter().flat_map(|setting| ["--ssh-option", setting]));
     let child = command.current_dir(flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn().context("run nixos-anywhere")?;
     let Some(status) = wait_with_timeout(child, INSTALL_TIMEOUT).context("wait for nixos-anywhere")? else {

@@ -11,8 +11,8 @@ mod tools;
 use super::{
     init::EXAMPLE_KEY,
     project::Project,
-    remote::{Api, Locks, Probe, Remote, probe_all},
-    secrets::{self, Store, Upload},
+    remote::{Locks, Probe, Remote, RemoteApi, probe_all},
+    secrets::{self, SecretStore, Upload},
 };
 use crate::args::ApplyArgs;
 use anyhow::{Context, ensure};
@@ -20,7 +20,7 @@ use floe_inventory::{
     DeclaredCluster, Host,
     deploy::{DeployError, Deployment, Facts, Machine, Step, Target, deploy},
 };
-use report::Report;
+use report::Reporter;
 use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 use tools::Nix;
 
@@ -35,7 +35,7 @@ struct Prepared {
     machines: BTreeMap<String, Machine>,
     uploads: BTreeMap<String, Vec<Upload>>,
     /// The disko partitioning script of each host to be installed.
-    partitioners: BTreeMap<String, String>,
+    disko_scripts: BTreeMap<String, String>,
     is_first_start: bool,
 }
 
@@ -43,25 +43,25 @@ struct Prepared {
 struct Apply<'a> {
     args: &'a ApplyArgs,
     project: &'a Project,
-    store: Store,
+    store: SecretStore,
     /// The declared hosts that are not skipped.
     hosts: Vec<&'a Host>,
-    api: Api<'a>,
-    report: &'a Report,
+    api: RemoteApi<'a>,
+    report: &'a Reporter,
 }
 
 pub(super) fn command(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let report = Report::new(args.json);
+    let report = Reporter::new(args.json);
     apply(args, &report).inspect_err(|error| report.error(error))
 }
 
-fn apply(args: &ApplyArgs, report: &Report) -> anyhow::Result<ExitCode> {
+fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
     let project = Project::open(&args.project)?;
-    let (declared, store) = (&project.declared, Store::for_project(&project, &args.project)?);
+    let (declared, store) = (&project.declared, SecretStore::for_project(&project, &args.project)?);
     check_arguments(declared, args)?;
     let hosts: Vec<&Host> = declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
     let servers: Vec<&Host> = hosts.iter().copied().filter(|host| host.role.is_server()).collect();
-    let apply = Apply { args, project: &project, store, hosts, api: Api::new(servers.clone()), report };
+    let apply = Apply { args, project: &project, store, hosts, api: RemoteApi::new(servers.clone()), report };
 
     let probes = apply.probe()?;
     let mut locks = Locks::acquire(servers.into_iter().filter(|_| !args.dry_run))?;
@@ -82,14 +82,14 @@ fn apply(args: &ApplyArgs, report: &Report) -> anyhow::Result<ExitCode> {
     }
     report::confirm(steps, args.yes, &args.erase)?;
     apply.copy_systems(&prepared)?;
-    run::Run { apply: &apply, prepared: &prepared }.run_all(&mut locks)?;
+    run::StepRunner { apply: &apply, prepared: &prepared }.run_all(&mut locks)?;
     report.finished(&declared.cluster.name);
     Ok(ExitCode::SUCCESS)
 }
 
 fn check_arguments(declared: &DeclaredCluster, args: &ApplyArgs) -> anyhow::Result<()> {
-    super::check_names(declared, "-skip", &args.skip)?;
-    super::check_names(declared, "-erase", &args.erase)?;
+    super::check_host_names(declared, "-skip", &args.skip)?;
+    super::check_host_names(declared, "-erase", &args.erase)?;
     ensure!(args.timeout > args.min_healthy_time, "-timeout must be longer than -min-healthy-time, or every host would be rolled back");
     ensure!(args.drain_deadline > floe_model::Nanos::ZERO, "-drain-deadline must be above zero");
     let has_example = declared.cluster.ssh_keys.iter().any(|key| key.contains(EXAMPLE_KEY));
@@ -100,7 +100,7 @@ fn check_arguments(declared: &DeclaredCluster, args: &ApplyArgs) -> anyhow::Resu
 impl Apply<'_> {
     fn probe(&self) -> anyhow::Result<BTreeMap<String, Probe>> {
         let declared = &self.project.declared;
-        probe_all(&self.hosts, |host| secrets::paths(declared, host))
+        probe_all(&self.hosts, |host| secrets::probe_paths(declared, host))
     }
 
     /// Creates missing secrets. The cluster-wide secrets are created only for a new cluster: no host has joined or holds a secret, and the
@@ -125,18 +125,18 @@ impl Apply<'_> {
             steps.push(Step::Jobs);
         }
         for host in self.hosts.iter().filter(|host| steps.contains(&Step::Install { host: host.name.clone() })) {
-            prepared.partitioners.insert(host.name.clone(), nix.build_partitioner(host)?);
+            prepared.disko_scripts.insert(host.name.clone(), nix.build_disko_script(host)?);
         }
         Ok(prepared)
     }
 
     /// Probes the hosts. First rolls back any unconfirmed (trial) generation that an interrupted run left behind, unless it is the target
     /// system.
-    fn settled_probes(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<BTreeMap<String, Probe>> {
+    fn probe_after_rollback(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<BTreeMap<String, Probe>> {
         let probes = self.probe()?;
         let mut is_changed = false;
         for ((host, probe), target) in self.hosts.iter().zip(probes.values()).zip(targets.values()) {
-            if !self.args.dry_run && probe.facts.on_trial.as_ref().is_some_and(|system| *system != target.system.path) {
+            if !self.args.dry_run && probe.facts.unconfirmed_system.as_ref().is_some_and(|system| *system != target.system.path) {
                 self.report.preparing(&host.name, "rolling back an unconfirmed generation");
                 activate::roll_back(Remote(host))?;
                 is_changed = true;
@@ -151,8 +151,10 @@ impl Apply<'_> {
         let mut attempt = 1;
         loop {
             let planned = self.observe_and_plan(targets);
-            let refusal = planned.as_ref().err().and_then(|error| error.downcast_ref());
-            if attempt == PLAN_ATTEMPTS || !matches!(refusal, Some(Cluster(_) | NoCluster { .. } | NotAMember { .. } | StillAlive { .. })) {
+            let deploy_error = planned.as_ref().err().and_then(|error| error.downcast_ref());
+            if attempt == PLAN_ATTEMPTS
+                || !matches!(deploy_error, Some(Cluster(_) | NoCluster { .. } | NotAMember { .. } | StillAlive { .. }))
+            {
                 return planned;
             }
             attempt += 1;
@@ -164,7 +166,7 @@ impl Apply<'_> {
         let declared = &self.project.declared;
         let (mut machines, mut uploads, mut members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         // All three iterators are sorted by host name.
-        for ((host, probe), target) in self.hosts.iter().zip(self.settled_probes(targets)?.into_values()).zip(targets.values()) {
+        for ((host, probe), target) in self.hosts.iter().zip(self.probe_after_rollback(targets)?.into_values()).zip(targets.values()) {
             let missing = self.store.missing_on(declared, host, &probe)?;
             members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));
             let facts = Facts { lacks_secrets: !missing.is_empty(), ..probe.facts };
@@ -172,8 +174,8 @@ impl Apply<'_> {
             uploads.insert(host.name.clone(), missing);
         }
         let is_first_start = members.is_empty();
-        let deployment = deploy(declared, Api::new(members).running().ok().as_ref(), &machines)?;
-        Ok(Prepared { deployment, machines, uploads, partitioners: BTreeMap::new(), is_first_start })
+        let deployment = deploy(declared, RemoteApi::new(members).running_cluster().ok().as_ref(), &machines)?;
+        Ok(Prepared { deployment, machines, uploads, disko_scripts: BTreeMap::new(), is_first_start })
     }
 
     /// Runs `floe cluster jobs` on a server. Returns whether it succeeded, and its output.
@@ -187,7 +189,7 @@ impl Apply<'_> {
         for (host, Machine { facts, target }) in self.hosts.iter().zip(prepared.machines.values()) {
             if facts.is_installed && facts.current.path != target.system.path {
                 self.report.preparing(&host.name, "copying its system");
-                tools::copy(host, &target.system.path)?;
+                tools::copy_system(host, &target.system.path)?;
             }
         }
         Ok(())

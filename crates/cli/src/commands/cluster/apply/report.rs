@@ -10,13 +10,13 @@ use std::{
     io::{IsTerminal, Write},
 };
 
-pub(super) struct Report {
+pub(super) struct Reporter {
     is_json: bool,
     /// The current step's spinner and its last waiting message.
     current: RefCell<Option<(Progress, String)>>,
 }
 
-impl Report {
+impl Reporter {
     pub(super) fn new(is_json: bool) -> Self {
         Self { is_json, current: RefCell::default() }
     }

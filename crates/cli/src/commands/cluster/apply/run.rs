@@ -2,12 +2,12 @@
 
 use super::{
     Apply, POLL_INTERVAL, Prepared,
-    health::{Services, member_problem},
+    health::{ServiceHealth, member_problem},
     install,
 };
 use crate::commands::cluster::{
-    remote::{Locks, Remote, View, probe_all},
-    secrets::{self, Kind, Upload},
+    remote::{ClusterView, Locks, Remote, probe_all},
+    secrets::{self, SecretKind, Upload},
 };
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_api::types::{DrainSpec, NodeDrainRequest};
@@ -23,12 +23,12 @@ pub(super) const REBOOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a new server may take to become a voter, beyond `-timeout`.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Run<'a> {
+pub(super) struct StepRunner<'a> {
     pub(super) apply: &'a Apply<'a>,
     pub(super) prepared: &'a Prepared,
 }
 
-impl Run<'_> {
+impl StepRunner<'_> {
     pub(super) fn run_all(&self, locks: &mut Locks<'_>) -> anyhow::Result<()> {
         let steps = &self.prepared.deployment.steps;
         for (step, number) in steps.iter().zip(1..) {
@@ -68,7 +68,7 @@ impl Run<'_> {
     }
 
     /// Retries `check` until it succeeds or times out. Errors are shown as progress, and the last one is returned.
-    pub(super) fn wait<T>(&self, limit: Duration, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(super) fn retry<T>(&self, limit: Duration, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let started = Instant::now();
         loop {
             match check() {
@@ -89,16 +89,16 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn view(&self) -> anyhow::Result<View> {
-        self.wait(self.timeout(), || self.apply.api.view()).context("query the cluster")
+    pub(super) fn view(&self) -> anyhow::Result<ClusterView> {
+        self.retry(self.timeout(), || self.apply.api.view()).context("query the cluster")
     }
 
     /// Returns the secrets to copy to a host. A host that joins an existing cluster gets a new host secret, because its previous one may
     /// already have been used to join.
     pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload]> {
         let uploads = self.prepared.uploads.get(&host.name).map_or([].as_slice(), Vec::as_slice);
-        if uploads.iter().any(|upload| upload.kind == Kind::Host) {
-            self.apply.store.issue(host, !self.prepared.is_first_start)?;
+        if uploads.iter().any(|upload| upload.kind == SecretKind::Host) {
+            self.apply.store.issue_host_secret(host, !self.prepared.is_first_start)?;
         }
         Ok(uploads)
     }
@@ -109,16 +109,16 @@ impl Run<'_> {
         // Probe again: the plan may be stale by now, and nixos-anywhere does not check the host key.
         let facts = probe()?;
         ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
-        let partitioner = self.prepared.partitioners.get(name).context("invariant: an installation has a disk layout")?;
+        let disko_script = self.prepared.disko_scripts.get(name).context("invariant: an installation has a disk layout")?;
         let extra = secrets::stage(&self.apply.store, host, self.uploads(host)?)?;
-        install::run(&self.apply.project.flake, host, partitioner, &machine.target.system.path, extra.path())?;
+        install::run(&self.apply.project.flake, host, disko_script, &machine.target.system.path, extra.path())?;
         let has_booted = || match probe() {
             Ok(facts) if facts.is_installed => Ok(()),
             Ok(_) => bail!("it still runs the installer or a rescue system"),
             Err(error) if error.to_string().contains("is unreachable") => bail!("it is rebooting"),
             Err(error) => Err(error),
         };
-        self.wait(REBOOT_TIMEOUT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))
+        self.retry(REBOOT_TIMEOUT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))
     }
 
     fn join(&self, host: &Host) -> anyhow::Result<()> {
@@ -130,11 +130,11 @@ impl Run<'_> {
             outdated.map_or(Ok(()), |leader| self.transfer_leadership(&leader.id))?;
         }
         let has_joined = || {
-            let id = Remote(host).healthy_agent()?;
+            let id = Remote(host).healthy_agent_id()?;
             member_problem(&self.apply.api.view()?, &id, host.role).map_or(Ok(()), |problem| Err(anyhow!(problem)))
         };
-        self.wait(self.timeout() + PROMOTION_TIMEOUT, has_joined).map_err(|error| {
-            anyhow!("{}: it did not join: {error:#}. Check that it reaches the servers' addresses{}", host.name, journal(Remote(host)))
+        self.retry(self.timeout() + PROMOTION_TIMEOUT, has_joined).map_err(|error| {
+            anyhow!("{}: it did not join: {error:#}. Check that it reaches the servers' addresses{}", host.name, journal_tail(Remote(host)))
         })
     }
 
@@ -145,8 +145,8 @@ impl Run<'_> {
             meta: StringMap::from([("message".to_owned(), "floe cluster apply".to_owned())]),
             ..NodeDrainRequest::default()
         };
-        self.wait(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
-        self.wait(deadline.to_std() + self.timeout(), || {
+        self.retry(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
+        self.retry(deadline.to_std() + self.timeout(), || {
             let view = self.apply.api.view()?;
             let remaining = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal()).count();
             ensure!(!view.nodes.iter().any(|node| node.id.as_str() == id && node.drain), "draining: {remaining} allocations are left");
@@ -156,13 +156,13 @@ impl Run<'_> {
 
     pub(super) fn undrain(&self, host: &Host, id: &str) -> anyhow::Result<()> {
         let request = NodeDrainRequest { mark_eligible: true, ..NodeDrainRequest::default() };
-        self.wait(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
+        self.retry(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
         Remote(host).run(&["drained", "no"]).map(drop)
     }
 
     /// Transfers leadership away from `id`, if it is the leader and another healthy voter exists.
     pub(super) fn transfer_leadership(&self, id: &str) -> anyhow::Result<()> {
-        self.wait(self.timeout(), || {
+        self.retry(self.timeout(), || {
             let servers = self.apply.api.view()?.health.servers;
             let candidates = servers.iter().filter(|server| server.id != id && server.voter && server.healthy);
             let successor = candidates.max_by_key(|server| self.prepared.machines.contains_key(&server.name));
@@ -182,12 +182,12 @@ impl Run<'_> {
         if is_server {
             self.transfer_leadership(id)?;
             // No quorum check is needed here: the leader refuses a removal that would lose quorum.
-            self.wait(self.timeout(), || match api.view()?.health.servers.iter().any(|server| server.id == id) {
+            self.retry(self.timeout(), || match api.view()?.health.servers.iter().any(|server| server.id == id) {
                 true => api.write("DELETE", &format!("/v1/operator/raft/peer?id={id}"), &()),
                 false => Ok(()),
             })?;
         }
-        self.wait(self.timeout(), || {
+        self.retry(self.timeout(), || {
             if api.view()?.nodes.iter().any(|node| node.id.as_str() == id) {
                 if !is_server {
                     api.write("PUT", &format!("/v1/operator/node/{id}/revoke"), &())?;
@@ -207,14 +207,14 @@ impl Run<'_> {
         // Must match the owner name in nix/lib/cluster.nix.
         let owner: &String = &format!("cluster.{}", self.apply.project.declared.cluster.name).chars().take(MAX_OWNER_BYTES).collect();
         let are_healthy =
-            || Services::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
-        self.wait(self.timeout(), self.require_stable(are_healthy))
+            || ServiceHealth::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
+        self.retry(self.timeout(), self.require_stable(are_healthy))
             .map_err(|error| anyhow!("the hosts are up to date and the jobs are submitted, but {error:#}: see floe job status on a server"))
     }
 }
 
 /// The tail of a host's activation log and agent journal, for appending to an error.
-pub(super) fn journal(remote: Remote<'_>) -> String {
+pub(super) fn journal_tail(remote: Remote<'_>) -> String {
     let text = remote.run(&["journal"]).unwrap_or_default();
     // Replace control characters: the text comes from the host, and must not control the terminal.
     text.lines().map(|line| format!("\n  | {}", line.replace(char::is_control, " "))).collect()

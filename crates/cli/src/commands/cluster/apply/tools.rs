@@ -59,7 +59,7 @@ impl<'a> Nix<'a> {
     }
 
     /// Builds the disko script that partitions a host's disks.
-    pub(super) fn build_partitioner(&self, host: &Host) -> anyhow::Result<String> {
+    pub(super) fn build_disko_script(&self, host: &Host) -> anyhow::Result<String> {
         self.build(host, "diskoScript")?.with_context(|| {
             format!(
                 "{}: it does not run NixOS, and its disk layout could not be built: describe its disks with disko, as the hetzner template \
@@ -71,7 +71,7 @@ impl<'a> Nix<'a> {
 }
 
 /// Copies a system to its host, which fetches what it can from its own binary caches.
-pub(super) fn copy(host: &Host, system: &str) -> anyhow::Result<()> {
+pub(super) fn copy_system(host: &Host, system: &str) -> anyhow::Result<()> {
     let address = if host.target_host.contains(':') { format!("[{}]", host.target_host) } else { host.target_host.clone() };
     let mut nix = nix();
     nix.args(["copy", "--substitute-on-destination", "--no-check-sigs", "--to", &format!("ssh://{}@{address}", host.target_user), system]);

@@ -49,7 +49,7 @@ fn get<const N: usize>(host: &Host, paths: [&str; N]) -> anyhow::Result<[Respons
 
 impl Remote<'_> {
     /// Returns the ID of this host's agent, or fails if the agent is unhealthy.
-    pub(crate) fn healthy_agent(self) -> anyhow::Result<String> {
+    pub(crate) fn healthy_agent_id(self) -> anyhow::Result<String> {
         let [health, agent] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
         let agent: AgentSelf = agent.json()?;
         let AgentHealth { client, server } = health.json()?;
@@ -63,14 +63,14 @@ impl Remote<'_> {
 
 /// A point-in-time view of the cluster's servers, nodes, allocations and jobs.
 #[derive(Default)]
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     pub(crate) health: OperatorHealthReply,
     pub(crate) nodes: Vec<NodeListStub>,
     pub(crate) allocs: Vec<AllocationListStub>,
     pub(crate) jobs: Vec<JobListStub>,
 }
 
-impl View {
+impl ClusterView {
     /// The servers, without the nodes.
     pub(crate) fn servers(&self) -> RunningCluster {
         RunningCluster { servers: self.health.servers.iter().cloned().map(query::to_server).collect(), ..RunningCluster::default() }
@@ -78,13 +78,13 @@ impl View {
 }
 
 /// An API client that uses whichever declared server responds.
-pub(crate) struct Api<'a> {
+pub(crate) struct RemoteApi<'a> {
     servers: Vec<&'a Host>,
     /// Index of the server that responded last.
     preferred: Cell<usize>,
 }
 
-impl<'a> Api<'a> {
+impl<'a> RemoteApi<'a> {
     pub(crate) fn new(servers: Vec<&'a Host>) -> Self {
         Self { servers, preferred: Cell::new(0) }
     }
@@ -104,7 +104,7 @@ impl<'a> Api<'a> {
         Err(last)
     }
 
-    pub(crate) fn view(&self) -> anyhow::Result<View> {
+    pub(crate) fn view(&self) -> anyhow::Result<ClusterView> {
         let paths = [
             "/v1/operator/autopilot/health",
             "/v1/nodes",
@@ -113,7 +113,7 @@ impl<'a> Api<'a> {
         ];
         self.try_servers(|host| {
             let [health, nodes, allocs, jobs] = get(host, paths)?;
-            Ok(View { health: health.json()?, nodes: nodes.json()?, allocs: allocs.json()?, jobs: jobs.json()? })
+            Ok(ClusterView { health: health.json()?, nodes: nodes.json()?, allocs: allocs.json()?, jobs: jobs.json()? })
         })
     }
 
@@ -124,19 +124,21 @@ impl<'a> Api<'a> {
     /// Fetches a node, failing unless a server can reach it now. The status alone stays `ready` for a while after the node is disconnected.
     pub(crate) fn responding_node(&self, id: &str) -> anyhow::Result<Node> {
         let paths = [format!("/v1/node/{id}"), format!("/v1/client/metadata?node_id={id}")];
-        let (node, call) =
-            self.try_servers(|host| get(host, paths.each_ref().map(String::as_str)).and_then(|[node, call]| Ok((node.json()?, call))))?;
-        anyhow::ensure!(call.status == 200, "the servers cannot reach its node: {}", call.error());
+        let (node, metadata) = self.try_servers(|host| {
+            get(host, paths.each_ref().map(String::as_str)).and_then(|[node, metadata]| Ok((node.json()?, metadata)))
+        })?;
+        anyhow::ensure!(metadata.status == 200, "the servers cannot reach its node: {}", metadata.error());
         Ok(node)
     }
 
     /// Queries the servers, and the nodes that the autoscaler did not create.
-    pub(crate) fn running(&self) -> anyhow::Result<RunningCluster> {
+    pub(crate) fn running_cluster(&self) -> anyhow::Result<RunningCluster> {
         self.try_servers(|host| {
             let [health, regions, stubs, pools] =
                 get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes", query::SCALING_POOLS])?;
             let pools: Vec<_> = if query::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
-            let view = View { health: health.json()?, nodes: query::without_autoscaled(stubs.json()?, &pools), ..View::default() };
+            let view =
+                ClusterView { health: health.json()?, nodes: query::without_autoscaled(stubs.json()?, &pools), ..ClusterView::default() };
             let paths: Vec<String> = view.nodes.iter().map(|stub| format!("/v1/node/{}", stub.id)).collect();
             let operation: Vec<&str> = ["request"].into_iter().chain(paths.iter().map(String::as_str)).collect();
             let full = if paths.is_empty() { Vec::new() } else { parse(&Remote(host).run(&operation)?) };

@@ -13,9 +13,9 @@ use std::{
 /// Interval between keepalives on a session. `host.sh` times out after a minute.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-struct Session(Child);
+struct LockSession(Child);
 
-impl Session {
+impl LockSession {
     fn open(host: &Host, holder: &str) -> anyhow::Result<Self> {
         let remote = Remote(host);
         let mut child = remote.start(&["lock", holder])?;
@@ -44,7 +44,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for LockSession {
     fn drop(&mut self) {
         // Ignore errors: ssh may have exited already.
         let _ = self.0.kill();
@@ -55,7 +55,7 @@ impl Drop for Session {
 /// The locks on all servers.
 pub(crate) struct Locks<'a> {
     holder: String,
-    sessions: Vec<(&'a Host, Session)>,
+    sessions: Vec<(&'a Host, LockSession)>,
 }
 
 impl<'a> Locks<'a> {
@@ -64,7 +64,7 @@ impl<'a> Locks<'a> {
         let user = std::env::var("USER").unwrap_or_else(|_| nix::unistd::getuid().to_string());
         let machine = nix::unistd::gethostname().unwrap_or_default();
         let holder = format!("{user}@{} since {}", machine.to_string_lossy(), crate::output::timestamp(crate::output::now_nanos()));
-        let sessions = hosts.map(|host| Ok((host, Session::open(host, &holder)?))).collect::<anyhow::Result<_>>()?;
+        let sessions = hosts.map(|host| Ok((host, LockSession::open(host, &holder)?))).collect::<anyhow::Result<_>>()?;
         Ok(Self { holder, sessions })
     }
 
@@ -72,7 +72,7 @@ impl<'a> Locks<'a> {
     pub(crate) fn renew(&mut self) -> anyhow::Result<()> {
         for (host, session) in &mut self.sessions {
             if !session.is_alive() {
-                *session = Session::open(host, &self.holder)?;
+                *session = LockSession::open(host, &self.holder)?;
             }
         }
         Ok(())

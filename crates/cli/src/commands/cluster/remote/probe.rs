@@ -57,13 +57,16 @@ impl Probe {
             is_installed: sections.has("installed"),
             has_joined: sections.has("joined"),
             agent_name: config.get("name").and_then(Value::as_str).map(str::to_owned),
-            admits: config.pointer("/server/hosts").and_then(|hosts| serde_json::from_value(hosts.clone()).ok()).unwrap_or_default(),
+            admitted_hosts: config
+                .pointer("/server/hosts")
+                .and_then(|hosts| serde_json::from_value(hosts.clone()).ok())
+                .unwrap_or_default(),
             current: sections.system("current"),
             default: sections.system("default"),
             booted: sections.system("booted"),
             generation: sections.text("generation").trim_matches(|c: char| !c.is_ascii_digit()).parse().ok(),
             boot_free_bytes: free_kib.map(|kib| kib.saturating_mul(1024)),
-            on_trial: sections.has("trial").then(|| sections.text("trial").to_owned()),
+            unconfirmed_system: sections.has("trial").then(|| sections.text("trial").to_owned()),
             is_drained: sections.has("drained"),
             lacks_secrets: false,
         };
@@ -106,7 +109,7 @@ pub(crate) struct Trial {
     /// Whether the host timed out waiting for the CLI to confirm or roll back.
     pub(crate) has_expired: bool,
     /// The state of `floe.service`.
-    pub(crate) agent: String,
+    pub(crate) agent_state: String,
     /// The units that have failed since the activation began.
     pub(crate) failed_units: Vec<String>,
 }
@@ -119,7 +122,7 @@ impl Trial {
             status: sections.text("status").to_owned(),
             is_finished: !sections.has("trial"),
             has_expired: sections.has("expired"),
-            agent: sections.text("agent").to_owned(),
+            agent_state: sections.text("agent").to_owned(),
             failed_units: sections.text("failed").lines().map(str::to_owned).collect(),
         })
     }

@@ -1,7 +1,7 @@
 //! Encrypts secrets into the flake with agenix or sops-nix, one file per host and secret: `secrets/HOST/NAME.age` or `NAME.json`.
 //! nix/lib/secrets.nix refers to these files.
 
-use super::{Kind, Store, host_secrets};
+use super::{SecretKind, SecretStore, host_secrets};
 use crate::{commands::cluster::project::Project, files};
 use anyhow::{Context, ensure};
 use floe_inventory::{Host, SecretDelivery};
@@ -16,13 +16,13 @@ fn directory(project: &Project, host: &Host) -> PathBuf {
 }
 
 /// Returns a host's encrypted files; empty if the cluster uses neither agenix nor sops-nix.
-fn encrypted_files(project: &Project, host: &Host) -> Vec<(Kind, PathBuf)> {
+fn encrypted_files(project: &Project, host: &Host) -> Vec<(SecretKind, PathBuf)> {
     let extension = match project.declared.cluster.secrets {
         Some(SecretDelivery::Agenix) => "age",
         Some(SecretDelivery::SopsNix) => "json",
         Some(SecretDelivery::Files) | None => return Vec::new(),
     };
-    let kinds = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != Kind::Wireguard);
+    let kinds = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != SecretKind::Wireguard);
     kinds.map(|kind| (kind, directory(project, host).join(kind.name()).with_extension(extension))).collect()
 }
 
@@ -43,7 +43,7 @@ pub(super) fn is_outdated(project: &Project, host: &Host) -> bool {
 }
 
 /// Encrypts all secrets of a host; returns the files.
-pub(super) fn write(store: &Store, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn write(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
     let encrypted = encrypted_files(project, host);
     let Some(recipient) = host.recipient.as_deref().filter(|_| !encrypted.is_empty()) else { return Ok(Vec::new()) };
     let (program, flags) = match project.declared.cluster.secrets {

@@ -11,7 +11,7 @@
 mod encrypt;
 mod upload;
 
-pub(super) use upload::{Upload, copy, paths, stage};
+pub(super) use upload::{Upload, copy, probe_paths, stage};
 
 use super::{project::Project, remote::probe_all};
 use crate::{
@@ -33,7 +33,7 @@ const MAX_SECRET_BYTES: usize = 4096;
 
 /// A kind of secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SecretKind {
     Host,
     Bootstrap,
     Keyring,
@@ -41,38 +41,38 @@ pub(crate) enum Kind {
     Hcloud,
 }
 
-impl Kind {
+impl SecretKind {
     fn name(self) -> &'static str {
         match self {
-            Kind::Host => "host-secret",
-            Kind::Bootstrap => "bootstrap-secret",
-            Kind::Keyring => "keyring-key",
-            Kind::Wireguard => "wireguard-key",
-            Kind::Hcloud => "hcloud-token",
+            SecretKind::Host => "host-secret",
+            SecretKind::Bootstrap => "bootstrap-secret",
+            SecretKind::Keyring => "keyring-key",
+            SecretKind::Wireguard => "wireguard-key",
+            SecretKind::Hcloud => "hcloud-token",
         }
     }
 }
 
 /// Returns the secrets that a host receives, with their paths on that host. Only servers receive the cluster-wide secrets.
-pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(Kind, &'a str)> {
+pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(SecretKind, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
     let paths = [
-        (Kind::Host, cluster.host_secret_file.as_deref()),
-        (Kind::Bootstrap, cluster.bootstrap_secret_file.as_deref().filter(|_| is_server && uses_bootstrap)),
-        (Kind::Keyring, cluster.keyring_key_file.as_deref().filter(|_| is_server)),
-        (Kind::Hcloud, cluster.hcloud_token_file.as_deref().filter(|_| is_server)),
-        (Kind::Wireguard, host.wireguard.as_ref().map(|tunnel| tunnel.private_key_file.as_str())),
+        (SecretKind::Host, cluster.host_secret_file.as_deref()),
+        (SecretKind::Bootstrap, cluster.bootstrap_secret_file.as_deref().filter(|_| is_server && uses_bootstrap)),
+        (SecretKind::Keyring, cluster.keyring_key_file.as_deref().filter(|_| is_server)),
+        (SecretKind::Hcloud, cluster.hcloud_token_file.as_deref().filter(|_| is_server)),
+        (SecretKind::Wireguard, host.wireguard.as_ref().map(|tunnel| tunnel.private_key_file.as_str())),
     ];
     paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).collect()
 }
 
 /// The secrets directory on the operator's machine.
-pub(crate) struct Store {
+pub(crate) struct SecretStore {
     pub(super) dir: PathBuf,
 }
 
-impl Store {
+impl SecretStore {
     /// Locates the secrets directory of the cluster `name`. The directory need not exist, but must be outside `flake`.
     pub(super) fn locate(given: Option<&Path>, name: &str, flake: &Path) -> anyhow::Result<Self> {
         let default = || std::env::home_dir().map(|home| home.join(".floe-secrets").join(name));
@@ -92,45 +92,45 @@ impl Store {
     /// Locates a project's store, and checks that its flake contains no secrets.
     pub(super) fn for_project(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
         let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
-        let key = store.read(Kind::Keyring, "")?;
+        let key = store.read(SecretKind::Keyring, "")?;
         let text = key.as_ref().and_then(|key| std::str::from_utf8(key).ok()).map(str::trim).filter(|text| !text.is_empty());
-        project.refuse_secrets(text.as_slice())?;
+        project.ensure_no_secrets(text.as_slice())?;
         Ok(store)
     }
 
-    pub(super) fn path(&self, kind: Kind, host: &str) -> PathBuf {
+    pub(super) fn path(&self, kind: SecretKind, host: &str) -> PathBuf {
         match kind {
-            Kind::Host | Kind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
-            Kind::Bootstrap | Kind::Keyring | Kind::Hcloud => self.dir.join(kind.name()),
+            SecretKind::Host | SecretKind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
+            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud => self.dir.join(kind.name()),
         }
     }
 
-    fn read(&self, kind: Kind, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
+    fn read(&self, kind: SecretKind, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
         let path = self.path(kind, host);
         let read = || files::read_bounded(&path, MAX_SECRET_BYTES).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
         path.exists().then(read).transpose()
     }
 
-    fn require(&self, kind: Kind, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    fn require(&self, kind: SecretKind, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         let remedy = match kind {
-            Kind::Wireguard => "put the private key (wg genkey) there",
-            Kind::Hcloud => "put a Hetzner Cloud API token with write access there",
+            SecretKind::Wireguard => "put the private key (wg genkey) there",
+            SecretKind::Hcloud => "put a Hetzner Cloud API token with write access there",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))
     }
 
-    fn write(&self, kind: Kind, host: &str, text: &str) -> anyhow::Result<()> {
+    fn write(&self, kind: SecretKind, host: &str, text: &str) -> anyhow::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
         // Overwrite only host secrets: replacing any other secret would lose data.
-        files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == Kind::Host)
+        files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == SecretKind::Host)
     }
 
     /// Creates the bootstrap secret and the keyring key if they are missing. Returns the paths of the new files.
     pub(super) fn create_shared(&self) -> anyhow::Result<Vec<PathBuf>> {
         let key = floe_keyring::generate_key_file().context("generate random numbers")?;
         let mut created = Vec::new();
-        for (kind, text) in [(Kind::Bootstrap, BootstrapSecret::generate().text()), (Kind::Keyring, key)] {
+        for (kind, text) in [(SecretKind::Bootstrap, BootstrapSecret::generate().text()), (SecretKind::Keyring, key)] {
             if !self.path(kind, "").exists() {
                 self.write(kind, "", &text)?;
                 created.push(self.path(kind, ""));
@@ -140,23 +140,24 @@ impl Store {
     }
 
     /// Issues a host's secret, unless it has a valid one and `renew` is false. Returns whether a secret was issued.
-    pub(super) fn issue(&self, host: &Host, renew: bool) -> anyhow::Result<bool> {
-        let context = || format!("read {}", self.path(Kind::Bootstrap, "").display());
-        let bytes = self.require(Kind::Bootstrap, &host.name)?;
-        let cluster: BootstrapSecret = std::str::from_utf8(&bytes).with_context(context)?.parse().with_context(context)?;
+    pub(super) fn issue_host_secret(&self, host: &Host, renew: bool) -> anyhow::Result<bool> {
+        let context = || format!("read {}", self.path(SecretKind::Bootstrap, "").display());
+        let bytes = self.require(SecretKind::Bootstrap, &host.name)?;
+        let bootstrap: BootstrapSecret = std::str::from_utf8(&bytes).with_context(context)?.parse().with_context(context)?;
         let role = if host.role.is_server() { Role::Server } else { Role::Client };
-        let existing = self.read(Kind::Host, &host.name)?.and_then(|bytes| std::str::from_utf8(&bytes).ok()?.parse::<HostSecret>().ok());
-        if !renew && existing.is_some_and(|secret| secret.is_for(&cluster, &host.name, role)) {
+        let existing =
+            self.read(SecretKind::Host, &host.name)?.and_then(|bytes| std::str::from_utf8(&bytes).ok()?.parse::<HostSecret>().ok());
+        if !renew && existing.is_some_and(|secret| secret.is_valid_for(&bootstrap, &host.name, role)) {
             return Ok(false);
         }
-        self.write(Kind::Host, &host.name, &HostSecret::issue(&cluster, &host.name, role).text()).map(|()| true)
+        self.write(SecretKind::Host, &host.name, &HostSecret::issue(&bootstrap, &host.name, role).text()).map(|()| true)
     }
 
     /// Writes the encrypted secrets that are missing or outdated in the flake. If all are current, the store is not read.
     pub(super) fn update_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
         for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
-            self.issue(host, false)?;
+            self.issue_host_secret(host, false)?;
             written.extend(encrypt::write(self, project, host)?);
         }
         Ok(written)
@@ -186,14 +187,14 @@ pub(super) fn has_encrypted(project: &Project) -> bool {
 /// `floe cluster secrets`.
 pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
     let project = Project::open(&args.project)?;
-    let (store, declared) = (Store::for_project(&project, &args.project)?, &project.declared);
+    let (store, declared) = (SecretStore::for_project(&project, &args.project)?, &project.declared);
     let delivery =
         declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
-    super::check_names(declared, "-renew", &args.renew)?;
+    super::check_host_names(declared, "-renew", &args.renew)?;
     let mut written = if has_encrypted(&project) { Vec::new() } else { store.create_shared()? };
     for host in declared.hosts.values() {
-        if store.issue(host, args.renew.contains(&host.name))? {
-            written.push(store.path(Kind::Host, &host.name));
+        if store.issue_host_secret(host, args.renew.contains(&host.name))? {
+            written.push(store.path(SecretKind::Host, &host.name));
             written.extend(encrypt::write(&store, &project, host)?);
         }
     }
@@ -209,9 +210,9 @@ pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn copy_all(store: &Store, declared: &DeclaredCluster) -> anyhow::Result<()> {
+fn copy_all(store: &SecretStore, declared: &DeclaredCluster) -> anyhow::Result<()> {
     let hosts: Vec<&Host> = declared.hosts.values().collect();
-    let probes = probe_all(&hosts, |host| paths(declared, host))?;
+    let probes = probe_all(&hosts, |host| probe_paths(declared, host))?;
     let missing = |(host, probe)| anyhow::Ok((host, store.missing_on(declared, host, probe)?));
     let missing: Vec<(&Host, Vec<Upload>)> = hosts.iter().copied().zip(probes.values()).map(missing).collect::<anyhow::Result<_>>()?;
     for (host, uploads) in missing {

@@ -1,6 +1,6 @@
 //! Secrets that are copied to hosts as files.
 
-use super::{Kind, Store, host_secrets};
+use super::{SecretKind, SecretStore, host_secrets};
 use crate::commands::cluster::remote::{Probe, Remote};
 use anyhow::{Context, bail, ensure};
 use floe_inventory::{DeclaredCluster, Host};
@@ -10,19 +10,19 @@ use zeroize::Zeroizing;
 
 /// A secret that a host lacks.
 pub(crate) struct Upload {
-    pub(crate) kind: Kind,
+    pub(crate) kind: SecretKind,
     /// Its path on the host.
     pub(crate) path: String,
 }
 
 /// The secrets that are copied as files. Those under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must provide
 /// them.
-fn copied<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Iterator<Item = (Kind, &'a str)> {
+fn file_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Iterator<Item = (SecretKind, &'a str)> {
     host_secrets(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
 }
 
 /// Paths of the server-only secrets if the host is not a server; otherwise empty.
-fn forbidden<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Iterator<Item = &'a str> {
+fn forbidden_paths<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Iterator<Item = &'a str> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
         .into_iter()
@@ -32,38 +32,38 @@ fn forbidden<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Iterator<It
 }
 
 /// The paths of the secrets that a host must have as files, or must not have.
-pub(crate) fn paths(declared: &DeclaredCluster, host: &Host) -> Vec<String> {
-    copied(declared, host).map(|(_, path)| path).chain(forbidden(declared, host)).map(str::to_owned).collect()
+pub(crate) fn probe_paths(declared: &DeclaredCluster, host: &Host) -> Vec<String> {
+    file_secrets(declared, host).map(|(_, path)| path).chain(forbidden_paths(declared, host)).map(str::to_owned).collect()
 }
 
-impl Store {
+impl SecretStore {
     /// Returns the secrets that must be copied to a host. Fails if the host has a different keyring or WireGuard key: a key is never
     /// replaced, because the data that it encrypts would be lost.
     pub(crate) fn missing_on(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
-        let held: Vec<&str> = forbidden(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
+        let held: Vec<&str> = forbidden_paths(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
         // Reject a client that holds server secrets. If the host is still a server in the cluster, let it pass: the planner refuses it with
         // a more specific fix.
         ensure!(
-            held.is_empty() || (probe.facts.has_joined && !probe.facts.admits.is_empty()),
+            held.is_empty() || (probe.facts.has_joined && !probe.facts.admitted_hosts.is_empty()),
             "{}: it is declared as a client, but holds secrets of a server. Remove them there: rm -rf {} /var/lib/floe/before-reset.*",
             host.name,
             held.join(" ")
         );
         let mut uploads = Vec::new();
-        for (kind, path) in copied(declared, host) {
+        for (kind, path) in file_secrets(declared, host) {
             let local = self.read(kind, &host.name)?.map(|bytes| Fingerprint::of(&bytes).to_string());
             let remote = probe.digests.get(path).filter(|_| probe.facts.is_installed);
             let is_missing = match (kind, local, remote) {
-                (Kind::Host, ..) => !probe.facts.has_joined,
-                (Kind::Keyring | Kind::Wireguard, Some(local), Some(remote)) if local != *remote => bail!(
+                (SecretKind::Host, ..) => !probe.facts.has_joined,
+                (SecretKind::Keyring | SecretKind::Wireguard, Some(local), Some(remote)) if local != *remote => bail!(
                     "{}: its {path} differs from {}, and is not replaced. If the host's key is the right one, copy it over the local file, \
                      or set -secrets-dir",
                     host.name,
                     self.path(kind, &host.name).display()
                 ),
-                (Kind::Bootstrap | Kind::Hcloud, Some(local), Some(remote)) => local != *remote,
+                (SecretKind::Bootstrap | SecretKind::Hcloud, Some(local), Some(remote)) => local != *remote,
                 // A joined server still needs the bootstrap secret only if the cluster uses host secrets.
-                (Kind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
+                (SecretKind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),
             };
             uploads.extend(is_missing.then(|| Upload { kind, path: path.to_owned() }));
@@ -73,13 +73,13 @@ impl Store {
 
     /// Fails unless these secrets exist or can be issued.
     pub(crate) fn check_available(&self, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
-        let source = |upload: &Upload| if upload.kind == Kind::Host { Kind::Bootstrap } else { upload.kind };
+        let source = |upload: &Upload| if upload.kind == SecretKind::Host { SecretKind::Bootstrap } else { upload.kind };
         uploads.iter().try_for_each(|upload| self.require(source(upload), &host.name).map(drop))
     }
 }
 
 /// Installs secrets on a host, readable only by root.
-pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
+pub(crate) fn copy(store: &SecretStore, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
     if uploads.is_empty() {
         return Ok(());
     }
@@ -92,7 +92,7 @@ pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Re
 }
 
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
-pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
+pub(crate) fn stage(store: &SecretStore, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
     let context = || format!("prepare the secrets of {}", host.name);
     // Create the temporary directory inside the secrets directory, because an interrupted run leaves it behind.
     let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };

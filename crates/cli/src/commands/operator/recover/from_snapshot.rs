@@ -203,13 +203,13 @@ mod tests {
         keyring::{Activation, KeyringChange, NewKey},
     };
 
-    fn run(state: &mut State, command: Command) {
+    fn apply(state: &mut State, command: Command) {
         let applied = state.apply(state.log_index() + 1, &Entry { stamp: Stamp::default(), command });
         assert_eq!(applied.outcome, Outcome::Done);
     }
 
     fn change(state: &mut State, change: KeyringChange) {
-        run(state, Command::Keyring(Box::new(change)));
+        apply(state, Command::Keyring(Box::new(change)));
     }
 
     fn store_encrypted_ca(state: &mut State, certificate: &[u8]) {
@@ -229,16 +229,16 @@ mod tests {
         assert!(encrypted_cas(&state).unwrap_err().to_string().contains("does not hold the CA key"));
         store_encrypted_ca(&mut state, b"old");
         assert_eq!(certificates(&state), [b"old".to_vec()]);
-        run(&mut state, Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() });
+        apply(&mut state, Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() });
         assert_eq!(certificates(&state), [b"old".to_vec()], "the next CA is not encrypted yet, and does not sign");
-        let mut early = state.clone();
+        let mut without_new_key = state.clone();
         store_encrypted_ca(&mut state, b"new");
         assert_eq!(certificates(&state), [b"old".to_vec(), b"new".to_vec()]);
-        for state in [&mut state, &mut early] {
+        for state in [&mut state, &mut without_new_key] {
             let round = state.ca_state().unwrap().round;
-            run(state, Command::AdvanceRotation { round });
+            apply(state, Command::AdvanceRotation { round });
         }
         assert_eq!(certificates(&state), [b"new".to_vec(), b"old".to_vec()]);
-        assert!(encrypted_cas(&early).unwrap_err().to_string().contains("which signs; take a later one"));
+        assert!(encrypted_cas(&without_new_key).unwrap_err().to_string().contains("which signs; take a later one"));
     }
 }

@@ -18,7 +18,7 @@ fn fields_are_read() {
     }))
     .unwrap();
     assert_eq!(
-        (parsed.run.command, parsed.run.args, parsed.run.entrypoint),
+        (parsed.overrides.command, parsed.overrides.args, parsed.overrides.entrypoint),
         (None, Some(vec!["a".to_owned()]), Some(vec!["e".to_owned()]))
     );
     assert_eq!((parsed.shm_bytes, parsed.pull_timeout, parsed.force_pull), (Some(1 << 30), Some(Duration::from_secs(90)), true));
@@ -35,14 +35,14 @@ fn fields_are_read() {
     assert_eq!(config(json!({ "auth": [] })).unwrap().credentials, None);
     let pull_from = |server: &str| {
         let parsed = config(json!({ "image": "example.com/x", "auth": { "server_address": server } })).unwrap();
-        parsed.pull(&"a".into(), "t").map(|pull| pull.source.to_string())
+        parsed.pull_request(&"a".into(), "t").map(|pull| pull.source.to_string())
     };
     assert!(pull_from("example.com").is_ok() && pull_from("https://example.com/v1/").is_ok());
     assert!(pull_from("other.com").unwrap_err().contains("the image's registry is \"example.com\""));
 }
 
 #[test]
-fn sizes_have_units_of_1024() {
+fn sizes_use_binary_units() {
     let parse = |text: &str| size(&json!(text));
     assert_eq!(
         (parse("5"), parse("5b"), parse("5k"), parse("5 M"), parse("5gb"), size(&json!(7))),

@@ -14,12 +14,12 @@ use crate::{
 };
 use floe_store::{
     SnapshotFile,
-    injected::{self, Bug},
+    fault_injection::{self, Bug},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use std::{future::Future, sync::Arc, time::Duration};
 
-/// Creates a [`Link`] for each peer, on openraft's request.
+/// Creates a [`PeerClient`] for each peer, on openraft's request.
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
@@ -34,15 +34,15 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Link;
-    async fn new_client(&mut self, target: ServerId, address: &ServerAddress) -> Link {
+    type Network = PeerClient;
+    async fn new_client(&mut self, target: ServerId, address: &ServerAddress) -> PeerClient {
         let target = Server { id: target, address: address.clone() };
-        Link { peers: Arc::clone(&self.peers), target, append_deadline: self.append_deadline, chunk_bytes: self.chunk_bytes }
+        PeerClient { peers: Arc::clone(&self.peers), target, append_deadline: self.append_deadline, chunk_bytes: self.chunk_bytes }
     }
 }
 
 /// openraft's RPC client for one peer.
-pub(crate) struct Link {
+pub(crate) struct PeerClient {
     pub(super) peers: Arc<Peers>,
     pub(super) target: Server,
     append_deadline: Duration,
@@ -50,21 +50,21 @@ pub(crate) struct Link {
     pub(super) chunk_bytes: usize,
 }
 
-impl Link {
+impl PeerClient {
     pub(super) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         rpc: Rpc,
         request: &Q,
         deadline: Duration,
     ) -> Result<A, Unreachable> {
-        if self.peers.is_muted() && matches!(rpc, Rpc::Append | Rpc::Snapshot) {
+        if self.peers.is_replication_paused() && matches!(rpc, Rpc::Append | Rpc::Snapshot) {
             return Err(Unreachable::from_string("this leader cannot reach a quorum; allowing the other servers to elect a new one"));
         }
         self.peers.call(&self.target, rpc, request, deadline).await.map_err(|e: CallError| Unreachable::new(&e))
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Link {
+impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResponse, RpcError> {
@@ -72,8 +72,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
         // them. If the response always arrived after the timeout, the same entries would be resent indefinitely.
         let deadline = if request.entries.is_empty() { option.soft_ttl() } else { self.append_deadline.max(option.soft_ttl()) };
         let response = self.call(Rpc::Append, &request, deadline).await;
-        if injected::is_on(Bug::LostResponseIsSuccess)
-            || (injected::is_on(Bug::QuorumOffByOne) && self.peers.is_first_other_voter(&self.target.id))
+        if fault_injection::is_on(Bug::LostResponseIsSuccess)
+            || (fault_injection::is_on(Bug::QuorumOffByOne) && self.peers.is_first_other_voter(&self.target.id))
         {
             return Ok(response.unwrap_or(AppendResponse::Success));
         }

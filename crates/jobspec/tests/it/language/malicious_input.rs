@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use floe_jobspec::{Format, Limits, MemoryFiles, ParseInput, VariableFile, Variables, limits, parse};
 use proptest::prelude::*;
 
-use super::hcl;
+use super::parse_hcl;
 
 /// The limits allow at most a few seconds of work, and unoptimised builds are about ten times slower.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,23 +25,25 @@ fn assert_hits_limit(source: &str) {
     assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
 }
 
-fn doubling(line: impl Fn(usize) -> String) -> String {
+fn job_with_doubling_locals(line: impl Fn(usize) -> String) -> String {
     let lines: String = (1..60).map(|i| format!("  l{i} = {}\n", line(i - 1))).collect();
     format!("locals {{\n  l0 = \"0123456789\"\n{lines}}}\njob \"j\" {{}}\n")
 }
 
 #[test]
 fn doubling_by_locals_hits_a_limit() {
-    assert_hits_limit(&doubling(|i| format!("\"${{local.l{i}}}${{local.l{i}}}\"")));
-    assert_hits_limit(&doubling(|i| format!("[local.l{i}, local.l{i}]")));
-    assert_hits_limit(&doubling(|i| format!("{{ a = local.l{i}, b = local.l{i} }}")));
-    assert_hits_limit(&doubling(|i| format!("join(local.l{i}, [local.l{i}, local.l{i}])")));
-    assert_hits_limit(&doubling(|i| format!("replace(local.l{i}, \"0\", local.l{i})")));
-    assert_hits_limit(&doubling(|i| format!("jsonencode([local.l{i}, local.l{i}])")));
-    assert_hits_limit(&doubling(|i| format!("format(\"%s%s\", local.l{i}, local.l{i})")));
-    assert_hits_limit(&doubling(|i| format!("flatten([[local.l{i}], [local.l{i}]])")).replace("l0 = \"0123456789\"", "l0 = [1]"));
-    assert_hits_limit(&doubling(|i| format!("concat(local.l{i}, local.l{i})")).replace("l0 = \"0123456789\"", "l0 = [1]"));
-    assert_hits_limit(&doubling(|i| format!("<<E\n${{local.l{i}}}${{local.l{i}}}\nE")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("\"${{local.l{i}}}${{local.l{i}}}\"")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("[local.l{i}, local.l{i}]")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("{{ a = local.l{i}, b = local.l{i} }}")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("join(local.l{i}, [local.l{i}, local.l{i}])")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("replace(local.l{i}, \"0\", local.l{i})")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("jsonencode([local.l{i}, local.l{i}])")));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("format(\"%s%s\", local.l{i}, local.l{i})")));
+    assert_hits_limit(
+        &job_with_doubling_locals(|i| format!("flatten([[local.l{i}], [local.l{i}]])")).replace("l0 = \"0123456789\"", "l0 = [1]"),
+    );
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("concat(local.l{i}, local.l{i})")).replace("l0 = \"0123456789\"", "l0 = [1]"));
+    assert_hits_limit(&job_with_doubling_locals(|i| format!("<<E\n${{local.l{i}}}${{local.l{i}}}\nE")));
 }
 
 #[test]
@@ -78,14 +80,14 @@ fn file_reads_count_against_limits() {
 fn large_files_parse_in_time() {
     let start = Instant::now();
     let groups: String = (0..1_000).map(|i| format!("  group \"g{i}\" {{\n    task \"t\" {{\n      driver = \"exec\"\n      config {{\n        command = \"/bin/x\"\n      }}\n    }}\n  }}\n")).collect();
-    assert_eq!(hcl(&format!("job \"j\" {{\n{groups}}}\n")).unwrap().job.task_groups.len(), 1_000);
+    assert_eq!(parse_hcl(&format!("job \"j\" {{\n{groups}}}\n")).unwrap().job.task_groups.len(), 1_000);
     let text = format!("job \"j\" {{\n  meta {{\n    a = <<E\n{}E\n  }}\n}}\n", "0123456789 {{ env \"A\" }} $\n".repeat(20_000));
-    assert_eq!(hcl(&text).unwrap().job.meta["a"].len(), 20_000 * 27);
+    assert_eq!(parse_hcl(&text).unwrap().job.meta["a"].len(), 20_000 * 27);
     let objects = format!(
         "locals {{\n  x = [{}]\n}}\njob \"j\" {{}}\n",
         format!("{{{}}},", (0..1_000).map(|i| format!("k{i}=1,")).collect::<String>()).repeat(4)
     );
-    assert!(hcl(&objects).is_ok());
+    assert!(parse_hcl(&objects).is_ok());
     assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
 }
 

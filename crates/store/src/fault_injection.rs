@@ -31,9 +31,9 @@ pub enum Bug {
     /// The first command after the snapshot that a server starts from is skipped.
     EntryAfterSnapshotSkipped,
     /// A forwarded request with an unknown outcome is forwarded again.
-    ForwardRepeatedInDoubt,
+    ForwardRetriedAfterUnknownOutcome,
     /// A proposal that the network delivers twice is applied twice.
-    DuplicateProposalTaken,
+    DuplicateProposalApplied,
     /// A follower that does not respond is counted as having the entries.
     LostResponseIsSuccess,
     /// A quorum is one voter short of a majority: the first peer is counted as having the entries, whether or not it responds.
@@ -45,7 +45,7 @@ pub enum Bug {
     /// After a restart, the whole log is treated as committed.
     WholeLogIsCommitted,
     /// A request interrupted by shutdown is reported as not executed.
-    InterruptedIsRefused,
+    InterruptedReportedAsRejected,
     /// A new member becomes a voter immediately.
     LearnerIsVoter,
     /// A server is promoted to voter even if it is behind or unreachable.
@@ -59,15 +59,15 @@ pub enum Bug {
     /// A recovered cluster keeps the old cluster ID.
     RecoveryKeepsCluster,
     /// A restore whose last entry was lost with the leader is reported as complete.
-    LostRestoreIsDone,
+    LostRestoreReportedComplete,
     /// The leader control loop keeps its state from before a restore.
     LeaderMissesRestore,
     /// A decision of the leader control loop is forwarded to the next leader.
     LeaderDecisionForwarded,
     /// A new leader starts no heartbeat timers for nodes.
-    NewLeaderExpectsNoNodes,
+    NewLeaderSkipsHeartbeatTimers,
     /// An evaluation that a worker nacked is treated as complete.
-    FailedEvaluationIsDone,
+    NackedEvaluationCompleted,
     /// A new leader does not resume unfinished evaluations.
     NewLeaderDropsEvaluations,
 }
@@ -87,31 +87,31 @@ impl Bug {
         Bug::SnapshotStateNotInstalled,
         Bug::DoubleApply,
         Bug::EntryAfterSnapshotSkipped,
-        Bug::ForwardRepeatedInDoubt,
-        Bug::DuplicateProposalTaken,
+        Bug::ForwardRetriedAfterUnknownOutcome,
+        Bug::DuplicateProposalApplied,
         Bug::LostResponseIsSuccess,
         Bug::QuorumOffByOne,
         Bug::LostLogVotes,
         Bug::ShortLogGetsVotes,
         Bug::WholeLogIsCommitted,
-        Bug::InterruptedIsRefused,
+        Bug::InterruptedReportedAsRejected,
         Bug::LearnerIsVoter,
         Bug::PromotionUnchecked,
         Bug::TwoVotersLeaveAtOnce,
         Bug::ChangeUsesStaleMembership,
         Bug::UnconfirmedLeaderActs,
         Bug::RecoveryKeepsCluster,
-        Bug::LostRestoreIsDone,
+        Bug::LostRestoreReportedComplete,
         Bug::LeaderMissesRestore,
         Bug::LeaderDecisionForwarded,
-        Bug::NewLeaderExpectsNoNodes,
-        Bug::FailedEvaluationIsDone,
+        Bug::NewLeaderSkipsHeartbeatTimers,
+        Bug::NackedEvaluationCompleted,
         Bug::NewLeaderDropsEvaluations,
     ];
 }
 
 /// Whether this build supports injecting bugs.
-pub const ARE_BUILT_IN: bool = cfg!(feature = "planted-bugs");
+pub const ENABLED: bool = cfg!(feature = "planted-bugs");
 
 /// Whether a bug is enabled on this thread.
 #[cfg(not(feature = "planted-bugs"))]

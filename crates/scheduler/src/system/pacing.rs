@@ -8,7 +8,7 @@ use std::sync::Arc;
 impl SystemScheduler<'_, '_> {
     /// Lowers the replacement budget to respect canaries and `stagger`. `outdated` allocations await replacement, and `started` allocations
     /// already got the new version in this evaluation.
-    pub(super) fn pace(&mut self, group: &TaskGroup, allocs: &[&Arc<Allocation>], outdated: usize, started: usize) {
+    pub(super) fn limit_batch(&mut self, group: &TaskGroup, allocs: &[&Arc<Allocation>], outdated: usize, started: usize) {
         let Some(rollout) = &mut self.rollout else { return };
         let deployment = rollout.active();
         let is_member = |a: &&Allocation| deployment.is_some_and(|d| d.id == a.deployment_id) && !self.placer.proposed.is_stopped(&a.id);
@@ -26,11 +26,11 @@ impl SystemScheduler<'_, '_> {
         let next_batch = last_batch.zip(stagger(group)).map(|(last, stagger)| last.plus(stagger));
         if let Some(at) = next_batch.filter(|at| *at > self.request.now && outdated > 0 && self.budget > 0) {
             self.budget = 0;
-            self.continue_at(at);
+            self.schedule_next_batch(at);
         }
     }
 
-    fn continue_at(&mut self, at: Timestamp) {
+    fn schedule_next_batch(&mut self, at: Timestamp) {
         let eval = self.request.eval;
         let is_due = |other: &Arc<Evaluation>| other.id != eval.id && !other.is_terminal() && other.wait_until == at;
         if !self.request.view.evals_of_job(&self.job.key()).any(is_due) {

@@ -13,7 +13,7 @@ use crate::netlink::{Channel, Family};
 use crate::nft::{self, Ruleset};
 use crate::subnet::Subnet;
 
-fn run<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
+fn run_in_netns<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
     crate::netns::on_thread(|| {
         let enter = || setns(File::open(netns)?, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
         enter().map_err(|e| KernelError::refused(format!("enter the network namespace {}", netns.display()), e))?;
@@ -27,7 +27,7 @@ fn run<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Sen
 /// If the namespace is gone or the port is taken.
 pub fn listen(netns: &Path, address: SocketAddr) -> Result<TcpListener, KernelError> {
     let bind = || TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-    run(netns, || bind().map_err(|e| KernelError::refused(format!("listen on {address}"), e)))
+    run_in_netns(netns, || bind().map_err(|e| KernelError::refused(format!("listen on {address}"), e)))
 }
 
 /// Creates an unconnected, non-blocking IPv4 TCP socket. It stays in the namespace regardless of which thread uses it.
@@ -36,7 +36,7 @@ pub fn listen(netns: &Path, address: SocketAddr) -> Result<TcpListener, KernelEr
 /// If the namespace is gone.
 pub fn tcp_socket(netns: &Path) -> Result<TcpStream, KernelError> {
     let create = || socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None);
-    run(netns, || create().map(TcpStream::from).map_err(|e| KernelError::refused("create a socket in the allocation", e)))
+    run_in_netns(netns, || create().map(TcpStream::from).map_err(|e| KernelError::refused("create a socket in the allocation", e)))
 }
 
 /// Blocks access to these TCP ports from outside the namespace, for as long as the namespace exists.
@@ -45,8 +45,9 @@ pub fn tcp_socket(netns: &Path) -> Result<TcpStream, KernelError> {
 /// If the kernel rejects the rules.
 pub fn close_ports(netns: &Path, ports: &[u16]) -> Result<(), KernelError> {
     let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
-    let families =
-        [Subnet::new(Ipv4Addr::UNSPECIFIED, 0).any()].into_iter().chain(has_ipv6.then(|| Subnet::new(Ipv6Addr::UNSPECIFIED, 0).any()));
+    let families = [Subnet::new(Ipv4Addr::UNSPECIFIED, 0).to_any_family()]
+        .into_iter()
+        .chain(has_ipv6.then(|| Subnet::new(Ipv6Addr::UNSPECIFIED, 0).to_any_family()));
     let requests: Vec<_> = families.flat_map(|subnet| nft::guard::write(Ruleset { table: "floe", bridge: "", subnet }, ports)).collect();
-    run(netns, || Channel::open(Family::Netfilter)?.transaction(&requests))
+    run_in_netns(netns, || Channel::open(Family::Netfilter)?.transaction(&requests))
 }
