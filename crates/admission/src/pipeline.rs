@@ -47,7 +47,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
 /// Runs the stages of the request's operation. Returns warnings.
 ///
 /// # Errors
-/// The first stage's rejection.
+/// The first rejection.
 pub fn admit(Request { operation, mut job, unknown_fields, cluster }: Request<'_>) -> Result<Vec<String>, Rejection> {
     let mut warnings = Vec::new();
     for (_, stage) in PIPELINE.iter().filter(|(operations, _)| operations.contains(&operation)) {

@@ -9,7 +9,7 @@ use floe_storage::{csi::Csi, volumes::VolumeSet};
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
-/// Only the step list sees all of these. Each step receives handles to those that it needs.
+/// A step never gets this struct, only handles to the components that it needs.
 pub(crate) struct Components {
     pub(crate) host: Arc<Host>,
     pub(crate) db: Db,

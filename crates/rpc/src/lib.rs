@@ -13,7 +13,7 @@
 //! | [`accept`] | the server side: the handshake and the caller's identity |
 //!
 //! An address is not an identity: a call meant for a specific server names it in a header, which the server checks. Every call has a
-//! deadline. A connection is closed when its peer is silent for ten seconds ([`channels::SILENCE`]). Calls that were certainly not sent are
+//! deadline. A connection is closed when its peer is silent for ten seconds ([`channels::PING_TIMEOUT`]). Calls that were certainly not sent are
 //! distinguished from calls that may have been executed ([`CallError::is_certainly_unsent`]), because only the former may be retried
 //! automatically.
 //!

@@ -1,6 +1,6 @@
 //! Rolling restarts of all servers, both graceful (as in an upgrade) and by crash, while clients write to every server and a task runs.
 //!
-//! Mixed-version clusters are tested in consensus/tests/versions.rs, where a server can pretend to be older, and here against an older
+//! Mixed-version clusters are tested in consensus/tests/consensus/versions.rs, where a server can pretend to be older, and here against an older
 //! build with `./dev upgrade COMMIT`.
 
 use crate::{

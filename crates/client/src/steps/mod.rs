@@ -10,7 +10,8 @@ mod csi;
 mod devices;
 mod dirs;
 mod disk_quota;
-mod dns;
+mod dns_client;
+mod dns_files;
 mod gc_roots;
 mod host_volumes;
 mod images;
@@ -18,6 +19,7 @@ mod network;
 mod packages;
 mod payload;
 mod secrets;
+mod secrets_marker;
 mod service_names;
 mod shims;
 mod step;
@@ -38,16 +40,13 @@ use std::sync::Arc;
 pub(crate) struct Steps(Arc<[Box<dyn Step>]>);
 
 impl Steps {
-    /// The order matters: a step may rely on those above it, and is cleaned up before them.
+    /// Each hook runs through the whole list from top to bottom, and cleanup from bottom to top. So the allocation is prepared before any
+    /// task is, wherever its steps stand.
     pub(crate) fn new(components: &Components) -> Steps {
         let Components { host, db, link, services, values, processes, images, packages, host_volumes, csi, dirs_lock, .. } = components;
         let steps: Vec<Box<dyn Step>> = vec![
-            Box::new(dirs::Dirs { host: host.clone() }),
-            Box::new(network::Network { host: host.clone(), db: db.clone() }),
-            Box::new(sticky_disk::StickyDisk { host: host.clone(), link: link.clone(), dirs_lock: dirs_lock.clone() }),
-            Box::new(payload::Payload { host: host.clone() }),
-            Box::new(disk_quota::DiskQuota { host: host.clone() }),
-            Box::new(upstreams::Upstreams::new(services.connect.clone())),
+            // For each task.
+            Box::new(secrets::Secrets { host: host.clone() }),
             Box::new(host_volumes::HostVolumes { offered: host_volumes.subscribe() }),
             Box::new(task_api::TaskApi { agent: host.config.task_api.clone() }),
             Box::new(artifacts::Artifacts::new(host.clone(), processes.clone())),
@@ -56,14 +55,22 @@ impl Steps {
             Box::new(packages::NixPackages { packages: packages.clone() }),
             Box::new(images::ContainerImages { host: host.clone(), images: images.clone() }),
             Box::new(command::Command),
-            Box::new(dns::TaskDns::new(host.clone(), services.dns.clone())),
+            Box::new(dns_files::DnsFiles { host: host.clone(), dns: services.dns.clone() }),
             Box::new(container::Container { host: host.clone() }),
             Box::new(csi::CsiVolumes { csi: csi.clone() }),
-            Box::new(secrets::Secrets { host: host.clone() }),
+            Box::new(secrets_marker::SecretsMarker),
             Box::new(devices::Devices { host: host.clone() }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(gc_roots::GcRoots { packages: packages.clone() }),
             Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
+            // For the allocation. These come last so that its ports and addresses are released first, before any slow disk work.
+            Box::new(dirs::Dirs { host: host.clone() }),
+            Box::new(network::Network { host: host.clone(), db: db.clone() }),
+            Box::new(dns_client::DnsRegistration::new(services.dns.clone())),
+            Box::new(upstreams::Upstreams::new(services.connect.clone())),
+            Box::new(sticky_disk::StickyDisk { host: host.clone(), link: link.clone(), dirs_lock: dirs_lock.clone() }),
+            Box::new(payload::Payload { host: host.clone() }),
+            Box::new(disk_quota::DiskQuota { host: host.clone() }),
         ];
         Steps(steps.into())
     }

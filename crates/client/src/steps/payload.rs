@@ -15,7 +15,7 @@ pub(super) struct Payload {
 }
 
 impl Step for Payload {
-    /// Writes the payload under each such task's `local/`. An empty payload writes no file.
+    /// Writes the payload under `local/`. An empty payload writes no file.
     fn prepare<'a>(&'a self, preparation: &'a mut Preparation) -> Hook<'a, Result<(), String>> {
         Box::pin(async move {
             if preparation.alloc.job.as_ref().is_none_or(|job| job.payload.is_none()) {

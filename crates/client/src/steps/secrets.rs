@@ -1,7 +1,9 @@
-//! Marks a task's secrets directory as populated, and unmounts it at cleanup. It is mounted when the spec is drafted.
+//! Unmounts the tasks' secrets directories, which are mounted when their specs are drafted.
+//!
+//! It is cleaned up last, because a cancelled launch may still be writing into one on a blocking thread.
 
-use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
-use crate::{host::Host, secrets, task::error::blocking};
+use super::step::{Cleanup, Hook, Step};
+use crate::{host::Host, secrets};
 use floe_node::crash;
 use std::sync::Arc;
 
@@ -10,17 +12,6 @@ pub(super) struct Secrets {
 }
 
 impl Step for Secrets {
-    fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
-        Box::pin(async move {
-            let dir = launch.draft.spec.dirs.secrets.clone();
-            let mark = move || {
-                secrets::mark_populated(&dir);
-                Ok(())
-            };
-            Ok(blocking(mark).await?)
-        })
-    }
-
     fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
         Box::pin(async move {
             secrets::unmount_many(&self.host.paths, vec![cleanup.alloc.clone()]).await;

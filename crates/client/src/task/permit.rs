@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct WritePermit {
     /// Shared by all writers of the allocation's files.
     pub(crate) lock: Arc<Mutex<()>>,
-    /// Cancelled when the task's next watcher starts.
+    /// Cancelled when the process exits, or the task's next launch begins.
     pub(crate) cancel: CancellationToken,
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct Draft {
     pub(crate) env: TaskEnv,
     /// The task as the job declares it.
     pub(crate) task: Task,
-    /// The driver's `config`, without the keys that a step has consumed.
+    /// The `config` that the command is built from. Steps may amend it.
     pub(crate) config: BTreeMap<String, Value>,
     pub(crate) dirs: Dirs,
     /// Whether the secrets directory lacks the files of earlier starts.

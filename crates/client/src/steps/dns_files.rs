@@ -1,57 +1,26 @@
-//! Registers an allocation with the node's DNS server, and generates its tasks' `resolv.conf` and hosts file.
+//! Generates a task's `resolv.conf` and hosts file.
 
-use super::step::{Cleanup, Hook, Launch, Preparation, Restoration, Step, TaskHook};
+use super::step::{Launch, Step, TaskHook};
 use crate::{host::Host, task::spec::Draft};
 use floe_model::{
-    Allocation, TaskGroup, container,
+    TaskGroup, container,
     container_network::{is_isolated, namespace_mode},
     disconnect::group_of,
     network::{DnsConfig, NetworkMode},
 };
-use floe_network::Attachment;
 use floe_runtime::Driver;
 use floe_services::dns::{
-    Dns, DnsClient, Resolver,
+    Dns, Resolver,
     files::{self, Network},
 };
 use std::sync::Arc;
-use tokio::sync::Mutex;
 
-pub(super) struct TaskDns {
-    host: Arc<Host>,
-    dns: Arc<Dns>,
-    client: Mutex<Option<DnsClient>>,
+pub(super) struct DnsFiles {
+    pub(super) host: Arc<Host>,
+    pub(super) dns: Arc<Dns>,
 }
 
-impl TaskDns {
-    pub(super) fn new(host: Arc<Host>, dns: Arc<Dns>) -> Self {
-        Self { host, dns, client: Mutex::default() }
-    }
-
-    async fn register(&self, alloc: &Allocation, attachment: Option<&Attachment>) {
-        let address = attachment.and_then(|attachment| attachment.link.as_ref()).map(|link| link.address.into());
-        let mut client = self.client.lock().await;
-        // Dropping an earlier registration removes its address, which may be the same.
-        *client = None;
-        *client = Some(self.dns.add_client(address, &alloc.namespace));
-    }
-}
-
-impl Step for TaskDns {
-    fn prepare<'a>(&'a self, preparation: &'a mut Preparation) -> Hook<'a, Result<(), String>> {
-        Box::pin(async move {
-            self.dns.free_port_for(&preparation.alloc).await?;
-            self.register(&preparation.alloc, preparation.attachment.as_ref()).await;
-            Ok(())
-        })
-    }
-
-    fn restore<'a>(&'a self, restoration: &'a mut Restoration) -> Hook<'a> {
-        Box::pin(async move {
-            self.register(&restoration.alloc, restoration.attachment.as_ref()).await;
-        })
-    }
-
+impl Step for DnsFiles {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let Launch { alloc, draft, .. } = launch;
@@ -66,12 +35,6 @@ impl Step for TaskDns {
             let cni_dns = status.and_then(|status| status.dns.clone()).filter(|_| is_isolated(group, &draft.task));
             configure(draft, group, &address, (cni_dns, resolver));
             Ok(())
-        })
-    }
-
-    fn clean_up<'a>(&'a self, _: &'a mut Cleanup) -> Hook<'a> {
-        Box::pin(async move {
-            *self.client.lock().await = None;
         })
     }
 }
