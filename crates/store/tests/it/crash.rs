@@ -208,19 +208,12 @@ fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
     assert!(cuts > 25 && images > 300, "too few cases for a meaningful test");
 }
 
-/// Checks that a log whose first sync failed does not recover the expected entries after a crash.
+/// Shows that the check above can fail: a disk that has lost synced writes is detected.
 #[test]
-fn a_disk_that_lies_about_syncs_is_caught() {
-    let lost = (0..50_u64).filter(|seed| {
-        let disk = Disk::new(Fault::None);
-        let log = open(&disk, 0);
-        append(&log, records(1, 0..=20)).unwrap();
-        drop(log);
-        // Use a new disk whose first sync fails, so that the writes before it may or may not survive the crash.
-        let failing_disk = Disk::new(Fault::SyncFails { at: 0 });
-        let _ = LogStore::open_on(failing_disk.clone(), 0);
-        let content = failing_disk.after_crash(&mut SeededRng::new(*seed));
-        !LogStore::open_on(Disk::with_content(content, Fault::None), 0).is_ok_and(|log| log.read(0..21).unwrap() == records(1, 0..=20))
-    });
-    assert!(lost.count() > 0);
+fn a_disk_that_loses_synced_writes_is_detected() {
+    let steps = [Step::Append { count: 3, bytes: 20 }, Step::Append { count: 3, bytes: 20 }];
+    let (states, acknowledged, complete) = run(&steps, Fault::None).unwrap();
+    let (_, _, without_last) = run(&steps[..1], Fault::None).unwrap();
+    let recovers = |disk: Disk| recovers_to_one_of(&states[acknowledged..], disk.after_crash_with(|_| true)).is_ok();
+    assert_eq!([complete, without_last].map(recovers), [true, false]);
 }
