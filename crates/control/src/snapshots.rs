@@ -115,8 +115,8 @@ mod tests {
     }
 
     fn backups_at(schedule: &Schedule, times: &[i64]) -> Vec<Backup> {
-        let backups_at: Vec<String> = times.iter().map(|s| schedule.name(CLUSTER, at(*s), 7)).collect();
-        schedule.backups(CLUSTER, backups_at.iter().map(String::as_str))
+        let names: Vec<String> = times.iter().map(|s| schedule.name(CLUSTER, at(*s), 7)).collect();
+        schedule.backups(CLUSTER, names.iter().map(String::as_str))
     }
 
     #[test]

@@ -177,18 +177,18 @@ impl Images {
 
     fn shared_pull(&self, pull: &PullRequest, name: &str, key: &str) -> Arc<SharedPull> {
         let mut pulls = self.inner.pulls.lock().unwrap_or_else(PoisonError::into_inner);
-        pulls.retain(|_, shared_pull| shared_pull.strong_count() > 0);
+        pulls.retain(|_, pending| pending.strong_count() > 0);
         let running = pulls.get(key).and_then(Weak::upgrade).filter(|s| s.state.borrow().outcome.is_none());
-        if let Some(shared_pull) = running {
-            return shared_pull;
+        if let Some(pending) = running {
+            return pending;
         }
         let (sender, state) = watch::channel(PullState::default());
         let stop = CancellationToken::new();
         let task = PullTask { inner: self.inner.clone(), name: name.to_owned(), key: key.to_owned(), stop: stop.clone(), state: sender };
         tokio::spawn(task.run(pull.source.clone(), pull.credentials.clone()));
-        let shared_pull = Arc::new(SharedPull { state, _stop: stop.drop_guard() });
-        pulls.insert(key.to_owned(), Arc::downgrade(&shared_pull));
-        shared_pull
+        let pending = Arc::new(SharedPull { state, _stop: stop.drop_guard() });
+        pulls.insert(key.to_owned(), Arc::downgrade(&pending));
+        pending
     }
 
     /// Releases the image lease of `holder_id`.

@@ -194,7 +194,7 @@ impl Repository {
             match self.body(response, max_bytes).await {
                 // Only reading the body failed, so a retry is worthwhile.
                 Err(ImageError::Unreachable { reason, .. }) => {
-                    tracing::debug!(image = %self.reference, %reason, "retrying the registry request")
+                    tracing::debug!(image = %self.reference, why = %reason, "retrying the registry request")
                 }
                 outcome => return outcome,
             }

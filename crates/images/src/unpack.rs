@@ -196,7 +196,7 @@ impl Unpacker<'_> {
         self.remaining = self.remaining.checked_sub(item.size).ok_or(LayerError::Bomb)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(&dir.fd, name, flags, Mode::from_raw_mode(0o600)).map_err(|e| path_error("make file", &path, e))?;
-        let mut write_file = File::from(fd);
+        let mut file = File::from(fd);
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut written = 0u64;
         loop {
@@ -207,7 +207,7 @@ impl Unpacker<'_> {
             if self.stop.is_cancelled() {
                 return Err(LayerError::Cancelled);
             }
-            write_file.write_all(chunk.get(..n).unwrap_or_default()).map_err(|e| LayerError::io(format!("write {}", path.display()), e))?;
+            file.write_all(chunk.get(..n).unwrap_or_default()).map_err(|e| LayerError::io(format!("write {}", path.display()), e))?;
             written += n as u64;
         }
         if written != item.size {
@@ -215,13 +215,13 @@ impl Unpacker<'_> {
         }
         let to_error = |e| path_error("set the owner and mode of", &path, e);
         let (uid, gid) = (rustix::fs::Uid::from_raw(owner.uid), rustix::fs::Gid::from_raw(owner.gid));
-        rustix::fs::fchown(&write_file, Some(uid), Some(gid)).map_err(to_error)?;
-        rustix::fs::fchmod(&write_file, Mode::from_raw_mode(owner.mode)).map_err(to_error)?;
+        rustix::fs::fchown(&file, Some(uid), Some(gid)).map_err(to_error)?;
+        rustix::fs::fchmod(&file, Mode::from_raw_mode(owner.mode)).map_err(to_error)?;
         let times = Timestamps {
             last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
             last_modification: Timespec { tv_sec: item.mtime, tv_nsec: 0 },
         };
-        rustix::fs::futimens(&write_file, &times).map_err(to_error)
+        rustix::fs::futimens(&file, &times).map_err(to_error)
     }
 }
 

@@ -173,9 +173,9 @@ impl TransitKek {
     }
 
     fn parse<'a, T: Deserialize<'a>>(&self, body: &'a [u8]) -> Result<T, TransitError> {
-        let parse = serde_json::from_slice::<ResponseBody<T>>(body);
+        let parsed = serde_json::from_slice::<ResponseBody<T>>(body);
         // Drop the parser's message, because it may quote the response.
-        parse.map(|parse| parse.data).map_err(|_| self.fatal("not a transit engine response: is this the address of a Vault?"))
+        parsed.map(|parsed| parsed.data).map_err(|_| self.fatal("not a transit engine response: is this the address of a Vault?"))
     }
 
     fn transient(&self, reason: &str) -> TransitError {

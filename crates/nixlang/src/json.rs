@@ -158,7 +158,7 @@ pub(crate) fn to_value(evaluator: &mut Evaluator<'_>, json: Json, site: ExprId) 
     evaluator.consume_fuel(1, site)?;
     match json {
         Json::Null => Ok(Value::Null),
-        Json::Bool(to_value) => Ok(Value::Bool(to_value)),
+        Json::Bool(flag) => Ok(Value::Bool(flag)),
         Json::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(int), _) => Ok(Value::Int(int)),
             (None, Some(float)) if !number.is_u64() => Ok(Value::Float(float)),

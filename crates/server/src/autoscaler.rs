@@ -143,8 +143,8 @@ async fn apply_decision(server: &Server, due: &DuePolicy, decision: Decision) {
     };
     let (job, group) = (due.job.id.clone(), due.group.clone());
     match count {
-        Some(count) => tracing::info!(%job, group, count, reason = message, "scaled a group"),
-        None => tracing::warn!(%job, group, reason = message, "failed to apply a group's scaling policy"),
+        Some(count) => tracing::info!(%job, group, count, why = message, "scaled a group"),
+        None => tracing::warn!(%job, group, why = message, "failed to apply a group's scaling policy"),
     }
     let request = ScaleJob {
         key: due.job.key(),

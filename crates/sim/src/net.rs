@@ -61,8 +61,8 @@ struct Caller(Rc<RefCell<Option<oneshot::Sender<RpcResult>>>>);
 
 impl Caller {
     fn respond(&self, response: RpcResult) {
-        if let Some(respond) = self.0.borrow_mut().take() {
-            drop(respond.send(response));
+        if let Some(reply) = self.0.borrow_mut().take() {
+            drop(reply.send(response));
         }
     }
 }

@@ -170,12 +170,12 @@ impl World {
         if let Some(name) = wire::proposed_command(rpc, body.0).filter(|name| LEADER_COMMANDS.contains(name)) {
             self.violated(Invariant::DecisionsNotForwarded, format!("{from} forwarded its leader-only {name} command to {host}"));
         }
-        let responded = self.generation_of(host);
-        if requested != responded {
-            let text = format!("{host} of generation {responded} handled {} from {from} of generation {requested}", rpc.name());
+        let generation = self.generation_of(host);
+        if requested != generation {
+            let text = format!("{host} of generation {generation} handled {} from {from} of generation {requested}", rpc.name());
             return self.violated(Invariant::RecoveredClusterIsolated, text);
         }
-        if responded < self.generation.get() {
+        if generation < self.generation.get() {
             return;
         }
         self.observer.borrow_mut().on_response(self, host, rpc, request, response);

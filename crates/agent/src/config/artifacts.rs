@@ -52,7 +52,7 @@ fn parse_dir(text: &str) -> anyhow::Result<PathBuf> {
 
 /// Parses a size with an optional unit. Zero means unlimited.
 pub(super) fn size_limit(text: &str) -> Option<u64> {
-    parse_bytes(text).map(|size_limit| if size_limit == 0 { u64::MAX } else { size_limit })
+    parse_bytes(text).map(|bytes| if bytes == 0 { u64::MAX } else { bytes })
 }
 
 #[cfg(test)]

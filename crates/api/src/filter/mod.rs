@@ -6,7 +6,7 @@
 //! not      = { "not" } ( "(" or ")" | each | match )
 //! each     = ( "any" | "all" ) selector "as" name [ "," name ] "{" or "}"
 //! match    = selector ( "==" | "!=" | [ "not" ] "contains" | [ "not" ] "matches" ) value
-//!          | selector "is" [ "not" ] "empty"
+//!          | selector "is" [ "not" ] ( "empty" | "nil" )
 //!          | value [ "not" ] "in" selector
 //! selector = name { "." name | "[" text "]" } | JSON pointer in double quotes
 //! value    = bare word or number | "text" | `text`

@@ -54,8 +54,8 @@ impl Loki {
         json!({ "type": "loki", "address": format!("http://{}", self.address), "batch_wait": "0s", "labels": { "site": "here" } })
     }
 
-    fn fail_requests(&self, fail_requests: bool) {
-        self.shared.fail_requests.store(fail_requests, Ordering::Relaxed);
+    fn fail_requests(&self, should_fail: bool) {
+        self.shared.fail_requests.store(should_fail, Ordering::Relaxed);
     }
 
     /// All lines with their labels, in arrival order.

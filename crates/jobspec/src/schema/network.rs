@@ -46,9 +46,9 @@ static CNI: Schema = Schema { attrs: &[attr("args", "Args", Kind::TextMap)], ..E
 
 /// Splits ports into reserved ones, which have a static number, and dynamic ones.
 fn split_ports(out: &mut Output, _: &mut FinishContext<'_>) {
-    let Some(Json::Array(split_ports)) = out.remove("~ports") else { return };
+    let Some(Json::Array(ports)) = out.remove("~ports") else { return };
     let (reserved, dynamic): (Vec<Json>, Vec<Json>) =
-        split_ports.into_iter().partition(|port| port.get("Value").and_then(Json::as_i64).is_some_and(|value| value != 0));
+        ports.into_iter().partition(|port| port.get("Value").and_then(Json::as_i64).is_some_and(|value| value != 0));
     for (key, list) in [("ReservedPorts", reserved), ("DynamicPorts", dynamic)] {
         if !list.is_empty() {
             out.insert(key.into(), Json::Array(list));

@@ -115,8 +115,8 @@ impl Evaluator<'_> {
         Ok(text)
     }
 
-    fn read_error(&self, read_error: ReadError, path: &NixPath, site: ExprId) -> Box<Failure> {
-        let error = match read_error {
+    fn read_error(&self, error: ReadError, path: &NixPath, site: ExprId) -> Box<Failure> {
+        let error = match error {
             ReadError::Failure(failure) => return failure,
             ReadError::IsDir => FilesError::IsDir,
             ReadError::Files(error) => error,

@@ -14,8 +14,8 @@ use floe_state::{
 
 const HOUR: Nanos = Nanos::from_hours(1);
 
-fn apply_drain(w: &mut World, apply_drain: DrainChange) -> Outcome {
-    w.run(Command::Drain(Box::new(apply_drain)))
+fn apply_drain(w: &mut World, change: DrainChange) -> Outcome {
+    w.run(Command::Drain(Box::new(change)))
 }
 
 fn start_drain(w: &mut World, id: &str, deadline: Nanos) {

@@ -78,9 +78,8 @@ impl Pool {
     }
 
     fn apply_action(&mut self, machine: &str, action: MachineAction) -> Outcome {
-        let apply_action =
-            MachineChange { pool: POOL.to_owned(), machine: machine.to_owned(), action, message: String::new(), error: false };
-        self.w.run(Command::Machine(Box::new(apply_action)))
+        let change = MachineChange { pool: POOL.to_owned(), machine: machine.to_owned(), action, message: String::new(), error: false };
+        self.w.run(Command::Machine(Box::new(change)))
     }
 
     fn reserve(&mut self, name: &str, limit: usize) -> Outcome {

@@ -175,7 +175,7 @@ async fn try_step(server: &Server, target: &Target, schedule: &Schedule, status:
     status.update(|s| (s.saved, s.bytes) = (s.saved + 1, size));
     let retained = target.prune(&scope, now).await?;
     status.record_listing(&retained);
-    tracing::info!(%target, bytes = size, retained = retained.len(), "saved a snapshot");
+    tracing::info!(%target, bytes = size, kept = retained.len(), "saved a snapshot");
     let delay = schedule.due(&retained, server.now()).since(server.now());
     Ok(delay.max(Nanos::ZERO).to_std())
 }

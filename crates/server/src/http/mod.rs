@@ -241,14 +241,9 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     let forwarded = request.headers().contains_key(proxy::FORWARDED);
     let body = read_body(request.into_body(), route.max_body()).await?;
     record.body(&route, &body);
-    let request = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
+    let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
-    respond(
-        Ctx { agent, query, credentials, body, request_id: request, forwarded, principal, capability, namespace, received },
-        route,
-        grant,
-    )
-    .await
+    respond(Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received }, route, grant).await
 }
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.

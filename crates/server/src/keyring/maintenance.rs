@@ -194,6 +194,6 @@ async fn encrypt_ca_key(server: &Server, certificate: Vec<u8>) -> Result<(), Key
     let ca = server.join_handler().and_then(|handler| handler.signers().find(&certificate)).ok_or(KeyringError::Changed)?;
     let key = active.encrypt(&ca_key_context(&certificate), ca.key())?;
     propose(server, KeyringChange::SealAuthority(EncryptedCa { certificate, key })).await?;
-    tracing::info!(ca = %ca.fingerprint(), key = %active.id(), "encrypted a CA key with a root key");
+    tracing::info!(authority = %ca.fingerprint(), key = %active.id(), "encrypted a CA key with a root key");
     Ok(())
 }

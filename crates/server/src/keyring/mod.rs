@@ -125,7 +125,7 @@ impl RootKeys {
     fn record_failure(&self, key: &WrappedKey, reason: String) {
         let is_new = self.read(|cache| cache.failed.get(&key.id).is_none_or(|failure| failure.reason != reason));
         if is_new {
-            tracing::warn!(key = %key.id, state = key.state.name(), reason, "failed to decrypt a root key");
+            tracing::warn!(key = %key.id, state = key.state.name(), why = reason, "failed to decrypt a root key");
         }
         self.update(|cache| {
             drop(

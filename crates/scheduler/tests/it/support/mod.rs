@@ -158,8 +158,8 @@ impl World {
 
     /// Pending evaluations that are due, oldest first.
     pub fn due_evals(&self) -> Vec<Arc<Evaluation>> {
-        let due_evals = |e: &&Arc<Evaluation>| e.status == EvalStatus::Pending && e.wait_until <= self.now;
-        let mut evals: Vec<_> = self.state.evals().filter(due_evals).cloned().collect();
+        let is_due = |e: &&Arc<Evaluation>| e.status == EvalStatus::Pending && e.wait_until <= self.now;
+        let mut evals: Vec<_> = self.state.evals().filter(is_due).cloned().collect();
         evals.sort_by_key(|e| (e.create_index, e.id.clone()));
         evals
     }
