@@ -43,7 +43,7 @@ fn decode<M: Message + Default>(body: &[u8]) -> M {
 }
 
 fn capabilities(numbers: &[i32]) -> Vec<u8> {
-    let capabilities = numbers.iter().map(|&value| proto::Capability { rpc: Some(proto::Number { value }) }).collect();
+    let capabilities = numbers.iter().map(|&value| proto::Capability { rpc: Some(proto::EnumValue { value }) }).collect();
     proto::Capabilities { capabilities }.encode_to_vec()
 }
 
