@@ -50,7 +50,7 @@ pub(crate) struct Placer<'a> {
     pub(crate) proposed: ProposedState<'a>,
     /// The placement rules, by group index.
     rules: Vec<GroupRules<'a>>,
-    /// Allocations that are about to stop, and are left out of spread and anti-affinity scores. See [`Placer::discount`].
+    /// Allocations that are about to stop, and are left out of spread and anti-affinity scores. See [`Placer::exclude_from_scoring`].
     unscored: BTreeSet<AllocId>,
     config: SchedulerConfig,
     /// The last failed preemption attempt, so that it is not repeated: the group index, and the length and last entry of the freed-node

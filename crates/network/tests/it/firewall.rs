@@ -138,7 +138,7 @@ async fn nftables_firewall_detection_matches_real_traffic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn iptables_firewall_detection_matches_real_traffic() {
+async fn both_iptables_backends_give_verdicts_that_match_real_traffic() {
     let docker = "-N USER; -A USER -j RETURN; -A FORWARD -j USER; -A FORWARD -o docker0 -m conntrack --ctstate ESTABLISHED -j ACCEPT; \
                   -A FORWARD -i docker0 ! -o docker0 -j ACCEPT; -A FORWARD -p icmp -j ACCEPT; -A FORWARD -i floe";
     let cases = [

@@ -45,9 +45,9 @@ const LEGACY: &[libc::c_long] = numbers! {
 };
 /// `renameat`, `sync_file_range`, `getrlimit` and `setrlimit`, which aarch64 kept. Its C libraries implement `rename` with `renameat`.
 #[cfg(target_arch = "aarch64")]
-const OLD: &[libc::c_long] = &[38, 84, 163, 164];
+const LEGACY: &[libc::c_long] = &[38, 84, 163, 164];
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-const OLD: &[libc::c_long] = &[];
+const LEGACY: &[libc::c_long] = &[];
 
 /// Calls that the libc crate has no constants for. From 424 on, numbers are the same on every architecture.
 const RECENT: &[libc::c_long] = &[
