@@ -5,7 +5,7 @@ use floe_model::{
     Job, Node, TaskGroup, container_network,
     host_network::{self, EXPOSED_ADDRESS, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
     network::{NetworkMode, NetworkResource},
-    service::ingress::{INGRESS_PORT, claims},
+    service::ingress::{INGRESS_PORT, claimed_hostnames},
 };
 use floe_state::State;
 
@@ -51,10 +51,10 @@ pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, cluster_versi
 /// Warns about anything that would make the job's ports or host names unreachable, or would expose them.
 pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     let state = cluster.state;
-    let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
+    let unserved = claimed_hostnames(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
     let no_ingress = unserved
         .map(|(host, _)| format!("no node serves {host}: set ingress = true for a host of the inventory, or configure client.ingress"));
-    let ingress_warnings = claims(job).next().into_iter().flat_map(|_| (cluster.ingress_warnings)()).take(MAX_NAMED_NODES);
+    let ingress_warnings = claimed_hostnames(job).next().into_iter().flat_map(|_| (cluster.ingress_warnings)()).take(MAX_NAMED_NODES);
     no_ingress.into_iter().chain(ingress_warnings).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
 }
 
@@ -69,8 +69,9 @@ fn exposed_ports(job: &Job, state: &State) -> Option<String> {
     let maps_ports = groups.any(|group| !container_network::mapped_ports(group).is_empty());
     let mut exposed = state.nodes().filter_map(|node| {
         let address = node.attributes.get(EXPOSED_ADDRESS)?;
-        let applies =
-            node.is_schedulable() && floe_scheduler::covers_node(job, node) && (maps_ports || host_network::has_public_default(node));
+        let applies = node.is_schedulable()
+            && floe_scheduler::is_in_datacenter_and_pool(job, node)
+            && (maps_ports || host_network::has_public_default(node));
         applies.then_some((node, address))
     });
     let (node, address) = exposed.next()?;
@@ -91,7 +92,10 @@ fn broken_bridges(job: &Job, state: &State) -> Vec<String> {
         return Vec::new();
     }
     let describe = |node: &Node| {
-        let problems = node.attributes.get(NETWORK_PROBLEMS).filter(|_| node.is_schedulable() && floe_scheduler::covers_node(job, node))?;
+        let problems = node
+            .attributes
+            .get(NETWORK_PROBLEMS)
+            .filter(|_| node.is_schedulable() && floe_scheduler::is_in_datacenter_and_pool(job, node))?;
         Some(format!("bridge networking does not work on node {:?}: {}", node.name, problems.replace('\n', "; ")))
     };
     let mut all = state.nodes().filter_map(|node| describe(node));

@@ -74,7 +74,7 @@ pub fn needs_current_state(job: &Job) -> bool {
     job.namespace != DEFAULT_NAMESPACE
         || container_network::relies_on_default(job)
         || service_name::relies_on_default(job)
-        || service::ingress::claims(job).next().is_some()
+        || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()
 }
 

@@ -8,7 +8,7 @@
 //! | system | when no other allocations remain, or at the deadline; never if the drain ignores system jobs |
 //! | CSI node plugin | only after its volumes are detached from the node, even past the deadline |
 //!
-//! A service allocation that cannot be placed elsewhere stays until the deadline ([`floe_state::drain::may_wait`]).
+//! A service allocation that cannot be placed elsewhere stays until the deadline ([`floe_state::drain::may_await_replacement`]).
 
 use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, JobType, Nanos, Timestamp, canonical::default_migrate, group::TaskGroup};
 use floe_state::{

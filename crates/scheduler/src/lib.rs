@@ -51,7 +51,7 @@ pub mod volumes;
 
 pub use explain::explain;
 pub use explanation::Explanation;
-pub use feasible::{BRIDGE_ATTRIBUTE, covers_node};
+pub use feasible::{BRIDGE_ATTRIBUTE, is_in_datacenter_and_pool};
 pub use preview::{Preview, preview};
 pub use unblock::may_unblock;
 

@@ -1,6 +1,6 @@
 //! Decides whether an allocation that has terminated may unblock a blocked evaluation.
 
-use crate::{covers_node, resources};
+use crate::{is_in_datacenter_and_pool, resources};
 use floe_model::{Allocation, EvalTrigger, Evaluation};
 use floe_state::State;
 
@@ -12,7 +12,7 @@ pub fn may_unblock(state: &State, eval: &Evaluation, ended: &Allocation) -> bool
     if ended.job_key() == key || eval.triggered_by == EvalTrigger::MaxPlans || eval.failed_tg_allocs.is_empty() {
         return true;
     }
-    let node = state.node(&ended.node_id).filter(|node| covers_node(job, node));
+    let node = state.node(&ended.node_id).filter(|node| is_in_datacenter_and_pool(job, node));
     eval.failed_tg_allocs.iter().any(|(name, failure)| {
         let Some(group) = job.group(name).filter(|group| group.volumes.is_empty()) else { return true };
         let Some(node) = node else { return false };

@@ -24,7 +24,7 @@ impl State {
 
     /// Keeps trusting nodes if the state was upgraded or restored from the older cluster version `before`. For a new cluster, `before` is
     /// 0.
-    pub(crate) fn preserve_node_trust(&mut self, before: u32, now: Timestamp) {
+    pub(crate) fn keep_trusting_nodes_after_upgrade(&mut self, before: u32, now: Timestamp) {
         if (1..SERVER_CONTROLLED_NODES).contains(&before) && self.cluster_version >= SERVER_CONTROLLED_NODES {
             self.legacy_node_trust = Some(Arc::new(LegacyNodeTrust { since: now }));
         }

@@ -1,15 +1,15 @@
-//! The allocation state machine. A task's "gate" is the set of conditions that must hold before it may start.
+//! The allocation state machine.
 //!
 //! | phase | on | goes to | actions |
 //! |---|---|---|---|
-//! | preparing | prepared | running | start each task whose gate is open |
+//! | preparing | prepared | running | start each task whose start condition is met |
 //! | preparing | prepare failed | cleaning up (failed) | |
-//! | running | anything that opens a gate | running | start that task |
+//! | running | anything that meets a start condition | running | start that task |
 //! | any but finished | all tasks dead | cleaning up | clean up |
 //! | cleaning up | cleaned | finished | |
 //!
-//! A task's gate ([`order`]) opens once; later starts are up to its restart policy. Tasks wait for their gates again only after
-//! [`Input::RestartAll`], or when a restarted agent finds none of them running (a reboot).
+//! A task's start condition ([`order`]) is checked for its first start; later starts are up to its restart policy. Tasks wait for it
+//! again only after [`Input::RestartAll`], or when a restarted agent finds none of them running (a reboot).
 //!
 //! | hook | starts when | its exit | shutdown stage |
 //! |---|---|---|---|
@@ -56,7 +56,7 @@ use floe_model::{
     service::CheckStates,
 };
 use health::{HealthState, HealthTracker};
-use order::{Gate, Order, Tasks};
+use order::{Order, StartCondition, Tasks};
 use shutdown::{Cause, Shutdown};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -607,7 +607,7 @@ impl AllocMachine {
         self.health_tracker.as_ref().is_some_and(|tracker| !tracker.uses_checks())
     }
 
-    /// Starts the tasks whose gates are open.
+    /// Starts the tasks whose start conditions are met.
     fn start_ready_tasks(&mut self, now: Timestamp) -> Vec<Action> {
         if self.phase != Phase::Running {
             return Vec::new();
@@ -619,10 +619,10 @@ impl AllocMachine {
         }
         let waiting: Vec<String> = self.tasks.iter().filter(|(_, t)| t.is_waiting()).map(|(n, _)| n.clone()).collect();
         for name in waiting {
-            match self.order.gate(&name, &self.tasks, &self.checks, now) {
-                Gate::Open => actions.extend(self.with_task(&name, TaskMachine::start)),
-                Gate::Until(at) => actions.push(Action::WakeAt(at)),
-                Gate::Closed => {}
+            match self.order.start_condition(&name, &self.tasks, &self.checks, now) {
+                StartCondition::Met => actions.extend(self.with_task(&name, TaskMachine::start)),
+                StartCondition::MetAt(at) => actions.push(Action::WakeAt(at)),
+                StartCondition::Unmet => {}
             }
         }
         actions

@@ -21,8 +21,8 @@
 //! | dead | `restart_in_order` | waiting | |
 //! | dead | anything else | dead | |
 //!
-//! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group. A waiting task starts when its "gate"
-//! opens: when its lifecycle hook and `after` conditions are met.
+//! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group. A waiting task starts when its start
+//! condition is met: its lifecycle hook and its `after` blocks.
 
 mod recover;
 
@@ -117,8 +117,8 @@ pub struct TaskMachine {
     tracker: Tracker,
     kill_timeout: Nanos,
     shutdown_delay: Nanos,
-    /// Whether the next start waits for the task's gate, as the first one did, because the other tasks may have exited too.
-    waits_for_gate: bool,
+    /// Whether the next start waits for the task's start condition, as the first one did, because the other tasks may have exited too.
+    awaits_start_condition: bool,
 }
 
 impl TaskMachine {
@@ -132,7 +132,7 @@ impl TaskMachine {
             tracker: Tracker::new(task.restart_policy.as_ref(), OnSuccess::of(task, job_type)),
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
-            waits_for_gate: false,
+            awaits_start_condition: false,
         }
     }
 
@@ -151,7 +151,7 @@ impl TaskMachine {
     pub fn add_event(&mut self, event: TaskEvent) {
         self.state.push_event(event);
     }
-    /// Whether it is waiting for its gate.
+    /// Whether it is waiting for its start condition.
     pub fn is_waiting(&self) -> bool {
         self.phase == Phase::Waiting
     }
@@ -181,7 +181,7 @@ impl TaskMachine {
     }
     /// Whether it is stopping as part of a group restart.
     pub fn is_in_group_restart(&self) -> bool {
-        self.waits_for_gate && matches!(self.phase, Phase::Restarting { .. })
+        self.awaits_start_condition && matches!(self.phase, Phase::Restarting { .. })
     }
     /// Whether it has a shutdown delay.
     pub fn has_shutdown_delay(&self) -> bool {
@@ -192,7 +192,7 @@ impl TaskMachine {
         matches!(self.phase, Phase::Starting | Phase::Running | Phase::Delaying { .. } | Phase::Stopping { .. } | Phase::Restarting { .. })
     }
 
-    /// Starts a waiting task whose gate has opened.
+    /// Starts a waiting task whose start condition is met.
     pub fn start(&mut self) -> Vec<TaskAction> {
         if self.phase != Phase::Waiting {
             return Vec::new();
@@ -315,7 +315,7 @@ impl TaskMachine {
 
     fn start_again(&mut self) -> Vec<TaskAction> {
         self.phase = Phase::Waiting;
-        if std::mem::take(&mut self.waits_for_gate) { Vec::new() } else { self.start() }
+        if std::mem::take(&mut self.awaits_start_condition) { Vec::new() } else { self.start() }
     }
 
     /// Restarts the task on request, which does not count against its restart policy. A task in backoff starts at once. One that is
@@ -349,9 +349,9 @@ impl TaskMachine {
         }
     }
 
-    /// Like [`TaskMachine::restart`], for a group restart: dead tasks restart too, and each waits for its gate.
+    /// Like [`TaskMachine::restart`], for a group restart: dead tasks restart too, and each waits for its start condition.
     pub fn restart_in_order(&mut self, reason: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskAction> {
-        self.waits_for_gate = !matches!(self.phase, Phase::Waiting | Phase::Starting);
+        self.awaits_start_condition = !matches!(self.phase, Phase::Waiting | Phase::Starting);
         if !self.is_dead() {
             return self.restart(reason, scope, now);
         }

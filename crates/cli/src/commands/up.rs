@@ -99,7 +99,8 @@ async fn run_jobs(
         if is_last {
             print_addresses(&client, job.id.as_str(), progress).await?;
         }
-        for ((host, service), port) in floe_model::service::ingress::claims(&job).filter_map(|claim| Some((claim, https_port?))) {
+        for ((host, service), port) in floe_model::service::ingress::claimed_hostnames(&job).filter_map(|claim| Some((claim, https_port?)))
+        {
             progress.println(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
         }
         if outcome != Outcome::Success {

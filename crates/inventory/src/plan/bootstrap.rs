@@ -19,7 +19,7 @@ pub fn bootstrap_plan(declared: &DeclaredCluster) -> Plan {
     let (voters, may_fail) = (servers.len(), declared.failure_tolerance());
     push(Action::Begin { hosts: names.clone() }, text::bootstrap(&servers), voters, may_fail);
     for host in declared.clients() {
-        let action = Action::Join { host: host.name.clone(), role: host.role, forgets: Vec::new() };
+        let action = Action::Join { host: host.name.clone(), role: host.role, old_ids: Vec::new() };
         push(action, text::join_client(declared, host, false), voters, may_fail);
     }
     Plan { voters: Vec::new(), leader: None, servers: names, steps }

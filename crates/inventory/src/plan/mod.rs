@@ -292,7 +292,7 @@ impl Planner<'_> {
             let (action, text) = if must_join(pair) {
                 let was_server = pair.server.is_some();
                 let old_ids = if was_server { ids } else { Vec::new() };
-                (Action::Join { host: name, role: host.role, forgets: old_ids }, text::join_client(self.declared, host, was_server))
+                (Action::Join { host: name, role: host.role, old_ids }, text::join_client(self.declared, host, was_server))
             } else if !changes.is_empty() {
                 let text = text::switch(self.declared, host, &changes, old);
                 (Action::Switch { host: name, ids, changes }, text)

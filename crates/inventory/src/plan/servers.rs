@@ -168,7 +168,7 @@ impl Planner<'_> {
             host: Some(host.name.clone()),
         });
         self.handled.insert(&host.name);
-        self.push(Action::Join { host: host.name.clone(), role: host.role, forgets: old_ids }, text);
+        self.push(Action::Join { host: host.name.clone(), role: host.role, old_ids }, text);
     }
 
     /// Removes a member permanently, after transferring leadership away from it.

@@ -53,7 +53,7 @@ pub enum Action {
         role: Role,
         /// Previous agent IDs that the host gives up because its data directory is wiped first. Empty for a new machine.
         #[serde(rename = "Forgets")]
-        forgets: Vec<String>,
+        old_ids: Vec<String>,
     },
     /// Wait until a joined server becomes a voter.
     AwaitVote {

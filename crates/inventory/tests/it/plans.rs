@@ -25,7 +25,7 @@ fn apply_step(cluster: &mut RunningCluster, declared: &DeclaredCluster, newest: 
             assert!(!leads || !cluster.servers.iter().any(could_lead), "leader {host} is switched although another server could lead");
             switch_host(cluster, declared, newest, host, ids);
         }
-        Action::Join { host, forgets: old_ids, .. } => {
+        Action::Join { host, old_ids, .. } => {
             assert!(cluster.servers.iter().all(|s| !old_ids.contains(&s.id)), "a server's identity is wiped while it is still a member");
             cluster.nodes.iter_mut().filter(|n| old_ids.contains(&n.id)).for_each(|n| n.status = NodeStatus::Down);
             add_host(cluster, declared, newest, host);

@@ -41,7 +41,7 @@ pub fn wildcard_of(host: &str) -> Option<String> {
 }
 
 /// The host names that the job claims, each with the name of its service.
-pub fn claims(job: &Job) -> impl Iterator<Item = (&str, &str)> {
+pub fn claimed_hostnames(job: &Job) -> impl Iterator<Item = (&str, &str)> {
     services(job).flat_map(|service| service.all_hostnames().map(|host| (host, service.name.as_str())))
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn pool_of(node: &Node) -> &str {
 }
 
 /// Whether `node` is in the job's datacenters and node pool.
-pub fn covers_node(job: &Job, node: &Node) -> bool {
+pub fn is_in_datacenter_and_pool(job: &Job, node: &Node) -> bool {
     covers_datacenter(job, &node.datacenter) && covers_pool(job, pool_of(node))
 }
 

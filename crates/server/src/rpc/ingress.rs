@@ -14,7 +14,7 @@ use floe_api::rpc::{IngressCertificate, IngressState, SyncIngress};
 use floe_model::{
     NodeId, NodeStatus, StringMap, Variable,
     endpoint::node_address,
-    service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, certificate_key, claims, is_hostname},
+    service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, certificate_key, claimed_hostnames, is_hostname},
 };
 use floe_rpc::Caller;
 use floe_state::State;
@@ -85,7 +85,7 @@ async fn store(
     // Ignore the certificate if the stored one has changed since the node last saw it, or if no job claims the host name any more.
     let view = server.view();
     if view.variable(&certificate_key(&host)).map_or(0, |row| row.modify_index) != version
-        || !view.jobs().any(|job| claims(job).any(|(claimed, _)| claimed == host))
+        || !view.jobs().any(|job| claimed_hostnames(job).any(|(claimed, _)| claimed == host))
     {
         return Ok(());
     }

@@ -158,7 +158,7 @@ impl Writer<'_> {
         if current < crate::volume_claims::DATA_CLAIMS && self.supports_data_claims() {
             self.reassign_volumes();
         }
-        self.state.preserve_node_trust(current, self.now);
+        self.state.keep_trusting_nodes_after_upgrade(current, self.now);
         self.upgrade_services(current);
         Ok(Outcome::Done)
     }

@@ -45,7 +45,7 @@ impl Writer<'_> {
         let backup = archive::decode(&staging.assemble()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
         restore::check(&backup.metadata, self.state, &request.cluster_id, request.force)?;
         *self.state = self.state.with_content_of(backup.state, request)?;
-        self.state.preserve_node_trust(backup.metadata.cluster_version, self.now);
+        self.state.keep_trusting_nodes_after_upgrade(backup.metadata.cluster_version, self.now);
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         Ok(Outcome::Restored(self.state.restored.clone()))

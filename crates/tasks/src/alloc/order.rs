@@ -52,23 +52,23 @@ struct Rules {
 
 /// Whether a task may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gate {
-    Open,
-    /// Closed, but may open at this time if nothing changes.
-    Until(Timestamp),
-    Closed,
+pub(super) enum StartCondition {
+    Met,
+    /// Unmet now, but met at this time if nothing changes.
+    MetAt(Timestamp),
+    Unmet,
 }
 
-impl Gate {
-    fn when(open: bool) -> Gate {
-        if open { Gate::Open } else { Gate::Closed }
+impl StartCondition {
+    fn when(is_met: bool) -> StartCondition {
+        if is_met { StartCondition::Met } else { StartCondition::Unmet }
     }
     /// Open when both are.
-    fn and(self, other: Gate) -> Gate {
+    fn and(self, other: StartCondition) -> StartCondition {
         match (self, other) {
-            (Gate::Open, gate) | (gate, Gate::Open) => gate,
-            (Gate::Until(a), Gate::Until(b)) => Gate::Until(a.max(b)),
-            _ => Gate::Closed,
+            (StartCondition::Met, condition) | (condition, StartCondition::Met) => condition,
+            (StartCondition::MetAt(a), StartCondition::MetAt(b)) => StartCondition::MetAt(a.max(b)),
+            _ => StartCondition::Unmet,
         }
     }
 }
@@ -102,9 +102,9 @@ impl Order {
         self.rules.get(name).is_some_and(|rules| rules.leader)
     }
 
-    /// Whether a waiting task may start. The gate of a poststop task never opens: the shutdown starts it.
-    pub(super) fn gate(&self, name: &str, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
-        let Some(task_rules) = self.rules.get(name) else { return Gate::Closed };
+    /// Whether a waiting task may start. A poststop task never may: the shutdown starts it.
+    pub(super) fn start_condition(&self, name: &str, tasks: &Tasks, checks: &Checks, now: Timestamp) -> StartCondition {
+        let Some(task_rules) = self.rules.get(name) else { return StartCondition::Unmet };
         let all = |roles: &[Role], predicate: fn(&TaskMachine) -> bool| {
             tasks.iter().filter(|(n, _)| roles.contains(&self.role(n))).all(|(_, t)| predicate(t))
         };
@@ -114,22 +114,22 @@ impl Order {
             Role::Poststart | Role::PoststartSidecar => all(&[Role::Main], |t| t.is_running() || t.has_succeeded()),
             Role::Poststop => false,
         };
-        task_rules.after.iter().fold(Gate::when(hook), |gate, a| gate.and(self.after_gate(a, tasks, checks, now)))
+        task_rules.after.iter().fold(StartCondition::when(hook), |condition, a| condition.and(self.after_condition(a, tasks, checks, now)))
     }
 
-    fn after_gate(&self, after: &TaskAfter, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
-        let Some(task) = tasks.get(&after.task) else { return Gate::Closed };
+    fn after_condition(&self, after: &TaskAfter, tasks: &Tasks, checks: &Checks, now: Timestamp) -> StartCondition {
+        let Some(task) = tasks.get(&after.task) else { return StartCondition::Unmet };
         match after.state {
-            AfterState::Started => Gate::when(task.is_running() || task.has_succeeded()),
-            AfterState::Exited => Gate::when(task.has_succeeded()),
+            AfterState::Started => StartCondition::when(task.is_running() || task.has_succeeded()),
+            AfterState::Exited => StartCondition::when(task.has_succeeded()),
             // A task that succeeded counts as healthy, even if it exited before `min_healthy_time` elapsed.
-            AfterState::Healthy if task.has_succeeded() => Gate::Open,
-            AfterState::Healthy if !task.is_running() => Gate::Closed,
+            AfterState::Healthy if task.has_succeeded() => StartCondition::Met,
+            AfterState::Healthy if !task.is_running() => StartCondition::Unmet,
             AfterState::Healthy => {
                 match checks.passing_since_for(&after.task, task.state().started_at).map(|since| since.plus(self.min_healthy)) {
-                    None => Gate::Closed,
-                    Some(at) if at <= now => Gate::Open,
-                    Some(at) => Gate::Until(at),
+                    None => StartCondition::Unmet,
+                    Some(at) if at <= now => StartCondition::Met,
+                    Some(at) => StartCondition::MetAt(at),
                 }
             }
         }

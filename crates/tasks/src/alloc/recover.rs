@@ -35,13 +35,13 @@ impl AllocMachine {
             actions.extend(task.recover(found, stop_reason, now, jitter).into_iter().map(|s| to_alloc_action(name, s)));
         }
         if !machine.may_have_processes() {
-            machine.tasks.values_mut().for_each(TaskMachine::wait_for_gate);
+            machine.tasks.values_mut().for_each(TaskMachine::await_start_condition);
         }
         let has_started = |t: &TaskMachine| t.may_have_process() || t.is_dead() || t.has_run() || t.state().restarts > 0;
         if machine.tasks.values().any(has_started) {
             machine.phase = Phase::Running;
-            let found = machine.tasks.values().filter(|t| t.has_run()).map(|t| t.state().started_at);
-            machine.started_at = machine.started_at.into_iter().chain(found).min();
+            let start_times = machine.tasks.values().filter(|t| t.has_run()).map(|t| t.state().started_at);
+            machine.started_at = machine.started_at.into_iter().chain(start_times).min();
         }
         if alloc.desired_transition.no_shutdown_delay == Some(true) {
             actions.extend(machine.skip_shutdown_delay(now));

@@ -80,9 +80,9 @@ impl TaskMachine {
         }
     }
 
-    /// Makes a pending restart wait for the task's gate (its lifecycle and `after` conditions).
-    pub fn wait_for_gate(&mut self) {
-        self.waits_for_gate = matches!(self.phase, Phase::Backoff { .. });
+    /// Makes a pending restart wait for the task's start condition: its `lifecycle` and `after` blocks.
+    pub fn await_start_condition(&mut self) {
+        self.awaits_start_condition = matches!(self.phase, Phase::Backoff { .. });
     }
 
     /// Defers a start until all tasks are recovered, because the group may be shutting down.

@@ -133,7 +133,7 @@ impl Writer<'_> {
     /// The check used before cluster version [`INGRESS_ROUTES_SINCE`]. It considers only each job's newest version.
     fn refuse_claimed_hostname_legacy(&self, job: &Job) -> Result<(), RolloutRefusal> {
         let mut requested = BTreeMap::new();
-        for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
+        for (host, service) in ingress::claimed_hostnames(job).filter(|_| !job.stop) {
             if requested.insert(host, service).is_some_and(|other| other != service) {
                 return Err(hostname_taken(host, job));
             }
@@ -144,7 +144,7 @@ impl Writer<'_> {
         for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
             let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
             if let Some((host, _)) =
-                ingress::claims(other).find(|(host, service)| requested.get(host).is_some_and(|own| differs(service, own)))
+                ingress::claimed_hostnames(other).find(|(host, service)| requested.get(host).is_some_and(|own| differs(service, own)))
             {
                 return Err(hostname_taken(host, other));
             }
