@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// Extra time that the guard script waits beyond the CLI's timeout, so that a last-moment keep or roll-back verdict still arrives.
 const GUARD_GRACE: Duration = Duration::from_secs(10);
+/// A poll that succeeds only after this long has waited out a network outage.
+const STALLED_POLL: Duration = Duration::from_secs(5);
 const UNREACHABLE: &str = "it was unreachable over SSH";
 
 /// Rolls back a host's trial generation and waits for the rollback to finish.
@@ -129,10 +131,15 @@ impl StepRunner<'_> {
         let (required, name) = (self.apply.args.min_healthy_time.to_std(), &remote.0.name);
         let mut problem = "the activation failed".to_owned();
         let (mut last_contact, mut waiting_since, mut healthy_since, mut has_verdict) = (Instant::now(), None, None, false);
+        let (mut last_poll, mut has_stalled) = (Instant::now(), false);
         loop {
             std::thread::sleep(POLL_INTERVAL);
-            let trial = match Trial::read(remote) {
-                Ok(trial) if trial.is_finished && trial.has_expired && waiting_since.is_none() => {
+            let polled = Trial::read(remote);
+            // An open SSH connection outlasts a short outage, so its call hangs until the rollback restores the network, and does not fail.
+            has_stalled |= polled.is_ok() && last_poll.elapsed() >= STALLED_POLL;
+            last_poll = Instant::now();
+            let trial = match polled {
+                Ok(trial) if trial.is_finished && trial.has_expired && (waiting_since.is_none() || has_stalled && !has_verdict) => {
                     return Ok((trial.status, UNREACHABLE.to_owned()));
                 }
                 Ok(trial) if trial.is_finished => return Ok((trial.status, problem)),
