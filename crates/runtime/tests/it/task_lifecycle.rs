@@ -113,7 +113,7 @@ fn task_survives_the_agent_and_can_be_reattached() {
 
 /// Not a test: the agent that `task_survives_the_agent_and_can_be_reattached` starts and kills.
 #[test]
-#[ignore = "run by another test in a separate process"]
+#[ignore = "played by another test, in a separate process"]
 fn play_agent() {
     let root = std::path::PathBuf::from(std::env::var("FLOE_TEST_AGENT_DIR").unwrap());
     let spec = serde_json::from_slice(&fs::read(root.join("spec.json")).unwrap()).unwrap();
