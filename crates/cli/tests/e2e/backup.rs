@@ -187,11 +187,10 @@ fn periodic_snapshots_continue_after_leader_failover() {
             c["snapshot"] = json!({ "interval": "1s", "retain": 3, "prefix": "night", "local_storage": { "path": dir } });
         };
         let servers = three_servers_with(world, set);
-        fs::write(dir.join("night-somebody-elses.snap"), "mine").unwrap();
+        fs::write(dir.join("night-foreign.snap"), "mine").unwrap();
         let first = leader(&servers, &servers[0]).clone();
         write(&first, "job");
-        let saved_snapshots =
-            |dir: &Path| snapshot_files(dir).into_iter().filter(|p| !path_str(p).contains("somebody")).collect::<Vec<_>>();
+        let saved_snapshots = |dir: &Path| snapshot_files(dir).into_iter().filter(|p| !path_str(p).contains("foreign")).collect::<Vec<_>>();
         let early = eventually("three snapshots exist", || saved_snapshots(dir.as_path()).get(2).cloned());
         eventually("old snapshots are pruned", || (!early.exists() && saved_snapshots(&dir).len() <= 4).then_some(()));
         for (server, is_leader) in servers.iter().map(|s| (s, s.name() == first.name())) {
@@ -210,7 +209,7 @@ fn periodic_snapshots_continue_after_leader_failover() {
         fs::copy(&newest, &copy).unwrap();
         assert_eq!(fs::metadata(&newest).unwrap().permissions().mode() & 0o777, 0o600);
         world.floe(&["operator", "snapshot", "verify", path_str(&copy)]).ok();
-        assert!(dir.join("night-somebody-elses.snap").exists());
+        assert!(dir.join("night-foreign.snap").exists());
         first.start();
     });
 }

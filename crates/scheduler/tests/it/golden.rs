@@ -432,7 +432,7 @@ fn an_allocation_stopped_by_its_node_is_replaced_once_terminal() {
     let node = w.find_alloc("web.g[0]").node_id.clone();
     w.set_node_status(node.as_str(), NodeStatus::Down);
     w.process_due_evals();
-    w.log_heading("somebody looks once more: one evaluation is enough");
+    w.log_heading("another evaluation: one is enough");
     w.advance_clock(30);
     w.evaluate("web");
     w.process_due_evals();

@@ -98,10 +98,10 @@ fn allocation_stops_if_its_successor_fails_but_not_if_it_is_replaced() {
     let mut ended = machine.clone();
     ended.report("mistyped", AllocClientStatus::Failed);
     assert!(!is_serving(&ended));
-    replace(&mut machine, &job, "mistyped", alloc("mended", &job, 0));
+    replace(&mut machine, &job, "mistyped", alloc("patched", &job, 0));
     machine.report("mistyped", AllocClientStatus::Complete);
     assert!(is_serving(&machine));
-    report_fetched(&mut machine, "mended");
+    report_fetched(&mut machine, "patched");
     assert!(!is_serving(&machine));
 }
 
