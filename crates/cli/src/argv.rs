@@ -38,7 +38,7 @@ pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
         }
         match arg.to_str() {
             Some(text) if is_long_flag(text) => out.push(OsString::from(format!("-{text}"))),
-            Some(text) if !command_seen && !text.starts_with('-') => {
+            Some(text) if !command_seen && !text.starts_with('-') && !out.last().is_some_and(|flag| takes_value(flag)) => {
                 command_seen = true;
                 match ALIASES.iter().find(|(short, _)| *short == text) {
                     Some((_, long)) => out.extend(long.iter().map(|w| OsStr::new(w).to_owned())),
@@ -55,15 +55,19 @@ pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {
     out
 }
 
+/// Whether `arg` is a flag whose value is the next argument.
+fn takes_value(arg: &OsStr) -> bool {
+    arg.to_str().is_some_and(|arg| arg.starts_with('-') && VALUE_FLAGS.contains(&arg.trim_start_matches('-')))
+}
+
 /// Whether `line` already includes the allocation of `alloc exec` or the path of `var lock`. The remaining arguments are then a nested
 /// command with its own flags.
 fn at_nested_command(line: &[OsString]) -> bool {
     let Some(start) = line.windows(2).position(|args| args == ["alloc", "exec"] || args == ["var", "lock"]) else { return false };
     let mut expects_value = false;
     let mut args = line.iter().skip(start + 2).filter(|arg| {
-        let arg = arg.to_string_lossy();
-        let is_value = std::mem::replace(&mut expects_value, arg.starts_with('-') && VALUE_FLAGS.contains(&arg.trim_start_matches('-')));
-        !is_value && !arg.starts_with('-')
+        let is_value = std::mem::replace(&mut expects_value, takes_value(arg));
+        !is_value && !arg.to_string_lossy().starts_with('-')
     });
     args.next().is_some()
 }
@@ -109,6 +113,7 @@ mod tests {
     fn aliases_are_expanded() {
         assert_eq!(normalised("floe run -detach x.hcl"), "floe job run --detach x.hcl");
         assert_eq!(normalised("floe logs -f abc run"), "floe alloc logs -f abc run");
+        assert_eq!(normalised("floe -namespace run logs web"), "floe --namespace run alloc logs web");
         assert_eq!(normalised("floe job run run"), "floe job run run");
         assert!(is_plan(&normalise(["floe", "-address", "x", "job", "plan"].map(OsString::from).to_vec())));
         assert!(is_plan(&normalise(["floe", "plan", "x.hcl"].map(OsString::from).to_vec())));
