@@ -18,6 +18,13 @@
     retain = 48;
   };
 
+  # Task output also goes to the host's journal, where it outlives its allocation: journalctl FLOE_JOB=web
+  services.floe.client.logForwarders = lib.mkIf config.services.floe.client.enable {
+    journal.type = "journald";
+  };
+  # Beyond this size, journald deletes the oldest entries of tasks and system alike.
+  services.journald.extraConfig = "SystemMaxUse=2G";
+
   # Lets `nix` tasks refer to flakes, such as nixpkgs#hello.
   nix.settings.experimental-features = [
     "nix-command"

@@ -215,6 +215,7 @@ in
     nix.gc.automatic = option types.bool false;
     nix.gc.options = option types.str "";
     nix.package = option types.package pkgs.nix;
+    services.journald.extraConfig = option types.lines "";
     services.openssh.enable = option types.bool false;
     services.openssh.openFirewall = option types.bool true;
     services.openssh.settings = section;
