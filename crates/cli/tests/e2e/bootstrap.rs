@@ -110,29 +110,6 @@ fn five_servers_bootstrap() {
     });
 }
 
-/// `FLOE_ORDERS=7` derives the start order from seed 7. Without it, each run uses a different seed.
-#[test]
-fn five_servers_bootstrap_in_any_start_order() {
-    let now = || u64::from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_micros());
-    let seed = env_number("FLOE_ORDERS").unwrap_or_else(now);
-    for round in 0..3 {
-        let random = |index| mix(seed + round, index);
-        let mut order: Vec<u64> = (0..5).collect();
-        order.sort_by_key(|n| random(*n));
-        // The sleeps are part of the test: some end before a server listens, others long after it has found no peers.
-        let pauses: Vec<Duration> = (5..10).map(|index| Duration::from_millis(random(index) % 2_000)).collect();
-        eprintln!("FLOE_ORDERS={seed}, round {round}: {order:?} with {pauses:?}");
-        world(|world| {
-            let servers = initial_servers(world, 5);
-            for (n, pause) in order.iter().zip(&pauses) {
-                servers[usize::try_from(*n).unwrap()].launch();
-                thread::sleep(*pause);
-            }
-            wait_one_cluster(&servers);
-        });
-    }
-}
-
 #[test]
 fn server_killed_during_bootstrap_still_joins() {
     for log_line in [
@@ -240,4 +217,31 @@ fn bootstrap_secret_admits_only_initial_servers() {
         fs::remove_file(world.dir().join("secret")).unwrap();
         run(servers[2].base_command()).fails(1, &["there is no bootstrap secret", "floe server bootstrap-secret"]);
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// `FLOE_ORDERS=7` derives the start order from seed 7. Without it, each run uses a different seed.
+    #[test]
+    fn five_servers_bootstrap_in_any_start_order() {
+        let now = || u64::from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_micros());
+        let seed = env_number("FLOE_ORDERS").unwrap_or_else(now);
+        for round in 0..3 {
+            let random = |index| mix(seed + round, index);
+            let mut order: Vec<u64> = (0..5).collect();
+            order.sort_by_key(|n| random(*n));
+            // The sleeps are part of the test: some end before a server listens, others long after it has found no peers.
+            let pauses: Vec<Duration> = (5..10).map(|index| Duration::from_millis(random(index) % 2_000)).collect();
+            eprintln!("FLOE_ORDERS={seed}, round {round}: {order:?} with {pauses:?}");
+            world(|world| {
+                let servers = initial_servers(world, 5);
+                for (n, pause) in order.iter().zip(&pauses) {
+                    servers[usize::try_from(*n).unwrap()].launch();
+                    thread::sleep(*pause);
+                }
+                wait_one_cluster(&servers);
+            });
+        }
+    }
 }

@@ -137,33 +137,37 @@ fn assert_each_task_runs_once(agent: &Agent) {
     }
 }
 
-#[test]
-fn repeated_leader_kills_lose_no_acknowledged_write() {
-    world(|world| {
-        // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
-        let servers = three_servers_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
-        let load = WriteLoad::default();
-        servers.iter().for_each(|server| load.add(server));
-        let (started, mut kills) = (Instant::now(), 0);
-        load.during(|| {
-            while kills < leader_kills() || started.elapsed() < MIN_KILL_DURATION {
-                load.wait_acked(&format!("after {kills} kills"));
-                let victim = leader(&servers, &servers[kills % servers.len()]);
-                victim.kill();
-                kills += 1;
-                // Every second killed leader restarts only after another server has taken over. In the other rounds it restarts at once and
-                // may be re-elected.
-                if kills.is_multiple_of(2) {
-                    load.wait_acked(&format!("without {}", victim.name()));
+mod slow {
+    use super::*;
+
+    #[test]
+    fn repeated_leader_kills_lose_no_acknowledged_write() {
+        world(|world| {
+            // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
+            let servers = three_servers_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
+            let load = WriteLoad::default();
+            servers.iter().for_each(|server| load.add(server));
+            let (started, mut kills) = (Instant::now(), 0);
+            load.during(|| {
+                while kills < leader_kills() || started.elapsed() < MIN_KILL_DURATION {
+                    load.wait_acked(&format!("after {kills} kills"));
+                    let victim = leader(&servers, &servers[kills % servers.len()]);
+                    victim.kill();
+                    kills += 1;
+                    // Every second killed leader restarts only after another server has taken over. In the other rounds it restarts at once and
+                    // may be re-elected.
+                    if kills.is_multiple_of(2) {
+                        load.wait_acked(&format!("without {}", victim.name()));
+                    }
+                    victim.launch();
                 }
-                victim.launch();
+                load.wait_acked_by_all("after the last kill");
+            });
+            eprintln!("the leader was killed {kills} times in {:?}", started.elapsed());
+            for server in &servers {
+                wait_voters(server, &["s1", "s2", "s3"]);
+                load.check(server);
             }
-            load.wait_acked_by_all("after the last kill");
         });
-        eprintln!("the leader was killed {kills} times in {:?}", started.elapsed());
-        for server in &servers {
-            wait_voters(server, &["s1", "s2", "s3"]);
-            load.check(server);
-        }
-    });
+    }
 }

@@ -146,19 +146,6 @@ fn session_ends_with_its_caller_task_or_agent() {
     });
 }
 
-/// The buffers fill up in both directions, so the session must keep draining output while it writes input.
-#[test]
-fn large_input_and_output_do_not_deadlock() {
-    world(|world| {
-        let agent = world.start_agent("n1");
-        let alloc = agent.api().run_one(&service("s", "echo on; exec sleep 10000"));
-        agent.api().wait_output(&alloc, "t", "on");
-        let line = "x".repeat(999) + "\n";
-        let output = exec_with_input(world, &agent, &[&alloc, "sed", "h;G;G;G;G"], &line.repeat(16_000));
-        assert_eq!(output.len(), 5 * 16_000_000);
-    });
-}
-
 #[test]
 fn slow_reader_receives_all_output() {
     world(|world| {
@@ -222,4 +209,21 @@ fn third_party_clients_use_the_websocket_handshake_and_frames() {
         let output = floe(world, &agent, &["alloc", "exec", &alloc, "pwd"]).ok();
         assert!(output.trim().ends_with(&format!("{alloc}/t")), "{output}");
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// The buffers fill up in both directions, so the session must keep draining output while it writes input.
+    #[test]
+    fn large_input_and_output_do_not_deadlock() {
+        world(|world| {
+            let agent = world.start_agent("n1");
+            let alloc = agent.api().run_one(&service("s", "echo on; exec sleep 10000"));
+            agent.api().wait_output(&alloc, "t", "on");
+            let line = "x".repeat(999) + "\n";
+            let output = exec_with_input(world, &agent, &[&alloc, "sed", "h;G;G;G;G"], &line.repeat(16_000));
+            assert_eq!(output.len(), 5 * 16_000_000);
+        });
+    }
 }

@@ -76,40 +76,44 @@ fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &WriteLoad)
     out.stderr
 }
 
-#[test]
-fn scaling_from_one_to_five_and_back_loses_nothing() {
-    world(|world| {
-        let first = slow_elections(world.agent("s1").server_only()).start();
-        let client = world.agent("c").client_of(&first).start();
-        let alloc = first.api().run_one(&web("web"));
-        let pid = client.task_pid(&alloc, "t");
-        let load = WriteLoad::default();
-        load.add(&first);
-        let mut servers = vec![first];
-        load.during(|| {
-            load.wait_acked_by_all("with one server");
-            add_server(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
-            add_server(world, &mut servers, &load, None);
-            add_server(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
-            add_server(world, &mut servers, &load, None);
-            // Under load, a server may briefly be reported unhealthy.
-            eventually("the failure tolerance is 2", || {
-                let health = operator(world, &servers[4], &["operator", "autopilot", "health"]);
-                health.stdout.contains("Failure tolerance: 2").then_some(())
+mod slow {
+    use super::*;
+
+    #[test]
+    fn scaling_from_one_to_five_and_back_loses_nothing() {
+        world(|world| {
+            let first = slow_elections(world.agent("s1").server_only()).start();
+            let client = world.agent("c").client_of(&first).start();
+            let alloc = first.api().run_one(&web("web"));
+            let pid = client.task_pid(&alloc, "t");
+            let load = WriteLoad::default();
+            load.add(&first);
+            let mut servers = vec![first];
+            load.during(|| {
+                load.wait_acked_by_all("with one server");
+                add_server(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
+                add_server(world, &mut servers, &load, None);
+                add_server(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
+                add_server(world, &mut servers, &load, None);
+                // Under load, a server may briefly be reported unhealthy.
+                eventually("the failure tolerance is 2", || {
+                    let health = operator(world, &servers[4], &["operator", "autopilot", "health"]);
+                    health.stdout.contains("Failure tolerance: 2").then_some(())
+                });
+                for (remaining, is_even) in [(4, true), (3, false), (2, true), (1, false)] {
+                    let stderr = remove_leader(world, &mut servers, &load);
+                    assert_eq!(stderr.contains(&format!("{remaining} voters: the cluster")), is_even, "{stderr}");
+                }
             });
-            for (remaining, is_even) in [(4, true), (3, false), (2, true), (1, false)] {
-                let stderr = remove_leader(world, &mut servers, &load);
-                assert_eq!(stderr.contains(&format!("{remaining} voters: the cluster")), is_even, "{stderr}");
-            }
+            let last = &servers[0];
+            load.check(last);
+            assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
+            // The client has switched to the last server, which did not exist when the client joined.
+            let alloc_ids: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
+            assert!(alloc_ids.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
+            last.kill();
+            last.start();
+            load.check(last);
         });
-        let last = &servers[0];
-        load.check(last);
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
-        // The client has switched to the last server, which did not exist when the client joined.
-        let alloc_ids: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
-        assert!(alloc_ids.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
-        last.kill();
-        last.start();
-        load.check(last);
-    });
+    }
 }

@@ -224,11 +224,6 @@ fn crash_at_any_start_point_leaves_one_task() {
 }
 
 #[test]
-fn crash_at_any_stop_point_leaks_nothing() {
-    crash_at(|point| point.starts_with("stop: ") || point.starts_with("removal: "));
-}
-
-#[test]
 fn crash_during_volume_create_or_delete_leaks_nothing() {
     world(|world| {
         let mut crasher = CrashingAgent::new(world, world.agent("n1"), |point| point.starts_with("volume: "));
@@ -236,4 +231,13 @@ fn crash_during_volume_create_or_delete_leaks_nothing() {
             crasher.run_scenario(create_and_delete_volume);
         }
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn crash_at_any_stop_point_leaks_nothing() {
+        crash_at(|point| point.starts_with("stop: ") || point.starts_with("removal: "));
+    }
 }

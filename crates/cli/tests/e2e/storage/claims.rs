@@ -113,44 +113,49 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
     });
 }
 
-#[test]
-fn job_waiting_for_a_dead_node_names_the_node_and_the_remedy() {
-    world(|world| {
-        let short_ttl = |c: &mut Value| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("1s"), json!("3s"));
-        let server = world.agent("s").server_only().set(short_ttl).start();
-        let [data_node, _other] = ["a", "b"].map(|name| world.agent(name).client_of(&server).start());
-        let (api, spec) = (server.api(), world.file("data.hcl", "name = \"data\"\ntype = \"host\"\n"));
-        let create = || world.floe(&["volume", "create", spec.to_str().unwrap()]).ok();
-        let job = service("db", SCRIPT).set(|j| {
-            j["TaskGroups"][0]["Volumes"] = json!({ "v": { "Type": "host", "Source": "data" } });
-            j["TaskGroups"][0]["Tasks"][0]["VolumeMounts"] = json!([{ "Volume": "v", "Destination": "/data" }]);
-            j["Affinities"] = json!([{ "LTarget": "${node.unique.name}", "RTarget": "a", "Operand": "=", "Weight": 100 }]);
-        });
-        _ = (create(), create());
-        let alloc = api.run_one(&job);
-        assert_eq!(api.alloc(&alloc)["NodeName"], "a");
-        let claim = text(&api.get("/v1/volumes/claims")[0]["ID"])[..8].to_owned();
-        power_off(&data_node, &[(alloc.as_str(), "t")]);
-        api.wait("the node is disconnected", &format!("/v1/allocation/{alloc}"), |found| {
-            (found["ClientStatus"] == "unknown").then_some(())
-        });
+mod slow {
+    use super::*;
 
-        let file = world.file("db.json", json!({ "Job": job.json() }).to_string());
-        let file = file.to_str().unwrap();
-        for command in [["job", "status", "db"], ["job", "plan", file], ["job", "run", file]] {
-            let remedy = format!("`floe volume claim delete {claim}` and `floe alloc stop {}`", &alloc[..8]);
-            assert_contains(&combined_output(world, &command), &["waits for node a, which is unreachable", &remedy]);
-        }
-        world.floe(&["volume", "claim", "delete", &claim]).ok();
-        world.floe(&["alloc", "stop", "-detach", &alloc]).ok();
-        api.wait("the job runs on the other node", "/v1/job/db/allocations", |all| {
-            all.as_array()?.iter().any(|a| a["NodeName"] == "b" && a["ClientStatus"] == "running").then_some(())
-        });
+    #[test]
+    fn job_waiting_for_a_dead_node_names_the_node_and_the_remedy() {
+        world(|world| {
+            let short_ttl = |c: &mut Value| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("1s"), json!("3s"));
+            let server = world.agent("s").server_only().set(short_ttl).start();
+            let [data_node, _other] = ["a", "b"].map(|name| world.agent(name).client_of(&server).start());
+            let (api, spec) = (server.api(), world.file("data.hcl", "name = \"data\"\ntype = \"host\"\n"));
+            let create = || world.floe(&["volume", "create", spec.to_str().unwrap()]).ok();
+            let job = service("db", SCRIPT).set(|j| {
+                j["TaskGroups"][0]["Volumes"] = json!({ "v": { "Type": "host", "Source": "data" } });
+                j["TaskGroups"][0]["Tasks"][0]["VolumeMounts"] = json!([{ "Volume": "v", "Destination": "/data" }]);
+                j["Affinities"] = json!([{ "LTarget": "${node.unique.name}", "RTarget": "a", "Operand": "=", "Weight": 100 }]);
+            });
+            _ = (create(), create());
+            let alloc = api.run_one(&job);
+            assert_eq!(api.alloc(&alloc)["NodeName"], "a");
+            let claim = text(&api.get("/v1/volumes/claims")[0]["ID"])[..8].to_owned();
+            power_off(&data_node, &[(alloc.as_str(), "t")]);
+            api.wait("the node is disconnected", &format!("/v1/allocation/{alloc}"), |found| {
+                (found["ClientStatus"] == "unknown").then_some(())
+            });
 
-        api.stop(&job);
-        let volume = text(&api.get("/v1/volumes/claims")[0]["VolumeID"]).to_owned();
-        let deleted = eventually("the volume is unused", || Some(world.floe(&["volume", "delete", &volume])).filter(|o| o.code == Some(0)));
-        assert_contains(&deleted.stderr, &["it had the data of db."]);
-        data_node.start();
-    });
+            let file = world.file("db.json", json!({ "Job": job.json() }).to_string());
+            let file = file.to_str().unwrap();
+            for command in [["job", "status", "db"], ["job", "plan", file], ["job", "run", file]] {
+                let remedy = format!("`floe volume claim delete {claim}` and `floe alloc stop {}`", &alloc[..8]);
+                assert_contains(&combined_output(world, &command), &["waits for node a, which is unreachable", &remedy]);
+            }
+            world.floe(&["volume", "claim", "delete", &claim]).ok();
+            world.floe(&["alloc", "stop", "-detach", &alloc]).ok();
+            api.wait("the job runs on the other node", "/v1/job/db/allocations", |all| {
+                all.as_array()?.iter().any(|a| a["NodeName"] == "b" && a["ClientStatus"] == "running").then_some(())
+            });
+
+            api.stop(&job);
+            let volume = text(&api.get("/v1/volumes/claims")[0]["VolumeID"]).to_owned();
+            let deleted =
+                eventually("the volume is unused", || Some(world.floe(&["volume", "delete", &volume])).filter(|o| o.code == Some(0)));
+            assert_contains(&deleted.stderr, &["it had the data of db."]);
+            data_node.start();
+        });
+    }
 }
