@@ -48,7 +48,7 @@ struct Tracker {
 /// Publishes leadership changes until openraft stops. Also keeps the peer addresses in sync with the membership.
 pub(crate) async fn track(server: Consensus, sender: watch::Sender<Leadership>) {
     let (raft, stop) = (server.raft().clone(), server.stop().clone());
-    let tick = server.timings().heartbeat;
+    let (tick, confirm_timeout) = (server.timings().heartbeat, server.timings().election_max * 2);
     let (mut metrics, mut contact) = (raft.server_metrics(), server.peers().watch_leader_contact());
     let mut tracker = Tracker { server, confirmed_term: None, elected: None };
     loop {
@@ -75,7 +75,8 @@ pub(crate) async fn track(server: Consensus, sender: watch::Sender<Leadership>) 
             }
             changed = metrics.changed() => changed.is_ok(),
             _ = contact.changed(), if awaits_contact => true,
-            () = sleep(tick), if !must_confirm && !is_idle => true,
+            // A confirmation never ends if the quorum is lost before the term's first entry is committed.
+            () = sleep(if must_confirm { confirm_timeout } else { tick }), if !is_idle => true,
         };
         if !is_alive {
             break;
