@@ -66,6 +66,7 @@ data_dir = "/var/lib/floe"
 
 server {
   enabled = true
+  # cluster_name = "" # shown in notifications and in the web UI
   # bootstrap_expect = 1 # number of initial servers, at most 7; with 1, other servers join with tokens
   # bootstrap_secret_file = "" # shared by the initial servers: floe server bootstrap-secret
   # ingress_nodes = [] # the clients that may be ingress nodes, such as ["edge-1"]
@@ -87,6 +88,8 @@ server {
   # job_gc_threshold        = "4h"
   # node_gc_threshold       = "24h"
   # deployment_gc_threshold = "1h"
+  # How long the last failed allocations of each group keep their events and logs. Off by default if one of the first three above is set.
+  # failed_alloc_gc_threshold = "168h"
 
   # root_key_rotation_threshold = "720h" # how long a root key is active; the next is prepublished at half that time
   # oidc_issuer = "https://floe.example.com" # the iss claim of workload identities; enables OIDC discovery
@@ -160,6 +163,23 @@ server {
 #         command = "/usr/local/bin/machines"
 #       }
 #     }
+#   }
+# }
+
+# Messages about problems, from the leader (docs/guide/notifications.md).
+# notifications {
+#   delay = "30s"
+#   webhook "chat" {
+#     format   = "slack" # or json, ntfy
+#     url_file = "/run/keys/slack-url"
+#   }
+#   email "ops" {
+#     host = "smtp.example.com"
+#     from = "floe@example.com"
+#     to   = ["ops@example.com"]
+#   }
+#   heartbeat {
+#     url_file = "/run/keys/heartbeat-url"
 #   }
 # }
 

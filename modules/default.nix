@@ -16,6 +16,7 @@
     ./checks.nix
     ./user-data.nix
     ./floating-ip.nix
+    ./notifications.nix
     ./gpu.nix
     ./hetzner-csi.nix
   ];

@@ -153,6 +153,9 @@ in
 
     server = {
       enable = mkEnableOption "the server role, which stores cluster state and schedules jobs";
+      clusterName =
+        maybe types.nonEmptyStr "production"
+          "Name of the cluster in notifications. Set the same on all servers. An inventory sets this to `cluster.name`.";
       bootstrapExpect =
         maybe (types.ints.between 1 7) 3
           "Number of servers that bootstrap the cluster together. Ignored once this server is a cluster member.";

@@ -23,6 +23,7 @@ let
   fromServer = {
     server = {
       enabled = true;
+      cluster_name = server.clusterName;
       bootstrap_expect = server.bootstrapExpect;
       bootstrap_secret_file = credential "bootstrap-secret" server.bootstrapSecretFile;
       inherit (server) hosts;
@@ -47,6 +48,7 @@ let
         token_file = credential "floating-ip-token" cfg.floatingIp.tokenFile;
       };
     };
+    notifications = cfg.notificationSettings;
     keyring = if server.keyringKeyFile == null then null else { credential.name = "keyring-key"; };
     snapshot = {
       inherit (snapshots) interval retain prefix;

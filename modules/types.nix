@@ -34,5 +34,8 @@ in
   placeText =
     place: if builtins.isAttrs place then "{{ GetInterfaceIP \"${place.interface}\" }}" else place;
 
+  # One argument of a unit's command line.
+  quote = text: builtins.toJSON (builtins.replaceStrings [ "%" "$" ] [ "%%" "$$" ] text);
+
   inherit inStore;
 }

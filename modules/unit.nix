@@ -45,8 +45,7 @@ let
     ++ optional "hcloud-token" cfg.autoscaler.hcloud.tokenFile
     ++ optional "floating-ip-token" cfg.floatingIp.tokenFile
   );
-  # One argument of a unit's command line.
-  quote = text: builtins.toJSON (builtins.replaceStrings [ "%" "$" ] [ "%%" "$$" ] text);
+  inherit (import ./types.nix { inherit lib; }) quote;
   # systemd would fail without naming the file. The agent refuses to start with this placeholder, and names it.
   placeholder =
     secret:

@@ -12,14 +12,18 @@ let
     jobs = import ./web-job.nix 1;
   };
   two = host "server" 5;
+  grown = generation {
+    inherit two;
+    three = host "both" 4;
+  };
 in
 import ./deployed.nix {
   inherit cluster;
   generations = {
     first = generation { };
-    grown = generation {
-      inherit two;
-      three = host "both" 4;
+    inherit grown;
+    notifying = grown // {
+      cluster.notifications.heartbeat.urlFile = "monitor-url";
     };
     replaced = generation {
       inherit two;

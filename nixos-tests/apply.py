@@ -1,3 +1,11 @@
+def silences():
+    return [silence["Comment"] for silence in ask(one, "/v1/silences")]
+
+
+def agent_pids():
+    return [host.succeed("systemctl show --property MainPID --value floe") for host in (one, two, three)]
+
+
 set_up()
 
 with subtest("an empty machine is erased only when that is confirmed"):
@@ -21,9 +29,29 @@ with subtest("one server grows to three, although the first run is killed"):
     wait_for_event("a host is on trial", lambda event: event.get("Message") == "healthy")
     t.assertIn("another floe cluster apply is running", apply(status=1))
     admin.succeed("systemctl kill --signal KILL apply || true")
+    t.assertEqual(silences(), ["floe cluster apply is running"])
     apply()
+    t.assertEqual(silences(), [])
     t.assertEqual(voters(one), ["one", "three", "two"])
     t.assertEqual(task(one), pid)
+
+with subtest("notifications and their secrets arrive without a restart, and Ctrl-C ends the silence"):
+    declare("notifying")
+    agents = agent_pids()
+    t.assertIn("monitor-url, which does not exist", apply(status=1))
+    write(admin, "/root/.floe-secrets/test/monitor-url", "http://192.168.1.3:8080/missing")
+    start_apply()
+    wait_for_event("a host is on trial", lambda event: event.get("Message") == "healthy")
+    t.assertEqual(len(silences()), 1)
+    admin.succeed("systemctl kill --signal INT apply")
+    wait_for("the silence is removed", lambda: silences() == [], timeout=60)
+    apply()
+    t.assertIn("404", two.fail("floe notify test 2>&1"))
+    write(admin, "/root/.floe-secrets/test/monitor-url", "http://192.168.1.3:8080/")
+    apply()
+    for host in (one, two):
+        host.succeed("floe notify test >&2")
+    t.assertEqual((agent_pids(), silences()), (agents, []))
 
 with subtest("a server is replaced, and the old one leaves last"):
     declare("replaced")

@@ -55,7 +55,8 @@ def apply(flags="-yes", status=0):
 
 
 def start_apply(flags="-yes"):
-    admin.succeed(f"systemd-run --collect --unit apply --setenv HOME=/root --property StandardOutput=truncate:/root/events {apply_command('-json ' + flags)}")
+    """As in a terminal, child processes may outlive the command."""
+    admin.succeed(f"systemd-run --collect --unit apply --property KillMode=process --setenv HOME=/root --property StandardOutput=truncate:/root/events {apply_command('-json ' + flags)}")
 
 
 def events():

@@ -5,10 +5,13 @@ def nothing_changed():
 
 
 def findings():
-    """The problems that floe doctor finds on the server, by check. No check may be skipped."""
+    """The problems that floe doctor finds on the server, by check. No check may be skipped.
+
+    The servers' own problems are left out, because they outlast the faults of the earlier subtests.
+    """
     checks = json.loads(server.execute("floe doctor -json")[1])["Checks"]
     t.assertEqual([check for check in checks if check["Status"] == "skipped"], [])
-    return {check["Name"]: check["Findings"][0]["Problem"] for check in checks if check["Findings"]}
+    return {check["Name"]: check["Findings"][0]["Problem"] for check in checks if check["Findings"] and check["Name"] != "problems"}
 
 
 set_up()

@@ -1,42 +1,29 @@
-# Prometheus alert rules. They expect the scrape configuration in docs/reference/metrics.md.
+# Alert rules for Prometheus 2.42 or later. They expect the scrape configuration in docs/reference/metrics.md.
+# Test them with: promtool test rules alerts-test.yml
 groups:
   - name: floe
     rules:
+      # Only a leader reports problems, so these two cannot be problems.
       - alert: FloeAgentDown
         expr: up{job="floe"} == 0
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "The agent at {{ $labels.instance }} is unreachable" }
       - alert: FloeNoLeader
-        expr: max(floe_raft_is_leader) == 0
+        expr: absent(floe_raft_is_leader == 1)
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "The cluster has no leader: see floe operator raft list-peers -stale" }
-      - alert: FloeNodeNotReady
-        expr: max(floe_nodes - floe_nodes_ready) > 0
-        for: 5m
-        labels: { severity: warning }
-        annotations: { summary: "{{ $value }} nodes are not ready: see floe node status" }
-      - alert: FloePlacementBlocked
-        expr: max(nomad_nomad_blocked_evals_total_blocked) > 0
-        for: 15m
-        labels: { severity: warning }
-        annotations: { summary: "{{ $value }} jobs wait for capacity or dependencies: see floe eval list" }
-      - alert: FloeAllocationsFailing
-        expr: delta(nomad_nomad_job_summary_failed[15m]) > 2
-        labels: { severity: warning }
-        annotations: { summary: "Allocations of {{ $labels.job }} keep failing: see floe job status" }
-      - alert: FloeDiskFull
-        expr: nomad_client_host_disk_used_percent > 90
+        annotations: { summary: "No reachable server is the leader: see floe operator raft list-peers -stale" }
+
+      # One alert per object and severity. Without `kind` and `instance`, it stays the same alert when the kind or the leader changes, and
+      # keep_firing_for covers the scrapes that an election misses.
+      - alert: FloeProblemCritical
+        expr: max without (kind, instance, silenced) (floe_problem{severity="critical", silenced="false"}) > 0
+        for: 1m
+        keep_firing_for: 3m
+        annotations: { summary: '{{ or $labels.object "A job" }} has a critical problem: see floe problems' }
+      - alert: FloeProblemWarning
+        expr: max without (kind, instance, silenced) (floe_problem{severity="warning", silenced="false"}) > 0
         for: 10m
-        labels: { severity: warning }
-        annotations: { summary: "{{ $labels.disk }} on {{ $labels.host }} is over 90% full" }
-      - alert: FloeSnapshotOld
-        expr: floe_snapshot_age_seconds > 2 * 86400
-        labels: { severity: critical }
-        annotations: { summary: "The newest snapshot is over two days old" }
-      - alert: FloeRootKeyUnavailable
-        expr: floe_root_keys_closed > 0
-        for: 5m
-        labels: { severity: critical }
-        annotations: { summary: "{{ $labels.instance }} cannot decrypt a root key: see floe operator root keyring list" }
+        keep_firing_for: 3m
+        annotations: { summary: '{{ or $labels.object "A job" }} has a problem: see floe problems' }

@@ -165,6 +165,7 @@ let
         inherit host;
         tool = cluster.secrets;
         hasHcloudToken = cluster.hcloudTokenFile != null;
+        notificationSecrets = builtins.attrNames cluster.notificationSecrets;
         find = besideInventory "hosts.${host.name}.recipient (floe cluster secrets creates the encrypted files)";
       }
     );
@@ -194,6 +195,8 @@ let
         }
         (lib.mkIf (count > 1 || !host.isServer) { joinTokenFile = lib.mkDefault cluster.joinTokenFile; })
         (lib.mkIf host.isServer {
+          inherit (cluster) notifications;
+          server.clusterName = lib.mkDefault cluster.name;
           server.keyringKeyFile = lib.mkIf (cluster.keyringKeyFile != null) (
             lib.mkDefault cluster.keyringKeyFile
           );

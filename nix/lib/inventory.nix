@@ -43,6 +43,7 @@ let
     privateNetwork = "10.0.0.0/16";
     hcloudTokenFile = null;
     floatingIp = null;
+    notifications = { };
   };
   poolKeys = {
     min = 0;
@@ -211,7 +212,170 @@ let
     else
       "${if secretPrefix == null then secretPrefixes.files else secretPrefix}hcloud-token";
 
-  cluster = clusterKeys // secretFiles // givenCluster // { inherit hcloudTokenFile; };
+  # The keys of cluster.notifications, each with a test of its value and what the test expects.
+  rule = holds: what: { inherit holds what; };
+  oneOf = values: rule (value: elem value values) "one of ${list values}";
+  matches = pattern: value: isString value && match pattern value != null;
+  textRule = rule (matches ".+") "a non-empty string";
+  durationRule = rule (matches "([0-9]+(\\.[0-9]+)?(ns|us|ms|s|m|h))+") "a duration such as \"30s\"";
+  caRule = rule (matches "/.*") "an absolute path on the servers, as a string";
+  ownSecrets = [
+    "bootstrap-secret"
+    "keyring-key"
+    "hcloud-token"
+  ];
+  isSecretName = value: isString value && isName value && !(elem value ownSecrets);
+  secretRule =
+    rule (value: isSecretName value || isFile value)
+      "the name of a file in the secrets directory (lowercase letters, digits and -; not ${list ownSecrets}), or an absolute path on the servers outside the world-readable Nix store";
+  setRule = rule isAttrs "a set";
+  endpointRules = {
+    url = rule (matches "https?://.+") "an http:// or https:// URL";
+    urlFile = secretRule;
+    tokenFile = secretRule;
+    caFile = caRule;
+  };
+  routeRules = {
+    minSeverity = oneOf [
+      "warning"
+      "critical"
+    ];
+    namespaces = rule isStrings "a list of strings";
+    includeOutput = rule isBool "true or false";
+  };
+  notificationRules = {
+    top = {
+      delay = durationRule;
+      webhook = setRule;
+      email = setRule;
+      heartbeat = setRule;
+    };
+    heartbeat = endpointRules // {
+      interval = durationRule;
+    };
+    webhook =
+      endpointRules
+      // routeRules
+      // {
+        format = oneOf [
+          "json"
+          "slack"
+          "ntfy"
+        ];
+      };
+    email = routeRules // {
+      host = textRule;
+      port = rule (port: isId port && port <= 65535) "a port from 1 to 65535";
+      tls = oneOf [
+        "starttls"
+        "implicit"
+        "none"
+      ];
+      caFile = caRule;
+      username = textRule;
+      passwordFile = secretRule;
+      from = textRule;
+      to = rule (to: isStrings to && to != [ ]) "a list of one or more addresses";
+    };
+  };
+  ruleErrors =
+    at: rules: set:
+    unknown at rules set
+    ++ concatMap (
+      key:
+      when (set ? ${key} && !(rules.${key}.holds set.${key})) "${at}.${key}: must be ${rules.${key}.what}"
+    ) (attrNames rules);
+
+  givenNotifications = givenCluster.notifications or { };
+  notificationSet =
+    key: if isAttrs (givenNotifications.${key} or null) then givenNotifications.${key} else { };
+  receiverErrors =
+    at: kind: receiver:
+    if !(isAttrs receiver) then
+      [ "${at}: must be a set" ]
+    else
+      ruleErrors at notificationRules.${kind} receiver
+      ++ (
+        if kind == "email" then
+          concatMap (key: when (!(receiver ? ${key})) "${at}.${key}: is missing") [
+            "host"
+            "from"
+            "to"
+          ]
+          ++ when (
+            (receiver ? username) != (receiver ? passwordFile)
+          ) "${at}: set both username and passwordFile, or neither"
+        else
+          when (
+            (receiver ? url) == (receiver ? urlFile)
+          ) "${at}: set either url or, if the URL is secret, urlFile"
+      );
+  namedReceiverErrors =
+    kind: name:
+    let
+      at = "cluster.notifications.${kind}.${name}";
+    in
+    when (!(matches "[A-Za-z0-9_-]{1,64}" name) || name == "heartbeat")
+      "${at}: a receiver's name may contain letters, digits, - and _, up to 64 characters, and cannot be heartbeat"
+    ++ when (
+      kind == "email" && notificationSet "webhook" ? ${name}
+    ) "${at}: a webhook has the same name; rename one"
+    ++ receiverErrors at kind (notificationSet kind).${name};
+  notificationErrors =
+    if !(isAttrs givenNotifications) then
+      [ "cluster.notifications: must be a set, such as { webhook.chat.urlFile = \"chat-url\"; }" ]
+    else
+      ruleErrors "cluster.notifications" notificationRules.top givenNotifications
+      ++ concatMap (kind: concatMap (namedReceiverErrors kind) (attrNames (notificationSet kind))) [
+        "webhook"
+        "email"
+      ]
+      ++ (
+        if isAttrs (givenNotifications.heartbeat or null) then
+          receiverErrors "cluster.notifications.heartbeat" "heartbeat" givenNotifications.heartbeat
+        else
+          [ ]
+      );
+
+  secretKeys = [
+    "urlFile"
+    "tokenFile"
+    "passwordFile"
+  ];
+  notificationPath =
+    name: "${if secretPrefix == null then secretPrefixes.files else secretPrefix}notify-${name}";
+  withPaths = builtins.mapAttrs (
+    key: value: if elem key secretKeys && isSecretName value then notificationPath value else value
+  );
+  # With each secret's name replaced by its path on a server.
+  notifications = givenNotifications // {
+    webhook = builtins.mapAttrs (_: withPaths) (notificationSet "webhook");
+    email = builtins.mapAttrs (_: withPaths) (notificationSet "email");
+    heartbeat = withPaths (notificationSet "heartbeat");
+  };
+  # The secrets that floe delivers to the servers: the path of each, by name.
+  notificationSecrets =
+    let
+      receivers =
+        builtins.attrValues (notificationSet "webhook")
+        ++ builtins.attrValues (notificationSet "email")
+        ++ [ (notificationSet "heartbeat") ];
+      values = concatMap (receiver: map (key: receiver.${key} or null) secretKeys) receivers;
+    in
+    builtins.listToAttrs (
+      map (name: {
+        inherit name;
+        value = notificationPath name;
+      }) (filter isSecretName values)
+    );
+
+  cluster =
+    clusterKeys
+    // secretFiles
+    // givenCluster
+    // {
+      inherit hcloudTokenFile notifications notificationSecrets;
+    };
   givenWireguard = if isAttrs cluster.wireguard then cluster.wireguard else { };
   wireguard = wireguardKeys // givenWireguard;
   # A host outside of the tunnel would reach nobody in it, so it is for all or for none.
@@ -674,6 +838,7 @@ let
       isEncrypted && givenCluster ? hcloudTokenFile
     ) "cluster.hcloudTokenFile: ${secrets} chooses this path; remove it"
     ++ floatingIpErrors
+    ++ notificationErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
     ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"

@@ -4,10 +4,13 @@
   tool,
   host,
   hasHcloudToken ? false,
+  # The names of the secrets in cluster.notifications.
+  notificationSecrets ? [ ],
   # Finds a file beside the inventory.
   find,
 }:
 let
+  notifyNames = if host.isServer then map (name: "notify-${name}") notificationSecrets else [ ];
   names = [
     "host-secret"
   ]
@@ -18,28 +21,43 @@ let
         "keyring-key"
       ]
       ++ (if hasHcloudToken then [ "hcloud-token" ] else [ ])
+      ++ notifyNames
     else
       [ ]
   );
+  fileOf = name: find "secrets/${host.name}/${name}.${if tool == "agenix" then "age" else "json"}";
   each =
-    extension: secret:
+    secret:
     builtins.listToAttrs (
       map (name: {
         name = "floe-${name}";
-        value = secret (find "secrets/${host.name}/${name}.${extension}");
+        value = secret (fileOf name);
       }) names
     );
 in
-if tool == "agenix" then
-  {
-    age.secrets = each "age" (file: {
-      inherit file;
-    });
-  }
-else
-  {
-    sops.secrets = each "json" (sopsFile: {
-      inherit sopsFile;
-      format = "binary";
-    });
-  }
+(
+  if tool == "agenix" then
+    {
+      age.secrets = each (file: {
+        inherit file;
+      });
+    }
+  else
+    {
+      sops.secrets = each (sopsFile: {
+        inherit sopsFile;
+        format = "binary";
+      });
+    }
+)
+// (
+  if notifyNames == [ ] then
+    { }
+  else
+    {
+      # A changed secret keeps its path, so the unit would not copy it again.
+      systemd.services.floe-notification-secrets.restartTriggers = map (
+        name: builtins.hashFile "sha256" (fileOf name)
+      ) notifyNames;
+    }
+)

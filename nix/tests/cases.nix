@@ -586,6 +586,14 @@ in
       module = both server { client.userDataSource = "/run/user-data"; };
       says = "services.floe.client.userDataSource: is for client-only machines";
     };
+    notifications-on-a-client = {
+      module = both client { notifications.heartbeat.url = "https://monitor.example.com"; };
+      says = "services.floe.notifications: is for servers";
+    };
+    a-webhook-without-a-url = {
+      module = both server { notifications.webhook.chat = { }; };
+      says = "services.floe.notifications.webhook.chat: set either url or";
+    };
     half-a-floating-ip = {
       module = both server {
         floatingIp = {

@@ -53,7 +53,9 @@ let
       "worker-1"
     ];
   pools = import ./pools.nix { inherit self lib; };
-  expected = pools.expected // {
+  notifications = import ./notifications.nix { inherit self lib; };
+  others = pools.expected // notifications.expected;
+  expected = others // {
     only-servers-get-the-shared-secrets = {
       found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
       is = [
@@ -178,6 +180,7 @@ let
       found = three.services.floe.configuration.server;
       is = {
         enabled = true;
+        cluster_name = "trio";
         bootstrap_expect = 3;
         bootstrap_secret_file = "/run/credentials/floe.service/bootstrap-secret";
         retry_join = [
@@ -398,7 +401,10 @@ let
     };
     single-begins-alone = {
       found = solo.services.floe.configuration.server;
-      is.enabled = true;
+      is = {
+        enabled = true;
+        cluster_name = "single";
+      };
     };
     single-needs-no-token = {
       found = solo.services.floe.joinTokenFile;
@@ -460,7 +466,7 @@ let
   };
 in
 {
-  inherit (pools) machines;
+  machines = pools.machines // notifications.machines;
   count =
     builtins.length (builtins.attrNames refused) + builtins.length (builtins.attrNames expected);
   problems =

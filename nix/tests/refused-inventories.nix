@@ -390,6 +390,57 @@ in
     };
     says = "hosts.a.hetzner.disks: must be two different paths under /dev/disk/by-id/";
   };
+  notifications-as-a-list = {
+    inventory = with' { cluster.notifications = [ ]; };
+    says = "cluster.notifications: must be a set";
+  };
+  notifications-with-a-secret-in-the-store = {
+    inventory = with' { cluster.notifications.heartbeat.urlFile = "/nix/store/x-url"; };
+    says = "cluster.notifications.heartbeat.urlFile: must be the name of a file in the secrets directory";
+  };
+  notifications-with-the-keyring-key = {
+    inventory = with' { cluster.notifications.webhook.a.urlFile = "keyring-key"; };
+    says = "cluster.notifications.webhook.a.urlFile: must be the name of a file";
+  };
+  notifications-with-an-inline-token = {
+    inventory = with' {
+      cluster.notifications.webhook.a = {
+        urlFile = "a";
+        token = "b";
+      };
+    };
+    says = "cluster.notifications.webhook.a.token: unknown key";
+  };
+  notifications-without-a-url = {
+    inventory = with' { cluster.notifications.webhook.a.format = "slack"; };
+    says = "cluster.notifications.webhook.a: set either url or";
+  };
+  notifications-with-a-reserved-name = {
+    inventory = with' { cluster.notifications.webhook.heartbeat.urlFile = "a"; };
+    says = "cluster.notifications.webhook.heartbeat: a receiver's name";
+  };
+  notifications-without-recipients = {
+    inventory = with' {
+      cluster.notifications.email.a = {
+        host = "smtp.example.com";
+        from = "a@example.com";
+      };
+    };
+    says = "cluster.notifications.email.a.to: is missing";
+  };
+  notifications-with-one-name-twice = {
+    inventory = with' {
+      cluster.notifications = {
+        webhook.a.urlFile = "a";
+        email.a = {
+          host = "smtp.example.com";
+          from = "a@example.com";
+          to = [ "b@example.com" ];
+        };
+      };
+    };
+    says = "cluster.notifications.email.a: a webhook has the same name";
+  };
   a-path-for-hardware = {
     inventory = with' { hosts.a.hardware = [ "one.nix" ]; };
     says = "hosts.a.hardware: must be a string";

@@ -50,6 +50,8 @@ let
       volumes.client.hostVolumes.data.path = "/srv/data";
       before-it-goes-down.client.drainOnShutdown = "5m";
       logs.client.logForwarders.journal.type = "journald";
+      a-receiver-with-a-secret.notifications.webhook.chat.urlFile = "/run/secrets/chat";
+      the-cluster-name.server.clusterName = "production";
       another-kek.settings.keyring.age.recipients = [ "age1" ];
     };
     restart = {

@@ -14,6 +14,23 @@
     # Mapped ports listen only on each host's `address`. To publish one, set `host_network = "public"` on the port in the job.
     bindWildcardDefaultHostNetwork = false;
     hostNetworks.public.defaultRoute = true;
+
+    # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/notifications.md in floe.
+    # notifications = {
+    #   webhook.chat = {
+    #     format = "slack";
+    #     urlFile = "slack-url";
+    #   };
+    #   email.ops = {
+    #     host = "smtp.example.com";
+    #     username = "floe";
+    #     passwordFile = "smtp-password";
+    #     from = "floe@example.com";
+    #     to = [ "ops@example.com" ];
+    #   };
+    #   # An outside monitor, which notices when the whole cluster is down.
+    #   heartbeat.urlFile = "heartbeat-url";
+    # };
   };
 
   hosts = {

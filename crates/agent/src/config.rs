@@ -22,6 +22,7 @@ mod ingress;
 mod keyring;
 mod logs;
 mod nomad;
+mod notifications;
 mod pool_scaling;
 mod snapshot;
 mod sockaddr;
@@ -152,6 +153,7 @@ pub struct AgentConfig {
     pub(crate) autoscaler: Option<floe_server::AutoscalerConfig>,
     /// The floating IP that the leader assigns.
     pub(crate) floating_ip: Option<floe_server::floating_ip::FloatingIpConfig>,
+    pub(crate) notifications: floe_server::NotificationConfig,
     /// The directory for dynamic host volumes.
     pub(crate) host_volumes_dir: Option<PathBuf>,
     /// The directory of the plugins that create dynamic host volumes.
@@ -248,6 +250,7 @@ impl AgentConfig {
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
             autoscaler: autoscaler::configured(file.autoscaler.as_ref(), server)?,
             floating_ip: floating_ip::configured(file.floating_ip.as_ref(), server)?,
+            notifications: notifications::configured(&file.notifications, &file.server.cluster_name, server)?,
             host_volumes_dir: volumes::dynamic_dir(&file.client.host_volumes_dir, data_dir.as_deref())?,
             host_volume_plugin_dir: volumes::optional_dir("client.host_volume_plugin_dir", &file.client.host_volume_plugin_dir)?,
             http_port: file.ports.http.unwrap_or(floe_api::HTTP_PORT),
@@ -382,12 +385,15 @@ impl AgentConfig {
     /// How long terminal objects are kept before garbage collection.
     pub(crate) fn gc_thresholds(&self) -> Thresholds {
         let (default, server) = (Thresholds::default(), &self.file.server);
+        // An operator who has set how long allocations are kept does not get a longer period for failed ones by default.
+        let is_customized = server.eval_gc_threshold.or(server.batch_eval_gc_threshold).or(server.job_gc_threshold).is_some();
         Thresholds {
             evals: server.eval_gc_threshold.unwrap_or(default.evals),
             batch_evals: server.batch_eval_gc_threshold.unwrap_or(default.batch_evals),
             jobs: server.job_gc_threshold.unwrap_or(default.jobs),
             nodes: server.node_gc_threshold.unwrap_or(default.nodes),
             deployments: server.deployment_gc_threshold.unwrap_or(default.deployments),
+            failed_allocs: server.failed_alloc_gc_threshold.unwrap_or(if is_customized { Nanos::ZERO } else { default.failed_allocs }),
         }
     }
 }

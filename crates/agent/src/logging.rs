@@ -49,7 +49,7 @@ fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     let library = if level == "error" { "error" } else { "warn" };
     let own = FLOE_CRATES.map(|p| format!("{p}={level}")).join(",");
     // openraft logs every election step as a warning, and calls during shutdown as errors. floe logs the relevant events itself, and
-    // reports a Raft failure as the reason why the agent stopped.
-    let default = format!("{library},openraft=off,{own}");
+    // reports a Raft failure as the reason why the agent stopped. The same goes for rustls and failed handshakes.
+    let default = format!("{library},openraft=off,rustls=off,{own}");
     EnvFilter::try_new(std::env::var("FLOE_LOG").unwrap_or(default)).context("FLOE_LOG")
 }

@@ -28,6 +28,8 @@ pub(super) const RELOADABLE: &[&str] = &[
     "client.servers",
     "keyring",
     "log_level",
+    "notifications",
+    "server.cluster_name",
     "server.hosts",
     "server.ingress_nodes",
     "server.retry_join",

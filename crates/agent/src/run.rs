@@ -171,6 +171,7 @@ impl Agent {
             let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, join_handler);
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
+            server.configure_notifications(config.notifications.clone());
             self.server = Some(server.clone());
             if let Some(identity) = &shared.identity {
                 identity.record_initial_servers(&server).await?;
@@ -203,6 +204,7 @@ impl Agent {
         self.listeners.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
         self.spawn_maintenance(shared, &peers, &servers);
         self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
+        self.server.iter().for_each(|server| server.start_problem_monitor(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.start_autoscaler(agent.clone(), autoscaler.clone());
         }
@@ -283,6 +285,7 @@ impl Agent {
                 server.set_keks(keks.map(Arc::new));
             }
             server.configure_snapshots(config.snapshots());
+            server.configure_notifications(config.notifications.clone());
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
         }

@@ -17,6 +17,7 @@ pub mod events;
 pub mod filter;
 pub mod nixos;
 pub mod node;
+pub mod problems;
 pub mod query;
 pub mod reason;
 pub mod route;

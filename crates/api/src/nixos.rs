@@ -13,7 +13,7 @@ pub const GENERATION: &str = "os.nixos.generation";
 /// The NixOS version of the running system.
 pub const VERSION: &str = "os.nixos.version";
 /// `true` if the kernel, initrd or kernel modules of the running system, or of the next boot's system, differ from the booted ones.
-pub const REBOOT_REQUIRED: &str = "os.nixos.reboot_required";
+pub const REBOOT_REQUIRED: &str = floe_model::node::REBOOT_REQUIRED;
 /// The store path of the running system.
 pub const SYSTEM: &str = "os.nixos.system";
 /// The parts of a system that only a reboot replaces.

@@ -5,6 +5,7 @@ mod checks;
 mod error;
 mod exec;
 mod files;
+mod logs;
 mod metadata;
 mod usage;
 mod volumes;
@@ -13,6 +14,7 @@ pub use checks::{AllocCheck, AllocChecks};
 pub use error::NodeError;
 pub use exec::{ExecData, ExecInput, ExecOutput, ExecRequest, ExecResult, MAX_EXEC_FRAME_BYTES, TerminalSize};
 pub use files::{AllocFileInfo, FileEvent, FilePath, FilePiece, FileRead, MAX_FOLDER_ENTRIES, MAX_PATH_BYTES};
+pub use logs::{LOG_TIMES_HEADER, LogEvent, LogStart, TimedLogChunk};
 pub use metadata::{NodeMetadata, NodeMetadataRequest};
 pub use usage::{
     AllocResourceUsage, CpuStats, DeviceGroupStats, DeviceStats, HostCpuStats, HostDiskStats, HostMemoryStats, HostStats,
@@ -219,6 +221,15 @@ pub trait NodeApi: Send + Sync + 'static {
     }
     /// Streams a task's log.
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>>;
+
+    /// Streams a task's log with its times, from `start` instead of the request's offset.
+    fn timed_logs(
+        &self,
+        request: LogRequest,
+        _start: LogStart,
+    ) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogEvent, LogError>>, LogError>> {
+        Box::pin(std::future::ready(Err(LogError::Io { task: request.task, source: std::io::ErrorKind::Unsupported.into() })))
+    }
 
     /// Streams a terminal allocation's ephemeral disk as an archive.
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, DiskError>>;

@@ -25,7 +25,7 @@ pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVol
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use node::NodeDetails;
 pub use operator::{AutopilotConfig, MonitorFrame, Worker, WorkerConfig, Workers};
-pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
+pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations, PlannedRollout};
 pub use rollout::{
     DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse, EvalCountResponse,
     EvalDeleteRequest, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest,
@@ -546,8 +546,7 @@ impl From<&Allocation> for AllocationListStub {
 impl From<&Node> for NodeListStub {
     fn from(n: &Node) -> Self {
         NodeListStub {
-            // Host only. An IPv6 address is bracketed only when a port follows.
-            address: n.http_addr.rsplit_once(':').map_or(n.http_addr.as_str(), |(host, _)| host).trim_matches(['[', ']']).to_owned(),
+            address: node::advertised_host(n),
             id: n.id.clone(),
             attributes: None,
             datacenter: n.datacenter.clone(),

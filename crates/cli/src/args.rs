@@ -13,7 +13,9 @@ pub(crate) mod import;
 pub(crate) mod inspect;
 mod job;
 mod keyring;
+mod logs;
 mod node;
+pub(crate) mod problems;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
@@ -35,6 +37,7 @@ pub(crate) use job::{
     VariableArgs,
 };
 pub(crate) use keyring::{KeyringCommand, KeyringRotateArgs, RootCommand};
+pub(crate) use logs::AllocLogsArgs;
 pub(crate) use node::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector};
 pub(crate) use scaling::{JobScaleArgs, ScalingCommand, ScalingEventsArgs, ScalingPolicyCommand};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
@@ -58,7 +61,7 @@ const EXAMPLES: &str = "Examples:
   floe up examples/hello.nix        start a node here and run the job until Ctrl-C
   floe agent -dev                   start a server and a client on loopback
   floe job run web.hcl              submit a job and watch it start
-  floe alloc logs -f 1a2b3c4d       follow a task's output";
+  floe logs -f web                  follow the output of a job's tasks";
 
 /// Flags of every command that talks to an agent.
 #[derive(Clone, Debug, Args)]
@@ -124,9 +127,17 @@ pub(crate) enum Command {
     /// Manage namespaces
     #[command(subcommand)]
     Namespace(tenancy::NamespaceCommand),
-    /// Show the job, allocation, node or other object with an ID prefix, or list jobs
+    /// Show the job, allocation, node or other object with an ID prefix, or list jobs and problems
     #[command(mut_arg("job", |arg| arg.value_name("ID").help("ID or prefix of any object; omit to list all jobs")))]
     Status(JobStatusArgs),
+    /// Show what is broken, why, and what to do next
+    Problems(problems::ProblemsArgs),
+    /// Suppress notifications during maintenance
+    #[command(subcommand)]
+    Silence(problems::SilenceCommand),
+    /// Test the notification receivers
+    #[command(subcommand)]
+    Notify(problems::NotifyCommand),
     /// Follow changes to jobs, allocations, nodes and other objects
     Events(events::EventsArgs),
     /// Open the web UI in a browser, signed in
@@ -259,7 +270,7 @@ pub(crate) struct UpArgs {
 pub(crate) enum AllocCommand {
     /// List allocations, or show the status of one
     Status(AllocStatusArgs),
-    /// Print a task's logs
+    /// Print the logs of a task, or the merged logs of an allocation or a job
     Logs(AllocLogsArgs),
     /// Show the latest results of an allocation's health checks
     Checks(AllocChecksArgs),
@@ -309,38 +320,6 @@ pub(crate) struct AllocChecksArgs {
     /// Show check IDs and the complete output
     #[arg(long)]
     pub(crate) verbose: bool,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct AllocLogsArgs {
-    /// Allocation ID or prefix, or a job ID with -job
-    pub(crate) alloc: String,
-    /// Task name; required if the group has several tasks
-    pub(crate) task: Option<String>,
-    /// Task name, as an alternative to the positional argument
-    #[arg(long = "task", value_name = "NAME", conflicts_with = "task")]
-    pub(crate) task_flag: Option<String>,
-    /// Treat the argument as a job ID, and use one of its running allocations
-    #[arg(long)]
-    pub(crate) job: bool,
-    /// Print standard error
-    #[arg(long)]
-    pub(crate) stderr: bool,
-    /// Print only standard output (the default, except that -f alone prints both streams)
-    #[arg(long, conflicts_with = "stderr")]
-    pub(crate) stdout: bool,
-    /// Follow: keep printing new output
-    #[arg(short = 'f')]
-    pub(crate) follow: bool,
-    /// Start near the end
-    #[arg(long)]
-    pub(crate) tail: bool,
-    /// With -tail, start this many lines before the end
-    #[arg(short = 'n', value_name = "LINES")]
-    pub(crate) lines: Option<usize>,
-    /// With -tail, start this many bytes before the end
-    #[arg(short = 'c', value_name = "BYTES", conflicts_with = "lines")]
-    pub(crate) bytes: Option<u64>,
 }
 
 /// Selects an allocation and, optionally, one of its tasks.

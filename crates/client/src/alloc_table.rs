@@ -6,7 +6,7 @@ use crate::{
     db::Change,
     events::Event,
     forward::FLUSH_TIMEOUT,
-    gc::{Collector, remove_dirs},
+    gc::{Collector, remove_dirs, remove_reason},
     reconcile::{AllocOp, KnownAlloc, due_after_disconnect, reconcile},
     registry::{Entry, Registry, RunnerHandle},
     runner::{Predecessors, Runner},
@@ -106,6 +106,7 @@ impl AllocTable {
                 AllocOp::Update(alloc) => self.update(alloc).await,
                 AllocOp::Stop(alloc, reason) => self.stop(alloc, reason),
                 AllocOp::ReportMissing(alloc) => self.report_missing(&alloc),
+                AllocOp::Retain(alloc) => self.retain(alloc),
                 AllocOp::Purge(id) => self.purge(id),
             }
         }
@@ -197,6 +198,14 @@ impl AllocTable {
         self.components.reporter.report_once(status);
     }
 
+    /// Records that an allocation is retained; the disk monitor then reduces its directory to the logs. If the write is lost, the servers
+    /// send the allocation again to the next agent.
+    fn retain(&self, alloc: Arc<Allocation>) {
+        let Some(entry) = self.registry.get(&alloc.id) else { return };
+        self.components.db.write_deferred(vec![Change::Allocation(alloc.clone())]);
+        self.registry.insert(Entry { alloc, runner: entry.runner });
+    }
+
     /// Removes an allocation and its directories, stopping it first if it is still running.
     fn purge(&self, id: AllocId) {
         let Some(entry) = self.registry.get(&id) else { return };
@@ -247,7 +256,7 @@ async fn remove(components: &Components, id: &AllocId) {
     let (paths, alloc) = (components.host.paths.clone(), id.clone());
     crash::point("removal: begun");
     let dirs_guard = components.dirs_lock.lock().await;
-    let removed = tokio::task::spawn_blocking(move || remove_dirs(&paths, &alloc));
+    let removed = tokio::task::spawn_blocking(move || remove_dirs(&paths, &alloc).and(remove_reason(&paths, &alloc)));
     if let Ok(Err(error)) = removed.await {
         tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove the allocation's directories");
     }

@@ -3,6 +3,8 @@
 //! Only the directories are removed. The allocation stays in the registry and the database for as long as the servers know it, or the node
 //! could mistake it for one that it has never run.
 
+pub(crate) mod trim;
+
 use crate::{
     forward,
     host::Host,
@@ -12,9 +14,10 @@ use crate::{
 use floe_api::node::NodeError;
 use floe_forward::Forwarders;
 use floe_model::AllocId;
-use floe_node::paths::NodePaths;
+use floe_node::{paths::NodePaths, report::Reporter};
 use std::{
     collections::BTreeMap,
+    fs, io,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -23,8 +26,9 @@ pub(crate) struct Collector {
     pub(crate) host: Arc<Host>,
     pub(crate) registry: Registry,
     pub(crate) forwarders: Forwarders,
+    pub(crate) reporter: Reporter,
     pub(crate) dirs_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The reason for each collection since the agent started. It is kept in memory, because the disk is usually full.
+    /// The reason for each collection since the agent started. It is also saved to a file, but that can fail on a full disk.
     pub(crate) reasons: Mutex<BTreeMap<AllocId, String>>,
 }
 
@@ -37,17 +41,49 @@ impl Collector {
     /// Removes the directories of one terminal allocation, or of all. Returns the number of allocations.
     pub(crate) async fn collect(&self, only: Option<AllocId>, reason: &str) -> Result<usize, NodeError> {
         let _guard = self.dirs_lock.lock().await;
-        self.record_reason(only.as_ref(), reason);
-        collect(self.registry.clone(), self.host.paths.clone(), only).await
+        let selected = self.record_reason(only.as_ref(), reason);
+        let removed = collect(self.registry.clone(), self.host.paths.clone(), only).await;
+        let (paths, reason) = (self.host.paths.clone(), reason.to_owned());
+        let saved = tokio::task::spawn_blocking(move || selected.iter().try_for_each(|id| save_reason(&paths, id, &reason))).await;
+        if let Err(error) = saved.map_err(io::Error::other).flatten() {
+            tracing::warn!(%error, "failed to save the reason for a garbage collection");
+        }
+        removed
     }
 
-    /// Records why the directory of `only`, or of all terminal allocations, is about to be removed.
-    fn record_reason(&self, only: Option<&AllocId>, reason: &str) {
+    /// Reduces a terminal allocation's directory to its logs. If that fails, removes the whole directory, so that its space is freed.
+    pub(crate) async fn trim(&self, id: &AllocId, reason: &str) -> Result<(), NodeError> {
+        let guard = self.dirs_lock.lock().await;
+        let (paths, alloc, note) = (self.host.paths.clone(), id.clone(), reason.to_owned());
+        let trimmed = tokio::task::spawn_blocking(move || {
+            secrets::unmount(&paths, &alloc);
+            trim::keep_only_logs(&paths.alloc(&alloc), &note)
+        });
+        let Err(error) = trimmed.await.map_err(io::Error::other).flatten() else {
+            tracing::info!(alloc = %id, "removed all but the logs of a failed allocation");
+            return Ok(());
+        };
+        drop(guard);
+        self.collect(Some(id.clone()), &format!("{reason}, and its logs could not be kept: {error}")).await.map(drop)
+    }
+
+    /// Records why the directory of `only`, or of all terminal allocations, is about to be removed. Returns those allocations.
+    fn record_reason(&self, only: Option<&AllocId>, reason: &str) -> Vec<AllocId> {
         let entries = self.registry.read();
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
         reasons.retain(|id, _| entries.contains_key(id));
         let selected = entries.iter().filter(|(id, entry)| only.is_none_or(|only| only == *id) && entry.runner.is_finished());
-        reasons.extend(selected.filter(|(id, _)| self.host.paths.alloc(id).root.exists()).map(|(id, _)| (id.clone(), reason.to_owned())));
+        let selected: Vec<_> = selected.filter(|(id, _)| self.host.paths.alloc(id).root.exists()).map(|(id, _)| id.clone()).collect();
+        reasons.extend(selected.iter().map(|id| (id.clone(), reason.to_owned())));
+        selected
+    }
+
+    /// Explains why garbage collection has removed the file at `path`; `None` if it has not.
+    pub(crate) fn missing_file_reason(&self, entry: &Entry, path: &str) -> Option<String> {
+        let id = &entry.alloc.id;
+        let is_removed = entry.runner.is_finished() && !trim::keeps(path) && trim::is_trimmed(&self.host.paths.alloc(id));
+        let reason = is_removed.then(|| format!("all files except the logs of allocation {id} were garbage-collected"));
+        reason.or_else(|| self.missing_dir_reason(entry))
     }
 
     /// Explains why a terminal allocation has no directory; `None` if it has one or is live.
@@ -56,13 +92,29 @@ impl Collector {
         if !entry.runner.is_finished() || self.host.paths.alloc(id).root.exists() {
             return None;
         }
-        Some(match self.reasons.lock().unwrap_or_else(PoisonError::into_inner).get(id) {
+        let recorded = self.reasons.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        let saved = || fs::read_to_string(self.host.paths.gc_reason(id)).ok().filter(|reason| !reason.is_empty());
+        Some(match recorded.or_else(saved) {
             Some(reason) => format!("the directory of allocation {id} was garbage-collected because {reason}"),
             None => format!(
                 "allocation {id} never started, or its directory was garbage-collected before the agent restarted, on request or because of \
                  client.gc_disk_usage_threshold"
             ),
         })
+    }
+}
+
+fn save_reason(paths: &NodePaths, id: &AllocId, reason: &str) -> io::Result<()> {
+    let file = paths.gc_reason(id);
+    file.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(file, reason)
+}
+
+/// Removes the saved reason of an allocation that the servers have purged.
+pub(crate) fn remove_reason(paths: &NodePaths, id: &AllocId) -> io::Result<()> {
+    match fs::remove_file(paths.gc_reason(id)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -104,12 +156,12 @@ fn remove(paths: &NodePaths, terminal: &[AllocId]) -> Result<usize, NodeError> {
 }
 
 /// Removes an allocation's directories and the mounts in them. Returns whether they existed.
-pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
+pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> io::Result<bool> {
     secrets::unmount(paths, alloc);
     let root = paths.alloc(alloc).root;
     floe_storage::disk::quota::clear_limit(&root);
-    match std::fs::remove_dir_all(root) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+    match fs::remove_dir_all(root) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         removed => removed.map(|()| true),
     }
 }
@@ -128,7 +180,7 @@ mod tests {
         let (paths, registry) = (NodePaths::new(dir.path()), Registry::default());
         let (_finish_tx, running) = RunnerHandle::for_tests();
         for (id, runner) in [("over", RunnerHandle::already_finished()), ("also", RunnerHandle::already_finished()), ("runs", running)] {
-            std::fs::create_dir_all(paths.alloc(&id.into()).task("t")).unwrap();
+            fs::create_dir_all(paths.alloc(&id.into()).task("t")).unwrap();
             registry.insert(Entry { alloc: Arc::new(Allocation { id: id.into(), ..Allocation::default() }), runner });
         }
         let collect = |only: Option<&str>| collect(registry.clone(), paths.clone(), only.map(AllocId::from));

@@ -4,6 +4,10 @@
 //! that exists and the current one is fully read. No symlink is followed, to a file or to the log directory, because a task may have
 //! replaced either.
 
+mod times;
+
+pub(crate) use times::TimedCursor;
+
 use bytes::Bytes;
 use floe_api::node::LogPiece;
 use floe_forward::LogDir;
@@ -28,6 +32,13 @@ pub(crate) struct Cursor {
     offset: u64,
 }
 
+/// An open log file, with its length when it was opened.
+struct LogFile {
+    number: u64,
+    len: u64,
+    file: File,
+}
+
 /// The sorted numbers of one stream's log files.
 fn file_numbers(dir: &LogDir, stem: &str) -> io::Result<Vec<u64>> {
     let number = |name: &String| name.strip_prefix(stem)?.strip_prefix('.')?.parse().ok();
@@ -37,28 +48,44 @@ fn file_numbers(dir: &LogDir, stem: &str) -> io::Result<Vec<u64>> {
 }
 
 fn open(dir: &LogDir, stem: &str, number: u64) -> io::Result<File> {
+    open_regular(dir, &format!("{stem}.{number}"))
+}
+
+fn open_regular(dir: &LogDir, name: &str) -> io::Result<File> {
     // Without `O_NONBLOCK`, opening a FIFO would wait for a writer.
     let flags = O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK;
-    let file = OpenOptions::new().read(true).custom_flags(flags).open(dir.path(&format!("{stem}.{number}")))?;
+    let file = OpenOptions::new().read(true).custom_flags(flags).open(dir.path(name))?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 impl Cursor {
     /// Opens at `offset` bytes from the start or the end of the concatenated files. Returns `None` if there is no file yet.
     pub(crate) fn open(root: &Path, logs: &str, stem: String, offset: u64, from_end: bool) -> io::Result<Option<Cursor>> {
+        Self::open_at(root, logs, stem, |_, files| {
+            let total: u64 = files.iter().map(|file| file.len).sum();
+            Ok(if from_end { total.saturating_sub(offset) } else { offset.min(total) })
+        })
+    }
+
+    /// Opens at the offset in the concatenated files that `choose` returns.
+    fn open_at(
+        root: &Path,
+        logs: &str,
+        stem: String,
+        choose: impl FnOnce(&LogDir, &[LogFile]) -> io::Result<u64>,
+    ) -> io::Result<Option<Cursor>> {
         let Some(dir) = LogDir::open(root, Path::new(logs))? else { return Ok(None) };
         let file_numbers = file_numbers(&dir, &stem)?;
-        let mut sizes = Vec::new();
+        let mut files = Vec::new();
         for number in file_numbers {
             // Rotation may just have deleted the file.
             if let Ok(file) = open(&dir, &stem, number) {
-                sizes.push((number, file.metadata()?.len(), file));
+                files.push(LogFile { number, len: file.metadata()?.len(), file });
             }
         }
-        let total: u64 = sizes.iter().map(|(_, len, _)| len).sum();
-        let mut skip = if from_end { total.saturating_sub(offset) } else { offset.min(total) };
-        let last = sizes.len().saturating_sub(1);
-        for (i, (number, len, mut file)) in sizes.into_iter().enumerate() {
+        let mut skip = choose(&dir, &files)?;
+        let last = files.len().saturating_sub(1);
+        for (i, LogFile { number, len, mut file }) in files.into_iter().enumerate() {
             if skip <= len && (skip < len || i == last) {
                 file.seek(SeekFrom::Start(skip))?;
                 return Ok(Some(Cursor { dir, stem, number, file, offset: skip }));

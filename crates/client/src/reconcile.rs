@@ -27,6 +27,8 @@ pub(crate) enum AllocOp {
     Stop(Arc<Allocation>, String),
     /// Report an allocation that the node does not have as complete, so that the servers stop waiting for it.
     ReportMissing(Arc<Allocation>),
+    /// Record that the servers keep a finished allocation only for its logs.
+    Retain(Arc<Allocation>),
     /// Remove an allocation that the servers have purged, with its directories.
     Purge(AllocId),
 }
@@ -45,6 +47,7 @@ pub(crate) fn reconcile(known: &BTreeMap<AllocId, KnownAlloc>, desired: Desired)
             None if unwanted && !is_terminal => stops.push(AllocOp::ReportMissing(alloc)),
             None if unwanted || is_terminal => {}
             None => runs.push(AllocOp::Run(alloc)),
+            Some(k) if k.is_finished && alloc.is_retained() => stops.push(AllocOp::Retain(alloc)),
             Some(k) if k.is_finished => {}
             Some(_) if unwanted || is_terminal => {
                 let reason = if unwanted {
@@ -96,6 +99,7 @@ mod tests {
             AllocOp::Update(_) => "update",
             AllocOp::Stop(..) => "stop",
             AllocOp::ReportMissing(_) => "gone",
+            AllocOp::Retain(_) => "retain",
             AllocOp::Purge(_) => "forget",
         };
         reconcile(known, desired(changed)).into_iter().map(kind).collect()
@@ -119,6 +123,7 @@ mod tests {
         assert_eq!(kinds(&known(false), vec![alloc("a", 6, stopped)]), ["stop"]);
         assert_eq!(kinds(&known(false), vec![alloc("a", 6, lost)]), ["stop"]);
         assert_eq!(kinds(&known(true), vec![alloc("a", 6, stopped)]), Vec::<&str>::new());
+        assert_eq!(kinds(&known(true), vec![alloc("a", 6, |a| a.desired_transition.retain = true)]), ["retain"]);
         assert_eq!(kinds(&known(true), vec![]), ["forget"]);
     }
 

@@ -16,7 +16,7 @@ pub fn collect(view: &State, now: Timestamp, retention: Nanos) -> Vec<Command> {
     for job in view.jobs().filter(|job| job.status == JobStatus::Dead) {
         let Some(parent) = job.parent_key() else { continue };
         let key = job.key();
-        let finished = view.allocs_of_job(&key).map(|alloc| alloc.modify_time).max().unwrap_or(job.submit_time);
+        let finished = view.stored_allocs_of_job(&key).map(|alloc| alloc.modify_time).max().unwrap_or(job.submit_time);
         by_parent.entry(parent).or_default().push((finished, key));
     }
     let mut expired = Vec::new();

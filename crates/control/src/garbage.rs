@@ -1,11 +1,15 @@
 //! Garbage collection of terminal objects.
 
+use crate::evidence::Evidence;
 use floe_model::{AllocId, Deployment, EvalId, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::BTreeSet;
 
 /// Maximum number of objects that one command deletes, to keep apply fast.
 pub const BATCH_SIZE: usize = 1_000;
+
+/// How often the leader collects garbage, unless [`Thresholds::interval`] is shorter.
+const INTERVAL: Nanos = Nanos::from_mins(5);
 
 /// Retention periods of terminal objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,12 +24,26 @@ pub struct Thresholds {
     pub nodes: Nanos,
     /// Deployments.
     pub deployments: Nanos,
+    /// The events and logs of each group's last failed allocations. Zero collects them like any other allocation.
+    pub failed_allocs: Nanos,
 }
 
 impl Thresholds {
     /// Collects every terminal object immediately.
-    pub const ZERO: Thresholds =
-        Thresholds { evals: Nanos::ZERO, batch_evals: Nanos::ZERO, jobs: Nanos::ZERO, nodes: Nanos::ZERO, deployments: Nanos::ZERO };
+    pub const ZERO: Thresholds = Thresholds {
+        evals: Nanos::ZERO,
+        batch_evals: Nanos::ZERO,
+        jobs: Nanos::ZERO,
+        nodes: Nanos::ZERO,
+        deployments: Nanos::ZERO,
+        failed_allocs: Nanos::ZERO,
+    };
+
+    /// How often to collect. A short `evals` is followed closely only while failures are retained, because a failed allocation could
+    /// otherwise be deleted before anything has read it.
+    pub fn interval(&self) -> Nanos {
+        if self.failed_allocs > Nanos::ZERO { self.evals.clamp(Nanos::from_secs(1), INTERVAL) } else { INTERVAL }
+    }
 }
 
 impl Default for Thresholds {
@@ -36,12 +54,15 @@ impl Default for Thresholds {
             jobs: Nanos::from_hours(4),
             nodes: Nanos::from_hours(24),
             deployments: Nanos::from_hours(1),
+            failed_allocs: Nanos::from_hours(7 * 24),
         }
     }
 }
 
-/// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call.
+/// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call. The last failed allocations of each
+/// group are retained instead.
 pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Command> {
+    let evidence = Evidence::choose(view, now, retention.failed_allocs);
     let mut commands = crate::child_gc::collect(view, now, retention.jobs);
     let is_expired = |modified: i64, retention: Nanos| Timestamp(modified).plus(retention) <= now;
     let (evals, allocs) = evals_and_allocs(view, now, retention);
@@ -49,7 +70,7 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
     let collected_evals: BTreeSet<&EvalId> = evals.iter().collect();
     let jobs: Vec<_> = view
         .jobs()
-        .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, retention.jobs))
+        .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, retention.jobs) && !evidence.needs_job(&j.key()))
         .filter(|j| view.job_versions(&j.key()).iter().all(|version| version.version_tag.is_none()))
         .filter(|j| {
             view.allocs_of_job(&j.key()).all(|a| collected_allocs.contains(&a.id))
@@ -73,7 +94,7 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
     if !nodes.is_empty() {
         commands.push(Command::DeleteNodes { ids: nodes });
     }
-    commands
+    evidence.protect(commands)
 }
 
 /// Whether `deployment` has failed and is the latest deployment of its job's current version. Such a deployment must be kept, or the
@@ -105,6 +126,11 @@ fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> (Vec
         let eval_allocs: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
         // Keep allocations that a returning node could resume, because the node stops any allocation that the servers have deleted.
         if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(retention.nodes) && view.would_adopt(a)) {
+            continue;
+        }
+        // A failure that waits for its replacement explains the gap, and carries the rescheduling history.
+        let awaits_retry = |id: &EvalId| job.is_some_and(|j| !j.stop) && view.eval(id).is_some_and(|followup| !followup.is_terminal());
+        if eval_allocs.iter().any(|a| a.next_allocation.is_empty() && awaits_retry(&a.followup_eval_id)) {
             continue;
         }
         if eval_allocs

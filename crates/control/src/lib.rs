@@ -19,7 +19,7 @@
 //! | [`floating_ip::Failover`] | ingress node health, the floating IP's current holder, time | its next holder |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
 //! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the oldest evaluation of each queue, to retry |
-//! | [`garbage::collect`] | state, time | terminal objects old enough to delete |
+//! | [`garbage::collect`] | state, time | terminal objects old enough to delete, and failed allocations to retain |
 //! | [`autopilot::Autopilot`] | server statistics, time | server health, promotions, dead server removals |
 //! | [`rotation::pending`] | state, the servers | agents that have not completed the current CA rotation step |
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
@@ -41,6 +41,7 @@ pub mod clock;
 pub mod cron;
 pub mod deadline;
 pub mod drain;
+pub mod evidence;
 pub mod floating_ip;
 pub mod garbage;
 pub mod heartbeat;

@@ -124,7 +124,10 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Reads the certificates in a PEM file.
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+///
+/// # Errors
+/// If the file cannot be read, is too large, or is not PEM.
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let metadata = path.metadata().map_err(|e| e.to_string())?;
     if !metadata.is_file() || metadata.len() > MAX_CA_BYTES {
         return Err("is no PEM file of certificates".to_owned());

@@ -336,8 +336,9 @@ impl Repository {
     async fn send(&self, request: hyper::http::request::Builder) -> Result<Response<Incoming>, ImageError> {
         let request = request.header(USER_AGENT, concat!("floe/", env!("CARGO_PKG_VERSION")));
         let request = request.body(Full::new(Bytes::new())).map_err(|e| self.invalid_response(e.to_string()))?;
+        let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.client.request(request)).await {
-            Ok(response) => response.map_err(|e| self.unreachable(error_chain(&e))),
+            Ok(response) => response.map_err(|e| self.unreachable(explain_plain_http(error_chain(&e), &host))),
             Err(_) => Err(self.unreachable(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))),
         }
     }
@@ -443,6 +444,17 @@ fn percent_encode(text: &str) -> String {
         b if b.is_ascii_alphanumeric() || b"-._~:/".contains(&b) => out + char::from(b).encode_utf8(&mut [0; 4]),
         b => out + &format!("%{b:02X}"),
     })
+}
+
+/// Replaces the TLS error that results when `host` responds in plain HTTP.
+fn explain_plain_http(reason: String, host: &str) -> String {
+    if !reason.contains("InvalidContentType") {
+        return reason;
+    }
+    format!(
+        "{host} does not use TLS; if the network is trusted, allow plain HTTP with registry {host:?} {{ insecure = true }} in the agent's \
+         client.images block"
+    )
 }
 
 #[cfg(test)]

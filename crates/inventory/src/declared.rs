@@ -69,6 +69,8 @@ pub struct Cluster {
     pub keyring_key_file: Option<String>,
     /// Path of the Hetzner Cloud API token; `None` if the servers need none.
     pub hcloud_token_file: Option<String>,
+    /// The notification secrets of the servers: each one's name in the secrets directory, and its path on a server.
+    pub notification_secrets: BTreeMap<String, String>,
     /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
     pub secrets: Option<SecretDelivery>,
     /// Path of the per-host secret; set together with `secrets`.

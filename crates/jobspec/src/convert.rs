@@ -283,6 +283,7 @@ fn coerce(kind: Kind, value: &Value) -> Result<Json, String> {
             let word = value.to_text().ok_or_else(|| type_error("text", value))?;
             check(&word).map(|()| Json::from(&*word))
         }
+        Kind::Unsupported(reason) if reason.starts_with(floe_model::support::PREFIX) => Err((*reason).to_owned()),
         Kind::Unsupported(reason) => Err(format!("not supported: {reason}")),
     }
 }

@@ -37,6 +37,7 @@ mod specification;
 mod text;
 mod tree;
 mod value;
+mod yaml;
 
 pub use diagnostic::{Diagnostic, ParseErrors, Position};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};

@@ -47,6 +47,10 @@ pub fn parse(input: &ParseInput<'_>) -> Result<Parsed, ParseErrors> {
         parser.errors.push(Error::fatal(&Location::File(0), message));
         return Err(parser.errors.report(&sources));
     }
+    if let Some(message) = crate::yaml::refusal(input.name, input.source) {
+        parser.errors.push(Error::fatal(&Location::File(0), message));
+        return Err(parser.errors.report(&sources));
+    }
     let outcome = match input.format {
         Format::Hcl2 => parser.hcl(&mut sources),
         Format::Json => parser.json(&mut sources),

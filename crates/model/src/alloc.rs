@@ -114,6 +114,10 @@ wire! {
         /// floe extension: the allocation was lost with its node, and keeps running if the node returns before it is replaced.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Adopt" adopt: bool,
+        /// floe extension: the allocation failed and was due for garbage collection. It is kept only for its events and logs, and
+        /// scheduling ignores it.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Retain" retain: bool,
     }
 
     /// The health of an allocation within its deployment.
@@ -242,7 +246,9 @@ impl TaskState {
     pub fn push_event(&mut self, event: TaskEvent) {
         self.events.push(event);
         if self.events.len() > MAX_TASK_EVENTS {
-            self.events.remove(0);
+            // Until the task has run, only the `Fetched` event tells the servers that the previous allocation may stop.
+            let keeps_first = self.started_at.is_never() && self.events.first().is_some_and(|e| e.event_type == event::FETCHED);
+            self.events.remove(usize::from(keeps_first));
         }
     }
 }
@@ -263,6 +269,19 @@ impl Allocation {
     /// Whether the allocation still holds its node's resources, which it does until its client status is terminal.
     pub fn holds_resources(&self) -> bool {
         !self.client_status.is_terminal()
+    }
+    /// Whether the allocation is kept only for its events and logs.
+    pub fn is_retained(&self) -> bool {
+        self.desired_transition.retain
+    }
+    /// Whether the allocation ended badly: it failed, was unhealthy in its deployment or, in a batch job, timed out or was lost.
+    pub fn ended_in_failure(&self) -> bool {
+        match self.client_status {
+            AllocClientStatus::Failed => true,
+            AllocClientStatus::Complete => self.is_unhealthy() || self.batch_outcome() == Some(BatchOutcome::TimedOut),
+            AllocClientStatus::Lost => self.job.as_ref().is_some_and(|job| job.job_type.is_batch()),
+            AllocClientStatus::Pending | AllocClientStatus::Running | AllocClientStatus::Unknown => false,
+        }
     }
     /// The job version that the allocation runs.
     pub fn job_version(&self) -> u64 {

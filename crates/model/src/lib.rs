@@ -61,6 +61,7 @@ pub mod keyring;
 pub mod msgpack;
 pub mod network;
 pub mod node;
+pub mod problem;
 mod report;
 pub mod resources;
 pub mod rollout;

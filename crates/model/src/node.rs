@@ -209,6 +209,8 @@ wire! {
     }
 }
 
+/// Node attribute: `true` if the NixOS generation has a kernel or initrd that the machine has not booted.
+pub const REBOOT_REQUIRED: &str = "os.nixos.reboot_required";
 /// Node attribute set by clients that can prefetch an allocation's images and packages, and report completion (see
 /// [`crate::Allocation::needs_prefetch`]).
 pub const PREFETCH_ATTRIBUTE: &str = "floe.fetches_first";

@@ -6,6 +6,7 @@
 //!   <task>/{local,secrets,private,tmp}  per task; NOMAD_TASK_DIR is local
 //! <data>/alloc/.fetched/<allocation>.<task>.fetch    prefetched artifacts
 //! <data>/alloc/<allocation>/<task>/image    the image's writable layer; removed at cleanup
+//! <data>/client/collected/<allocation>      why the allocation's directory was garbage-collected
 //! <data>/client/images                      container images
 //! <data>/client/logs/<forwarder>.json       the forwarder's position in the logs
 //! <data>/client/nix/<allocation>.<task>     the Nix GC roots of the task's packages
@@ -57,6 +58,11 @@ impl NodePaths {
     /// Copies of image archives that are being loaded.
     pub fn staged_archives(&self) -> PathBuf {
         self.shims.with_file_name("archives")
+    }
+
+    /// The file that says why an allocation's directory was garbage-collected.
+    pub fn gc_reason(&self, id: &AllocId) -> PathBuf {
+        self.shims.with_file_name("collected").join(id.as_str())
     }
 
     /// The named volumes of a namespace.

@@ -24,6 +24,7 @@ mod enter;
 mod error;
 mod external;
 mod ids;
+pub mod log_times;
 mod logs;
 mod mount;
 mod mountinfo;

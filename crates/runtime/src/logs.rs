@@ -1,5 +1,5 @@
 //! Size-limited rotating log files: `<prefix>.0`, `<prefix>.1`, ... The highest number is the current file, and the oldest files are
-//! deleted.
+//! deleted. Each file has a time index beside it; see [`crate::log_times`].
 //!
 //! A task may own the directory's parent, so files are opened relative to the directory and never through a symlink.
 
@@ -7,12 +7,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
 use nix::unistd::UnlinkatFlags;
 
 use crate::error::{Context, SystemError};
+use crate::log_times::{IndexWriter, index_name};
 
 /// The log files of one stream.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct RotatingLog {
     index: u64,
     file: File,
     size: u64,
+    times: IndexWriter,
     max_files: u64,
     max_file_bytes: u64,
     lost_bytes: u64,
@@ -44,6 +47,7 @@ impl RotatingLog {
             index,
             file,
             size,
+            times: IndexWriter::new(prefix, index, max_file_bytes),
             max_files: max_files.max(1).into(),
             max_file_bytes: max_file_bytes.max(1),
             lost_bytes: 0,
@@ -85,6 +89,9 @@ impl RotatingLog {
                 self.rotate().map_err(|error| (written, error))?;
                 continue;
             }
+            let now_micros = UNIX_EPOCH.elapsed().ok().and_then(|now| u64::try_from(now.as_micros()).ok()).unwrap_or(0);
+            // The output matters more than its time. A failed mark is retried at the next write.
+            let _ = self.times.mark(&self.dir, self.size, now_micros);
             match self.file.write(chunk) {
                 Ok(0) => return Err((written, io::ErrorKind::WriteZero.into())),
                 Ok(count) => {
@@ -102,6 +109,7 @@ impl RotatingLog {
         let next = self.index + 1;
         let (file, size) = open_file(&self.dir, &self.dir_path, &self.prefix, next).map_err(io::Error::other)?;
         (self.file, self.size, self.index) = (file, size, next);
+        self.times = IndexWriter::new(&self.prefix, next, self.max_file_bytes);
         self.delete_old();
         Ok(())
     }
@@ -109,9 +117,10 @@ impl RotatingLog {
     fn delete_old(&mut self) {
         for number in file_numbers(&self.dir_path, &self.prefix) {
             if number + self.max_files <= self.index {
-                let name = format!("{}.{number}", self.prefix);
                 // A failed deletion is retried at the next rotation.
-                let _ = nix::unistd::unlinkat(self.dir.as_fd(), name.as_str(), UnlinkatFlags::NoRemoveDir);
+                for name in [index_name(&self.prefix, number), format!("{}.{number}", self.prefix)] {
+                    let _ = nix::unistd::unlinkat(self.dir.as_fd(), name.as_str(), UnlinkatFlags::NoRemoveDir);
+                }
             }
         }
     }
@@ -200,7 +209,7 @@ mod tests {
         let mut log = RotatingLog::open(dir.path(), "s", 3, 100).unwrap();
         log.write(b"again\n");
         assert_eq!(fs::read_to_string(dir.path().join("s.10")).unwrap(), "newer\nagain\n");
-        assert_eq!(names(dir.path()), ["s.10", "s.x"]);
+        assert_eq!(names(dir.path()), [".s-10.times", "s.10", "s.x"]);
     }
 
     #[test]

@@ -37,6 +37,9 @@ pub struct GroupChanges {
     pub unplaced_migrate: u64,
     /// The part of `unplaced` that would replace an older version, which keeps running until there is capacity.
     pub unplaced_destructive: u64,
+    /// The part of `ignore` that a later step of the update replaces.
+    #[serde(skip)]
+    pub deferred_destructive: u64,
     /// Human-readable reasons with their counts.
     pub why: BTreeMap<String, u64>,
 }
@@ -85,6 +88,11 @@ impl Explanation {
             | ChangeKind::Reschedule
             | ChangeKind::Canary => {}
         }
+    }
+
+    /// Records that a later step of the update replaces `n` of the ignored allocations.
+    pub(crate) fn count_deferred(&mut self, group: &str, n: u64) {
+        self.groups.entry(group.to_owned()).or_default().deferred_destructive += n;
     }
 
     /// Adds `n` to a reason's count.

@@ -163,6 +163,7 @@ impl<'a> GenericScheduler<'a, '_> {
         explanation.count(name, ChangeKind::Stop, (result.surplus.len() + unreplaced_lost) as u64);
         explanation.count(name, ChangeKind::InPlace, result.in_place.len() as u64);
         explanation.count(name, ChangeKind::Ignore, result.ignored + result.held_back);
+        explanation.count_deferred(name, result.deferred_destructive);
         explanation.add_reason(name, descriptions::NOT_NEEDED, result.surplus.len() as u64);
         explanation.add_reason(name, "wait for the deployment", result.held_back);
         self.schedule_reschedules(&result.reschedule_later);

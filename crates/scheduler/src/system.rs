@@ -265,6 +265,7 @@ impl<'a> SystemScheduler<'a, '_> {
         if self.budget == 0 {
             self.held_back = true;
             self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
+            self.draft.explanation.count_deferred(&group.name, 1);
             self.draft.explanation.add_reason(&group.name, "wait for the next batch", 1);
             return false;
         }

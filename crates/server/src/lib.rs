@@ -12,6 +12,7 @@
 //! | autopilot ([`autopilot`]) | member health, every second | promotions, removal of dead servers |
 //! | autoscaler ([`autoscaler`]) | scaling policies and their metrics | on the leader: new group counts, machines for node pools |
 //! | snapshot agent ([`backup`]), one per configured directory or bucket | time, existing snapshots | on the leader: backups |
+//! | problem monitor ([`problems`]) | the state, server health, probes of the machines | on the leader: problems, notifications |
 //! | attacher ([`csi`]) | CSI volume attachments | on the leader: controller plugin calls and their results |
 //! | keyring ([`keyring`]) | root keys in the state, every second | decrypted keys; on the leader: key maintenance |
 //! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
@@ -36,6 +37,7 @@ mod leader;
 pub mod monitor;
 mod nodes;
 pub mod peers;
+mod problems;
 mod reload;
 mod reports;
 mod rotation;
@@ -50,6 +52,7 @@ pub use audit::{AuditConfig, AuditLog};
 pub use autoscaler::{AutoscalerConfig, HcloudConfig, PrometheusConfig};
 pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
 pub use nodes::SentAllocs;
+pub use problems::{HEARTBEAT as HEARTBEAT_RECEIVER, NotificationConfig, Receiver};
 pub use reload::{ReloadRequest, Reloads};
 pub use reports::ReportError;
 pub use serve::{ListenError, Listener, Serving, listen, serve};

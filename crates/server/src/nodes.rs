@@ -98,7 +98,7 @@ impl SentAllocs {
             return None;
         }
         let mut desired = Desired { index: state.index(), ..Desired::default() };
-        for alloc in state.allocs_of_node(node) {
+        for alloc in state.stored_allocs_of_node(node) {
             let known = self.known.get(&alloc.id);
             let index = known
                 .filter(|_| alloc.is_adoptable() || state.may_keep_running(alloc, now))

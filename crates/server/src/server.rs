@@ -8,6 +8,7 @@ use crate::{
     backup::{SnapshotAgents, SnapshotConfig, SnapshotStatus},
     keyring::RootKeys,
     leader::{self, LeaderHandle},
+    problems::{self, NotificationConfig},
     reports::{self, Reports},
     rpc::JoinHandler,
     worker,
@@ -26,7 +27,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError, RwLock},
     time::{Duration, Instant},
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Server configuration.
@@ -123,6 +124,7 @@ struct Inner {
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
     floating_ip_warning: Mutex<Option<String>>,
+    notifications: watch::Sender<Arc<NotificationConfig>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -158,6 +160,7 @@ impl Server {
             workers,
             providers: Default::default(),
             floating_ip_warning: Mutex::default(),
+            notifications: watch::Sender::default(),
             stop,
             tasks,
         };
@@ -175,6 +178,26 @@ impl Server {
     /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn start_autoscaler(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
+    }
+
+    /// Starts the problem monitor, which acts whenever this server leads. It reaches other machines through `agent`.
+    pub fn start_problem_monitor(&self, agent: crate::http::Agent) {
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
+    }
+
+    /// Replaces the notification settings. Deliveries in progress are interrupted only if they differ.
+    pub fn configure_notifications(&self, config: NotificationConfig) {
+        if *self.notification_config() != config {
+            self.inner.notifications.send_replace(Arc::new(config));
+        }
+    }
+
+    pub(crate) fn notification_config(&self) -> Arc<NotificationConfig> {
+        self.inner.notifications.borrow().clone()
+    }
+
+    pub(crate) fn watch_notification_config(&self) -> watch::Receiver<Arc<NotificationConfig>> {
+        self.inner.notifications.subscribe()
     }
 
     /// The reason why this server, as the leader, cannot assign the floating IP: a problem and its fix, separated by `; `.
@@ -235,6 +258,10 @@ impl Server {
     /// The label and status of each snapshot target.
     pub(crate) fn snapshots(&self) -> Vec<(&'static str, SnapshotStatus)> {
         self.inner.snapshots.statuses()
+    }
+    /// The time between scheduled snapshots; zero if there are none.
+    pub(crate) fn snapshot_interval(&self) -> floe_model::Nanos {
+        self.inner.snapshots.interval()
     }
     /// Waits until this server, as the leader, has polled the servers' health.
     pub(crate) async fn wait_for_servers_health(&self) -> Option<Health<String>> {

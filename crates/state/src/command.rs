@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks |
+/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems |
 pub const CLUSTER_VERSION: u32 = 14;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
@@ -273,6 +273,13 @@ pub enum Command {
     Auth(Box<crate::auth::AuthChange>),
     /// Changes the lock of a variable.
     Lock(Box<crate::locks::LockChange>),
+    /// Changes problems, silences or queued notifications.
+    Problems(Box<crate::problems::ProblemChange>),
+    /// Keeps terminal allocations only for their events and logs. See [`crate::retained`].
+    RetainAllocs {
+        /// Terminal allocations.
+        ids: Vec<AllocId>,
+    },
 }
 
 /// See [`Command::ReportDigest`].
@@ -309,6 +316,8 @@ impl Command {
             Command::Auth(_) => crate::auth::AUTH,
             command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
             Command::Lock(_) => crate::locks::LOCKS,
+            Command::RetainAllocs { .. } => crate::retained::RETAINED_ALLOCS,
+            Command::Problems(_) => floe_model::problem::PROBLEMS_SINCE,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_needed_by_job(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
@@ -368,6 +377,7 @@ impl Command {
             Command::Plan(_) => "plan",
             Command::UpdateEvals { .. } => "update-evals",
             Command::Collect { .. } => "collect",
+            Command::RetainAllocs { .. } => "retain-allocs",
             Command::UpdateDeployment { .. } => "update-deployment",
             Command::CreateJoinToken { .. } => "create-join-token",
             Command::RefuseAgent { .. } => "refuse-agent",
@@ -397,6 +407,7 @@ impl Command {
             Command::Tenancy(_) => "tenancy",
             Command::Auth(_) => "auth",
             Command::Lock(_) => "lock",
+            Command::Problems(_) => "problems",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
@@ -473,7 +484,7 @@ pub enum Outcome {
     },
     /// Creation or update of this host volume has started.
     HostVolume(VolumeId),
-    /// The role or binding rule with this ID was written.
+    /// The role, binding rule or silence with this ID was written.
     Id(String),
     /// A backup was restored.
     Restored(Restored),

@@ -36,6 +36,7 @@
 //! | [`acl`] | ACL policies and tokens |
 //! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
 //! | [`locks`] | locks on variables |
+//! | [`problems`] | problems, silences and queued notifications |
 //! | [`scaling`] | task group scaling |
 //! | [`machines`] | machines that the autoscaler created for node pools |
 //! | [`ca`] | trusted CAs and CA rotation progress |
@@ -69,8 +70,10 @@ pub mod machines;
 mod node_trust;
 mod pack;
 pub mod plan;
+pub mod problems;
 pub mod requests;
 pub mod restore;
+pub mod retained;
 pub mod rollout;
 mod rows;
 pub mod scaling;

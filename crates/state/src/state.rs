@@ -87,17 +87,17 @@ impl State {
     pub fn allocs(&self) -> impl Iterator<Item = &Arc<Allocation>> {
         self.allocs.values()
     }
-    /// A node's allocations, including terminal ones.
+    /// A node's allocations, including terminal ones but not [retained](crate::retained) ones.
     pub fn allocs_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
-        self.derived.node(id).into_iter().flat_map(|n| &n.allocs).filter_map(|a| self.allocs.get(a))
+        self.stored_allocs_of_node(id).filter(|a| !a.is_retained())
     }
     /// A node's usage: its non-terminal allocations and reserved ports. `None` if it has no allocations or reserved ports.
     pub fn usage_of_node(&self, id: &NodeId) -> Option<&Usage> {
         self.derived.node(id).map(|n| &n.usage)
     }
-    /// A job's allocations, including terminal ones.
-    pub fn allocs_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Allocation>> {
-        self.derived.job(key).into_iter().flat_map(|j| &j.allocs).filter_map(|a| self.allocs.get(a))
+    /// A job's allocations, including terminal ones but not [retained](crate::retained) ones.
+    pub fn allocs_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Allocation>> + use<'_> {
+        self.stored_allocs_of_job(key).filter(|a| !a.is_retained())
     }
 
     /// The evaluation, if it exists.

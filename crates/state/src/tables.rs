@@ -34,6 +34,7 @@ use floe_model::{
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
+    problem::{Notification, Problem, Silence},
     scaling::{JobScalingEvents, PoolScaling},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
@@ -221,6 +222,25 @@ tables! {
         #[table(since = 14, backup = Replaced, redact = keep)]
         #[rows(LegacyNodeTrust, key = |_| ())]
         legacy_node_trust: Option<Arc<LegacyNodeTrust>>,
+
+        /// A restore keeps the current problems, silences and notifications, because they describe the running cluster.
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(Problems, Problem(String))]
+        #[rows(Problem, key = |row| row.id.clone())]
+        #[write(change = |row| Change::Problem(row.id.clone()))]
+        problems: Rows<String, Arc<Problem>>,
+
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(Silences, Silence(String))]
+        #[rows(Silence, key = |row| row.id.clone())]
+        #[write(change = |row| Change::Silence(row.id.clone()))]
+        silences: Rows<String, Arc<Silence>>,
+
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(Notifications, Notification(String))]
+        #[rows(Notification, key = |row| (row.receiver.clone(), row.sequence))]
+        #[write(change = |row| Change::Notification(row.id.clone()))]
+        notifications: Rows<(String, u64), Arc<Notification>>,
 
         // New tables go above this line.
     }

@@ -367,8 +367,9 @@ impl AllocMachine {
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
             }
-            // The allocation counts as running while a task awaits its restart, and between one task's exit and the next one's start.
-            if any(|t| t.state().restarts > 0 || t.has_run()) {
+            // Once a task has run, the allocation counts as running while a task awaits its restart, and between one task's exit and the
+            // next one's start. Failed attempts to start, such as image pulls, leave it pending.
+            if any(TaskMachine::has_run) {
                 let waiting = if any(|t| t.state().restarts > 0) { "Tasks are restarting" } else { "Tasks are starting" };
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| waiting.to_owned()));
             }

@@ -45,6 +45,13 @@ fn read_file(path: &Path) -> anyhow::Result<Value> {
             .or_else(|_| floe_jobspec::parse_hcl1(text, &path.file_name().unwrap_or_default().to_string_lossy()))
             .map_err(first_line)?
     };
+    // Merging two receivers would silently drop one.
+    for kind in ["webhook", "email"] {
+        let mut receivers = document.pointer(&format!("/notifications/{kind}")).and_then(Value::as_object).into_iter().flatten();
+        if let Some((name, _)) = receivers.find(|(_, blocks)| blocks.as_array().is_some_and(|blocks| blocks.len() > 1)) {
+            bail!("notifications: two {kind} receivers are both named {name:?}; rename one");
+        }
+    }
     let Value::Object(blocks) = &mut document else { bail!("expected a JSON object") };
     // Merge repeated blocks, except `keyring` blocks: each of those defines a separate encryption key.
     for (key, block) in blocks.iter_mut().filter(|(key, _)| !key.eq_ignore_ascii_case("keyring")) {

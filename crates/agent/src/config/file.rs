@@ -27,6 +27,7 @@ wire! {
         "autopilot" autopilot: AutopilotBlock,
         "keyring" keyring: BTreeMap<String, Value>,
         "snapshot" snapshot: SnapshotBlock,
+        "notifications" notifications: super::notifications::NotificationsBlock,
         "server" server: ServerBlock,
         "client" client: ClientBlock,
         "plugin" plugin: BTreeMap<String, PluginBlock>,
@@ -183,6 +184,7 @@ wire! {
     /// Server settings.
     pub(crate) struct ServerBlock {
         "enabled" enabled: Option<bool>,
+        "cluster_name" cluster_name: String,
         "bootstrap_expect" bootstrap_expect: Option<u16>,
         "bootstrap_secret_file" bootstrap_secret_file: String,
         "hosts" hosts: StringMap,
@@ -197,6 +199,7 @@ wire! {
         "eval_gc_threshold" eval_gc_threshold: Option<Nanos>,
         "batch_eval_gc_threshold" batch_eval_gc_threshold: Option<Nanos>,
         "job_gc_threshold" job_gc_threshold: Option<Nanos>,
+        "failed_alloc_gc_threshold" failed_alloc_gc_threshold: Option<Nanos>,
         "node_gc_threshold" node_gc_threshold: Option<Nanos>,
         "deployment_gc_threshold" deployment_gc_threshold: Option<Nanos>,
         "root_key_rotation_threshold" root_key_rotation_threshold: Option<Nanos>,

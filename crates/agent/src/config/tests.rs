@@ -329,6 +329,20 @@ fn example_lists_every_setting_with_its_default() {
     assert_eq!((uncommented.http_port, uncommented.rpc_port), (floe_api::HTTP_PORT, floe_api::RPC_PORT));
 }
 
+#[test]
+fn explicit_gc_thresholds_turn_off_the_default_retention_of_failures() {
+    let period = |keys: &str| {
+        let text = format!("data_dir = \"/var/lib/floe\"\nserver {{\nenabled = true\n{keys}\n}}");
+        load(&[("agent.hcl", &text)], |_| {}).unwrap().gc_thresholds().failed_allocs
+    };
+    assert_eq!(period("node_gc_threshold = \"1h\""), Nanos::from_hours(168));
+    assert_eq!(period("failed_alloc_gc_threshold = \"0s\""), Nanos::ZERO);
+    for key in ["eval", "batch_eval", "job"] {
+        assert_eq!(period(&format!("{key}_gc_threshold = \"1h\"")), Nanos::ZERO);
+        assert_eq!(period(&format!("{key}_gc_threshold = \"1h\"\nfailed_alloc_gc_threshold = \"2h\"")), Nanos::from_hours(2));
+    }
+}
+
 /// The NixOS modules keep a copy of the agent's keys, so that they reject at evaluation time what the agent would reject on the machine.
 #[test]
 fn the_nixos_modules_know_the_same_keys() {

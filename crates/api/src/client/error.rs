@@ -6,7 +6,7 @@ use crate::reason::Reason;
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     /// The agent cannot be reached.
-    #[error("cannot reach the agent at {address}: {cause}; is it running? (set the address with -address or FLOE_ADDR)")]
+    #[error("cannot reach the agent at {address}: {cause}; {}", connection_advice(cause))]
     Unreachable {
         /// The agent's address.
         address: String,
@@ -34,6 +34,20 @@ pub enum ApiError {
         /// Why the response is invalid.
         cause: String,
     },
+}
+
+/// The next step for a connection that failed with `cause`. TLS errors are matched by text, because the HTTP client erases their type.
+fn connection_advice(cause: &str) -> &'static str {
+    match cause.strip_prefix("invalid peer certificate: ") {
+        // The signature is bad if the CA file belongs to another cluster, whose CA has the same name.
+        Some("UnknownIssuer" | "BadSignature") => {
+            "its CA is not trusted: run `floe operator ca cert > cluster.pem` on a server, copy the file here, and set \
+             FLOE_CACERT=cluster.pem or -ca-cert (if the agent has tls.cert_file, use the CA of that certificate)"
+        }
+        Some(_) => "check that the agent's certificate covers this address, that FLOE_CACERT has its CA, and that both clocks are right",
+        None if cause.contains("InvalidContentType") => "it does not use TLS at this address: write http:// in place of https://",
+        None => "is it running? (set the address with -address or FLOE_ADDR)",
+    }
 }
 
 impl ApiError {

@@ -122,12 +122,16 @@ macro_rules! declare {
         ];
 
         /// Calls the handler of a route, with `$context` as its first argument. Handler paths resolve where this is expanded.
+        ///
+        /// Each future is created in a closure and boxed. An unoptimized build would otherwise reserve stack for all of them at once.
         #[doc(hidden)]
         #[macro_export]
         macro_rules! call_handler {
             ($context:ident, $route:ident) => {
                 match $route {
-                    $(Route::$name $(($($parameter),+))? => $($handler)::+($context, $($arguments)*) $(.$wait)?,)*
+                    $(Route::$name $(($($parameter),+))? => {
+                        (move || Box::pin(async move { $($handler)::+($context, $($arguments)*) $(.$wait)? }))().await
+                    })*
                     Route::ClientFiles(action, alloc) => files::answer($context, action, alloc).await,
                 }
             };

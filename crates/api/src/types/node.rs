@@ -10,6 +10,17 @@ use serde_json::{Value, json};
 #[serde(transparent)]
 pub struct NodeDetails(pub Node);
 
+/// The address at which other machines reach the node, without a port. The API usually listens on loopback or on all addresses, and its
+/// address then does not identify the node.
+pub(super) fn advertised_host(node: &Node) -> String {
+    let api_host = node.http_addr.rsplit_once(':').map_or(node.http_addr.as_str(), |(host, _)| host).trim_matches(['[', ']']);
+    if api_host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
+        floe_model::endpoint::node_address(node).trim_matches(['[', ']']).to_owned()
+    } else {
+        api_host.to_owned()
+    }
+}
+
 impl Serialize for NodeDetails {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (node, resources) = (&self.0, &self.0.node_resources);

@@ -45,5 +45,18 @@ wire! {
         "DesiredTGUpdates" desired_tg_updates: BTreeMap<String, DesiredUpdates>,
         /// The allocations that would be preempted, limited to the ones that the caller may read.
         "PreemptedAllocs" preempted_allocs: Vec<AllocationListStub>,
+        /// The groups whose update takes more than one step. `DesiredTGUpdates` describes only the first step.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        "Rollouts" rollouts: BTreeMap<String, PlannedRollout>,
+    }
+
+    /// All steps of a group's rolling update.
+    pub struct PlannedRollout {
+        /// The allocations that the whole update replaces.
+        "Replace" replace: u64,
+        /// The part of `Replace` that follows the first step, and is therefore counted in `Ignore`.
+        "Deferred" deferred: u64,
+        /// How many are replaced at a time; 0 means all at once.
+        "MaxParallel" max_parallel: u64,
     }
 }

@@ -43,10 +43,11 @@ pub(crate) struct AllocExecArgs {
     /// Task name; required if the group has several tasks
     #[arg(long, value_name = "NAME")]
     pub(crate) task: Option<String>,
-    /// Treat the argument as a job ID, and use one of its running allocations
+    /// Treat the argument as a job ID, even if it is also an allocation ID prefix
     #[arg(long)]
     pub(crate) job: bool,
-    /// Allocation ID or prefix, or a job ID with -job
+    /// Allocation ID or prefix; or a job, for its newest running allocation
+    #[arg(value_name = "ALLOC|JOB")]
     pub(crate) alloc: String,
     /// The command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]

@@ -97,7 +97,7 @@ pub(crate) struct JobPlanArgs {
     /// Show the diff
     #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
     pub(crate) diff: bool,
-    /// Also show unchanged fields, and do not shorten values
+    /// Also show unchanged fields and defaults, and do not shorten values
     #[arg(long)]
     pub(crate) verbose: bool,
     /// Print the plan as JSON
@@ -206,7 +206,7 @@ pub(crate) struct JobVersionsArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Also show unchanged fields, and do not shorten values
+    /// Also show unchanged fields and defaults, and do not shorten values
     #[arg(long, requires = "diff")]
     pub(crate) verbose: bool,
 }

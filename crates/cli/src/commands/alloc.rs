@@ -3,28 +3,21 @@
 mod checks;
 mod exec;
 mod fs;
+mod logs;
 
 pub(super) use checks::checks;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
+pub(super) use logs::{CrashOutput, logs};
 
 use super::{monitor, reasons, resolve, usage};
 use crate::{
-    args::{AllocLogsArgs, AllocRestartArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs},
+    args::{AllocRestartArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs},
     output::{self, Progress, columns, pairs},
 };
-use anyhow::{Context, bail};
-use floe_api::{ApiClient, Rows, types::AllocationListStub};
-use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::format_core_list, resources::AllocatedDeviceResource};
-use futures::{StreamExt, TryStreamExt};
-use std::{io::Write, process::ExitCode};
-
-/// Error context for an interrupted log stream, which carries no reason of its own.
-const LOGS_INTERRUPTED: &str = "the logs broke off: the agent is unreachable, or the token was revoked";
-/// Default number of lines for `-tail`.
-const TAIL_LINES: usize = 10;
-/// Assumed upper bound on the average line length, used to turn a line count into a byte offset from the end.
-const BYTES_PER_LINE: u64 = 120;
+use floe_api::{ApiClient, Rows};
+use floe_model::{Allocation, TaskState, network::PortMapping, node::format_core_list, resources::AllocatedDeviceResource};
+use std::process::ExitCode;
 
 pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<ExitCode> {
     let Some(prefix) = &args.alloc else { return list(client, args).await };
@@ -190,74 +183,6 @@ fn show_scores(alloc: &Allocation) {
     output::line(columns(&rows));
 }
 
-pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Result<ExitCode> {
-    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
-    let task = match args.task.as_ref().or(args.task_flag.as_ref()) {
-        Some(task) => task.clone(),
-        None => only_task(client, &alloc).await?,
-    };
-    let tail = args.tail.then(|| args.bytes.unwrap_or_else(|| args.lines.unwrap_or(TAIL_LINES) as u64 * BYTES_PER_LINE));
-    let query = |stream: &str| {
-        [
-            ("task", task.clone()),
-            ("type", stream.to_owned()),
-            ("follow", args.follow.to_string()),
-            ("origin", if tail.is_some() { "end" } else { "start" }.to_owned()),
-            ("offset", tail.unwrap_or(0).to_string()),
-        ]
-    };
-    let chunks = client.logs(alloc.id.as_str(), &query(if args.stderr { "stderr" } else { "stdout" })).await?;
-    if args.follow && !(args.stdout || args.stderr || args.tail) {
-        let errors = client.logs(alloc.id.as_str(), &query("stderr")).await?;
-        // Ignore write errors, so that a closed standard error does not end standard output.
-        let errors = errors.map_ok(|chunk| drop(std::io::stderr().write_all(&chunk)));
-        futures::stream::select(chunks.map_ok(|chunk| output::raw(&chunk)), errors).try_collect::<()>().await.context(LOGS_INTERRUPTED)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut chunks = std::pin::pin!(chunks);
-    let mut lines = (args.tail && args.bytes.is_none()).then(|| args.lines.unwrap_or(TAIL_LINES));
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.context(LOGS_INTERRUPTED)?;
-        match lines.take() {
-            Some(count) => output::raw(last_lines(&chunk, count)),
-            None => output::raw(&chunk),
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the last `count` lines of `chunk`.
-fn last_lines(chunk: &[u8], count: usize) -> &[u8] {
-    let end = chunk.strip_suffix(b"\n").unwrap_or(chunk);
-    let newlines = end.iter().enumerate().rev().filter(|(_, b)| **b == b'\n').map(|(i, _)| i);
-    match newlines.take(count).nth(count.saturating_sub(1)) {
-        Some(index) if count > 0 => chunk.get(index + 1..).unwrap_or(&[]),
-        _ => chunk,
-    }
-}
-
-async fn newest_alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
-    let job = resolve::job(client, prefix).await?;
-    let allocs = client.job_allocations(&job, 0, Nanos::ZERO).await?.value;
-    let newest = allocs
-        .iter()
-        .filter(|a| monitor::is_running(a))
-        .max_by_key(|a| a.create_index)
-        .or_else(|| allocs.iter().max_by_key(|a| a.create_index));
-    newest.cloned().with_context(|| format!("job {job:?} has no allocation"))
-}
-
-async fn only_task(client: &ApiClient, alloc: &AllocationListStub) -> anyhow::Result<String> {
-    let full = client.allocation(alloc.id.as_str()).await?;
-    let group =
-        full.job.as_deref().and_then(|j| j.group(&full.task_group)).context("the allocation's job no longer exists; specify the task")?;
-    let names: Vec<&str> = group.tasks.iter().map(|t| t.name.as_str()).collect();
-    match names.as_slice() {
-        [name] => Ok((*name).to_owned()),
-        all => bail!("allocation {} has several tasks; name one of: {}", output::id(alloc.id.as_str(), false), all.join(", ")),
-    }
-}
-
 pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Result<ExitCode> {
     let alloc = resolve::alloc(client, &args.alloc).await?;
     let response = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?;
@@ -296,19 +221,4 @@ pub(super) async fn signal(client: &ApiClient, args: &AllocSignalArgs) -> anyhow
 
 fn subject(task: Option<&String>) -> String {
     task.map_or_else(|| "All running tasks".to_owned(), |task| format!("Task {task:?}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn last_lines_returns_tail() {
-        let text = b"one\ntwo\nthree\n";
-        assert_eq!(last_lines(text, 1), b"three\n");
-        assert_eq!(last_lines(text, 2), b"two\nthree\n");
-        assert_eq!(last_lines(text, 9), text);
-        assert_eq!(last_lines(b"no end", 1), b"no end");
-        assert_eq!(last_lines(b"", 3), b"");
-    }
 }

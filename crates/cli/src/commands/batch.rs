@@ -121,7 +121,13 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
     children.retain(|child| job.id == *child.parent_id);
     children.sort_by_key(|child| std::cmp::Reverse(child.submit_time));
     let shown = if verbose { children.len() } else { SHOWN_CHILDREN };
-    let mut rows = vec![["ID", "Status", "Failed Allocations", "Submit Date"].map(output::bold).to_vec()];
+    let runs = match client.call(floe_api::route::endpoint::JobRuns(job.id.to_string()), &[("all", verbose.to_string())], &()).await {
+        // Older servers lack this route.
+        Err(error) if error.is_not_found() => Vec::new(),
+        response => response?.value,
+    };
+    let outcomes: std::collections::BTreeMap<_, _> = runs.iter().map(|run| (&run.job_id, run.status.as_str())).collect();
+    let mut rows = vec![["ID", "Status", "Failed Allocations", "Submit Date", "Outcome"].map(output::bold).to_vec()];
     for child in children.iter().take(shown) {
         let failed: i64 = child.job_summary.iter().flat_map(|summary| summary.summary.values()).map(|group| group.failed).sum();
         rows.push(vec![
@@ -129,6 +135,7 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
             output::status(child.status.as_str()),
             failed.to_string(),
             output::timestamp(child.submit_time),
+            output::status(outcomes.get(&child.id).filter(|_| child.status == JobStatus::Dead).unwrap_or(&"-")),
         ]);
     }
     if !children.is_empty() {

@@ -56,7 +56,7 @@ pub(super) async fn follow(client: &ApiClient, args: &EventsArgs) -> anyhow::Res
 
 fn describe(event: &Event) -> String {
     let field = |name: &&str| event.payload.get(&event.topic)?.get(name)?.as_str().filter(|value| *value != event.key);
-    let details = [&["Name", "ServiceName", "JobID"][..], &["ClientStatus", "Status"]].map(|names| names.iter().find_map(field));
+    let details = [&["Name", "ServiceName", "JobID"][..], &["ClientStatus", "Status", "Summary"]].map(|names| names.iter().find_map(field));
     let key = if event.namespace.is_empty() { event.key.clone() } else { format!("{}/{}", event.namespace, event.key) };
     let text = [key.as_str()].into_iter().chain(details.into_iter().flatten()).collect::<Vec<_>>().join("  ");
     format!("{:<7} {:<11} {:<22} {}", event.index, event.topic, event.kind, text.escape_debug())

@@ -1,5 +1,7 @@
 //! `floe job ...`.
 
+mod unchanged;
+
 use super::{
     batch_outcome, block_on, client, monitor,
     monitor::{Monitor, Outcome},
@@ -39,6 +41,7 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
     let client = client.in_namespace(source.job.namespace.as_str());
     client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
     let launch_hint = source.job.is_template().then(|| super::batch::launch_hint(&client, &source.job));
+    let image_hints = unchanged::image_hints(&source.job);
     let request = JobRegisterRequest {
         job: Some(source.job),
         submission: Some(source.submission),
@@ -59,11 +62,17 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
         progress.println(&hint);
         return Ok(ExitCode::SUCCESS);
     }
-    if args.detach || eval.is_empty() {
+    if eval.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.detach {
         progress.println(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);
     }
     let outcome = Monitor::new(&client, &id, args.verbose, &mut progress).follow(&eval).await?;
+    if outcome == Outcome::Success && !image_hints.is_empty() && unchanged::kept_all_allocations(&client, &id, &response).await? {
+        image_hints.iter().for_each(|hint| progress.println(&format!("  {hint}")));
+    }
     Ok(if outcome == Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
 }
 
@@ -114,9 +123,11 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     let query = [("all", args.all_allocs.to_string())];
     let path = format!("/v1/job/{}/allocations", floe_api::client::escape(&id));
     let allocs: Vec<AllocationListStub> = client.get(&path, &query).await?.value;
+    let problems = super::problems::or_warn(super::problems::of_job(client, &job).await);
     if args.json {
         let value = serde_json::json!({
             "Job": job,
+            "Problems": problems,
             "Summary": client.job_summary(&id).await?,
             "Allocations": allocs,
             "Dependencies": super::rollout::job::dependencies(client, &job).await?,
@@ -130,6 +141,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     if args.short {
         return Ok(ExitCode::SUCCESS);
     }
+    super::problems::show_section(&problems);
     if job.is_template() {
         return super::batch::show_parent(client, &job, args.verbose).await;
     }
@@ -294,8 +306,13 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     let query = [("purge", args.purge.to_string()), ("no_shutdown_delay", args.no_shutdown_delay.to_string())];
     let response = client.stop_job(&id, &query).await?;
     let mut progress = Progress::new();
+    // Periodic and parameterized jobs have no allocations of their own, so they get no evaluation.
+    if response.eval_id.is_empty() {
+        progress.done(&format!("job {id:?} is {}", if args.purge { "purged" } else { "stopped" }));
+        return Ok(ExitCode::SUCCESS);
+    }
     progress.done(&format!("job {id:?} is stopping (evaluation {})", output::id(response.eval_id.as_str(), args.verbose)));
-    if args.detach || response.eval_id.is_empty() {
+    if args.detach {
         return Ok(ExitCode::SUCCESS);
     }
     monitor::wait_until_stopped(client, &id, &mut progress).await?;

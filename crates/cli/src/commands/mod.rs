@@ -23,6 +23,7 @@ mod node_meta;
 mod operator;
 mod plan;
 mod pool_scaling;
+mod problems;
 mod reasons;
 mod reconcile;
 mod resolve;
@@ -68,6 +69,9 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
+        Command::Problems(args) => block_on(problems::command(&client(global)?, &args)),
+        Command::Silence(command) => block_on(problems::silence(&client(global)?, &command)),
+        Command::Notify(command) => block_on(problems::notify(&client(global)?, &command)),
         Command::Events(args) => block_on(events::follow(&client(global)?, &args)),
         Command::Import(args) => block_on(import::command(&client_from(global, EnvVars::Floe)?, &args)),
         Command::Fmt(args) => fmt::command(&args),

@@ -1,6 +1,6 @@
 //! Monitors a job submission: its evaluation, allocations and deployment.
 
-use super::batch_outcome;
+use super::{alloc::CrashOutput, batch_outcome};
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, types::AllocationListStub};
 use floe_model::{
@@ -32,11 +32,12 @@ pub(super) struct Monitor<'a> {
     progress: &'a mut Progress,
     /// Keys of the messages already printed, by allocation or deployment ID.
     printed: BTreeMap<String, BTreeSet<String>>,
+    crashes: CrashOutput,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self { client, job: job.to_owned(), verbose, progress, printed: BTreeMap::new() }
+        Self { client, job: job.to_owned(), verbose, progress, printed: BTreeMap::new(), crashes: CrashOutput::default() }
     }
 
     /// Follows the evaluation until it completes, and then its allocations until they run.
@@ -100,7 +101,9 @@ impl<'a> Monitor<'a> {
             let (current, others): (Vec<_>, Vec<_>) =
                 response.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
             for alloc in current.iter().filter(|a| a.create_index >= submit_index || a.eval_id == eval.id) {
-                self.print_updates(alloc, submit_index);
+                for (task, failed_at) in self.print_updates(alloc, submit_index) {
+                    self.crashes.show(self.client, self.progress, alloc, &task, failed_at).await;
+                }
             }
             // Ignore a deployment that had already succeeded before this submission.
             let is_earlier = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < submit_index;
@@ -203,11 +206,12 @@ impl<'a> Monitor<'a> {
         wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Outcome::Success)
     }
 
-    /// Prints an allocation's new events: placement, setup, task starts, failures and check results.
-    fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) {
+    /// Prints an allocation's new events: placement, setup, task starts, failures and check results. Returns the tasks that have newly
+    /// crashed or become unhealthy, with the time of the last such event.
+    fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) -> BTreeMap<String, i64> {
         let id = self.id(alloc.id.as_str());
         let printed = self.printed.entry(alloc.id.to_string()).or_default();
-        let mut updates = Vec::new();
+        let (mut updates, mut failures) = (Vec::new(), BTreeMap::new());
         let is_new = printed.insert("placed".to_owned());
         if is_new {
             updates.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
@@ -231,12 +235,19 @@ impl<'a> Monitor<'a> {
                     kind => (false, format!("{kind}: {} (task {task:?} of {id})", task_event.display_message)),
                 };
                 if printed.insert(key) {
+                    let has_crashed = task_event.event_type == event::TERMINATED && task_event.time < stopped_at;
+                    // A service's main task that exits with 0 has failed too, which shows in its restart.
+                    let is_restarted = task_event.event_type == event::RESTARTING && !alloc.job_type.is_batch();
+                    if (has_crashed && !is_ok) || is_restarted || task_event.event_type == event::ALLOC_UNHEALTHY {
+                        failures.insert(task.clone(), task_event.time);
+                    }
                     updates.push((is_ok, message));
                 }
             }
         }
         // Report an in-place update without the allocation's existing events, which belong to an earlier submission.
         if is_new && alloc.create_index < submit_index {
+            failures.clear();
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
         for (key, check) in &alloc.checks {
@@ -250,6 +261,7 @@ impl<'a> Monitor<'a> {
         for (is_ok, message) in updates {
             if is_ok { self.progress.done(&message) } else { self.progress.failed(&message) }
         }
+        failures
     }
 
     fn id(&self, full: &str) -> String {

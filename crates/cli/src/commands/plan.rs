@@ -5,8 +5,14 @@ use crate::{
     args::{Global, JobPlanArgs},
     output::{self, diff},
 };
-use floe_api::{ApiClient, types::JobPlanResponse};
-use floe_model::diff::{DesiredUpdates, DiffType};
+use floe_api::{
+    ApiClient,
+    types::{JobPlanResponse, PlannedRollout},
+};
+use floe_model::{
+    JobType,
+    diff::{DesiredUpdates, DiffType, UpdateKind},
+};
 use std::process::ExitCode;
 
 /// Exit code when submitting the job would change nothing.
@@ -26,6 +32,7 @@ pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
 
 async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
     let (client, id) = (client.in_namespace(source.job.namespace.as_str()), source.job.id.clone());
+    let job_type = source.job.job_type;
     let mut response = client.plan_job(source.job, true).await?;
     let code = if has_changes(&response) { EXIT_CHANGES } else { EXIT_NO_CHANGES };
     if !args.diff {
@@ -37,7 +44,8 @@ async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> 
     }
     response.warnings.lines().for_each(output::warning);
     super::unreachable::warn_for_job(&client, id.as_str()).await?;
-    show(&response, args);
+    count_whole_rollouts(&mut response);
+    show(&response, job_type, args);
     Ok(ExitCode::from(code))
 }
 
@@ -52,13 +60,27 @@ fn has_changes(response: &JobPlanResponse) -> bool {
     differs(response) || desired.any(|d| !d.is_noop())
 }
 
-fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
+/// Counts the allocations that later steps of an update replace as replaced. The API counts them as ignored.
+pub(super) fn count_whole_rollouts(response: &mut JobPlanResponse) {
+    let Some(annotations) = &mut response.annotations else { return };
+    for (name, rollout) in &annotations.rollouts {
+        let Some(desired) = annotations.desired_tg_updates.get_mut(name) else { continue };
+        desired.destructive_update = rollout.replace;
+        desired.ignore = desired.ignore.saturating_sub(rollout.deferred);
+        if let Some(group) = response.diff.iter_mut().flat_map(|diff| &mut diff.task_groups).find(|group| group.name == *name) {
+            group.updates = desired.counts().into_iter().filter(|(_, n)| *n > 0).map(|(kind, n)| (kind.to_string(), n)).collect();
+        }
+    }
+}
+
+fn show(response: &JobPlanResponse, job_type: JobType, args: &JobPlanArgs) {
     if let Some(found) = &response.diff {
-        output::line(diff::job(found, args.verbose));
+        output::line(diff::job(found, job_type, args.verbose));
     }
     output::line(output::bold("Scheduler dry run"));
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
-        output::line(format!("  Task Group {group:?}: {}", format_updates(desired)));
+        let rollout = response.annotations.as_ref().and_then(|a| a.rollouts.get(group));
+        output::line(format!("  Task Group {group:?}: {}", format_updates(desired, rollout)));
     }
     for (group, metric) in &response.failed_tg_allocs {
         output::line(format!("  Task Group {group:?}: failed to place {} allocation(s):", metric.coalesced_failures + 1));
@@ -83,8 +105,13 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     output::line(format!("\n  floe job run -check-index {index} {file}{vars_hint}"));
 }
 
-/// Formats update counts, as in `1 create, 2 ignore`.
-fn format_updates(desired: &DesiredUpdates) -> String {
-    let parts: Vec<String> = desired.counts().iter().filter(|(_, n)| *n > 0).map(|(kind, n)| format!("{n} {kind}")).collect();
+/// Formats update counts, as in `1 create, 3 create/destroy update (1 at a time)`.
+fn format_updates(desired: &DesiredUpdates, rollout: Option<&PlannedRollout>) -> String {
+    let format_count = |(kind, n): (UpdateKind, u64)| {
+        let Some(rollout) = rollout.filter(|_| kind == UpdateKind::Destructive) else { return format!("{n} {kind}") };
+        let pace = if rollout.max_parallel == 0 { "all at once".to_owned() } else { format!("{} at a time", rollout.max_parallel) };
+        format!("{n} {kind} ({pace}{})", if desired.canary > 0 { ", after promotion" } else { "" })
+    };
+    let parts: Vec<String> = desired.counts().into_iter().filter(|(_, n)| *n > 0).map(format_count).collect();
     if parts.is_empty() { "nothing to do".to_owned() } else { parts.join(", ") }
 }

@@ -297,7 +297,7 @@ impl Reconciler<'_> {
     /// Registers a job if it differs from the cluster's version.
     async fn submit(&self, id: &JobId, index: u64) -> Result<Outcome, StepError> {
         let Some((_, source)) = self.declared.jobs.get(id) else { return Err(StepError::Failed("its file was removed".to_owned())) };
-        let planned = self.client.plan_job(source.job.clone(), true).await?;
+        let mut planned = self.client.plan_job(source.job.clone(), true).await?;
         if planned.job_modify_index != index {
             return Err(StepError::Conflict(format!("it keeps being modified concurrently (index {})", planned.job_modify_index)));
         }
@@ -305,8 +305,9 @@ impl Reconciler<'_> {
         if index != 0 && !plan::differs(&planned) {
             return Ok(Outcome::Unchanged);
         }
+        plan::count_whole_rollouts(&mut planned);
         if let Some(found) = planned.diff.as_ref().filter(|_| self.args.dry_run) {
-            output::line(diff::job(found, false));
+            output::line(diff::job(found, source.job.job_type, false));
         } else {
             let submission = Some(source.submission.clone());
             self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) }).await?;

@@ -1,13 +1,17 @@
 //! Resolves unique ID prefixes and names to objects.
 
-use anyhow::bail;
+use crate::output;
+use anyhow::{Context, bail};
 use floe_api::{
     ApiClient, Rows,
-    types::{AllocationListStub, NodeListStub},
+    types::{AllocationListStub, JobListStub, NodeListStub},
 };
+use floe_model::{Nanos, ids::DEFAULT_NAMESPACE};
 
 /// Maximum number of candidates listed in an error.
 const MAX_CANDIDATES: usize = 10;
+/// The length of the IDs that commands print.
+const SHORT_ID_CHARS: usize = 8;
 
 /// Resolves a job ID or ID prefix.
 pub(super) async fn job(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
@@ -16,7 +20,7 @@ pub(super) async fn job(client: &ApiClient, prefix: &str) -> anyhow::Result<Stri
 
 /// Picks the job that matches `prefix`. If the client's namespace is the wildcard, switches it to that job's namespace. A parent job takes
 /// precedence over its children.
-pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::types::JobListStub]) -> anyhow::Result<String> {
+pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[JobListStub]) -> anyhow::Result<String> {
     let candidates = jobs.iter().filter(|job| job.parent_id.is_empty() || !job.parent_id.starts_with(prefix));
     let ids: std::collections::BTreeSet<String> = candidates.map(|job| job.id.to_string()).collect();
     let id = unique_id("job", prefix, ids.into_iter().collect())?;
@@ -30,13 +34,87 @@ pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::type
 
 /// Resolves an allocation ID or ID prefix.
 pub(super) async fn alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
-    let found = client.allocations(Rows::with_prefix(prefix)).await?;
+    alloc_among(client, prefix, client.allocations(Rows::with_prefix(prefix)).await?)
+}
+
+fn alloc_among(client: &ApiClient, prefix: &str, found: Vec<AllocationListStub>) -> anyhow::Result<AllocationListStub> {
     let id = unique_id("allocation", prefix, found.iter().map(|a| a.id.to_string()).collect())?;
     found
         .into_iter()
         .find(|a| a.id == *id)
         .inspect(|a| client.narrow_namespace(a.namespace.as_str()))
         .ok_or_else(|| anyhow::anyhow!("no allocation with id {prefix:?} found"))
+}
+
+/// The hint for an allocation that the servers do not know.
+const MAYBE_COLLECTED: &str =
+    "if it has ended, it may have been garbage-collected with its logs (server.eval_gc_threshold, server.failed_alloc_gc_threshold)";
+
+/// What an argument of `logs` or `exec` names.
+pub(super) enum Target {
+    Alloc(Box<AllocationListStub>),
+    Job(String),
+}
+
+/// Resolves an allocation ID prefix, or else a job. A job with exactly this name wins over a prefix that is shorter than a short ID, because
+/// names such as `db` match some allocation by chance. `job_flag` is the command's flag that selects the job.
+pub(super) async fn alloc_or_job(client: &ApiClient, name: &str, job_flag: &str) -> anyhow::Result<Target> {
+    let allocs = client.allocations(Rows::with_prefix(name)).await?;
+    let jobs = match client.jobs(Rows::with_prefix(name)).await {
+        // A token may read allocations without being allowed to list jobs.
+        Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
+        jobs => jobs?,
+    };
+    let is_job = jobs.iter().any(|job| job.id == *name);
+    match allocs.as_slice() {
+        [] if is_job => return job_among(client, name, &jobs).map(Target::Job),
+        [] if jobs.is_empty() => {
+            let namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE);
+            bail!("no allocation with id {name:?} found, and no such job in namespace {namespace:?}; {MAYBE_COLLECTED}")
+        }
+        // A prefix would run a command meant for a deleted `db` in `db-prod`.
+        [] => {
+            let similar = format_candidates(jobs.iter().map(|job| job.id.to_string()).collect());
+            bail!("no allocation with id {name:?} found, and no such job; give the whole name of one of these:\n  {similar}")
+        }
+        _ if is_job && (allocs.len() > 1 || name.len() < SHORT_ID_CHARS) => return job_among(client, name, &jobs).map(Target::Job),
+        [alloc] if is_job => output::warning(&format!(
+            "using allocation {} of job {:?}, whose ID starts with {name:?}; for the job {name:?}, add {job_flag}",
+            output::id(alloc.id.as_str(), false),
+            alloc.job_id.as_str()
+        )),
+        _ => {}
+    }
+    alloc_among(client, name, allocs).map(|alloc| Target::Alloc(Box::new(alloc)))
+}
+
+/// Lists the runs of a periodic or parameterized job, oldest first. Returns `None` for any other job.
+pub(super) async fn runs(client: &ApiClient, job: &str) -> anyhow::Result<Option<Vec<JobListStub>>> {
+    let mut jobs = client.jobs(Rows::with_prefix(job)).await?;
+    let is_parent = jobs.iter().any(|j| j.id == *job && j.parent_id.is_empty() && (j.periodic || j.parameterized_job));
+    jobs.retain(|j| j.parent_id == job);
+    jobs.sort_by_key(|j| j.create_index);
+    Ok(is_parent.then_some(jobs))
+}
+
+/// Returns the newest run of a periodic or parameterized job. Any other job is its own run.
+pub(super) async fn latest_run(client: &ApiClient, job: &str) -> anyhow::Result<String> {
+    let Some(runs) = runs(client, job).await? else { return Ok(job.to_owned()) };
+    let latest =
+        runs.last().with_context(|| format!("job {job:?} has no runs: it has not been launched, or its runs were garbage-collected"))?;
+    output::note(&format!("The latest run is {:?}", latest.id.as_str()));
+    Ok(latest.id.to_string())
+}
+
+/// Picks an allocation of a job or of its latest run. Prefers one that has `task`, then a running one, then the newest.
+pub(super) async fn newest_alloc(client: &ApiClient, job: &str, task: Option<&str>) -> anyhow::Result<AllocationListStub> {
+    let mut allocs = client.job_allocations(job, 0, Nanos::ZERO).await?.value;
+    if allocs.is_empty() {
+        allocs = client.job_allocations(&latest_run(client, job).await?, 0, Nanos::ZERO).await?.value;
+    }
+    let has_task = |alloc: &AllocationListStub| task.is_some_and(|task| alloc.task_states.contains_key(task));
+    let newest = allocs.into_iter().max_by_key(|alloc| (has_task(alloc), super::monitor::is_running(alloc), alloc.create_index));
+    newest.with_context(|| format!("job {job:?} has no allocation"))
 }
 
 /// Resolves a node by full ID, then by name, then by ID prefix.
@@ -79,6 +157,7 @@ pub(super) fn unique_id(kind: &str, prefix: &str, ids: Vec<String>) -> anyhow::R
         return Ok(exact.clone());
     }
     match ids.as_slice() {
+        [] if kind == "allocation" => bail!("no allocation with id {prefix:?} found; {MAYBE_COLLECTED}"),
         [] => bail!("no {kind} with id {prefix:?} found"),
         [id] => Ok(id.clone()),
         many => bail!("prefix {prefix:?} matches {} {kind}s; use a longer ID prefix:\n  {}", many.len(), format_candidates(many.to_vec())),

@@ -37,7 +37,10 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
     let response = client.scale_job(&id, &request).await?;
     let (eval, mut progress) = (response.eval_id.to_string(), Progress::new());
     progress.done(&format!("group {group:?} of job {id:?} scaled to {count} (job modify index {})", response.job_modify_index));
-    if args.detach || eval.is_empty() {
+    if eval.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.detach {
         progress.println(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);
     }

@@ -1,6 +1,6 @@
 //! `floe status ID`: finds the object that an ID belongs to, and runs its status command.
 
-use super::{block_on, client, job};
+use super::{block_on, client, job, problems};
 use crate::args::{Cli, Global, JobStatusArgs};
 use anyhow::{anyhow, bail};
 use clap::Parser;
@@ -25,7 +25,11 @@ pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<E
         if let Some(prefix) = &args.job {
             found = find(&client, prefix).await?;
         }
-        if found.is_some() { Ok(ExitCode::SUCCESS) } else { job::status(&client, args).await }
+        let code = if found.is_some() { ExitCode::SUCCESS } else { job::status(&client, args).await? };
+        if args.job.is_none() && !args.json && !args.short {
+            problems::show_section(&problems::or_warn(problems::all(&client).await));
+        }
+        Ok(code)
     })?;
     let Some((group, id)) = found else { return Ok(code) };
     let flags = [

@@ -49,7 +49,7 @@ fn format_version(job: &Job, job_diff: Option<&JobDiff>, args: &JobVersionsArgs)
     }
     let header = format!("{}\n", pairs(&lines));
     match job_diff {
-        Some(job_diff) => format!("{header}\n{}", diff::job(job_diff, args.verbose)),
+        Some(job_diff) => format!("{header}\n{}", diff::job(job_diff, job.job_type, args.verbose)),
         None => header,
     }
 }

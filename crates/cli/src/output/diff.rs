@@ -1,19 +1,49 @@
 //! Renders the diff between two job versions as text.
 
+mod defaults;
+
 use super::{GREEN, RED, YELLOW, one_line};
-use floe_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
+use floe_model::{
+    JobType, Nanos,
+    diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff},
+};
 use std::fmt::Write;
 
 /// Maximum characters shown of a value, unless verbose.
 const MAX_VALUE_CHARS: usize = 120;
 /// Fields that identify a block among others of its kind.
 const ID_FIELDS: [&str; 4] = ["Name", "Label", "DestPath", "Destination"];
+/// Fields that the API gives in nanoseconds.
+const DURATION_FIELDS: [&str; 21] = [
+    "ConnectTimeout",
+    "Delay",
+    "Grace",
+    "HealthTimeout",
+    "HealthyDeadline",
+    "Interval",
+    "KillTimeout",
+    "LostAfter",
+    "MaxClientDisconnect",
+    "MaxDelay",
+    "MaxRunDuration",
+    "MinHealthyTime",
+    "ProgressDeadline",
+    "ShutdownDelay",
+    "Splay",
+    "Stagger",
+    "StopAfterClientDisconnect",
+    "StopOnClientAfter",
+    "TTL",
+    "Timeout",
+    "VaultGrace",
+];
 
-/// Renders a job diff. `verbose` also shows unchanged fields, and does not truncate values.
-pub(crate) fn job(diff: &JobDiff, verbose: bool) -> String {
+/// Renders a job diff. `verbose` also shows unchanged fields and the defaults of added and deleted blocks, and does not truncate values.
+pub(crate) fn job(diff: &JobDiff, job_type: JobType, verbose: bool) -> String {
+    let diff = &if verbose { diff.clone() } else { defaults::hide(diff, job_type) };
     let mut writer = DiffWriter { text: String::new(), verbose };
     writer.line(0, diff.diff_type, &format!("Job: {:?}", diff.id));
-    writer.body(0, &diff.fields, &diff.objects);
+    writer.body(0, "Job", &diff.fields, &diff.objects);
     for group in &diff.task_groups {
         writer.group(group);
     }
@@ -41,7 +71,7 @@ impl DiffWriter {
     fn group(&mut self, group: &TaskGroupDiff) {
         let updates: Vec<String> = group.updates.iter().map(|(kind, n)| format!("{n} {kind}")).collect();
         self.line(0, group.diff_type, &format!("Task Group: {:?}{}", group.name, brackets(&updates)));
-        self.body(1, &group.fields, &group.objects);
+        self.body(1, "Group", &group.fields, &group.objects);
         for task in &group.tasks {
             self.task(task);
         }
@@ -50,13 +80,13 @@ impl DiffWriter {
 
     fn task(&mut self, task: &TaskDiff) {
         self.line(1, task.diff_type, &format!("Task: {:?}{}", task.name, brackets(&task.annotations)));
-        self.body(2, &task.fields, &task.objects);
+        self.body(2, "Task", &task.fields, &task.objects);
     }
 
-    fn body(&mut self, depth: usize, fields: &[FieldDiff], objects: &[ObjectDiff]) {
+    fn body(&mut self, depth: usize, block: &str, fields: &[FieldDiff], objects: &[ObjectDiff]) {
         let all = self.verbose;
         for field in fields.iter().filter(|f| all || f.diff_type != DiffType::None) {
-            let (old, new) = (self.value(&field.old), self.value(&field.new));
+            let [old, new] = [&field.old, &field.new].map(|text| self.value(duration(block, &field.name, text).as_ref().unwrap_or(text)));
             let change = match field.diff_type {
                 DiffType::Added => new,
                 DiffType::Deleted | DiffType::None => old,
@@ -68,7 +98,7 @@ impl DiffWriter {
             let name = object.fields.iter().find(|f| f.diff_type == DiffType::None && ID_FIELDS.contains(&f.name.as_str()));
             let name = name.map(|f| format!(" {}", self.value(&f.old))).unwrap_or_default();
             self.line(depth, object.diff_type, &format!("{}{name} {{", object.name));
-            self.body(depth + 1, &object.fields, &object.objects);
+            self.body(depth + 1, &object.name, &object.fields, &object.objects);
             self.line(depth, DiffType::None, "}");
         }
     }
@@ -80,6 +110,18 @@ impl DiffWriter {
             _ => format!("{text:?}"),
         }
     }
+}
+
+/// Formats a field's value as in a job file, such as `5m`. `None` if the field is not a duration.
+fn duration(block: &str, field: &str, nanos: &str) -> Option<String> {
+    let is_duration = match block {
+        // Only a driver or plugin knows what these fields mean.
+        "Config" | "Policy" => false,
+        "Wait" => true,
+        _ => DURATION_FIELDS.contains(&field),
+    };
+    let text = Nanos(nanos.parse().ok().filter(|_| is_duration)?).to_string();
+    Some(text.replace("m0s", "m").replace("h0m", "h"))
 }
 
 fn brackets(items: &[String]) -> String {
@@ -125,7 +167,7 @@ mod tests {
         };
         let fields = vec![field(DiffType::Edited, "Name", &long, "short")];
         let diff = JobDiff { diff_type: DiffType::Edited, id: "web".to_owned(), fields, objects: vec![], task_groups: vec![group] };
-        let shown = plain(&job(&diff, false));
+        let shown = plain(&job(&diff, JobType::Service, false));
         let expected = [
             "+/- Job: \"web\"".to_owned(),
             format!("+/- Name: {:?}... => \"short\"", "x".repeat(MAX_VALUE_CHARS)),
@@ -140,7 +182,7 @@ mod tests {
             String::new(),
         ];
         assert_eq!(shown.lines().collect::<Vec<_>>(), expected);
-        let all = plain(&job(&diff, true));
+        let all = plain(&job(&diff, JobType::Service, true));
         assert!(all.contains(&format!("{long:?} =>")) && all.contains("    Name: \"www\"\n"), "{all}");
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn title(text: &str) {
 /// Colours a status by its severity.
 pub(crate) fn status(word: &str) -> String {
     let style = match word {
-        "running" | "ready" | "complete" | "successful" | "healthy" | "eligible" | "passing" => GREEN,
+        "running" | "ready" | "complete" | "successful" | "succeeded" | "healthy" | "eligible" | "passing" => GREEN,
         "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" | "warning" => YELLOW,
         "failed" | "lost" | "down" | "dead" | "unhealthy" | "cancelled" | "canceled" | "ineligible" | "critical" => RED,
         _ => return word.to_owned(),

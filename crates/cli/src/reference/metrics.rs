@@ -31,6 +31,8 @@ All metrics are exposed as gauges, including the cumulative ones, which restart 
   Without `honor_labels`, Prometheus renames `job` to `exported_job`.
 - The other `nomad_client_*` metrics have `datacenter`, `host`, `node_class`, `node_id` and `node_pool`, and `cpu` or `disk` where it applies.
 - CPU percentages cover the time since the last scrape. If that is over a minute, the agent measures for 250 ms.
+- Only the leader serves `floe_problems` and `floe_problem`, from the [problems](../guide/problems.md). The `namespace` and `object` labels of a job's
+  problem are empty unless job names may be shown.
 - `floe_snapshot_*` metrics need a `snapshot` block. Their `target` label names the kind of storage.
 - `floe_log_forwarder_*` metrics need a `client.log_forward` block. Their `forwarder` label is the block's name.
 ";

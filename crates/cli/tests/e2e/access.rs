@@ -77,7 +77,9 @@ fn remote_api_access_requires_https() {
         };
         assert!(remote(&["job", "status"]).ok().contains("running"));
         assert_eq!(remote(&["alloc", "exec", &id(&alloc), "echo", "by websocket"]).ok(), "by websocket\n");
-        world.outside(|| world.floe(&["-address", &https, "-token", &token, "job", "status"])).fails(1, &["certificate"]);
+        world
+            .outside(|| world.floe(&["-address", &https, "-token", &token, "job", "status"]))
+            .fails(1, &["certificate", "FLOE_CACERT", "floe operator ca cert"]);
         world
             .outside(|| world.floe(&["-address", &https, "-ca-cert", ca_file.to_str().unwrap(), "job", "status"]))
             .fails(1, &["Permission denied"]);

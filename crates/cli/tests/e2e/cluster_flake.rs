@@ -57,6 +57,12 @@ fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
             [&secrets, &secrets.join("keyring-key")].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777),
             [0o700, 0o600]
         );
+        let example =
+            read(world, "default/hosts.nix").replace("# notifications", "notifications").replace("#   ", "").replace("# };", "};");
+        world.file("default/hosts.nix", &example);
+        cluster(world, &["check", "default"]).ok();
+        world.file("default/hosts.nix", example.replace("\"slack\"", "\"teams\""));
+        cluster(world, &["check", "default"]).fails(1, &["cluster.notifications.webhook.chat.format: must be one of json, slack, ntfy"]);
         init(world, &["default"]).fails(1, &["flake.nix already exists"]);
         init(world, &["second", "-name", "default"]).fails(1, &["has the secrets of another cluster"]);
     });
@@ -118,6 +124,14 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         world.file(".floe-secrets/site/hcloud-token", "a-token");
         cluster(world, &["secrets", "site"]).ok();
         assert_eq!(decrypt("s", "s/hcloud-token").ok(), "a-token");
+        assert_eq!(file_names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
+
+        let notifications = r#"notifications = { webhook.chat.urlFile = "chat-url"; heartbeat.urlFile = "/run/keys/own"; }; secrets ="#;
+        world.file("site/hosts.nix", read(world, "site/hosts.nix").replace("secrets =", notifications));
+        cluster(world, &["secrets", "site"]).fails(1, &["chat-url, which does not exist: put the URL, token or password"]);
+        world.file(".floe-secrets/site/chat-url", "a-url");
+        cluster(world, &["secrets", "site"]).ok();
+        assert_eq!(decrypt("s", "s/notify-chat-url").ok(), "a-url");
         assert_eq!(file_names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
         fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();
         cluster(world, &["secrets", "site"]).fails(1, &["bootstrap-secret, which does not exist"]);

@@ -17,7 +17,7 @@ fn debugging_guide_commands_work() {
     assert!(commands.len() >= 14, "{commands:?}");
     world(|world| {
         let agent = world.start_agent("n1");
-        let alloc = agent.api().run_one(&service("s", "echo data >/local/data; echo said; exec sleep 10000"));
+        let alloc = agent.api().run_one(&service("shop", "echo data >/local/data; echo said; exec sleep 10000"));
         agent.api().wait_output(&alloc, "t", "said");
         for command in commands {
             let args: Vec<&str> = command.iter().map(|arg| if *arg == "5c8a" { alloc.as_str() } else { arg }).collect();

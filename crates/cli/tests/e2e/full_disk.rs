@@ -1,6 +1,6 @@
 //! Writes to a full disk: the task reports the error, partial files are never used, and work resumes once space is free.
 
-mod clock;
+pub(crate) mod clock;
 
 use crate::{
     agent::Agent,
@@ -16,14 +16,14 @@ use serde_json::json;
 use std::{fs, io::Write, path::PathBuf};
 
 /// A tmpfs (16 MiB by default), mounted on one of an agent's directories before the agent starts.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(pub(crate) PathBuf);
 
 impl SmallDisk {
     fn mount(world: &World, dir: &str) -> Self {
         Self::with_options(world, dir, "size=16m")
     }
 
-    fn with_options(world: &World, dir: &str, options: &str) -> Self {
+    pub(crate) fn with_options(world: &World, dir: &str, options: &str) -> Self {
         let dir = world.dir().join(dir);
         fs::create_dir_all(&dir).unwrap();
         mount(Some("small"), &dir, Some("tmpfs"), MsFlags::empty(), Some(format!("{options},mode=755").as_str())).unwrap();
@@ -31,13 +31,13 @@ impl SmallDisk {
     }
 
     /// Fills the disk until only `bytes` are free.
-    fn leave_free(&self, bytes: u64) {
+    pub(crate) fn leave_free(&self, bytes: u64) {
         let mut filler = fs::File::create(self.0.join("filler")).unwrap();
         let free = || nix::sys::statvfs::statvfs(&self.0).map(|disk| disk.blocks_free() * disk.fragment_size()).unwrap();
         while free() > bytes && filler.write_all(&[7; 4096]).is_ok() {}
     }
 
-    fn clear(&self) {
+    pub(crate) fn clear(&self) {
         fs::remove_file(self.0.join("filler")).unwrap();
     }
 }
@@ -192,7 +192,7 @@ fn default_disk_size_is_enforced_only_on_low_space_and_largest_first() {
         let failed = agent.api().wait_status(&large, "failed");
         let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
         assert!(message.starts_with("The node's disk is nearly full") && message.contains(" MiB and reserves 300 MiB"), "{message}");
-        eventually("the failed allocation's space is freed", || (!disk.0.join(&large).exists()).then_some(()));
+        eventually("the failed allocation's space is freed", || (!disk.0.join(&large).join("t").exists()).then_some(()));
         assert_eq!(agent.api().alloc(&small)["ClientDescription"], "Tasks are running");
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
@@ -214,7 +214,13 @@ fn directories_are_collected_when_inodes_run_low() {
             assert_eq!(alloc["ClientStatus"], "complete", "{alloc:#}");
             id(&alloc)
         };
+        // The oldest allocation has failed, so it is collected last.
+        let failing = batch("failing", "echo the reason; exit 1");
+        agent.api().submit(&failing);
+        let failed = agent.api().wait("the job is placed", &failing.path("/allocations"), |all| all.get(0).map(id));
+        agent.api().wait_status(&failed, "failed");
         let allocs: Vec<String> = (0..8).map(run).collect();
+        assert_eq!(world.floe(&["alloc", "logs", &failed]).ok(), "the reason\n");
         world.floe(&["alloc", "logs", &allocs[0]]).fails(1, &["garbage-collected because the node used more than 80% of its inodes"]);
         assert!(agent.terminate().success());
         umount(&disk.0).unwrap();

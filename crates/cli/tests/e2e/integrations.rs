@@ -1,5 +1,6 @@
 //! Templates, proxies and external services.
 
+mod alerts;
 mod catalog;
 mod events;
 mod login;

@@ -136,6 +136,7 @@ fn plan_without_a_cluster_assumes_a_first_start_and_warns() {
         assert!(out.stderr.contains("no agent is reachable at http://127.0.0.1:4646: this plan is for a NEW cluster"), "{out:#?}");
         let fresh = offline(world, &["plan", "-fresh", "hosts/trio.nix"]);
         assert_eq!((out.code, &out.stdout, fresh.stderr.as_str()), (Some(0), &fresh.stdout, ""));
+        assert!(fresh.stdout.contains("shows 3 voters") && fresh.stdout.contains("then 3 voters, 1 may fail"), "{fresh:#?}");
         offline(world, &["diff", "hosts/trio.nix"])
             .fails(1, &["compare hosts/trio.nix with the cluster", "cannot reach the agent at", "is it running?"]);
         let steps = offline(world, &["plan", "-fresh", "-json", "hosts/hetzner.nix"]).json();

@@ -3,6 +3,7 @@
 mod health;
 mod pressure;
 mod reclaim;
+mod retained;
 
 use crate::{
     events::Event,

@@ -1,13 +1,13 @@
 //! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
-//! Otherwise the directories stay until the servers garbage-collect the allocation.
+//! Otherwise the directories stay until the servers garbage-collect the allocation. The logs of failed allocations go last.
 
-use super::{POLL_INTERVAL, pressure::Evictor};
+use super::{POLL_INTERVAL, pressure::Evictor, retained::RetainedLogs};
 use crate::{
-    gc::Collector,
+    gc::{Collector, trim},
     host::Host,
-    registry::{Entry, Registry},
+    registry::Entry,
 };
-use floe_model::AllocId;
+use floe_model::{AllocClientStatus, AllocId, Allocation};
 use floe_storage::disk::Space;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
@@ -20,10 +20,12 @@ const GC_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationToken) {
     let Collector { host, registry, .. } = &*collector;
     let (mut evictor, mut collected_at) = (Evictor::default(), Instant::now());
+    let mut retained = RetainedLogs::default();
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let space = Space::of(host.paths.allocs());
         if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= GC_INTERVAL {
             let live = registry.read().values().filter(|entry| !entry.runner.is_finished()).cloned().collect();
+            retained.enforce(&collector, &stop).await;
             collect(&collector, &stop).await;
             collected_at = Instant::now();
             stop.run_until_cancelled(evictor.evict_if_needed(host, live)).await;
@@ -49,15 +51,19 @@ pub(crate) fn reclaim_before_start(collector: &Arc<Collector>) -> Option<watch::
 
 /// Removes the directories of terminal allocations until usage is below the threshold.
 async fn collect(collector: &Collector, stop: &CancellationToken) {
-    let Collector { host, registry, .. } = collector;
+    let host = &collector.host;
     let mut logs_flushed = false;
     while let Some(reason) = reason_to_collect(host).filter(|_| !stop.is_cancelled()) {
-        let Some(id) = next_to_collect(host, registry) else { break };
+        let Some((stage, id)) = next_to_collect(collector) else { break };
         if !std::mem::replace(&mut logs_flushed, true) {
             // Wait once for the log forwarders of all terminal allocations to finish.
             stop.run_until_cancelled(collector.flush_logs(None)).await;
         }
-        if let Err(error) = collector.collect(Some(id.clone()), &reason).await {
+        let freed = match stage {
+            Stage::FilesOfFailure => collector.trim(&id, &reason).await,
+            Stage::Other | Stage::LogsOfFailure => collector.collect(Some(id.clone()), &reason).await.map(drop),
+        };
+        if let Err(error) = freed {
             tracing::warn!(alloc = %id, %error, "the disk is nearly full, and terminal allocations could not be removed");
             break;
         }
@@ -81,10 +87,29 @@ async fn sync_disk(host: &Host) {
     }
 }
 
-/// The oldest terminal allocation that still has a directory. Sticky disks are excluded, because a successor may need their data.
-fn next_to_collect(host: &Host, registry: &Registry) -> Option<AllocId> {
+/// What is removed under disk pressure, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// The directory of an allocation that did not fail.
+    Other,
+    /// All but the logs of a failed allocation.
+    FilesOfFailure,
+    /// The logs of a failed allocation.
+    LogsOfFailure,
+}
+
+/// The oldest terminal allocation of the earliest stage that still has a directory. Sticky disks are excluded, because a successor may need
+/// their data; the servers retain an allocation only after that need has ended.
+fn next_to_collect(Collector { host, registry, reporter, .. }: &Collector) -> Option<(Stage, AllocId)> {
     let entries = registry.read();
-    let is_collectable =
-        |e: &&Entry| e.runner.is_finished() && !floe_storage::disk::is_sticky(&e.alloc) && host.paths.alloc(&e.alloc.id).root.exists();
-    entries.values().filter(is_collectable).min_by_key(|e| e.alloc.create_time).map(|e| e.alloc.id.clone())
+    let is_needed = |alloc: &Allocation| floe_storage::disk::is_sticky(alloc) && !alloc.is_retained();
+    let is_collectable = |e: &&Entry| e.runner.is_finished() && !is_needed(&e.alloc) && host.paths.alloc(&e.alloc.id).root.exists();
+    let has_failed = |a: &Allocation| a.is_retained() || a.is_unhealthy() || reporter.status(&a.id) == Some(AllocClientStatus::Failed);
+    let stage = |e: &Entry| match has_failed(&e.alloc) {
+        false => Stage::Other,
+        true if trim::is_trimmed(&host.paths.alloc(&e.alloc.id)) => Stage::LogsOfFailure,
+        true => Stage::FilesOfFailure,
+    };
+    let (stage, _, id) = entries.values().filter(is_collectable).map(|e| (stage(e), e.alloc.create_time, &e.alloc.id)).min()?;
+    Some((stage, id.clone()))
 }

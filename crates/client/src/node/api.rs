@@ -10,7 +10,8 @@ use floe_api::{
     NodeApi,
     node::{
         ActError, ActRequest, AllocFileInfo, AllocResourceUsage, ByteStream, DiskError, ExecInput, ExecOutput, ExecRequest, FilePath,
-        FilePiece, FileRead, HostStats, LogError, LogPiece, LogRequest, MadeHostVolume, NodeError, NodeMetadata, PackageFile, Sample,
+        FilePiece, FileRead, HostStats, LogError, LogEvent, LogPiece, LogRequest, LogStart, MadeHostVolume, NodeError, NodeMetadata,
+        PackageFile, Sample,
     },
     types::PartHealth,
 };
@@ -97,35 +98,35 @@ impl NodeApi for Client {
     }
 
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
-        let entry = self.inner.registry.get(&request.alloc);
-        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.collector.missing_dir_reason(entry)) {
-            return Box::pin(ready(Err(LogError::Collected(reason))));
-        }
-        let paths = self.inner.components.host.paths.alloc(&request.alloc);
-        Box::pin(async move {
-            match entry {
-                Some(entry) => logs::read(entry, paths, request).await,
-                None => Err(LogError::UnknownAlloc(request.alloc)),
-            }
-        })
+        let (entry, paths) = (self.entry_with_logs(&request.alloc), self.inner.components.host.paths.alloc(&request.alloc));
+        Box::pin(async move { logs::read(entry?, paths, request).await })
+    }
+
+    fn timed_logs(
+        &self,
+        request: LogRequest,
+        start: LogStart,
+    ) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogEvent, LogError>>, LogError>> {
+        let (entry, paths) = (self.entry_with_logs(&request.alloc), self.inner.components.host.paths.alloc(&request.alloc));
+        Box::pin(async move { logs::read_timed(entry?, paths, request, start).await })
     }
 
     fn list_files(&self, dir: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
-        match self.alloc_dir(&dir.alloc) {
+        match self.alloc_dir(&dir) {
             Ok((_, root)) => Box::pin(fs::list(self.inner.readers.clone(), root, dir.path)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
     fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>> {
-        match self.alloc_dir(&file.alloc) {
+        match self.alloc_dir(&file) {
             Ok((_, root)) => Box::pin(fs::info(self.inner.readers.clone(), root, file.path)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
     fn read_file(&self, read: FileRead) -> BoxFuture<'static, Result<BoxStream<'static, Result<FilePiece, NodeError>>, NodeError>> {
-        match self.alloc_dir(&read.file.alloc) {
+        match self.alloc_dir(&read.file) {
             Ok((runner, root)) => Box::pin(fs::read(self.inner.readers.clone(), root, runner, read)),
             Err(error) => Box::pin(ready(Err(error))),
         }
@@ -201,10 +202,20 @@ impl NodeApi for Client {
 }
 
 impl Client {
-    /// The runner and the directory of an allocation on this node.
-    fn alloc_dir(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
+    /// Looks up an allocation whose logs have not been deleted.
+    fn entry_with_logs(&self, alloc: &AllocId) -> Result<Entry, LogError> {
+        let entry = self.inner.registry.get(alloc).ok_or_else(|| LogError::UnknownAlloc(alloc.clone()))?;
+        match self.inner.collector.missing_dir_reason(&entry) {
+            Some(reason) => Err(LogError::Collected(reason)),
+            None => Ok(entry),
+        }
+    }
+
+    /// The runner and the directory of the allocation on this node that has `file`.
+    fn alloc_dir(&self, file: &FilePath) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
+        let id = &file.alloc;
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
-        if let Some(reason) = self.inner.collector.missing_dir_reason(&entry) {
+        if let Some(reason) = self.inner.collector.missing_file_reason(&entry, &file.path) {
             return Err(NodeError::NotFound(format!("no such file or directory: {reason}")));
         }
         Ok((entry.runner, self.inner.components.host.paths.alloc(id).root))

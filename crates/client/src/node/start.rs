@@ -250,9 +250,10 @@ async fn open_volumes(
     Ok((dirs, offered, fingerprint))
 }
 
-fn collector(Components { host, dirs_lock, .. }: &Components, registry: &Registry) -> Collector {
+fn collector(Components { host, dirs_lock, reporter, .. }: &Components, registry: &Registry) -> Collector {
     let forwarders = forward::forwarders(registry.clone(), host.paths.clone(), (host.node.subscribe(), host.config.region.clone()));
-    Collector { host: host.clone(), registry: registry.clone(), forwarders, dirs_lock: dirs_lock.clone(), reasons: Default::default() }
+    let (registry, reporter, dirs_lock) = (registry.clone(), reporter.clone(), dirs_lock.clone());
+    Collector { host: host.clone(), registry, forwarders, reporter, dirs_lock, reasons: Default::default() }
 }
 
 /// Forwards Consul registration failures to the runners of the affected allocations, unless they have finished.

@@ -49,8 +49,10 @@ pub struct Facts {
     pub unconfirmed_system: Option<String>,
     /// Whether an earlier run drained its node and has not made it eligible again.
     pub is_drained: bool,
-    /// Whether secrets must be copied to it.
+    /// Whether secrets that the agent reads at startup must be copied to it.
     pub lacks_secrets: bool,
+    /// Whether notification secrets must be copied to it. They need no restart.
+    pub lacks_notification_secrets: bool,
 }
 
 /// Space for the boot loader's own files.

@@ -250,7 +250,7 @@ impl<'a> Planner<'a> {
     fn upgrade(&mut self, pair: &HostPair<'_>, Machine { facts, target }: &Machine) -> Result<(), DeployError> {
         let host = pair.host.name.clone();
         let Some(id) = pair.server.map(|server| &server.id).or(pair.node.map(|node| &node.id)).cloned() else { return Ok(()) };
-        if facts.runs(target) && !facts.lacks_secrets && is_healthy(pair) {
+        if facts.runs(target) && !facts.lacks_secrets && !facts.lacks_notification_secrets && is_healthy(pair) {
             self.steps.extend(facts.is_drained.then_some(Step::Undrain { host, id }));
             return Ok(());
         }

@@ -101,7 +101,7 @@ pub(super) fn bootstrap(servers: &[&Host]) -> StepText {
         title,
         reason,
         commands,
-        wait: format!("`{LIST_PEERS}` shows {} that vote{}", servers.len(), if servers.len() == 1 { "s" } else { "" }),
+        wait: format!("`{LIST_PEERS}` shows {} voter{}", servers.len(), if servers.len() == 1 { "" } else { "s" }),
     }
 }
 

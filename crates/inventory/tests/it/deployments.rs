@@ -114,6 +114,12 @@ fn cluster_bootstraps_grows_and_shrinks() {
 }
 
 #[test]
+fn a_changed_notification_secret_restarts_no_agent() {
+    assert_eq!(scenario("ABC", "ABC").facts("b", |facts| facts.lacks_notification_secrets = true).steps(), "switch-b");
+    assert_eq!(scenario("ABC", "ABC").facts("b", |facts| facts.lacks_secrets = true).steps(), "restart-b");
+}
+
+#[test]
 fn a_replaced_host_stays_reachable_until_its_successor_has_joined() {
     let scenario = scenario("ABC", "ABD").target("k1", "u1");
     assert_eq!(scenario.steps(), "install-d switch-b switch-a join-d drain+remove-c");

@@ -273,10 +273,10 @@ fn output_of_a_restarted_task_continues_and_rotates() {
             .filter(|entry| entry.as_ref().unwrap().file_name().to_str().unwrap().contains(stream))
             .count()
     };
-    assert_eq!((count("stdout"), count("stderr")), (3, 1));
+    assert_eq!((count(".stdout."), count(".stderr."), count(".times")), (3, 1, 3));
     assert!(fixture.stdout().ends_with("line 99\nline 100\n"));
     assert!(fixture.run(&spec).is_success());
-    assert!(fixture.stdout().ends_with("line 100\n") && count("stdout") == 3);
+    assert!(fixture.stdout().ends_with("line 100\n") && count(".stdout.") == 3);
 }
 
 #[test]
@@ -297,7 +297,8 @@ fn endless_output_neither_fills_the_disk_nor_delays_the_end() {
         process.kill_all();
         assert_eq!(fixture.finish(&handle).signal, libc::SIGKILL);
         let size: u64 = fs::read_dir(fixture.path("alloc/logs")).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len()).sum();
-        assert!(size <= 400_000, "{size} bytes of logs");
+        // Four log files, each with a time index of at most 12 bytes per millisecond.
+        assert!(size <= 410_000, "{size} bytes of logs");
     }
 }
 

@@ -96,6 +96,8 @@ pub(crate) struct ReconcileResult<'a> {
     pub(crate) ignored: u64,
     /// Number of updates and placements that wait because the deployment cannot proceed.
     pub(crate) held_back: u64,
+    /// The part of `held_back` that replaces an allocation.
+    pub(crate) deferred_destructive: u64,
     /// Whether any allocation, including terminal ones, has the current version.
     pub(crate) has_current_version: bool,
 }

@@ -24,6 +24,7 @@ pub(super) fn plan<'a>(
             result.ignored += 1;
         } else if inputs.waits_for_dependency {
             result.held_back += 1;
+            result.deferred_destructive += u64::from(destructive_reason(inputs, alloc, &mut cache).is_some());
         } else if let Some(reason) = destructive_reason(inputs, alloc, &mut cache).or_else(|| blocker(alloc)) {
             destructive.push((*alloc, reason));
         } else if is_unhealthy_and_resubmitted(inputs, alloc) {
@@ -41,7 +42,9 @@ pub(super) fn plan<'a>(
     }
     // Replace failed and unhealthy allocations first, so that a second bad version takes down no healthy instance.
     destructive.sort_by_key(|(a, _)| (!a.is_terminal() && !a.is_unhealthy(), a.index(), a.id.clone()));
-    result.held_back += destructive.len().saturating_sub(budget) as u64;
+    let deferred = destructive.len().saturating_sub(budget) as u64;
+    result.held_back += deferred;
+    result.deferred_destructive += deferred;
     destructive.truncate(budget);
     result.destructive = destructive;
     result.ignored +=

@@ -102,6 +102,10 @@ impl SnapshotAgents {
         self.lock().statuses.iter().map(SharedStatus::get).collect()
     }
 
+    pub(crate) fn interval(&self) -> Nanos {
+        self.lock().config.as_ref().map(|config| config.schedule.interval).unwrap_or_default()
+    }
+
     /// Restarts the agents with a new configuration. Does nothing if it is unchanged.
     pub(crate) fn reconfigure(&self, server: &Server, tasks: &TaskTracker, config: Option<SnapshotConfig>) {
         let mut running = self.lock();

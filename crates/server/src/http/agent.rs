@@ -45,7 +45,7 @@ pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     if has_other_leader && !ctx.forwarded {
         return proxy::to_leader(ctx, Method::GET, "/v1/agent/members").await.map(Reply::Raw);
     }
-    let reported = builds::tags_of(ctx, &status.peers, &status.id).await;
+    let reported = builds::tags_of(&ctx.agent, &status.peers, &status.id).await;
     let members = status.peers.iter().map(|p| {
         let peer_tags = reported.get(&p.server.id);
         let status = liveness(&p.server, health.as_ref(), peer_tags.is_some()).to_owned();
@@ -156,7 +156,7 @@ pub(super) async fn about(ctx: &Ctx) -> Result<Reply, Failure> {
         let status = server.consensus().status();
         if let Some(me) = status.peers.iter().find(|p| p.server.id == status.id) {
             about.member = member(server, &me.server, ctx.agent.version);
-            about.member.tags.extend(builds::own_tags(ctx).await);
+            about.member.tags.extend(builds::own_tags(&ctx.agent).await);
         }
         stats.insert(
             "raft".to_owned(),

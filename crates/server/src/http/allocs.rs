@@ -57,7 +57,7 @@ pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         // Allocations of an earlier job with the same name are listed only on request.
         let created = state.job(&key).map_or(0, |j| j.create_index);
         let is_listed = |a: &&Arc<Allocation>| all || a.job.as_ref().is_none_or(|j| j.create_index >= created);
-        Ok(state.allocs_of_job(&key).filter(is_listed).cloned().collect())
+        Ok(state.stored_allocs_of_job(&key).filter(is_listed).cloned().collect())
     })
     .await
 }
@@ -66,7 +66,7 @@ pub(super) async fn of_eval(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = EvalId::from(id);
     list_stubs(ctx, Order::Id, |state| {
         let Some(eval) = state.eval(&id) else { return Ok(Vec::new()) };
-        Ok(state.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == id).cloned().collect())
+        Ok(state.stored_allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == id).cloned().collect())
     })
     .await
 }
@@ -75,7 +75,7 @@ pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failur
     let id = DeploymentId::from(id);
     list_stubs(ctx, Order::Id, |state| {
         let deployment = state.deployment(&id).ok_or_else(|| Failure::not_found("deployment"))?;
-        Ok(state.allocs_of_job(&deployment.job_key()).filter(|a| a.deployment_id == id).cloned().collect())
+        Ok(state.stored_allocs_of_job(&deployment.job_key()).filter(|a| a.deployment_id == id).cloned().collect())
     })
     .await
 }
@@ -83,6 +83,6 @@ pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failur
 /// Lists a node's allocations as full objects, not stubs.
 pub(super) async fn of_node(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
-    let rows = |state: &State| Ok(state.allocs_of_node(&id).filter(|a| ctx.may_see_alloc(a)).cloned().collect());
+    let rows = |state: &State| Ok(state.stored_allocs_of_node(&id).filter(|a| ctx.may_see_alloc(a)).cloned().collect());
     ctx.list(&[Table::Allocs], Order::Id, rows, |_, alloc: &Arc<Allocation>| AllocationDetails::from(&**alloc)).await
 }

@@ -1,6 +1,6 @@
 //! Queries each server for its build version. Versions differ during an upgrade, and each is known only to the server itself.
 
-use super::{Ctx, proxy};
+use super::{Agent, Ctx, proxy};
 use floe_api::{CLOCK_TAG, INGRESS_WARNINGS_TAG, SNAPSHOT_TAG, types::AgentSelf};
 use floe_consensus::{Peer, ServerId};
 use floe_model::StringMap;
@@ -16,14 +16,15 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Returns the build of each server that reports one.
 pub(super) async fn versions(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, String> {
-    tags_of(ctx, peers, own_id).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
+    tags_of(&ctx.agent, peers, own_id).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
 }
 
 /// Returns the member tags that each peer reports about itself. Peers that do not respond are omitted.
-pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, StringMap> {
-    let channels = ctx.agent.servers.channels();
+pub(crate) async fn tags_of(agent: &Agent, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, StringMap> {
+    let channels = agent.servers.channels();
     let query = async |peer: &Peer| {
-        let tags = if peer.server.id == *own_id { Some(own_tags(ctx).await) } else { fetch_tags(channels, &peer.server.address.rpc).await };
+        let tags =
+            if peer.server.id == *own_id { Some(own_tags(agent).await) } else { fetch_tags(channels, &peer.server.address.rpc).await };
         Some((peer.server.id.clone(), tags?))
     };
     join_all(peers.iter().map(query)).await.into_iter().flatten().collect()
@@ -31,10 +32,12 @@ pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTr
 
 /// The tags that only this server knows: its build, NixOS generation, clock and ingress warnings, and on the leader its newest scheduled
 /// snapshot.
-pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
+pub(super) async fn own_tags(agent: &Agent) -> StringMap {
     let mut tags = tokio::task::spawn_blocking(floe_api::nixos::attributes).await.unwrap_or_default();
-    tags.insert("build".to_owned(), ctx.agent.version.to_owned());
-    if let Some(server) = &ctx.agent.server {
+    tags.insert("build".to_owned(), agent.version.to_owned());
+    if let Some(server) = &agent.server {
+        let data_dir = agent.config.read().ok().and_then(|config| Some(config.get("DataDir")?.as_str()?.to_owned()));
+        tags.extend(crate::problems::probe::own_tags(server, data_dir).await);
         tags.insert(CLOCK_TAG.to_owned(), server.now().0.to_string());
         let oldest = server.snapshots().into_iter().map(|(_, status)| status.last.map_or(0, |last| last.0)).min();
         tags.extend(oldest.map(|time| (SNAPSHOT_TAG.to_owned(), time.to_string())));

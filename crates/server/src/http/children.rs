@@ -21,6 +21,7 @@ use floe_state::{
 
 /// Maximum length of `IdPrefixTemplate`.
 const MAX_ID_PREFIX_BYTES: usize = 128;
+const LISTED_RUNS: usize = 25;
 
 pub(super) async fn next_launch(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     const TABLES: &[Table] = &[Table::Jobs, Table::PeriodicLaunches];
@@ -28,6 +29,16 @@ pub(super) async fn next_launch(ctx: &Ctx, id: String) -> Result<Reply, Failure>
     ctx.read_across(TABLES, "job", |state| {
         let index = TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
         Some((index, PeriodicStatus { next_launch: floe_control::periodic::next_launch(state, state.job(&key)?, server.now()) }))
+    })
+    .await
+}
+
+pub(super) async fn runs(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    const TABLES: &[Table] = &[Table::Jobs, Table::Allocs];
+    let (key, count) = (ctx.job_key(&id), if ctx.query.flag("all").map_err(Failure::bad)? { usize::MAX } else { LISTED_RUNS });
+    ctx.read_across(TABLES, "job", |state| {
+        let index = TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
+        Some((index, floe_problems::runs::newest(state, state.job(&key)?, count)))
     })
     .await
 }

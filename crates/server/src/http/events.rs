@@ -31,6 +31,7 @@ const TOPICS: &[(&str, Guard)] = &[
     ("Evaluation", READ_JOB),
     ("Deployment", READ_JOB),
     ("Service", READ_JOB),
+    ("Problem", Guard::Problem),
     ("HostVolume", Guard::Capability(Capability::HostVolumeRead)),
     ("Variable", Guard::Variable),
     ("Node", Guard::Node),

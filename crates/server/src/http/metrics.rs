@@ -11,7 +11,11 @@ use axum::{
     response::IntoResponse,
 };
 use floe_api::node::Sample;
-use floe_model::{JobStatus, Namespace, NodeStatus, Timestamp, acl::Capability};
+use floe_model::{
+    JobStatus, Namespace, NodeStatus, Timestamp,
+    acl::Capability,
+    problem::{Problem, Severity},
+};
 use floe_state::State;
 use prometheus_client::{
     encoding::text::encode,
@@ -19,7 +23,10 @@ use prometheus_client::{
     registry::Registry,
 };
 use serde_json::json;
-use std::{collections::BTreeMap, sync::atomic::AtomicU64};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 type Gauges = Family<Vec<(String, String)>, Gauge<f64, AtomicU64>>;
 
@@ -68,6 +75,7 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         let status = server.consensus().status();
         if status.leader.as_ref().is_some_and(|leader| leader.id == status.id) {
             samples.extend(summary_samples(&server.view(), is_visible));
+            samples.extend(problem_samples(&super::problems::open_problems(ctx, &server.view())?, is_visible));
         }
         samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
         samples.push(sample("floe_raft_term", "Current Raft term", status.term));
@@ -149,6 +157,34 @@ fn summary_samples(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Ve
             samples.extend(group_samples.map(|sample| Sample { labels: labels.clone(), ..sample }));
         }
     }
+    samples
+}
+
+/// Counts of the open problems, and one sample for each whose name the caller may see.
+fn problem_samples(problems: &[Arc<Problem>], is_visible: impl Fn(&Namespace) -> bool) -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for severity in Severity::ALL {
+        let count = problems.iter().filter(|problem| problem.severity == *severity && !problem.silenced).count();
+        let total = sample("floe_problems", "Open problems that are not silenced, by severity", count);
+        samples.push(Sample { labels: vec![("severity", severity.to_string())], ..total });
+    }
+    let mut counts: BTreeMap<_, u64> = BTreeMap::new();
+    for problem in problems {
+        let is_named = problem.namespace.is_empty() || is_visible(&problem.namespace);
+        let (namespace, object) = if is_named { (problem.namespace.as_str(), problem.object_name.as_str()) } else { ("", "") };
+        let labels = [
+            ("kind", problem.kind.as_str()),
+            ("severity", problem.severity.as_str()),
+            ("namespace", namespace),
+            ("object", object),
+            ("silenced", if problem.silenced { "true" } else { "false" }),
+        ];
+        *counts.entry(labels).or_default() += 1;
+    }
+    samples.extend(counts.into_iter().map(|(labels, count)| Sample {
+        labels: labels.map(|(name, value)| (name, value.to_owned())).to_vec(),
+        ..sample("floe_problem", "Open problems by kind, severity, namespace, object and whether they are silenced", count)
+    }));
     samples
 }
 

@@ -6,12 +6,12 @@ use super::{
 };
 use axum::http::StatusCode;
 use floe_admission::Operation;
-use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
+use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations, PlannedRollout};
 use floe_consensus::executor;
 use floe_model::{Job, Timestamp};
 use floe_scheduler::Preview;
 use floe_state::State;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 /// Maximum number of concurrent plan requests. Each occupies a CPU core, and real evaluations take priority.
 pub(crate) const MAX_PLANS: usize = 2;
@@ -36,7 +36,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let response = JobPlanResponse {
         job_modify_index: preview.current.as_ref().map_or(0, |stored| stored.job_modify_index),
         diff: diff.then(|| preview.diff()),
-        annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs }),
+        annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs, rollouts: rollouts(&preview) }),
         created_evals: preview.evals,
         failed_tg_allocs: preview.failed,
         next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),
@@ -44,6 +44,19 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         index: meta.index,
     };
     Reply::read(&response, meta)
+}
+
+/// Describes the updates that take more than one step, by group.
+fn rollouts(preview: &Preview) -> BTreeMap<String, PlannedRollout> {
+    let max_parallel = |group: &str| u64::try_from(preview.registered.as_ref()?.group(group)?.update.as_ref()?.max_parallel?).ok();
+    let groups = preview.explanation.groups.iter().filter(|(_, changes)| changes.deferred_destructive > 0);
+    groups
+        .map(|(group, changes)| {
+            let deferred = changes.deferred_destructive;
+            let replace = changes.desired().destructive_update + deferred;
+            (group.clone(), PlannedRollout { replace, deferred, max_parallel: max_parallel(group).unwrap_or(0) })
+        })
+        .collect()
 }
 
 /// Runs the scheduler on a blocking thread, because it may be slow and must not delay heartbeats.

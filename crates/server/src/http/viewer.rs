@@ -11,6 +11,8 @@ pub(super) enum Guard {
     Node,
     NodePool,
     Plugin,
+    /// Depends on the problem's object, with which its key starts.
+    Problem,
     Variable,
     Management,
 }
@@ -36,6 +38,9 @@ impl Viewer {
             Guard::Node => self.principal.has_permission(|permissions| permissions.allows_area(Area::Node, Level::Read)),
             Guard::Plugin => self.principal.has_permission(|permissions| permissions.allows_area(Area::Plugin, Level::List)),
             Guard::NodePool => self.principal.has_permission(|permissions| permissions.allows_pool(key, PoolCapability::Read)),
+            Guard::Problem if !namespace.is_empty() => self.can_see(READ_JOB, namespace, key),
+            Guard::Problem if key.starts_with("node/") => self.can_see(Guard::Node, namespace, key),
+            Guard::Problem => self.principal.has_permission(|permissions| permissions.allows_area(Area::Operator, Level::Read)),
             Guard::Variable => {
                 !self.via_client
                     && self.principal.has_permission(|permissions| permissions.allows_variable(namespace, key, VariableCapability::List))
@@ -54,6 +59,8 @@ impl Viewer {
                 return Ok(());
             }
             Guard::Capability(_) | Guard::Node | Guard::Plugin | Guard::Management if self.can_see(guard, namespace, "") => return Ok(()),
+            Guard::Problem if self.can_see(guard, "", "") || self.can_see(Guard::Node, "", "") => return Ok(()),
+            Guard::Problem => return self.check(READ_JOB, namespace),
             Guard::Capability(capability) => format!("{capability} in namespace {namespace:?}"),
             Guard::Node => "node:read".to_owned(),
             Guard::Plugin => "plugin:list".to_owned(),

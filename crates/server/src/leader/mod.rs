@@ -24,7 +24,6 @@ const REQUEST_QUEUE_CAPACITY: usize = 4_096;
 const COMMAND_QUEUE_CAPACITY: usize = 1_024;
 /// How often the loop checks its timers.
 const TICK: Duration = Duration::from_millis(250);
-const GC_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// A request to the leader control loop.
 pub(crate) enum Request {
@@ -157,7 +156,8 @@ async fn run_as_leader(
     tracing::info!(server = %config.name, "cluster leadership acquired");
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut gc = tokio::time::interval_at(tokio::time::Instant::now() + GC_INTERVAL, GC_INTERVAL);
+    let gc_interval = config.gc_thresholds.interval().to_std();
+    let mut gc = tokio::time::interval_at(tokio::time::Instant::now() + gc_interval, gc_interval);
     loop {
         // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
         tokio::select! {

@@ -23,7 +23,7 @@ use std::net::SocketAddr;
 /// Maximum number of certificates per response. The node requests the rest later.
 const MAX_CERTIFICATES: usize = 50;
 /// The items of a certificate's variable.
-const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
+pub(crate) const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
 
 pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let SyncIngress { node_id, known, obtained } = decode(&body)?;

@@ -18,6 +18,7 @@ mod namespaces;
 mod nomad_clients;
 mod objects;
 mod plan;
+mod problems;
 mod revocation;
 mod rollouts;
 mod route_table;

@@ -137,7 +137,8 @@ impl Writer<'_> {
         if self.awaits_retry(job) {
             return JobStatus::Pending;
         }
-        let has_allocs = derived.is_some_and(|d| !d.allocs.is_empty());
+        // Retained allocations show that a batch job has run, but say nothing about a service.
+        let has_allocs = self.state.stored_allocs_of_job(&key).any(|alloc| !alloc.is_retained() || job.job_type.is_batch());
         if derived.is_some_and(|d| !d.open_evals.is_empty()) {
             return if has_allocs && !job.stop && !job.job_type.is_batch() { JobStatus::Running } else { JobStatus::Pending };
         }

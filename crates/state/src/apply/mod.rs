@@ -24,6 +24,7 @@ mod node_problems;
 mod nodes;
 mod plans;
 mod preemption;
+mod problems;
 mod restore;
 mod rollout;
 mod scaling;
@@ -98,6 +99,7 @@ impl Writer<'_> {
             Command::Plan(plan) => self.apply_plan(plan),
             Command::UpdateEvals { evals } => self.update_evals(evals),
             Command::Collect { evals, allocs, jobs, deployments } => self.collect(evals, allocs, jobs, deployments),
+            Command::RetainAllocs { ids } => Ok(self.retain_allocs(ids)),
             Command::CreateJoinToken { hash, role, expires } => self.create_join_token(hash, *role, *expires),
             Command::RefuseAgent { id } => self.revoke_agent(id),
             Command::RefuseClient { id } => self.revoke_client(id),
@@ -122,6 +124,7 @@ impl Writer<'_> {
             Command::Acl(change) => self.acl(change),
             Command::Auth(change) => self.auth(change),
             Command::Lock(change) => self.lock(change),
+            Command::Problems(change) => Ok(self.change_problems(change)),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

@@ -138,11 +138,14 @@ impl Writer<'_> {
                 jobs.insert(key, (job, trigger));
             }
         }
-        let is_finished_child = |job: &Job| !job.parent_id.is_empty() && job.status == floe_model::JobStatus::Dead;
+        // A sysbatch job that is stored only for its retained allocations must not run again.
+        let is_finished = |job: &Job| {
+            job.status == floe_model::JobStatus::Dead && (!job.parent_id.is_empty() || self.state.has_only_retained_allocs(&job.key()))
+        };
         for job in self
             .state
             .jobs()
-            .filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop && !j.is_template() && !is_finished_child(j))
+            .filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop && !j.is_template() && !is_finished(j))
         {
             jobs.entry(job.key()).or_insert_with(|| (job.clone(), EvalTrigger::NodeUpdate));
         }

@@ -86,12 +86,13 @@ pub fn size_bytes(alloc: &Allocation) -> u64 {
     u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB)
 }
 
-/// The total log space in bytes that the tasks' log settings allow, counting both stdout and stderr.
+/// The total log space in bytes that the tasks' log settings allow, counting stdout, stderr and their time indexes, which are at most
+/// half as large.
 fn log_allowance(alloc: &Allocation) -> u64 {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
     let task_allowance = |t: &floe_model::Task| {
         let total = t.log_config.clone().unwrap_or_default().total_mb();
-        u64::try_from(total).unwrap_or(0).saturating_mul(2 * MIB)
+        u64::try_from(total).unwrap_or(0).saturating_mul(3 * MIB)
     };
     group.map_or(0, |g| g.tasks.iter().map(task_allowance).fold(0, u64::saturating_add))
 }

@@ -295,9 +295,22 @@ fn start_failure_follows_the_policy_unless_fatal() {
     m.handle(Input::Prepared, at(0), 0);
     let fail = |fatal| Input::StartFailed { task: "t".to_owned(), error: "no such command".to_owned(), fatal };
     assert_eq!(m.handle(fail(false), at(0), 0), vec![Action::WakeAt(at(5)), Action::Report]);
+    assert_eq!(m.status().0, AllocClientStatus::Pending, "no task has run");
     m.handle(Input::Tick, at(5), 0);
     assert_eq!(m.handle(fail(true), at(5), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Failed);
+}
+
+#[test]
+fn fetched_event_outlasts_failed_starts() {
+    let of_type = |kind: &str| floe_model::TaskEvent { event_type: kind.to_owned(), ..Default::default() };
+    let mut state = floe_model::TaskState::default();
+    state.push_event(of_type(event::FETCHED));
+    (0..100).for_each(|_| state.push_event(of_type(event::RESTARTING)));
+    assert!(state.events.len() < 100 && state.events[0].event_type == event::FETCHED);
+    state.started_at = at(1);
+    state.push_event(of_type(event::RESTARTING));
+    assert_eq!(state.events[0].event_type, event::RESTARTING);
 }
 
 #[test]

@@ -15,6 +15,10 @@ routes! {
     NextPeriodicLaunch(id): Get "/v1/job/{id*}/periodic/next", Namespace(Cap::ReadJob), Server,
         () => types::PeriodicStatus, [blocking], children::next_launch(id).await;
 
+    /// List the newest 25 runs of a periodic or parameterized job with their outcomes, newest first. `all` lists every run.
+    JobRuns(id): Get "/v1/job/{id*}/periodic/runs", Namespace(Cap::ReadJob), Server,
+        () => Vec<model::problem::Run>, [blocking, query("all:bool")], children::runs(id).await;
+
     /// Launch a periodic job now.
     ForcePeriodicJob(id): Put "/v1/job/{id*}/periodic/force", Namespace(Cap::ForcePeriodicJob), Server,
         () => types::JobDispatchResponse, [idempotent], children::force(id).await;

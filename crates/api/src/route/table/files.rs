@@ -4,8 +4,11 @@ routes! {
     files "Logs and files";
 
     /// Stream a task's logs. Parameters: `task`, `type` (`stdout` or `stderr`), `follow`, `origin`, `offset`, `plain`.
+    /// `tail_lines` starts at the last lines, and `since` at a time in Unix nanoseconds; they replace `origin` and `offset`. With either,
+    /// or with `timestamps`, each frame is one line of JSON with the `Time` at which its data was written, if that is recorded. A frame
+    /// with `CaughtUp` ends the existing output. Nodes that support these three parameters set the header `X-Floe-Log-Times`.
     ClientLogs(id): Get "/v1/client/fs/logs/{alloc}", Alloc(Cap::ReadLogs), Owner,
-        () => Raw, [query("task type follow:bool origin offset:int plain:bool")], logs::read(id).await;
+        () => Raw, [query("task type follow:bool origin offset:int plain:bool timestamps:bool tail_lines:int since:int")], logs::read(id).await;
 }
 
 // The following endpoints share the variant `Route::ClientFiles` and its handler.

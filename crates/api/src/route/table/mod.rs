@@ -26,6 +26,8 @@ mod evals;
 #[macro_use]
 mod events;
 #[macro_use]
+mod problems;
+#[macro_use]
 mod deployments;
 #[macro_use]
 mod nodes;
@@ -69,6 +71,7 @@ collect! {[
     services
     consul
     events
+    problems
     variables
     volumes
     csi

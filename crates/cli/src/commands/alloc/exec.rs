@@ -1,6 +1,6 @@
 //! `floe alloc exec` and `floe job action`: runs a command inside a task and relays its standard streams.
 
-use super::{newest_alloc, resolve};
+use super::resolve::{self, Target};
 use crate::{
     args::{AllocExecArgs, Escape, JobActionArgs, SessionArgs},
     output::{self, columns},
@@ -33,7 +33,15 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Result<ExitCode> {
     let terminal = wants_terminal(&args.talk)?;
-    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
+    let target = if args.job {
+        Target::Job(resolve::job(client, &args.alloc).await?)
+    } else {
+        resolve::alloc_or_job(client, &args.alloc, "-job").await?
+    };
+    let alloc = match target {
+        Target::Alloc(alloc) => *alloc,
+        Target::Job(job) => resolve::newest_alloc(client, &job, args.task.as_deref()).await?,
+    };
     let mut query = vec![("command", serde_json::to_string(&args.command)?), ("tty", terminal.to_string())];
     query.extend(args.task.iter().map(|task| ("task", task.clone())));
     run_session(client.exec(alloc.id.as_str(), &query).await?, &args.talk, terminal).await

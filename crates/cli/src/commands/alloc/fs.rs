@@ -1,6 +1,9 @@
 //! `floe alloc fs`: lists and prints an allocation's files.
 
-use super::{BYTES_PER_LINE, TAIL_LINES, last_lines, newest_alloc, resolve};
+use super::{
+    logs::{TAIL_LINES, last_lines},
+    resolve,
+};
 use crate::{
     args::AllocFsArgs,
     output::{self, columns},
@@ -9,14 +12,21 @@ use floe_api::{ApiClient, node::AllocFileInfo};
 use futures::StreamExt;
 use std::process::ExitCode;
 
+/// How much of a file's end is searched for lines at first.
+const FIRST_WINDOW_BYTES: u64 = 64 << 10;
+
 pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result<ExitCode> {
-    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
+    let alloc = if args.job {
+        resolve::newest_alloc(client, &resolve::job(client, &args.alloc).await?, None).await?
+    } else {
+        resolve::alloc(client, &args.alloc).await?
+    };
     let id = alloc.id.as_str();
     let info = client.file_info(id, &args.path).await?;
     match (args.stat, info.is_dir) {
         (true, _) => output::line(table(&[info], args.machine)),
         (false, true) => output::line(table(&client.list_files(id, &args.path).await?, args.machine)),
-        (false, false) => print(client, id, args).await?,
+        (false, false) => print(client, id, args, info.size).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -31,24 +41,39 @@ fn table(files: &[AllocFileInfo], raw_sizes: bool) -> String {
     columns(&rows)
 }
 
-async fn print(client: &ApiClient, id: &str, args: &AllocFsArgs) -> anyhow::Result<()> {
-    let from_end = args.tail || args.lines.is_some() || args.bytes.is_some();
-    let lines = (from_end && args.bytes.is_none()).then(|| args.lines.unwrap_or(TAIL_LINES));
-    let offset = args.bytes.or_else(|| Some((lines? as u64).saturating_mul(BYTES_PER_LINE))).unwrap_or(0);
-    let query = [
-        ("path", args.path.clone()),
-        ("follow", args.follow.to_string()),
-        ("origin", if from_end { "end" } else { "start" }.to_owned()),
-        ("offset", offset.to_string()),
-    ];
+async fn print(client: &ApiClient, id: &str, args: &AllocFsArgs, size: u64) -> anyhow::Result<()> {
+    let (origin, offset) = match (args.bytes, args.lines.or(args.tail.then_some(TAIL_LINES))) {
+        (Some(bytes), _) => ("end", bytes),
+        (None, Some(count)) => ("start", start_of_last_lines(client, id, &args.path, size, count).await?),
+        (None, None) => ("start", 0),
+    };
+    let query =
+        [("path", args.path.clone()), ("follow", args.follow.to_string()), ("origin", origin.to_owned()), ("offset", offset.to_string())];
     let mut chunks = std::pin::pin!(client.read_file(id, &query).await?);
-    let mut lines = lines;
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk?;
-        match lines.take() {
-            Some(count) => output::raw(last_lines(&chunk, count)),
-            None => output::raw(&chunk),
-        }
+        output::raw(&chunk?);
     }
     Ok(())
+}
+
+/// The offset of the last `count` lines in a file's first `size` bytes. Reads more of the file's end until they are all there.
+async fn start_of_last_lines(client: &ApiClient, id: &str, path: &str, size: u64, count: usize) -> anyhow::Result<u64> {
+    let mut window = FIRST_WINDOW_BYTES;
+    loop {
+        let start = size.saturating_sub(window);
+        let length = usize::try_from(size - start)?;
+        let query = [("path", path.to_owned()), ("origin", "start".to_owned()), ("offset", start.to_string())];
+        let (mut chunks, mut text) = (std::pin::pin!(client.read_file(id, &query).await?), Vec::new());
+        while text.len() < length
+            && let Some(chunk) = chunks.next().await
+        {
+            text.extend_from_slice(&chunk?);
+        }
+        text.truncate(length);
+        let skipped = text.len() - last_lines(&text, count).len();
+        if skipped > 0 || start == 0 {
+            return Ok(start + skipped as u64);
+        }
+        window = window.saturating_mul(4);
+    }
 }

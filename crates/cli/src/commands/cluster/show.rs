@@ -139,7 +139,7 @@ fn show_step(number: usize, step: &Step) {
         let may_fail = if step.may_fail == 0 { "none".to_owned() } else { step.may_fail.to_string() };
         output::line(output::dim(&format!(
             "   then {}, {may_fail} may fail",
-            if step.voters == 1 { "1 votes".to_owned() } else { format!("{} vote", step.voters) }
+            if step.voters == 1 { "1 voter".to_owned() } else { format!("{} voters", step.voters) }
         )));
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Cluster {
     pub(super) nodes: anyhow::Result<Vec<Node>>,
 }
 
-fn explain(error: ApiError) -> anyhow::Error {
+pub(super) fn explain(error: ApiError) -> anyhow::Error {
     match error {
         ApiError::Refused { status: 403, .. } => anyhow::anyhow!("permission denied: run this as root on a server, or set -token"),
         error if error.is_nobody_there() => anyhow::anyhow!("the agent is unreachable"),

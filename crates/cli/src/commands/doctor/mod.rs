@@ -4,6 +4,7 @@ mod cluster;
 mod ingress;
 mod machine;
 mod network;
+mod problems;
 
 use crate::{
     args::DoctorArgs,
@@ -69,7 +70,8 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
         ("snapshots", cluster.snapshots(args.max_snapshot_age)),
         ("generations", cluster.pending_reboots()),
     ];
-    let checks = outcomes.map(Check::new);
+    let mut checks = Vec::from(outcomes.map(Check::new));
+    checks.push(Check::new(("problems", problems::check(client, &checks).await)));
     if args.json {
         output::json(&serde_json::json!({ "Checks": checks }))?;
     } else {

@@ -5,11 +5,12 @@ use crate::{
     http::Request,
     job::batch,
     keyring::kek,
-    world::{eventually, world},
+    world::{World, eventually, world},
 };
 use serde_json::{Value, json};
 use std::{
     fs,
+    path::PathBuf,
     process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -18,13 +19,19 @@ fn now_secs() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
+/// The environment of an agent whose clock is an hour ahead while the returned file exists.
+pub(crate) fn clock_ahead(world: &World) -> ([(&'static str, String); 2], PathBuf) {
+    let (library, flag) = (world.dir().join("clock.so"), world.dir().join("ahead"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/full_disk/clock.c");
+    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status().unwrap().success());
+    let env = [("LD_PRELOAD", library.display().to_string()), ("CLOCK_AHEAD", flag.display().to_string())];
+    (env, flag)
+}
+
 #[test]
 fn schedules_and_locks_follow_a_corrected_clock() {
     world(|world| {
-        let (library, flag) = (world.dir().join("clock.so"), world.dir().join("ahead"));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/full_disk/clock.c");
-        assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status().unwrap().success());
-        let env = [("LD_PRELOAD", library.display().to_string()), ("CLOCK_AHEAD", flag.display().to_string())];
+        let (env, flag) = clock_ahead(world);
         let keyring = json!({ "file": { "path": kek(world, "a.kek") } });
         let server = world.agent("s").server_only().set(|c| c["keyring"] = keyring).env(&env).start();
         let api = server.api();

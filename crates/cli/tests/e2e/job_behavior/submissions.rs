@@ -79,7 +79,7 @@ fn following_logs_shows_both_streams() {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&batch("talk", "sleep 1; echo out; echo err >&2"));
         for (flags, stdout, stderr) in
-            [(&["-f"][..], "out\n", "err\n"), (&["-f", "-stdout"], "out\n", ""), (&["-f", "-stderr"], "err\n", ""), (&[], "out\n", "")]
+            [(&["-f"][..], "out\n", "err\n"), (&["-f", "-stdout"], "out\n", ""), (&["-f", "-stderr"], "err\n", ""), (&[], "out\n", "err\n")]
         {
             let out = floe(world, &agent, &[&["alloc", "logs"], flags, &[&alloc]].concat());
             assert_eq!((out.code, out.stdout.as_str(), out.stderr.as_str()), (Some(0), stdout, stderr), "{flags:?}");

@@ -14,6 +14,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> DeclaredCluster
         join_token_file: Some("/etc/floe/join-token".to_owned()),
         keyring_key_file: None,
         hcloud_token_file: None,
+        notification_secrets: Default::default(),
         secrets: None,
         host_secret_file: None,
         ssh_keys: Vec::new(),

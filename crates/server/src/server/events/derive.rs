@@ -80,6 +80,21 @@ impl<'s> EventCollector<'s> {
                 self.push(("Deployment", kind), &new.namespace, &[id.as_str(), new.job_id.as_str()], row_payload("Deployment", new));
             }
             Change::Service { namespace, name } => self.push_services(namespace, name),
+            Change::Problem(id) => {
+                let (problem, _) = self.row(|state| state.problem(id))?;
+                let kind = match [self.before, self.after].map(|state| state.problem(id).is_some_and(|problem| problem.is_open())) {
+                    [false, true] => "ProblemOpened",
+                    [true, true] => "ProblemUpdated",
+                    [true, false] => "ProblemEnded",
+                    [false, false] => return None,
+                };
+                self.push(
+                    ("Problem", kind),
+                    &problem.namespace,
+                    &[id, &problem.object_id, &problem.kind],
+                    row_payload("Problem", &problem),
+                );
+            }
             Change::HostVolume(id) => {
                 let (volume, deleted) = self.row(|state| state.host_volume(id))?;
                 let kind = if deleted { "HostVolumeDeleted" } else { "HostVolumeRegistered" };

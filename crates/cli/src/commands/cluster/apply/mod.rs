@@ -6,13 +6,14 @@ mod health;
 mod install;
 mod report;
 mod run;
+mod silence;
 mod tools;
 
 use super::{
     init::EXAMPLE_KEY,
     project::Project,
     remote::{Locks, Probe, Remote, RemoteApi, probe_all},
-    secrets::{self, SecretStore, Upload},
+    secrets::{self, SecretKind, SecretStore, Upload},
 };
 use crate::args::ApplyArgs;
 use anyhow::{Context, ensure};
@@ -30,10 +31,10 @@ const PLAN_ATTEMPTS: u32 = 3;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A deployment plan and the inputs of its steps.
-struct Prepared {
+struct Prepared<'a> {
     deployment: Deployment,
     machines: BTreeMap<String, Machine>,
-    uploads: BTreeMap<String, Vec<Upload>>,
+    uploads: BTreeMap<String, Vec<Upload<'a>>>,
     /// The disko partitioning script of each host to be installed.
     disko_scripts: BTreeMap<String, String>,
     is_first_start: bool,
@@ -64,7 +65,7 @@ fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
     let apply = Apply { args, project: &project, store, hosts, api: RemoteApi::new(servers.clone()), report };
 
     let probes = apply.probe()?;
-    let mut locks = Locks::acquire(servers.into_iter().filter(|_| !args.dry_run))?;
+    let mut locks = Locks::acquire(servers.iter().copied().filter(|_| !args.dry_run))?;
     if !args.dry_run {
         apply.create_secrets(&probes)?;
     }
@@ -82,7 +83,8 @@ fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
     }
     report::confirm(steps, args.yes, &args.erase)?;
     apply.copy_systems(&prepared)?;
-    run::StepRunner { apply: &apply, prepared: &prepared }.run_all(&mut locks)?;
+    let mut run = || run::StepRunner { apply: &apply, prepared: &prepared }.run_all(&mut locks);
+    if prepared.is_first_start { run() } else { silence::during(&servers, run) }?;
     report.finished(&declared.cluster.name);
     Ok(ExitCode::SUCCESS)
 }
@@ -114,7 +116,7 @@ impl Apply<'_> {
         Ok(())
     }
 
-    fn prepare(&self, nix: &Nix<'_>, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+    fn prepare(&self, nix: &Nix<'_>, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
         let mut prepared = self.plan(targets)?;
         let steps = &mut prepared.deployment.steps;
         if !(self.args.dry_run && prepared.is_first_start) {
@@ -146,7 +148,7 @@ impl Apply<'_> {
     }
 
     /// Plans the deployment, retrying errors that may be due to an election or a host that is still joining.
-    fn plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+    fn plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
         use DeployError::{Cluster, NoCluster, NotAMember, StillAlive};
         let mut attempt = 1;
         loop {
@@ -162,14 +164,16 @@ impl Apply<'_> {
         }
     }
 
-    fn observe_and_plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
+    fn observe_and_plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
         let declared = &self.project.declared;
         let (mut machines, mut uploads, mut members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         // All three iterators are sorted by host name.
         for ((host, probe), target) in self.hosts.iter().zip(self.probe_after_rollback(targets)?.into_values()).zip(targets.values()) {
             let missing = self.store.missing_on(declared, host, &probe)?;
             members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));
-            let facts = Facts { lacks_secrets: !missing.is_empty(), ..probe.facts };
+            let notifications = missing.iter().filter(|upload| matches!(upload.kind, SecretKind::Notification(_))).count();
+            let facts =
+                Facts { lacks_secrets: missing.len() > notifications, lacks_notification_secrets: notifications > 0, ..probe.facts };
             machines.insert(host.name.clone(), Machine { facts, target: target.clone() });
             uploads.insert(host.name.clone(), missing);
         }
@@ -185,7 +189,7 @@ impl Apply<'_> {
         Ok((code == "0", output.to_owned()))
     }
 
-    fn copy_systems(&self, prepared: &Prepared) -> anyhow::Result<()> {
+    fn copy_systems(&self, prepared: &Prepared<'_>) -> anyhow::Result<()> {
         for (host, Machine { facts, target }) in self.hosts.iter().zip(prepared.machines.values()) {
             if facts.is_installed && facts.current.path != target.system.path {
                 self.report.preparing(&host.name, "copying its system");

@@ -25,7 +25,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct StepRunner<'a> {
     pub(super) apply: &'a Apply<'a>,
-    pub(super) prepared: &'a Prepared,
+    pub(super) prepared: &'a Prepared<'a>,
 }
 
 impl StepRunner<'_> {
@@ -95,7 +95,7 @@ impl StepRunner<'_> {
 
     /// Returns the secrets to copy to a host. A host that joins an existing cluster gets a new host secret, because its previous one may
     /// already have been used to join.
-    pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload]> {
+    pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload<'_>]> {
         let uploads = self.prepared.uploads.get(&host.name).map_or([].as_slice(), Vec::as_slice);
         if uploads.iter().any(|upload| upload.kind == SecretKind::Host) {
             self.apply.store.issue_host_secret(host, !self.prepared.is_first_start)?;

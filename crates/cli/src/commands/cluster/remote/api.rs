@@ -4,9 +4,12 @@
 use super::Remote;
 use crate::commands::cluster::query;
 use anyhow::{Context, anyhow, bail};
-use floe_api::types::{AgentHealth, AgentSelf, AllocationListStub, JobListStub, NodeListStub, OperatorHealthReply};
+use floe_api::{
+    problems::SilenceRequest,
+    types::{AgentHealth, AgentSelf, AllocationListStub, JobListStub, NodeListStub, OperatorHealthReply},
+};
 use floe_inventory::{Host, RunningCluster};
-use floe_model::Node;
+use floe_model::{Node, problem::Silence};
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
 
@@ -24,6 +27,11 @@ impl Response {
             (200, Err(error)) => Err(error).context("decode the agent's response"),
             _ => Err(self.error()),
         }
+    }
+
+    /// Whether the server lacks the route, or the cluster version is too low for the write. Only the message shows the latter here.
+    fn is_unsupported(&self) -> bool {
+        query::UNKNOWN_ROUTE.contains(&self.status) || self.status != 200 && self.body.contains("this needs cluster version")
     }
 
     fn error(&self) -> anyhow::Error {
@@ -47,7 +55,16 @@ fn get<const N: usize>(host: &Host, paths: [&str; N]) -> anyhow::Result<[Respons
     parse(&text).try_into().map_err(|_| anyhow!("{}: curl gave no response: is it installed?", host.name))
 }
 
+fn send(host: &Host, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
+    parse(&Remote(host).run(&["request", "--request", method, "--data-raw", body, path])?).pop().context("curl gave no response")
+}
+
 impl Remote<'_> {
+    /// Starts a DELETE request that continues after this process has exited. Its result is not known.
+    pub(crate) fn delete_in_background(self, path: &str) -> anyhow::Result<()> {
+        self.start(&["request", "--request", "DELETE", path]).map(drop)
+    }
+
     /// Returns the ID of this host's agent, or fails if the agent is unhealthy.
     pub(crate) fn healthy_agent_id(self) -> anyhow::Result<String> {
         let [health, agent] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
@@ -152,11 +169,27 @@ impl<'a> RemoteApi<'a> {
     /// Sends a write request. It must be idempotent, because it is retried on the next server after an error.
     pub(crate) fn write(&self, method: &str, path: &str, body: &impl Serialize) -> anyhow::Result<()> {
         let body = serde_json::to_string(body)?;
-        let send = |host: &Host| match parse(&Remote(host).run(&["request", "--request", method, "--data-raw", &body, path])?).pop() {
-            Some(response) if response.status == 200 => Ok(()),
-            Some(response) => Err(response.error()),
-            None => bail!("curl gave no response"),
+        let attempt = |host: &Host| match send(host, method, path, &body)? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.error()),
         };
-        self.try_servers(send).with_context(|| format!("{method} {path}"))
+        self.try_servers(attempt).with_context(|| format!("{method} {path}"))
+    }
+
+    /// Adds a silence; `None` if the servers are too old. A retry on the next server may add it twice.
+    pub(crate) fn add_silence(&self, request: &SilenceRequest) -> anyhow::Result<Option<Silence>> {
+        let body = serde_json::to_string(request)?;
+        self.try_servers(|host| match send(host, "PUT", "/v1/silences", &body)? {
+            response if response.is_unsupported() => Ok(None),
+            response => response.json().map(Some),
+        })
+    }
+
+    /// Lists the silences; none if the servers are too old.
+    pub(crate) fn silences(&self) -> anyhow::Result<Vec<Silence>> {
+        self.try_servers(|host| match get(host, ["/v1/silences"])? {
+            [response] if response.is_unsupported() => Ok(Vec::new()),
+            [response] => response.json(),
+        })
     }
 }

@@ -114,6 +114,8 @@ put() {
     shift 2
   done
   sync
+  # The agent reads copies of the notification secrets. If this fails, the unit retries, and the activation reports it.
+  systemctl try-restart floe-notification-secrets.service 2>/dev/null || true
 }
 
 make_state() { (umask 022 && mkdir -p $state); }

@@ -69,6 +69,7 @@ impl Probe {
             unconfirmed_system: sections.has("trial").then(|| sections.text("trial").to_owned()),
             is_drained: sections.has("drained"),
             lacks_secrets: false,
+            lacks_notification_secrets: false,
         };
         let digests = sections.text("digests").lines().filter_map(|line| line.split_once("  ")).filter(|(_, path)| *path != "/dev/null");
         Some(Self { facts, digests: digests.map(|(digest, path)| (path.to_owned(), digest.to_owned())).collect() })

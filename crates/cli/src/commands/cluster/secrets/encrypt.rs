@@ -16,14 +16,15 @@ fn directory(project: &Project, host: &Host) -> PathBuf {
 }
 
 /// Returns a host's encrypted files; empty if the cluster uses neither agenix nor sops-nix.
-fn encrypted_files(project: &Project, host: &Host) -> Vec<(SecretKind, PathBuf)> {
+fn encrypted_files<'a>(project: &'a Project, host: &'a Host) -> Vec<(SecretKind<'a>, PathBuf)> {
     let extension = match project.declared.cluster.secrets {
         Some(SecretDelivery::Agenix) => "age",
         Some(SecretDelivery::SopsNix) => "json",
         Some(SecretDelivery::Files) | None => return Vec::new(),
     };
     let kinds = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != SecretKind::Wireguard);
-    kinds.map(|kind| (kind, directory(project, host).join(kind.name()).with_extension(extension))).collect()
+    let prefix = |kind: SecretKind<'_>| if matches!(kind, SecretKind::Notification(_)) { "notify-" } else { "" };
+    kinds.map(|kind| (kind, directory(project, host).join(format!("{}{}.{extension}", prefix(kind), kind.name())))).collect()
 }
 
 /// Path and contents of the stamp file, which records the role and recipient that the files were encrypted for. It is written last.

@@ -4,6 +4,7 @@
 //! ~/.floe-secrets/CLUSTER/bootstrap-secret    servers; host secrets are derived from it
 //!                         keyring-key         servers
 //!                         hcloud-token        servers; created by the operator
+//!                         NAME                servers, if cluster.notifications names it; created by the operator
 //!                         HOST.host-secret    that host
 //!                         HOST.wireguard-key  that host; created by the operator
 //! ```
@@ -33,28 +34,31 @@ const MAX_SECRET_BYTES: usize = 4096;
 
 /// A kind of secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SecretKind {
+pub(crate) enum SecretKind<'a> {
     Host,
     Bootstrap,
     Keyring,
     Wireguard,
     Hcloud,
+    /// A receiver's URL, token or password, with the name that the inventory gives it.
+    Notification(&'a str),
 }
 
-impl SecretKind {
-    fn name(self) -> &'static str {
+impl<'a> SecretKind<'a> {
+    fn name(self) -> &'a str {
         match self {
             SecretKind::Host => "host-secret",
             SecretKind::Bootstrap => "bootstrap-secret",
             SecretKind::Keyring => "keyring-key",
             SecretKind::Wireguard => "wireguard-key",
             SecretKind::Hcloud => "hcloud-token",
+            SecretKind::Notification(name) => name,
         }
     }
 }
 
 /// Returns the secrets that a host receives, with their paths on that host. Only servers receive the cluster-wide secrets.
-pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(SecretKind, &'a str)> {
+pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(SecretKind<'a>, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
     let paths = [
@@ -64,7 +68,9 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
         (SecretKind::Hcloud, cluster.hcloud_token_file.as_deref().filter(|_| is_server)),
         (SecretKind::Wireguard, host.wireguard.as_ref().map(|tunnel| tunnel.private_key_file.as_str())),
     ];
-    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).collect()
+    let notifications = cluster.notification_secrets.iter().filter(|_| is_server);
+    let notifications = notifications.map(|(name, path)| (SecretKind::Notification(name), path.as_str()));
+    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).collect()
 }
 
 /// The secrets directory on the operator's machine.
@@ -98,29 +104,30 @@ impl SecretStore {
         Ok(store)
     }
 
-    pub(super) fn path(&self, kind: SecretKind, host: &str) -> PathBuf {
+    pub(super) fn path(&self, kind: SecretKind<'_>, host: &str) -> PathBuf {
         match kind {
             SecretKind::Host | SecretKind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
-            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud => self.dir.join(kind.name()),
+            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud | SecretKind::Notification(_) => self.dir.join(kind.name()),
         }
     }
 
-    fn read(&self, kind: SecretKind, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
+    fn read(&self, kind: SecretKind<'_>, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
         let path = self.path(kind, host);
         let read = || files::read_bounded(&path, MAX_SECRET_BYTES).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
         path.exists().then(read).transpose()
     }
 
-    fn require(&self, kind: SecretKind, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    fn require(&self, kind: SecretKind<'_>, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         let remedy = match kind {
             SecretKind::Wireguard => "put the private key (wg genkey) there",
             SecretKind::Hcloud => "put a Hetzner Cloud API token with write access there",
+            SecretKind::Notification(_) => "put the URL, token or password for cluster.notifications there",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))
     }
 
-    fn write(&self, kind: SecretKind, host: &str, text: &str) -> anyhow::Result<()> {
+    fn write(&self, kind: SecretKind<'_>, host: &str, text: &str) -> anyhow::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
         // Overwrite only host secrets: replacing any other secret would lose data.
         files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == SecretKind::Host)
@@ -214,7 +221,7 @@ fn copy_all(store: &SecretStore, declared: &DeclaredCluster) -> anyhow::Result<(
     let hosts: Vec<&Host> = declared.hosts.values().collect();
     let probes = probe_all(&hosts, |host| probe_paths(declared, host))?;
     let missing = |(host, probe)| anyhow::Ok((host, store.missing_on(declared, host, probe)?));
-    let missing: Vec<(&Host, Vec<Upload>)> = hosts.iter().copied().zip(probes.values()).map(missing).collect::<anyhow::Result<_>>()?;
+    let missing: Vec<(&Host, Vec<Upload<'_>>)> = hosts.iter().copied().zip(probes.values()).map(missing).collect::<anyhow::Result<_>>()?;
     for (host, uploads) in missing {
         copy(store, host, &uploads)?;
         uploads.iter().for_each(|upload| output::line(format!("Copied {} to {}", upload.path, host.name)));

@@ -9,15 +9,15 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use zeroize::Zeroizing;
 
 /// A secret that a host lacks.
-pub(crate) struct Upload {
-    pub(crate) kind: SecretKind,
+pub(crate) struct Upload<'a> {
+    pub(crate) kind: SecretKind<'a>,
     /// Its path on the host.
     pub(crate) path: String,
 }
 
 /// The secrets that are copied as files. Those under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must provide
 /// them.
-fn file_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Iterator<Item = (SecretKind, &'a str)> {
+fn file_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Iterator<Item = (SecretKind<'a>, &'a str)> {
     host_secrets(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
 }
 
@@ -27,6 +27,7 @@ fn forbidden_paths<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Itera
     [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
         .into_iter()
         .flatten()
+        .chain(cluster.notification_secrets.values())
         .map(String::as_str)
         .filter(move |_| !is_server)
 }
@@ -39,7 +40,7 @@ pub(crate) fn probe_paths(declared: &DeclaredCluster, host: &Host) -> Vec<String
 impl SecretStore {
     /// Returns the secrets that must be copied to a host. Fails if the host has a different keyring or WireGuard key: a key is never
     /// replaced, because the data that it encrypts would be lost.
-    pub(crate) fn missing_on(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
+    pub(crate) fn missing_on<'a>(&self, declared: &'a DeclaredCluster, host: &'a Host, probe: &Probe) -> anyhow::Result<Vec<Upload<'a>>> {
         let held: Vec<&str> = forbidden_paths(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
         // Reject a client that holds server secrets. If the host is still a server in the cluster, let it pass: the planner refuses it with
         // a more specific fix.
@@ -61,7 +62,7 @@ impl SecretStore {
                     host.name,
                     self.path(kind, &host.name).display()
                 ),
-                (SecretKind::Bootstrap | SecretKind::Hcloud, Some(local), Some(remote)) => local != *remote,
+                (SecretKind::Bootstrap | SecretKind::Hcloud | SecretKind::Notification(_), Some(local), Some(remote)) => local != *remote,
                 // A joined server still needs the bootstrap secret only if the cluster uses host secrets.
                 (SecretKind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),
@@ -72,14 +73,14 @@ impl SecretStore {
     }
 
     /// Fails unless these secrets exist or can be issued.
-    pub(crate) fn check_available(&self, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
-        let source = |upload: &Upload| if upload.kind == SecretKind::Host { SecretKind::Bootstrap } else { upload.kind };
-        uploads.iter().try_for_each(|upload| self.require(source(upload), &host.name).map(drop))
+    pub(crate) fn check_available(&self, host: &Host, uploads: &[Upload<'_>]) -> anyhow::Result<()> {
+        let mut sources = uploads.iter().map(|upload| if upload.kind == SecretKind::Host { SecretKind::Bootstrap } else { upload.kind });
+        sources.try_for_each(|kind| self.require(kind, &host.name).map(drop))
     }
 }
 
 /// Installs secrets on a host, readable only by root.
-pub(crate) fn copy(store: &SecretStore, host: &Host, uploads: &[Upload]) -> anyhow::Result<()> {
+pub(crate) fn copy(store: &SecretStore, host: &Host, uploads: &[Upload<'_>]) -> anyhow::Result<()> {
     if uploads.is_empty() {
         return Ok(());
     }
@@ -92,7 +93,7 @@ pub(crate) fn copy(store: &SecretStore, host: &Host, uploads: &[Upload]) -> anyh
 }
 
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
-pub(crate) fn stage(store: &SecretStore, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
+pub(crate) fn stage(store: &SecretStore, host: &Host, uploads: &[Upload<'_>]) -> anyhow::Result<tempfile::TempDir> {
     let context = || format!("prepare the secrets of {}", host.name);
     // Create the temporary directory inside the secrets directory, because an interrupted run leaves it behind.
     let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };

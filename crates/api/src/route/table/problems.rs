@@ -1,0 +1,29 @@
+//! Routes: Problems and notifications.
+
+routes! {
+    problems "Problems and notifications";
+
+    /// List the open [problems](../guide/problems.md) that the token may read. `job` selects those of one job.
+    Problems: Get "/v1/problems", Handler, Server,
+        () => Vec<model::problem::Problem>, [list, query("job")], problems::list().await;
+
+    /// List the silences that the token may read.
+    Silences: Get "/v1/silences", Handler, Server,
+        () => Vec<model::problem::Silence>, [list], problems::silences().await;
+
+    /// Add a silence. It needs `submit-job` for a namespace or job, `node:write` for a machine, and otherwise `operator:write`.
+    AddSilence: Put "/v1/silences", Handler, Server,
+        crate::problems::SilenceRequest => model::problem::Silence, [], problems::add_silence().await;
+
+    /// Remove a silence, with the permission that adding it needs.
+    RemoveSilence(id): Delete "/v1/silence/{id}", Handler, Server,
+        () => (), [], problems::remove_silence(id).await;
+
+    /// Send a test message to each of this server's receivers, or only to `receiver`.
+    TestNotifications: Put "/v1/notifications/test", Area(Area::Operator, Level::Write), Server,
+        () => crate::problems::NotificationTest, [query("receiver")], problems::test().await;
+
+    /// List the ingress host names of jobs, with their certificates. `job` selects those of one job.
+    Hostnames: Get "/v1/ingress/hostnames", Namespace(Cap::ReadJob), Server,
+        () => Vec<model::problem::Hostname>, [blocking, query("job")], problems::hostnames().await;
+}

@@ -1,0 +1,108 @@
+//! Shows the last output of a task that failed while a submission is monitored, once per distinct failure.
+
+use super::{
+    merge::NODE_TIMEOUT,
+    reader::{Line, Options, Reader, Source, is_not_started, status},
+};
+use crate::output::{self, Progress};
+use floe_api::{ApiClient, node::LogKind, types::AllocationListStub};
+use floe_model::{Timestamp, alloc::event};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of lines shown from each stream. They are separate, so that output flushed at exit cannot displace a traceback.
+const LINES: [(LogKind, usize); 2] = [(LogKind::Stdout, 10), (LogKind::Stderr, 30)];
+/// Longer lines are cut.
+const MAX_LINE_CHARS: usize = 500;
+/// How many failures of one task are examined. This bounds the requests for a group with many allocations.
+const MAX_FAILURES: usize = 10;
+
+/// What has been shown for one task of a group.
+#[derive(Default)]
+struct Shown {
+    failures: usize,
+    /// The lines, as returned by `normalize`.
+    lines: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct CrashOutput {
+    /// By group and task.
+    shown: BTreeMap<(String, String), Shown>,
+    /// The nodes whose logs could not be read. They are not asked again, because each attempt delays the monitor.
+    failed_nodes: BTreeSet<String>,
+    is_denied: bool,
+}
+
+impl CrashOutput {
+    /// Prints what `task` wrote in the run that failed at `failed_at`, unless the same output has been shown before.
+    pub(crate) async fn show(
+        &mut self,
+        client: &ApiClient,
+        progress: &mut Progress,
+        alloc: &AllocationListStub,
+        task: &str,
+        failed_at: i64,
+    ) {
+        let shown = self.shown.entry((alloc.task_group.clone(), task.to_owned())).or_default();
+        if self.is_denied || shown.failures >= MAX_FAILURES || self.failed_nodes.contains(alloc.node_id.as_str()) {
+            return;
+        }
+        shown.failures += 1;
+        let id = output::id(alloc.id.as_str(), false);
+        let lines = match last_output(client, alloc, task, failed_at).await {
+            Ok(lines) => lines,
+            Err(error) if error.downcast_ref().is_some_and(is_not_started) => return,
+            Err(error) if status(&error) == Some(403) => {
+                self.is_denied = true;
+                return progress.println("  the task's output is not shown: the token lacks the read-logs capability");
+            }
+            Err(error) => {
+                self.failed_nodes.insert(alloc.node_id.to_string());
+                return progress.println(&format!("  cannot read the output of task {task:?} of {id}: {error}"));
+            }
+        };
+        // Standard error identifies the failure, if there is any: standard output also has unrelated lines.
+        let has_stderr = lines.iter().any(|(kind, _)| *kind == LogKind::Stderr);
+        let identifying = lines.iter().filter(|(kind, _)| !has_stderr || *kind == LogKind::Stderr);
+        let known = shown.lines.len();
+        // The empty line makes the first failure new even if there is no output.
+        shown.lines.extend(identifying.map(|(_, line)| normalize(line)).chain([String::new()]));
+        if shown.lines.len() == known {
+            return;
+        }
+        if lines.is_empty() {
+            return progress.println(&format!("  task {task:?} of {id} wrote no output"));
+        }
+        progress.println(&format!("  last output of task {task:?} (for more: floe logs {id} {task}):"));
+        for (_, line) in &lines {
+            let text = String::from_utf8_lossy(&line.bytes);
+            let mut chars = text.trim_end().chars();
+            let start: String = chars.by_ref().take(MAX_LINE_CHARS).collect();
+            progress.println(&format!("    | {start}{}", if chars.next().is_some() { "..." } else { "" }));
+        }
+    }
+}
+
+/// The last lines of both streams since the task's previous exit, in order of time.
+async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str, failed_at: i64) -> anyhow::Result<Vec<(LogKind, Line)>> {
+    let events = || alloc.task_states.get(task).into_iter().flat_map(|state| &state.events);
+    let last_before = |kind: &str, end: i64| events().filter(|e| e.event_type == kind && e.time < end).map(|e| e.time).max();
+    let since = last_before(event::STARTED, failed_at).and_then(|started| last_before(event::TERMINATED, started)).map(Timestamp);
+    let mut lines = Vec::new();
+    for (kind, count) in LINES {
+        let options = Options { tail_lines: Some(count), since, whole_lines: true, timeout: Some(NODE_TIMEOUT), ..Options::default() };
+        let keep = |line| {
+            lines.push((kind, line));
+            Ok(())
+        };
+        Reader::new(client, Source::new(alloc, task, kind), options).backlog(keep).await?;
+    }
+    lines.sort_by_key(|(_, line)| line.time);
+    Ok(lines)
+}
+
+/// Drops the words with digits, such as times, process IDs and addresses, which differ between repeats of one failure.
+fn normalize(line: &Line) -> String {
+    let text = String::from_utf8_lossy(&line.bytes);
+    text.split_whitespace().filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect::<Vec<_>>().join(" ")
+}

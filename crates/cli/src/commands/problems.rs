@@ -1,0 +1,175 @@
+//! `floe problems`, `floe silence` and `floe notify`, and the problem sections of other commands.
+
+use super::resolve;
+use crate::{
+    args::problems::{NotifyCommand, ProblemsArgs, SilenceArgs, SilenceCommand},
+    output::{self, columns},
+};
+use anyhow::bail;
+use floe_api::{
+    ApiClient, ApiError,
+    problems::SilenceRequest,
+    route::endpoint::{AddSilence, Problems, RemoveSilence, Silences, TestNotifications},
+};
+use floe_model::{
+    Job,
+    ids::DEFAULT_NAMESPACE,
+    problem::{Problem, Silence},
+};
+use std::process::ExitCode;
+
+/// The exit code when there are problems.
+const EXIT_PROBLEMS: u8 = 2;
+
+/// The selected namespace, or all.
+fn namespace_query(client: &ApiClient) -> (&'static str, String) {
+    ("namespace", client.namespace().unwrap_or("*").to_owned())
+}
+
+/// Reads the open problems, most urgent first. Without a leader, the addressed server's own copy is read.
+async fn fetch(client: &ApiClient, mut query: Vec<(&str, String)>) -> Result<Vec<Problem>, ApiError> {
+    let mut response = client.call(Problems, &query, &()).await;
+    if matches!(response, Err(ApiError::Refused { status: 500, .. })) {
+        query.push(("stale", "true".to_owned()));
+        response = client.call(Problems, &query, &()).await;
+    }
+    let mut problems = response?.value;
+    problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.start_time));
+    Ok(problems)
+}
+
+/// The problems of the cluster and of the selected namespace, or of all.
+pub(super) async fn all(client: &ApiClient) -> Result<Vec<Problem>, ApiError> {
+    fetch(client, vec![namespace_query(client)]).await
+}
+
+/// The problems of a job. Those of a run are reported on its parent.
+pub(super) async fn of_job(client: &ApiClient, job: &Job) -> Result<Vec<Problem>, ApiError> {
+    fetch(client, vec![("namespace", job.namespace.to_string()), ("job", job.id.to_string())]).await
+}
+
+/// For commands that show problems beside their own output. An error becomes a warning, except that older servers lack the route.
+pub(super) fn or_warn(problems: Result<Vec<Problem>, ApiError>) -> Vec<Problem> {
+    problems.unwrap_or_else(|error| {
+        if !error.is_not_found() {
+            output::warning(&format!("cannot read the problems: {error}"));
+        }
+        Vec::new()
+    })
+}
+
+/// Prints a section with the problems, if there are any.
+pub(super) fn show_section(problems: &[Problem]) {
+    if !problems.is_empty() {
+        output::title("Problems");
+        show(problems);
+    }
+}
+
+/// The summary, with the namespace if that is not the default one.
+pub(super) fn headline(problem: &Problem) -> String {
+    match problem.namespace.as_str() {
+        "" | DEFAULT_NAMESPACE => problem.summary.clone(),
+        namespace => format!("{} (namespace {namespace})", problem.summary),
+    }
+}
+
+fn show(problems: &[Problem]) {
+    let now = output::now_nanos();
+    for (position, problem) in problems.iter().enumerate() {
+        let (gap, silenced) = (if position == 0 { "" } else { "\n" }, if problem.silenced { ", silenced" } else { "" });
+        let details = output::dim(&format!("({}, began {}{silenced})", problem.kind, output::ago(problem.start_time.0, now)));
+        output::line(format!("{gap}{}: {} {details}", output::status(problem.severity.as_str()), output::bold(&headline(problem))));
+        let labelled = [("Check output: ", &problem.check_output), ("Next: ", &problem.next_step), ("$ ", &problem.command)];
+        for (label, text) in problem.cause.iter().map(|cause| ("", cause)).chain(labelled).filter(|(_, text)| !text.is_empty()) {
+            output::line(format!("  {label}{text}"));
+        }
+    }
+}
+
+pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::Result<ExitCode> {
+    let problems = match &args.job {
+        Some(prefix) => of_job(client, &client.job(&resolve::job(client, prefix).await?).await?).await?,
+        None => all(client).await?,
+    };
+    if args.json {
+        output::json(&problems)?;
+    } else if problems.is_empty() {
+        output::line("No problems");
+    } else {
+        show(&problems);
+    }
+    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
+}
+
+pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        SilenceCommand::Add(args) => add_silence(client, args).await?,
+        SilenceCommand::List { json } => {
+            let silences = client.call(Silences, &[namespace_query(client)], &()).await?.value;
+            if *json { output::json(&silences)? } else { show_silences(&silences) }
+        }
+        SilenceCommand::Remove { id } => {
+            let query = [("namespace", "*".to_owned()), ("prefix", id.clone())];
+            let found = client.call(Silences, &query, &()).await?.value;
+            let [silence] = found.as_slice() else {
+                bail!("{} active silences have the ID prefix {id:?}; see floe silence list", found.len())
+            };
+            client.call(RemoveSilence(silence.id.clone()), &[], &()).await?;
+            output::line(format!("Removed the silence of {}", scope(silence)));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn add_silence(client: &ApiClient, args: &SilenceArgs) -> anyhow::Result<()> {
+    let is_namespaced = args.job.is_some() || args.all_jobs;
+    let request = SilenceRequest {
+        namespace: if is_namespaced { client.namespace().unwrap_or(DEFAULT_NAMESPACE) } else { "" }.into(),
+        job_id: args.job.clone().unwrap_or_default().into(),
+        node_name: args.node.clone().unwrap_or_default(),
+        kind: args.kind.clone().unwrap_or_default(),
+        duration: args.duration,
+        comment: args.comment.clone().unwrap_or_default(),
+    };
+    // An unset shell variable must not widen the silence.
+    if [&args.job, &args.node, &args.kind].into_iter().flatten().any(String::is_empty) {
+        bail!("-job, -node and -kind must not be empty");
+    }
+    let silence = client.call(AddSilence, &[], &request).await?.value;
+    if args.json {
+        return output::json(&silence);
+    }
+    let (id, until) = (output::id(&silence.id, false), output::timestamp(silence.end_time.0));
+    output::line(format!("Silenced {} until {until}; end it sooner with floe silence remove {id}", scope(&silence)));
+    Ok(())
+}
+
+fn scope(silence: &Silence) -> String {
+    let selectors = [
+        ("kind", silence.kind.as_str()),
+        ("job", silence.job_id.as_str()),
+        ("namespace", silence.namespace.as_str()),
+        ("node", silence.node_name.as_str()),
+    ];
+    let set: Vec<_> = selectors.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name} {value:?}")).collect();
+    if set.is_empty() { "the whole cluster".to_owned() } else { set.join(", ") }
+}
+
+fn show_silences(silences: &[Silence]) {
+    let row =
+        |s: &Silence| vec![output::id(&s.id, false), scope(s), output::timestamp(s.end_time.0), s.created_by.clone(), s.comment.clone()];
+    let header = ["ID", "Scope", "Until", "Created By", "Comment"].map(output::bold).to_vec();
+    let rows: Vec<_> = std::iter::once(header).chain(silences.iter().map(row)).collect();
+    output::line(if silences.is_empty() { "No silences".to_owned() } else { columns(&rows) });
+}
+
+pub(super) async fn notify(client: &ApiClient, NotifyCommand::Test { receiver }: &NotifyCommand) -> anyhow::Result<ExitCode> {
+    let test = client.call(TestNotifications, &[("receiver", receiver.clone().unwrap_or_default())], &()).await?.value;
+    output::line(format!("Sent from server {}:", test.server));
+    let status = |error: &str| output::status(if error.is_empty() { "successful" } else { "failed" });
+    let rows: Vec<_> =
+        test.results.iter().map(|result| vec![result.receiver.clone(), status(&result.error), result.error.clone()]).collect();
+    output::line(columns(&rows));
+    Ok(if test.results.iter().all(|result| result.error.is_empty()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

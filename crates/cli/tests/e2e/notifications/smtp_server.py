@@ -1,0 +1,31 @@
+"""An SMTP server that requires STARTTLS and a password, and prints each message as a line of JSON."""
+
+import email
+import email.policy
+import json
+import signal
+import ssl
+import sys
+
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import AuthResult
+
+
+class Handler:
+    async def handle_DATA(self, server, session, envelope):  # noqa: N802
+        message = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        body = message.get_content().replace("\r\n", "\n").rstrip()
+        print(json.dumps({"Subject": message["Subject"], "To": envelope.rcpt_tos, "Body": body}), flush=True)
+        return "250 OK"
+
+
+def authenticate(server, session, envelope, mechanism, data):
+    return AuthResult(success=(data.login, data.password) == (b"floe", b"pass word"), handled=False)
+
+
+context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+context.load_cert_chain(sys.argv[1], sys.argv[2])
+options = {"tls_context": context, "require_starttls": True, "authenticator": authenticate, "auth_required": True}
+Controller(Handler(), hostname="127.0.0.1", port=2587, server_hostname="localhost", ready_timeout=60, **options).start()
+print("ready", flush=True)
+signal.pause()

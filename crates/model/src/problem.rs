@@ -1,0 +1,145 @@
+//! Problems that the servers report, the silences that suppress their notifications, and queued notifications.
+
+use crate::{AllocId, JobId, Namespace, Timestamp};
+
+/// The first cluster version that stores problems, silences and notifications.
+pub const PROBLEMS_SINCE: u32 = 14;
+
+string_enum! {
+    /// How urgent a problem is. `critical` means that something is down or data is at risk.
+    pub enum Severity { Warning = "warning", Critical = "critical" }
+    /// The type of object that has a problem.
+    pub enum ObjectType {
+        Job = "job", Hostname = "hostname", Node = "node", Server = "server", Cluster = "cluster", Receiver = "receiver",
+    }
+    /// What a notification announces.
+    pub enum NotificationStatus { Firing = "firing", Resolved = "resolved", Test = "test" }
+    /// The state of a batch job, or of one run of a periodic or parameterized job.
+    pub enum RunStatus { Pending = "pending", Running = "running", Succeeded = "succeeded", Failed = "failed", Stopped = "stopped" }
+}
+
+wire! {
+    /// Something that needs an operator's attention.
+    pub struct Problem {
+        /// Starts with the object type and a slash. It stays the same while the problem lasts, even if the kind changes.
+        "ID" id: String,
+        /// Such as `service-down`. Later versions may add kinds.
+        "Kind" kind: String,
+        "Severity" severity: Severity,
+        "ObjectType" object_type: ObjectType,
+        /// Empty for objects outside namespaces.
+        "Namespace" namespace: Namespace,
+        "ObjectID" object_id: String,
+        "ObjectName" object_name: String,
+        /// The job that has the problem, or that declares the host name.
+        "JobID" job_id: JobId,
+        /// The machine that has the problem or, by being down or drained, causes it.
+        "NodeName" node_name: String,
+        "Summary" summary: String,
+        "Cause" cause: Vec<String>,
+        "NextStep" next_step: String,
+        /// A shell command for the next step, if there is one.
+        "Command" command: String,
+        /// The start of a failing check's output.
+        "CheckOutput" check_output: String,
+        /// The allocation and task whose logs explain the problem.
+        "AllocID" alloc_id: AllocId,
+        "Task" task: String,
+        "StartTime" start_time: Timestamp,
+        /// Null while the problem is open.
+        "EndTime" end_time: Option<Timestamp>,
+        /// Why the problem ended, if not by recovery.
+        "Resolution" resolution: String,
+        "Silenced" silenced: bool,
+        /// Null until a notification covers the problem.
+        "Notified" notified: Option<Notified>,
+        "ModifyIndex" modify_index: u64,
+    }
+
+    /// The notification that covers a problem.
+    pub struct Notified {
+        "Time" time: Timestamp,
+        "Severity" severity: Severity,
+        /// Problems of one incident share their recovery message.
+        "Incident" incident: String,
+    }
+
+    /// Suppresses the notifications of the problems that match all of its non-empty selectors.
+    pub struct Silence {
+        "ID" id: String,
+        "Namespace" namespace: Namespace,
+        "JobID" job_id: JobId,
+        "NodeName" node_name: String,
+        "Kind" kind: String,
+        "Comment" comment: String,
+        /// The name of the token that created it.
+        "CreatedBy" created_by: String,
+        "EndTime" end_time: Timestamp,
+        "ModifyIndex" modify_index: u64,
+    }
+
+    /// A message that waits for delivery to one receiver.
+    pub struct Notification {
+        "ID" id: String,
+        "Receiver" receiver: String,
+        /// The position in the receiver's queue.
+        "Sequence" sequence: u64,
+        "Status" status: NotificationStatus,
+        "Time" time: Timestamp,
+        /// A recovery also lists the problems of its incident that are still open.
+        "Problems" problems: Vec<Problem>,
+        /// How many more problems the message stands for.
+        "Omitted" omitted: u64,
+        /// How many earlier messages were dropped from the full queue.
+        "Dropped" dropped: u64,
+        "ModifyIndex" modify_index: u64,
+    }
+
+    /// One run of a periodic or parameterized job.
+    pub struct Run {
+        "JobID" job_id: JobId,
+        "Status" status: RunStatus,
+        "StartTime" start_time: Timestamp,
+        "EndTime" end_time: Option<Timestamp>,
+    }
+
+    /// A host name that a job declares for ingress.
+    pub struct Hostname {
+        "Hostname" hostname: String,
+        "Namespace" namespace: Namespace,
+        "JobID" job_id: JobId,
+        "Service" service: String,
+        /// Null if the cluster has no usable certificate.
+        "Certificate" certificate: Option<HostnameCertificate>,
+        /// Why a stored certificate is unusable.
+        "Error" error: String,
+    }
+
+    /// The TLS certificate of a host name.
+    pub struct HostnameCertificate {
+        "NotBefore" not_before: Timestamp,
+        "NotAfter" not_after: Timestamp,
+        /// Whether an ingress node obtained it and renews it, as opposed to an operator.
+        "Automatic" automatic: bool,
+    }
+}
+
+impl Problem {
+    /// Whether the problem has not ended.
+    pub fn is_open(&self) -> bool {
+        self.end_time.is_none()
+    }
+}
+
+impl Silence {
+    /// Whether the silence applies to `problem` at `now`.
+    pub fn covers(&self, problem: &Problem, now: Timestamp) -> bool {
+        let selectors = [
+            (self.namespace.as_str(), problem.namespace.as_str()),
+            (self.job_id.as_str(), problem.job_id.as_str()),
+            (&self.node_name, &problem.node_name),
+            (&self.kind, &problem.kind),
+        ];
+        now < self.end_time && selectors.iter().all(|(wanted, actual)| wanted.is_empty() || wanted == actual)
+    }
+}

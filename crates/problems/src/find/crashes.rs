@@ -1,0 +1,188 @@
+//! Crash loops and out-of-memory loops, which are followed across rescheduling.
+
+use crate::{
+    Finding, Kind,
+    finding::Object,
+    runs::latest_allocs,
+    text::{job_command, plural},
+};
+use floe_model::{
+    AllocClientStatus, Allocation, Job, Nanos, TaskState, Timestamp,
+    alloc::{TaskPhase, event},
+    problem::Severity,
+};
+use floe_state::State;
+
+/// Two failures of one instance within this time are a loop.
+const LOOP_WINDOW: Nanos = Nanos::from_mins(30);
+/// A loop is over when the task has run for this long, and twice as long as before any of its recent failures.
+const MIN_STABLE_TIME: Nanos = Nanos::from_secs(10);
+/// How many failed predecessors are examined.
+const MAX_PREDECESSORS: usize = 3;
+/// A batch task restarts a few times before its run fails. More restarts than this mean that it retries forever.
+const BATCH_RESTARTS: u64 = 5;
+
+/// One failed run of a task.
+pub(super) struct Failure<'a> {
+    pub(super) alloc: &'a Allocation,
+    pub(super) task: &'a str,
+    time: Timestamp,
+    /// How long the task had run; `None` if it did not start.
+    uptime: Option<Nanos>,
+    pub(super) is_oom: bool,
+    message: &'a str,
+}
+
+impl Failure<'_> {
+    fn describe(&self) -> String {
+        let verb = if self.uptime.is_some() { "failed" } else { "could not start" };
+        format!("Task {:?} {verb} on node {}: {}", self.task, self.alloc.node_name, self.message)
+    }
+
+    /// Adds the cause, the next step and the reference to the logs.
+    pub(super) fn explain(&self, finding: Finding, job: &Job) -> Finding {
+        let memory = self.alloc.job.as_deref().and_then(|job| job.group(&self.alloc.task_group)?.task(self.task)?.resources.as_ref());
+        let limit = memory.and_then(|resources| resources.memory_max_mb.filter(|max| *max > 0).or(resources.memory_mb)).unwrap_or(0);
+        let mut finding = finding.cause(self.describe());
+        (finding.problem.alloc_id, finding.problem.task) = (self.alloc.id.clone(), self.task.to_owned());
+        if self.is_oom {
+            finding.next(&format!("Raise the task's memory above {limit} MB, or find out why it grew."), job_command("logs", job))
+        } else if self.uptime.is_some() {
+            finding.next("Look for the error in its logs.", job_command("logs", job))
+        } else {
+            finding.next("Its events show each step.", format!("floe alloc status {}", self.alloc.id.short()))
+        }
+    }
+}
+
+/// The failures in an allocation's task events. Exits that were requested do not count.
+pub(super) fn failures(alloc: &Allocation) -> Vec<Failure<'_>> {
+    let mut found = Vec::new();
+    for (task, state) in &alloc.task_states {
+        let (mut started, mut was_requested) = (None, false);
+        for (position, e) in state.events.iter().enumerate() {
+            let time = Timestamp(e.time);
+            let uptime = Some(started.map_or(Nanos::ZERO, |started| time.since(started)));
+            let failure = |uptime, message| Failure { alloc, task, time, uptime, is_oom: false, message };
+            // A task that should keep running has failed even with exit code 0. The restart policy then acts on it.
+            let is_restarted = || state.events.get(position + 1).is_some_and(|next| is_policy_event(&next.event_type));
+            match e.event_type.as_str() {
+                event::STARTED => (started, was_requested) = (Some(time), false),
+                event::RESTART_SIGNALED | event::KILLING => {
+                    was_requested = true;
+                    // The event's own message quotes the check's output.
+                    found.extend(floe_tasks::events::is_counted(e).then(|| failure(uptime, "check_restart stopped it")));
+                }
+                event::TERMINATED if !was_requested && (e.exit_code != 0 || e.signal != 0 || is_restarted()) => {
+                    let is_oom = e.details.get("oom_killed").is_some_and(|killed| killed == "true");
+                    found.push(Failure { is_oom, ..failure(uptime, &e.display_message) });
+                }
+                event::DISK_EXCEEDED => found.push(failure(uptime, &e.display_message)),
+                event::DRIVER_FAILURE | event::SETUP_FAILURE | event::ARTIFACT_DOWNLOAD_FAILED => {
+                    found.push(failure(None, &e.display_message));
+                }
+                _ => {}
+            }
+        }
+    }
+    found.sort_by_key(|failure| failure.time);
+    found
+}
+
+fn is_policy_event(event_type: &str) -> bool {
+    matches!(event_type, event::RESTARTING | event::NOT_RESTARTING)
+}
+
+/// The failures of an allocation and of the failed allocations of the same job version that it replaces, oldest first.
+pub(super) fn history<'a>(state: &'a State, alloc: &'a Allocation) -> Vec<Failure<'a>> {
+    let predecessor = |next: &&'a Allocation| {
+        let previous = &**state.alloc(&next.previous_allocation)?;
+        (previous.client_status == AllocClientStatus::Failed && previous.job_version() == alloc.job_version()).then_some(previous)
+    };
+    let mut all: Vec<_> = std::iter::successors(Some(alloc), predecessor).take(1 + MAX_PREDECESSORS).flat_map(failures).collect();
+    all.sort_by_key(|failure| failure.time);
+    all
+}
+
+/// Whether an allocation has failed, restarted or been rescheduled. This is cheap, and false for most allocations.
+fn has_history(alloc: &Allocation) -> bool {
+    alloc.client_status == AllocClientStatus::Failed
+        || (!alloc.is_terminal() && (alloc.reschedule_tracker.is_some() || alloc.task_states.values().any(|task| task.restarts > 0)))
+}
+
+fn is_stable(task: &TaskState, recent: &[Failure<'_>], now: Timestamp) -> bool {
+    let longest = recent.iter().filter_map(|failure| failure.uptime).max().unwrap_or_default();
+    match task.state {
+        TaskPhase::Running => now.since(task.started_at) > MIN_STABLE_TIME.max(longest.saturating_add(longest)),
+        TaskPhase::Dead => !task.failed,
+        TaskPhase::Pending => false,
+    }
+}
+
+/// An instance that keeps failing, or that has failed and is not replaced.
+struct Loop<'a> {
+    alloc: &'a Allocation,
+    last: Option<Failure<'a>>,
+    is_repeated: bool,
+    /// When it will be rescheduled.
+    retry_at: Option<Timestamp>,
+}
+
+fn find_loop<'a>(state: &'a State, job: &Job, alloc: &'a Allocation, now: Timestamp) -> Option<Loop<'a>> {
+    let group = job.group(&alloc.task_group)?;
+    let mut recent = history(state, alloc);
+    let window_start = recent.last().map_or(Timestamp::NEVER, |last| last.time.plus(Nanos(-LOOP_WINDOW.0)));
+    recent.retain(|failure| failure.time >= window_start);
+    let retry_at = state.eval(&alloc.followup_eval_id).filter(|eval| !eval.is_terminal()).map(|eval| eval.wait_until);
+    let is_looping = if job.job_type.is_batch() {
+        !alloc.is_terminal() && alloc.task_states.values().any(|task| task.restarts > BATCH_RESTARTS && !is_stable(task, &recent, now))
+    } else if alloc.client_status == AllocClientStatus::Failed {
+        let is_node_available = state.node(&alloc.node_id).is_some_and(|node| !super::machines::is_out_of_service(node));
+        let is_wanted = if job.job_type.is_system() { is_node_available } else { alloc.index().is_none_or(|index| index < group.count()) };
+        // An earlier version's failure, such as that of a canary, no longer matters once another allocation runs in its place.
+        let is_covered = || state.allocs_of_job(&job.key()).any(|other| other.name == alloc.name && !other.is_terminal());
+        is_wanted && (alloc.job_version() == job.version || retry_at.is_some() || (!alloc.is_server_terminal() && !is_covered()))
+    } else {
+        let has_recovered = |last: &Failure<'_>| alloc.task_states.get(last.task).is_some_and(|task| is_stable(task, &recent, now));
+        recent.len() > 1 && !recent.last().is_some_and(has_recovered)
+    };
+    is_looping.then(|| Loop { alloc, is_repeated: recent.len() > 1, last: recent.pop(), retry_at })
+}
+
+/// Checks the allocations of `job`, and reports on `owner`, which is the job or its parent.
+pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Option<Finding> {
+    if !state.stored_allocs_of_job(&job.key()).any(|alloc| has_history(alloc)) {
+        return None;
+    }
+    let allocs = latest_allocs(state, job).into_iter().filter(|alloc| has_history(alloc));
+    let loops: Vec<_> = allocs.filter_map(|alloc| find_loop(state, job, alloc, now)).collect();
+    let Loop { alloc, last, is_repeated, retry_at } = loops.iter().max_by_key(|found| found.last.as_ref().map(|last| last.time))?;
+    let (kind, symptom) = match last {
+        Some(Failure { is_oom: true, .. }) => {
+            (Kind::OutOfMemory, if *is_repeated { "keeps running out of memory" } else { "ran out of memory" })
+        }
+        Some(Failure { uptime: Some(_), .. }) => (Kind::CrashLoop, if *is_repeated { "keeps crashing" } else { "has crashed" }),
+        _ => (Kind::CrashLoop, "cannot start"),
+    };
+    let finding = Finding::new(Object::job(owner), kind, Severity::Warning, &format!("Job {:?} {symptom}", owner.id));
+    let finding = match last {
+        Some(last) => last.explain(finding, owner),
+        None => without_events(finding, alloc),
+    };
+    let outlook = match retry_at {
+        Some(at) => format!("The next attempt is at {}.", crate::text::time(*at)),
+        None if alloc.client_status == AllocClientStatus::Failed => "No further attempt is scheduled.".to_owned(),
+        None => String::new(),
+    };
+    Some(finding.causes((loops.len() > 1).then(|| format!("This affects {}.", plural(loops.len(), "instance")))).cause(outlook))
+}
+
+/// Explains an allocation that ended without a task failure of its own.
+pub(super) fn without_events(finding: Finding, alloc: &Allocation) -> Finding {
+    let reason = alloc.task_states.values().filter(|task| task.failed).find_map(TaskState::reason);
+    let reason = reason.or_else(|| (alloc.client_status == AllocClientStatus::Lost).then(|| "its node was lost".to_owned()));
+    let reason = reason.as_deref().unwrap_or(&alloc.client_description);
+    finding
+        .cause(format!("Allocation {} ended on node {}: {reason}", alloc.id.short(), alloc.node_name))
+        .next("Its events show each step.", format!("floe alloc status {}", alloc.id.short()))
+}

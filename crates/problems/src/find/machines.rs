@@ -1,0 +1,147 @@
+//! Problems of single machines: heartbeats, disks, clocks, drivers and log forwarders.
+
+use crate::{
+    Finding, Kind, Machine, Observations,
+    finding::Object,
+    text::{duration, plural},
+};
+use floe_model::{
+    Nanos, Node, NodeStatus,
+    host_network::NETWORK_PROBLEMS,
+    ids::short,
+    node::{DrainStatus, SchedulingEligibility},
+    problem::{ObjectType, Severity},
+};
+use floe_state::State;
+
+/// How long a drained node may be down, as for a reboot.
+const MAINTENANCE_GRACE: Nanos = Nanos::from_mins(15);
+/// How long a failing driver, device or log destination may take to recover.
+const COMPONENT_GRACE: Nanos = Nanos::from_mins(5);
+const REBOOT_GRACE: Nanos = Nanos::from_hours(24);
+/// A disk is short of space from the first percentage, and until it is below the second.
+const DISK_LOW_PERCENT: (f64, f64) = (90.0, 87.0);
+/// How far a clock may differ from the median of all machines.
+const MAX_CLOCK_SKEW: Nanos = Nanos::from_secs(2);
+
+fn is_drained(node: &Node) -> bool {
+    let was_drained = node.last_drain.as_ref().is_some_and(|drain| drain.status == DrainStatus::Complete);
+    node.drain_strategy.is_some() || (was_drained && node.scheduling_eligibility == SchedulingEligibility::Ineligible)
+}
+
+/// Whether a node is unreachable or drained.
+pub(super) fn is_out_of_service(node: &Node) -> bool {
+    node.status.is_unreachable() || is_drained(node)
+}
+
+pub(super) fn node_object(node: &Node) -> Object<'_> {
+    Object { id: node.id.as_str(), ..Object::named(ObjectType::Node, &node.name) }
+}
+
+pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for node in state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str())) {
+        if node.status.is_unreachable() {
+            found.extend(down(state, node));
+        } else {
+            found.extend([full_disk(node), components(node), reboot(node)].into_iter().flatten());
+        }
+    }
+    // The median is the reference, so that a leader with a wrong clock is reported instead of all the others.
+    let mut offsets: Vec<_> = observed.machines.values().map(|machine| machine.clock_offset).collect();
+    offsets.sort();
+    let middle = [offsets.len().saturating_sub(1) / 2, offsets.len() / 2].into_iter().filter_map(|at| offsets.get(at).copied());
+    let reference = middle.min_by_key(|offset| offset.0.unsigned_abs()).unwrap_or_default();
+    for (id, machine) in &observed.machines {
+        let node = state.node(&id.as_str().into());
+        let object = node.map_or(Object { id, ..Object::named(ObjectType::Server, &machine.name) }, |node| node_object(node));
+        let is_full = node.is_some_and(|node| !node.status_description.is_empty());
+        let low_disk = low_disk(state, object, machine).filter(|_| !is_full);
+        found.extend([low_disk, clock(object, machine, reference), forwarders(object, machine)].into_iter().flatten());
+    }
+    found
+}
+
+fn down(state: &State, node: &Node) -> Option<Finding> {
+    // A machine that was reset joins again under its name, with a new ID.
+    if state.nodes().any(|other| other.name == node.name && other.status == NodeStatus::Ready && other.create_index > node.create_index) {
+        return None;
+    }
+    let (severity, grace) = if is_drained(node) { (Severity::Warning, MAINTENANCE_GRACE) } else { (Severity::Critical, Nanos::ZERO) };
+    let next = format!(
+        "Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, run floe node revoke {}.",
+        short(node.id.as_str())
+    );
+    let finding = Finding::new(node_object(node), Kind::NodeDown, severity, &format!("Node {} is {}", node.name, node.status))
+        .cause("The servers receive no heartbeats from it.")
+        .causes(is_drained(node).then_some("It was drained before."));
+    Some(finding.next(&next, status_command(node)).grace(grace))
+}
+
+pub(super) fn status_command(node: &Node) -> String {
+    format!("floe node status {}", short(node.id.as_str()))
+}
+
+fn full_disk(node: &Node) -> Option<Finding> {
+    (!node.status_description.is_empty()).then(|| {
+        Finding::new(node_object(node), Kind::DiskFull, Severity::Critical, &format!("The disk of {} is full or failing", node.name))
+            .cause(&node.status_description)
+            .next("Free or repair that disk. The node gets no new allocations until then, and recovers by itself.", status_command(node))
+    })
+}
+
+fn components(node: &Node) -> Option<Finding> {
+    let drivers = node.drivers.iter().filter(|(_, driver)| driver.detected && !driver.healthy);
+    let devices = node.node_resources.devices.iter().flat_map(|group| &group.instances).filter(|device| !device.healthy);
+    let network = node.attributes.get(NETWORK_PROBLEMS).into_iter().flat_map(|text| text.lines());
+    let causes: Vec<_> = (drivers.map(|(name, driver)| format!("Driver {name}: {}", driver.health_description)))
+        .chain(devices.map(|device| format!("Device {}: {}", device.id, device.health_description)))
+        .chain(network.map(|line| format!("Network: {line}")))
+        .collect();
+    (!causes.is_empty()).then(|| {
+        Finding::new(node_object(node), Kind::NodeUnhealthy, Severity::Warning, &format!("Node {} cannot run some tasks", node.name))
+            .causes(causes)
+            .next("Repair it on the node.", status_command(node))
+            .grace(COMPONENT_GRACE)
+    })
+}
+
+fn reboot(node: &Node) -> Option<Finding> {
+    node.attributes.get(floe_model::node::REBOOT_REQUIRED).filter(|value| *value == "true")?;
+    let finding = Finding::new(node_object(node), Kind::RebootRequired, Severity::Warning, &format!("Node {} needs a reboot", node.name))
+        .cause("Its NixOS generation has a kernel or initrd that it has not booted.");
+    Some(finding.next("Drain and reboot it. cluster apply does both.", "floe cluster apply").grace(REBOOT_GRACE))
+}
+
+fn low_disk(state: &State, object: Object<'_>, machine: &Machine) -> Option<Finding> {
+    let limit = if object.open_problem(state, Kind::DiskLow).is_some() { DISK_LOW_PERCENT.1 } else { DISK_LOW_PERCENT.0 };
+    let usages = machine.disks.iter().flat_map(|disk| [(disk, disk.used_percent, "space"), (disk, disk.inodes_used_percent, "inodes")]);
+    let low = usages.filter(|(_, percent, _)| *percent >= limit);
+    let causes: Vec<_> = low.map(|(disk, percent, resource)| format!("{} has used {percent:.0}% of its {resource}.", disk.path)).collect();
+    (!causes.is_empty()).then(|| {
+        Finding::new(object, Kind::DiskLow, Severity::Warning, &format!("Machine {} is short of disk space", object.name))
+            .causes(causes)
+            .next("Remove unused volumes and old NixOS generations, or enlarge the disk. Run doctor on that machine.", "floe doctor")
+    })
+}
+
+fn clock(object: Object<'_>, machine: &Machine, reference: Nanos) -> Option<Finding> {
+    let skew = machine.clock_offset.0.saturating_sub(reference.0);
+    let (amount, direction) = (Nanos(skew.saturating_abs()), if skew > 0 { "ahead of" } else { "behind" });
+    (amount > MAX_CLOCK_SKEW).then(|| {
+        Finding::new(object, Kind::ClockSkew, Severity::Warning, &format!("The clock of {} is wrong", object.name))
+            .cause(format!("It is {} {direction} the other machines. Certificates, tokens and schedules depend on it.", duration(amount)))
+            .next("Enable NTP on that machine (services.timesyncd).", "timedatectl")
+    })
+}
+
+fn forwarders(object: Object<'_>, machine: &Machine) -> Option<Finding> {
+    let errors = &machine.forwarder_errors;
+    (!errors.is_empty()).then(|| {
+        let summary = format!("Node {} cannot deliver logs to {}", object.name, plural(errors.len(), "destination"));
+        Finding::new(object, Kind::LogForwardingFailed, Severity::Warning, &summary)
+            .causes(errors.iter().map(|(name, error)| format!("Forwarder {name}: {error}")))
+            .next("Repair the destination before the log files rotate, or correct client.log_forward.", "journalctl -u floe")
+            .grace(COMPONENT_GRACE)
+    })
+}

@@ -1,0 +1,45 @@
+//! The checks. Each is a function of the state, the leader's observations and the time.
+//!
+//! A check may read the stored problems, to keep one open after its evidence has been garbage-collected or while it hovers at a threshold.
+
+mod availability;
+mod batch;
+mod cluster;
+mod crashes;
+mod deployments;
+mod ingress;
+mod machines;
+mod placement;
+
+pub use cluster::no_leader;
+
+use crate::{Finding, Observations};
+use floe_model::{Job, Timestamp};
+use floe_state::State;
+
+/// The problems of jobs. The time that this takes grows with the number of allocations.
+pub fn in_jobs(state: &State, now: Timestamp) -> Vec<Finding> {
+    state.jobs().filter(|job| !job.stop).flat_map(|job| in_job(state, job, now)).collect()
+}
+
+fn in_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
+    if job.is_template() {
+        return batch::of_parent(state, job, now);
+    }
+    if job.job_type.is_batch() {
+        // The runs of a periodic or parameterized job are reported on their parent.
+        return if job.parent_id.is_empty() { batch::of_job(state, job, now) } else { Vec::new() };
+    }
+    let crash_loop = crashes::check(state, job, job, now);
+    let blocked = placement::check(state, job, job);
+    let unavailable = availability::check(state, job, now, crash_loop.is_some() || blocked.is_some());
+    [unavailable, crash_loop, blocked, deployments::check(state, job, now)].into_iter().flatten().collect()
+}
+
+/// The problems of nodes, servers, ingress and the cluster.
+pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
+    let mut found = machines::check(state, observed);
+    found.extend(ingress::check(state, observed, now));
+    found.extend(cluster::check(observed, now));
+    found
+}

@@ -1,0 +1,79 @@
+//! What the leader knows beyond the replicated state.
+
+use floe_model::{Nanos, Timestamp, problem::Hostname};
+use std::collections::BTreeMap;
+
+/// The leader's observations. An empty field reports no problem.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Observations {
+    /// The Raft members.
+    pub servers: Vec<ServerStatus>,
+    /// How many more voters may fail.
+    pub failure_tolerance: usize,
+    /// The results of the latest probes, by agent ID.
+    pub machines: BTreeMap<String, Machine>,
+    /// The targets of scheduled snapshots.
+    pub snapshots: Vec<SnapshotTarget>,
+    /// The declared host names, with their certificates.
+    pub hostnames: Vec<Hostname>,
+    /// When the cluster's CA expires.
+    pub ca_expiry: Option<Timestamp>,
+    /// Why the floating IP cannot be assigned: a problem and its fix, separated by `; `.
+    pub floating_ip: Option<String>,
+    /// The last error of each receiver that has an undelivered message, by name.
+    pub receiver_errors: BTreeMap<String, String>,
+}
+
+/// A Raft member.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ServerStatus {
+    /// The agent ID.
+    pub id: String,
+    /// The machine's name.
+    pub name: String,
+    /// Whether it votes.
+    pub is_voter: bool,
+    /// Whether it responds to the leader and keeps up with the log.
+    pub is_healthy: bool,
+}
+
+/// What a server or node reported about itself.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Machine {
+    /// The machine's name.
+    pub name: String,
+    /// How far its clock is at least ahead of the leader's; negative if it is behind.
+    pub clock_offset: Nanos,
+    /// Its local file systems.
+    pub disks: Vec<Disk>,
+    /// The names and errors of its failing log forwarders.
+    pub forwarder_errors: Vec<(String, String)>,
+    /// How many root keys a server cannot decrypt.
+    pub unavailable_root_keys: usize,
+    /// The receivers that a server is configured with, separated by commas. `None` for clients and older servers.
+    pub receivers: Option<String>,
+}
+
+/// The usage of a file system.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Disk {
+    /// A path on it.
+    pub path: String,
+    /// The used space, as `df` reports it.
+    pub used_percent: f64,
+    /// The used inodes.
+    pub inodes_used_percent: f64,
+}
+
+/// One storage target of scheduled snapshots.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SnapshotTarget {
+    /// The kind of storage.
+    pub label: String,
+    /// The configured time between snapshots.
+    pub interval: Nanos,
+    /// When the newest snapshot was saved, if that is known.
+    pub last: Option<Timestamp>,
+    /// Why the last attempt failed; empty if it succeeded.
+    pub error: String,
+}

@@ -1,0 +1,166 @@
+//! Problems, silences, test notifications and ingress host names.
+
+use super::{
+    Ctx,
+    page::{Key, Order, Row},
+    reply::{Failure, Reply},
+    viewer::{Guard, READ_JOB, Viewer},
+};
+use crate::problems::{hostnames, send_test};
+use axum::http::StatusCode;
+use floe_api::problems::{NotificationTest, SilenceRequest};
+use floe_model::{
+    JobKey, Nanos,
+    acl::{Area, Capability, Level},
+    problem::{PROBLEMS_SINCE, Problem, Silence},
+};
+use floe_problems::{Kind, Observations, find};
+use floe_state::{Command, Outcome, State, Table, Topic, problems::ProblemChange};
+use std::sync::Arc;
+
+const MAX_SILENCE: Nanos = Nanos::from_hours(30 * 24);
+/// Maximum number of silences in one namespace, and of those without one.
+const MAX_SILENCES: usize = 200;
+const MAX_COMMENT_BYTES: usize = 500;
+
+impl Row for Arc<Problem> {
+    fn key(&self) -> Key<'_> {
+        Key { created: 0, namespace: "", id: &self.id }
+    }
+}
+
+impl Row for Arc<Silence> {
+    fn key(&self) -> Key<'_> {
+        Key { created: 0, namespace: "", id: &self.id }
+    }
+}
+
+/// The open problems. Until all servers can store them, each request runs the checks that need only the state.
+pub(super) fn open_problems(ctx: &Ctx, state: &State) -> Result<Vec<Arc<Problem>>, Failure> {
+    let server = ctx.server()?;
+    let mut problems: Vec<_> = state.problems().filter(|problem| problem.is_open()).cloned().collect();
+    if state.cluster_version() < PROBLEMS_SINCE {
+        let found = find::in_jobs(state, server.now()).into_iter().chain(find::in_cluster(state, &Observations::default(), server.now()));
+        problems.extend(found.map(|finding| Arc::new(Problem { start_time: server.now(), ..finding.problem })));
+    }
+    if server.consensus().leadership().borrow().leader.is_none() {
+        problems.push(Arc::new(find::no_leader(server.now().plus(Nanos(-Nanos::from_std(server.consensus().last_contact()).0)))));
+    }
+    Ok(problems)
+}
+
+pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+    let viewer = Viewer::new(ctx);
+    viewer.check(Guard::Problem, ctx.query.namespace().as_str())?;
+    let job = ctx.query.get("job").filter(|job| !job.is_empty());
+    let is_selected = |problem: &Arc<Problem>| {
+        (problem.namespace.is_empty() || ctx.matches_namespace(&problem.namespace))
+            && job.is_none_or(|job| problem.job_id == job)
+            && ctx.matches_prefix(&problem.id)
+            // Every caller may learn that there is no leader, as from `/v1/status/leader`.
+            && (problem.kind == Kind::NoLeader.name() || viewer.can_see(Guard::Problem, problem.namespace.as_str(), &problem.id))
+    };
+    let rows = |state: &State| Ok(open_problems(ctx, state)?.into_iter().filter(is_selected).collect());
+    ctx.list(&[Table::Problems], Order::Id, rows, |_, problem| problem.clone()).await
+}
+
+pub(super) async fn silences(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (viewer, now) = (Viewer::new(ctx), ctx.server()?.now());
+    viewer.check(Guard::Problem, ctx.query.namespace().as_str())?;
+    let is_selected = |silence: &&Arc<Silence>| {
+        let is_visible = match silence.namespace.as_str() {
+            "" => viewer.can_see(Guard::Node, "", "") || viewer.can_see(Guard::Problem, "", ""),
+            namespace => ctx.matches_namespace(&silence.namespace) && viewer.can_see(READ_JOB, namespace, ""),
+        };
+        is_visible && silence.end_time > now && ctx.matches_prefix(&silence.id)
+    };
+    let rows = |state: &State| Ok(state.silences().filter(is_selected).cloned().collect());
+    ctx.list(&[Table::Silences], Order::Id, rows, |_, silence| silence.clone()).await
+}
+
+/// Checks that the caller may add or remove a silence with these selectors.
+fn authorize(ctx: &Ctx, silence: &Silence) -> Result<(), Failure> {
+    if !silence.namespace.is_empty() {
+        ctx.check_namespace(&silence.namespace)?;
+        return ctx.check_capability(&silence.namespace, Capability::SubmitJob);
+    }
+    let may_write = |area| ctx.principal.has_permission(|permissions| permissions.allows_area(area, Level::Write));
+    match silence.node_name.is_empty() {
+        true if ctx.credentials.is_from_client() => Err(ctx.principal.denied("a server agent")),
+        true if !may_write(Area::Operator) => Err(ctx.principal.denied("operator:write")),
+        false if !may_write(Area::Node) => Err(ctx.principal.denied("node:write")),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a silence that would match nothing because of a typing error.
+fn validate(ctx: &Ctx, state: &State, silence: &Silence, duration: Nanos) -> Result<(), String> {
+    let Silence { namespace, job_id, node_name, kind, comment, .. } = silence;
+    let is_server =
+        || ctx.agent.server.iter().flat_map(|server| server.consensus().members()).any(|member| member.address.name == *node_name);
+    Err(if duration <= Nanos::ZERO || duration > MAX_SILENCE {
+        format!("the duration must be above 0 and at most {MAX_SILENCE}")
+    } else if comment.len() > MAX_COMMENT_BYTES {
+        format!("the comment has {} bytes, and at most {MAX_COMMENT_BYTES} are allowed", comment.len())
+    } else if !kind.is_empty() && !Kind::NAMES.contains(&kind.as_str()) {
+        format!("unknown kind {kind:?}; use one of {}", Kind::NAMES.join(", "))
+    } else if !namespace.is_empty() && state.namespace(namespace).is_none() {
+        format!("namespace {namespace:?} does not exist")
+    } else if !job_id.is_empty() && state.job(&JobKey::new(namespace.clone(), job_id.clone())).is_none() {
+        format!("job {job_id:?} does not exist in namespace {namespace:?}")
+    } else if let Some(run) = state.job(&JobKey::new(namespace.clone(), job_id.clone())).filter(|job| !job.parent_id.is_empty()) {
+        format!("the problems of a run are reported on its parent; silence job {:?}", run.parent_id.as_str())
+    } else if !namespace.is_empty() && !kind.is_empty() && !Kind::NAMESPACED.iter().any(|namespaced| namespaced.name() == kind) {
+        format!("{kind} is not a problem of a job; silence it for a node or the cluster")
+    } else if !node_name.is_empty() && !is_server() && state.nodes().all(|node| node.name != *node_name) {
+        format!("no node or server is named {node_name:?}")
+    } else if state.silences().filter(|other| other.namespace == *namespace).count() >= MAX_SILENCES {
+        format!("there are already {MAX_SILENCES} silences; remove some")
+    } else {
+        return Ok(());
+    })
+}
+
+pub(super) async fn add_silence(ctx: &Ctx) -> Result<Reply, Failure> {
+    let decoded = ctx.decode::<SilenceRequest>()?;
+    if let Some(field) = decoded.unknown.first() {
+        return Err(Failure::bad(format!("unknown field {field}")));
+    }
+    let SilenceRequest { namespace, job_id, node_name, kind, duration, comment } = decoded.value;
+    let namespace = if namespace.is_empty() && !job_id.is_empty() { ctx.query.namespace() } else { namespace };
+    let (server, created_by) = (ctx.server()?, ctx.principal.token().map(|token| token.name.clone()).unwrap_or_default());
+    let end_time = server.now().plus(duration);
+    let silence = Silence { namespace, job_id, node_name, kind, comment, created_by, end_time, ..Silence::default() };
+    authorize(ctx, &silence)?;
+    validate(ctx, &ctx.current_state().await?, &silence, duration).map_err(Failure::bad)?;
+    match server.propose(Command::Problems(Box::new(ProblemChange::Silence(silence.clone())))).await? {
+        (index, Outcome::Id(id)) => Reply::written(&Silence { id, modify_index: index, ..silence }, index),
+        (_, outcome) => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a silence: {outcome:?}"))),
+    }
+}
+
+pub(super) async fn remove_silence(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let state = ctx.current_state().await?;
+    authorize(ctx, state.silences().find(|silence| silence.id == id).ok_or_else(|| Failure::not_found("silence"))?)?;
+    let (index, _) = ctx.server()?.propose(Command::Problems(Box::new(ProblemChange::Unsilence(vec![id])))).await?;
+    Reply::written(&(), index)
+}
+
+pub(super) async fn test(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (server, only) = (ctx.server()?, ctx.query.get("receiver").filter(|name| !name.is_empty()));
+    let (name, results) = (&server.config().name, send_test(server, only).await);
+    if results.is_empty() {
+        let missing = only.map_or_else(|| "no receivers".to_owned(), |only| format!("no receiver {only:?}"));
+        return Err(Failure::bad(format!("server {name} has {missing}; see its notifications block")));
+    }
+    Reply::plain(&NotificationTest { server: name.clone(), results })
+}
+
+pub(super) async fn hostnames(ctx: &Ctx) -> Result<Reply, Failure> {
+    const TABLES: [Table; 2] = [Table::Jobs, Table::Variables];
+    let index = |state: &State| TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
+    let (state, meta) = ctx.state_after(TABLES.map(Topic::Table).to_vec(), index).await?;
+    let job = ctx.query.get("job").filter(|job| !job.is_empty());
+    let is_selected = |found: &floe_model::Job| ctx.selects_namespace(&found.namespace) && job.is_none_or(|job| found.id == job);
+    Reply::read(&hostnames::Cache::default().list_of(ctx.server()?, &state, is_selected).await, meta)
+}

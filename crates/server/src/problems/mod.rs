@@ -1,0 +1,225 @@
+//! The problem monitor. On the leader, it runs the checks of `floe_problems`, stores the result, and delivers the queued notifications.
+//!
+//! Checking, probing, each receiver and the heartbeat run side by side, so that none of them can delay another.
+
+mod deliver;
+pub(crate) mod hostnames;
+pub(crate) mod probe;
+
+pub use deliver::HEARTBEAT;
+pub(crate) use deliver::send_test;
+
+use crate::{Server, http::Agent};
+use floe_model::{Nanos, Timestamp, problem::PROBLEMS_SINCE};
+use floe_notify::{Endpoint, Transport};
+use floe_problems::{Finding, Machine, Observations, Policy, Route, ServerStatus, SnapshotTarget, Tick, Tracker, find};
+use floe_state::{Command, State, Table, problems::ProblemChange};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+const TICK: Duration = Duration::from_secs(1);
+/// While nothing changes, jobs are checked at the first interval if one has a problem, and at the second otherwise.
+const RESCAN_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
+/// The pause after checking the jobs, as a multiple of the time that it took, and its maximum.
+const SCAN_PAUSE: (u32, Duration) = (100, Duration::from_secs(15));
+/// The tables that the checks of jobs read.
+const JOB_TABLES: [Table; 7] =
+    [Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Services, Table::Nodes, Table::PeriodicLaunches];
+/// How long messages wait for a receiver that this server is not configured with.
+const UNKNOWN_RECEIVER_TTL: Nanos = Nanos::from_hours(24);
+
+/// The `notifications` block.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NotificationConfig {
+    /// The name of the cluster in messages and in the UI; empty if it has none.
+    pub cluster_name: String,
+    /// How long a problem must last before its message, and be gone before its recovery.
+    pub delay: Nanos,
+    /// Where messages go.
+    pub receivers: Vec<Receiver>,
+    /// An outside monitor, and the interval of its heartbeats.
+    pub heartbeat: Option<(Endpoint, Nanos)>,
+}
+
+impl Default for NotificationConfig {
+    fn default() -> Self {
+        Self { cluster_name: String::new(), delay: Policy::default().delay, receivers: Vec::new(), heartbeat: None }
+    }
+}
+
+/// A destination of messages.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Receiver {
+    /// Its name, and the problems that it gets.
+    pub route: Route,
+    /// How it is reached.
+    pub transport: Transport,
+    /// Whether its messages have the output of tasks and checks.
+    pub includes_output: bool,
+}
+
+/// What the leader's loops report to each other.
+#[derive(Default)]
+struct Shared {
+    machines: BTreeMap<String, Machine>,
+    receiver_errors: BTreeMap<String, String>,
+    /// When the stored problems were last up to date.
+    checked_at: Option<Instant>,
+}
+
+/// The monitor during one term of leadership.
+struct Monitor<'a> {
+    server: &'a Server,
+    agent: &'a Agent,
+    shared: Mutex<Shared>,
+}
+
+/// Runs until the future is dropped or Raft stops.
+pub(crate) async fn run(server: Server, agent: Agent) {
+    let mut leadership = server.consensus().leadership();
+    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+        let monitor = Monitor { server: &server, agent: &agent, shared: Mutex::default() };
+        tokio::select! {
+            () = monitor.check() => {}
+            () = monitor.probe() => {}
+            () = monitor.deliver() => {}
+            () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
+        }
+    }
+}
+
+/// The latest check of the jobs.
+struct JobScan {
+    found: Vec<Finding>,
+    index: u64,
+    finished: Instant,
+    duration: Duration,
+}
+
+impl JobScan {
+    fn index_of(state: &State) -> u64 {
+        JOB_TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0)
+    }
+
+    fn is_outdated(&self, state: &State) -> bool {
+        let interval = if self.found.is_empty() { RESCAN_INTERVAL.1 } else { RESCAN_INTERVAL.0 };
+        let age = self.finished.elapsed();
+        age >= (self.duration * SCAN_PAUSE.0).min(SCAN_PAUSE.1) && (self.index != Self::index_of(state) || age >= interval)
+    }
+
+    async fn run(state: State, now: Timestamp) -> Option<Self> {
+        let scan = tokio::task::spawn_blocking(move || {
+            let started = Instant::now();
+            let found = find::in_jobs(&state, now);
+            Self { found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
+        });
+        scan.await.inspect_err(|error| tracing::error!(%error, "failed to check the jobs for problems")).ok()
+    }
+}
+
+impl Monitor<'_> {
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn check(&self) {
+        let (mut tracker, mut jobs, mut previous) = (Tracker::default(), None::<JobScan>, Instant::now());
+        let (mut hostnames, mut ca_expiry) = (hostnames::Cache::default(), CaExpiry::default());
+        loop {
+            sleep(TICK).await;
+            let (state, now, config) = (self.server.view(), self.server.now(), self.server.notification_config());
+            let elapsed = Nanos::from_std(std::mem::replace(&mut previous, Instant::now()).elapsed());
+            if state.cluster_version() < PROBLEMS_SINCE {
+                self.shared().checked_at = Some(Instant::now());
+                continue;
+            }
+            if jobs.as_ref().is_none_or(|scan| scan.is_outdated(&state)) {
+                jobs = JobScan::run(state.clone(), now).await;
+            }
+            let Some(jobs) = &jobs else { continue };
+            let (hostnames, ca_expiry) = (hostnames.get(self.server, &state).await, ca_expiry.get(self.server, &state));
+            let observed = Observations { hostnames, ca_expiry, ..self.observe(&state) };
+            let found = [jobs.found.clone(), find::in_cluster(&state, &observed, now)].concat();
+            let policy = Policy { delay: config.delay, routes: config.receivers.iter().map(|receiver| receiver.route.clone()).collect() };
+            let update = tracker.step(&state, &observed, found, &policy, Tick { now, elapsed }).map(ProblemChange::Update);
+            let mut is_stored = true;
+            for change in update.into_iter().chain(expired(&state, &policy, now)) {
+                is_stored &= self.propose(change).await;
+            }
+            if is_stored {
+                log_changes(&state, &self.server.view());
+                self.shared().checked_at = Some(Instant::now());
+            }
+        }
+    }
+
+    fn observe(&self, state: &State) -> Observations {
+        let (health, members) = (self.server.servers_health(), self.server.consensus().members());
+        let servers = health.iter().flat_map(|health| &health.servers).filter_map(|server| {
+            let name = members.iter().find(|member| member.id.as_str() == server.id)?.address.name.clone();
+            Some(ServerStatus { id: server.id.clone(), name, is_voter: server.is_voter, is_healthy: server.healthy })
+        });
+        let interval = self.server.snapshot_interval();
+        let snapshots = self.server.snapshots().into_iter();
+        let snapshots =
+            snapshots.map(|(label, status)| SnapshotTarget { label: label.to_owned(), interval, last: status.last, error: status.error });
+        let (servers, snapshots, floating_ip) = (servers.collect(), snapshots.collect(), self.server.floating_ip_warning().clone());
+        let shared = self.shared();
+        let mut machines = shared.machines.clone();
+        machines.retain(|id, _| state.node(&id.as_str().into()).is_none_or(|node| !node.status.is_unreachable()));
+        Observations {
+            servers,
+            failure_tolerance: health.as_ref().map_or(0, |health| health.failure_tolerance),
+            machines,
+            snapshots,
+            floating_ip,
+            receiver_errors: shared.receiver_errors.clone(),
+            ..Observations::default()
+        }
+    }
+
+    /// Returns whether the change was committed. Callers try again later.
+    async fn propose(&self, change: ProblemChange) -> bool {
+        let result = self.server.consensus().propose_as_leader(Command::Problems(Box::new(change))).await;
+        result.inspect_err(|error| tracing::warn!(%error, "failed to store problems or notifications")).is_ok()
+    }
+}
+
+/// The expiry of the signing CA, parsed again only when the CA state changes.
+#[derive(Default)]
+struct CaExpiry(Option<(Option<Arc<floe_state::ca::CaState>>, Option<Timestamp>)>);
+
+impl CaExpiry {
+    fn get(&mut self, server: &Server, state: &State) -> Option<Timestamp> {
+        self.0.take_if(|(known, _)| known.as_ref() != state.ca_state());
+        let parse = || Some(floe_pki::ca::describe(server.join_handler()?.ca_certificates(state).first()?).ok()?.1.not_after);
+        self.0.get_or_insert_with(|| (state.ca_state().cloned(), parse())).1
+    }
+}
+
+/// Removes expired silences, and the messages for receivers that are no longer configured.
+fn expired(state: &State, policy: &Policy, now: Timestamp) -> Vec<ProblemChange> {
+    let silences: Vec<_> = state.silences().filter(|silence| silence.end_time <= now).map(|silence| silence.id.clone()).collect();
+    let is_configured = |name: &str| policy.routes.iter().any(|route| route.receiver == name);
+    let orphan = state.notifications().find(|queued| !is_configured(&queued.receiver) && queued.time.plus(UNKNOWN_RECEIVER_TTL) < now);
+    let dequeue = orphan.map(|queued| {
+        tracing::warn!(receiver = queued.receiver, "dropping a notification for a receiver that is not configured");
+        ProblemChange::Dequeue { receiver: queued.receiver.clone(), id: queued.id.clone() }
+    });
+    (!silences.is_empty()).then_some(ProblemChange::Unsilence(silences)).into_iter().chain(dequeue).collect()
+}
+
+/// Logs the problems that opened or ended, so that the journal has their history.
+fn log_changes(before: &State, after: &State) {
+    let is_open_in = |state: &State, id: &str| state.problem(id).is_some_and(|problem| problem.is_open());
+    for problem in after.problems().filter(|problem| problem.is_open() && !is_open_in(before, &problem.id)) {
+        tracing::info!(problem = ?problem.id, severity = %problem.severity, "problem opened: {}", problem.summary);
+    }
+    for problem in before.problems().filter(|problem| problem.is_open() && !is_open_in(after, &problem.id)) {
+        tracing::info!(problem = ?problem.id, "problem ended: {}", problem.summary);
+    }
+}

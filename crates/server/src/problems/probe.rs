@@ -1,0 +1,160 @@
+//! Asks each machine for its clock and disks.
+
+use super::Monitor;
+use crate::{
+    Server,
+    http::{Agent, builds, proxy},
+};
+use floe_api::{CLOCK_TAG, node::HostStats};
+use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, wire};
+use floe_problems::{Disk, Machine};
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, Limited};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// The member tags with a server's data directory and its usage, the number of root keys that it cannot decrypt, its receivers, and the
+/// cluster's name.
+const DISK_TAG: &str = "disk_usage";
+const ROOT_KEYS_TAG: &str = "unavailable_root_keys";
+const RECEIVERS_TAG: &str = "notification_receivers";
+const CLUSTER_NAME_TAG: &str = "cluster_name";
+
+/// The time between probes is the notification delay, within these bounds.
+const INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+/// Large clusters are probed less often.
+const INTERVAL_PER_NODE: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const CONCURRENCY: usize = 16;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Devices whose file systems are always full.
+const READ_ONLY_DEVICES: [&str; 2] = ["/dev/loop", "/dev/sr"];
+
+/// The tags in which a server reports what the leader's checks need.
+pub(crate) async fn own_tags(server: &Server, data_dir: Option<String>) -> StringMap {
+    let config = server.notification_config();
+    let receivers: Vec<_> = config.receivers.iter().map(|receiver| receiver.route.receiver.as_str()).collect();
+    let disk = tokio::task::spawn_blocking(move || disk_tag(&data_dir?)).await.ok().flatten();
+    let tags = [
+        (DISK_TAG, disk),
+        (ROOT_KEYS_TAG, Some(server.root_keys().undecryptable().len().to_string())),
+        (RECEIVERS_TAG, Some(receivers.join(", "))),
+        (CLUSTER_NAME_TAG, Some(config.cluster_name.clone()).filter(|name| !name.is_empty())),
+    ];
+    tags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+}
+
+/// The percentages of used space and inodes, as `df` computes them.
+fn disk_tag(data_dir: &str) -> Option<String> {
+    let stat = nix::sys::statvfs::statvfs(Path::new(data_dir)).ok()?;
+    let percent = |used: u64, available: u64| used.saturating_mul(100).checked_div(used.saturating_add(available)).unwrap_or(0);
+    let blocks = percent(stat.blocks().saturating_sub(stat.blocks_free()), stat.blocks_available());
+    Some(format!("{blocks} {}", percent(stat.files().saturating_sub(stat.files_free()), stat.files_available())))
+}
+
+/// How far `time`, which a machine read between the two local times, is outside them.
+fn clock_offset(time: i64, (before, after): (Timestamp, Timestamp)) -> Nanos {
+    Nanos(time.saturating_sub(time.max(before.0).min(after.0)))
+}
+
+fn of_server(name: &str, tags: &StringMap, window: (Timestamp, Timestamp)) -> Option<Machine> {
+    let disk = tags.get(DISK_TAG).and_then(|text| text.split_once(' ')).and_then(|(space, inodes)| {
+        Some(Disk { path: "data_dir".to_owned(), used_percent: space.parse().ok()?, inodes_used_percent: inodes.parse().ok()? })
+    });
+    Some(Machine {
+        name: name.to_owned(),
+        clock_offset: clock_offset(tags.get(CLOCK_TAG)?.parse().ok()?, window),
+        disks: Vec::from_iter(disk),
+        unavailable_root_keys: tags.get(ROOT_KEYS_TAG).and_then(|count| count.parse().ok()).unwrap_or(0),
+        receivers: tags.get(RECEIVERS_TAG).cloned(),
+        ..Machine::default()
+    })
+}
+
+fn of_node(node: &Node, stats: HostStats, window: (Timestamp, Timestamp)) -> Machine {
+    let mut disks = stats.disks;
+    disks.retain(|disk| !READ_ONLY_DEVICES.iter().any(|prefix| disk.device.starts_with(prefix)));
+    // The list has only block devices. The data directory may be elsewhere, such as on ZFS.
+    if disks.iter().all(|disk| disk.size != stats.alloc_dir.size) {
+        disks.push(stats.alloc_dir);
+    }
+    let disks =
+        disks.into_iter().map(|d| Disk { path: d.mountpoint, used_percent: d.used_percent, inodes_used_percent: d.inodes_used_percent });
+    let failing = stats.log_forwarders.into_iter().filter(|forwarder| !forwarder.problem.is_empty());
+    Machine {
+        name: node.name.clone(),
+        clock_offset: clock_offset(stats.timestamp, window),
+        disks: disks.collect(),
+        forwarder_errors: failing.map(|forwarder| (forwarder.name, forwarder.problem)).collect(),
+        ..Machine::default()
+    }
+}
+
+/// Reads a path of a node's API.
+pub(super) async fn read(agent: &Agent, node: &Node, path: &str) -> Result<bytes::Bytes, String> {
+    let request = async {
+        let response = proxy::to_agent(agent, node, path, None).await.map_err(|failure| failure.to_string())?;
+        let is_success = response.status().is_success();
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
+        if is_success { Ok(body) } else { Err(String::from_utf8_lossy(&body).trim().to_owned()) }
+    };
+    timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(format!("node {} does not respond", node.name)))
+}
+
+impl Monitor<'_> {
+    pub(super) async fn probe(&self) {
+        loop {
+            let nodes: Vec<_> = self.server.view().nodes().filter(|node| node.status == NodeStatus::Ready).cloned().collect();
+            let pause = self.server.notification_config().delay.to_std().clamp(INTERVAL.0, INTERVAL.1);
+            let pause = pause.max(INTERVAL_PER_NODE * u32::try_from(nodes.len()).unwrap_or(u32::MAX));
+            self.probe_once(nodes).await;
+            sleep(pause).await;
+        }
+    }
+
+    async fn probe_once(&self, nodes: Vec<Arc<Node>>) {
+        let (status, before) = (self.server.consensus().status(), self.server.now());
+        let tags = builds::tags_of(self.agent, &status.peers, &status.id).await;
+        let window = (before, self.server.now());
+        let servers = status.peers.iter().map(|peer| &peer.server);
+        let mut results: BTreeMap<String, Option<Machine>> = servers
+            .map(|server| (server.id.to_string(), tags.get(&server.id).and_then(|tags| of_server(&server.address.name, tags, window))))
+            .collect();
+        let probes: Vec<_> = nodes.into_iter().map(|node| self.probe_node(node)).collect();
+        for (id, probed) in stream::iter(probes).buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
+            let entry = results.entry(id).or_default();
+            *entry = match (entry.take(), probed) {
+                (Some(server), Some(node)) => Some(Machine { disks: node.disks, forwarder_errors: node.forwarder_errors, ..server }),
+                (server, node) => server.or(node),
+            };
+        }
+        // A machine that does not respond keeps its last result, so that one lost request does not end a problem.
+        let mut shared = self.shared();
+        let mut previous = std::mem::take(&mut shared.machines);
+        shared.machines =
+            results.into_iter().filter_map(|(id, result)| Some((id.clone(), result.or_else(|| previous.remove(&id))?))).collect();
+    }
+
+    async fn probe_node(&self, node: Arc<Node>) -> (String, Option<Machine>) {
+        let before = self.server.now();
+        let stats = match self.agent.node.get().filter(|local| local.node_id() == node.id) {
+            Some(local) => local.host_usage().await.map_err(|error| error.to_string()),
+            None => read(self.agent, &node, "/v1/client/stats")
+                .await
+                .and_then(|body| wire::from_slice(&body).map(|decoded| decoded.value).map_err(|error| error.to_string())),
+        };
+        let stats = stats.inspect_err(|error| tracing::debug!(node = node.name, error, "failed to read a node's statistics"));
+        (node.id.to_string(), stats.ok().map(|stats| of_node(&node, stats, (before, self.server.now()))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_response_is_not_a_clock_offset() {
+        let offsets = [97, 100, 105, 110, 140].map(|time| clock_offset(time, (Timestamp(100), Timestamp(110))).0);
+        assert_eq!(offsets, [-3, 0, 0, 0, 30]);
+    }
+}
