@@ -34,7 +34,7 @@ test("a token without permission, an expired and a deleted one each show their s
   await page.goto(`${agent.url}/ui/nodes`);
   await expect(page.getByRole("main")).toContainText("Permission denied. This needs node:read");
   await page.getByRole("link", { name: "Overview" }).click();
-  await expect(page.getByText("Not checked, because they cannot be read: nodes, servers, snapshots.")).toBeVisible();
+  await expect(page.getByText("This token may not see the problems of: nodes, servers, snapshots.")).toBeVisible();
   await expect(page.getByText("Nothing needs attention")).toBeHidden();
 
   await agent.api("DELETE", `/v1/acl/token/${reader.AccessorID}`);

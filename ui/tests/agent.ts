@@ -43,6 +43,7 @@ export class Agent {
       cgroup_parent: this.cgroup,
       bridge_network_name: `ui${this.number}`,
       bridge_network_subnet: `172.26.${this.number}.0/24`,
+      service_subnet: `240.${this.number}.0.0/16`,
       netns_dir: `/run/ui${this.number}/netns`,
       min_dynamic_port: 20000 + 50 * this.number,
       max_dynamic_port: 20049 + 50 * this.number,

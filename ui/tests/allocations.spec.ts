@@ -22,7 +22,7 @@ test("an allocation shows events, checks, charts, logs, files and a terminal", a
   await page.getByRole("searchbox").fill("/^tock [12]$/");
   await expect(lines).toHaveText(["tock 1", "tock 2"]);
 
-  const [log] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download" }).click()]);
+  const [log] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download stdout" }).click()]);
   expect(readFileSync(await log.path(), "utf8")).toMatch(/^tick 1\ntock 1\n/);
 
   await tab(page, "Files");
@@ -44,6 +44,39 @@ test("an allocation shows events, checks, charts, logs, files and a terminal", a
   await tab(page, "Overview");
   await confirm(page, "Restart");
   await expect(page.getByRole("region", { name: "Task app" })).toContainText("1 restart");
+});
+
+test("a job's logs merge more streams than a browser has connections, and follow a replacement", async ({ page, agent }) => {
+  const script = "echo out größer; sleep 0.2; echo err >&2; sleep 0.2; printf unfinished; exec sleep 10000";
+  agent.run(job("web", { script, count: 4 }));
+  await agent.stable("web");
+  await page.goto(`${agent.url}/ui/jobs/web/logs`);
+  const lines = page.getByRole("log").locator("div");
+  await expect(lines).toHaveCount(12);
+  const id = await agent.running("web");
+  const prefix = String.raw`^\d\d:\d\d:\d\d main\[\d\] ${id.slice(0, 8)} app `;
+  await expect(lines.filter({ hasText: id.slice(0, 8) })).toHaveText(
+    ["out größer", "err", "unfinished"].map((text) => new RegExp(`${prefix}${text}$`)),
+  );
+  agent.cli("alloc", "stop", "-detach", id);
+  await expect(lines).toHaveCount(15);
+  await page.getByRole("button", { name: "stderr" }).click();
+  await expect(lines).toHaveText(Array(4).fill(/ err$/));
+
+  // An older node ignores these parameters.
+  await page.route("**/v1/client/fs/logs/**", (route) =>
+    route.continue({
+      url: route
+        .request()
+        .url()
+        .replace(/&(timestamps|tail_lines|since)=\w+/g, ""),
+    }),
+  );
+  await page.getByRole("button", { name: "Both" }).click();
+  await expect(page.getByText("12 recent lines; a bar marks stderr; an older floe recorded no times")).toBeVisible();
+  agent.cli("alloc", "restart", await agent.running("web"));
+  await expect(lines.filter({ hasText: /app unfinishedout größer$/ })).toHaveCount(1);
+  await expect(lines).toHaveCount(14);
 });
 
 test("HTML in names, metadata, logs and files stays text", async ({ page, agent }) => {

@@ -1,6 +1,7 @@
 import { execFileSync, spawnSync } from "node:child_process";
+import { mkdirSync } from "node:fs";
 import { expect } from "@playwright/test";
-import { job } from "./agent";
+import { HTTPD, job, service } from "./agent";
 import { confirm, heading, test } from "./fixtures";
 
 test("the capacity map shows GPUs and NixOS, and a node is drained", async ({ page, start }) => {
@@ -45,7 +46,7 @@ test("drained batch work is not shown as complete, and a node with a full disk i
   await node.start();
   spawnSync("dd", ["if=/dev/zero", `of=${node.directory}/data/filler`, "bs=1M"]);
   await page.goto(`${server.url}/ui/`);
-  await expect(page.getByRole("article", { name: "Node small is unhealthy" })).toContainText("the disk of data_dir is full");
+  await expect(page.getByRole("article", { name: "The disk of small is full or failing" })).toContainText("the disk of data_dir is full");
 });
 
 test("a follower reports the leader's snapshots, an unhealthy server and a lost quorum", async ({ page, start }) => {
@@ -59,20 +60,42 @@ test("a follower reports the leader's snapshots, an unhealthy server and a lost 
   const [second, third] = [await join("s2"), await join("s3")];
   await page.goto(`${second.url}/ui/`);
   await expect(page.getByRole("link", { name: "Last snapshot" })).toContainText(/ago|just now/);
-  await expect(page.getByRole("link", { name: "Quorum" })).toContainText("3 of 3Tolerates 1 failure");
+  await expect(page.getByRole("link", { name: "Servers healthy" })).toContainText("3 of 3Tolerates 1 failure");
   await third.kill();
   await expect(page.getByRole("article", { name: "Server s3 is unhealthy" })).toContainText("One more failure loses quorum");
   await first.kill();
   await expect(page.getByRole("article", { name: "The cluster has no leader" })).toContainText("floe operator recover");
   await expect(page.getByRole("alert")).toContainText("last known state");
-  await page.getByRole("link", { name: "Servers" }).click();
-  await expect(page.getByRole("region", { name: "Raft" })).toContainText("2 of 3 voters");
+  await page.getByRole("link", { name: "Servers", exact: true }).click();
+  await expect(page.getByRole("region", { name: "Raft" })).toContainText("Quorum needs2 voters");
+});
+
+test("host names, certificates and a missing Caddy are shown", async ({ page, start }) => {
+  mkdirSync("/run/ui-ingress");
+  const agent = await start("edge", { client: { ingress: { directory: "/run/ui-ingress" } } });
+  const [certificate, key] = [`${agent.directory}/shop.pem`, `${agent.directory}/shop.key`];
+  const request = "req -x509 -nodes -days 61 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=shop.test".split(" ");
+  execFileSync("openssl", [...request, "-addext", "subjectAltName=DNS:shop.test", "-out", certificate, "-keyout", key], { stdio: "pipe" });
+  agent.cli("var", "put", "floe/ingress/shop~test", `certificate=@${certificate}`, `key=@${key}`);
+  agent.run(job("shop", { script: HTTPD, group: service("shop").replace("check {", 'hostnames = ["shop.test", "new.test"]\ncheck {') }));
+  const names = page.getByRole("region", { name: "Host names" });
+  for (const path of ["services", "services/shop", "jobs/shop"]) {
+    await page.goto(`${agent.url}/ui/${path}`);
+    await expect(names.getByRole("link", { name: "shop.test" })).toHaveAttribute("href", "https://shop.test/");
+    await expect(names.getByRole("row", { name: "shop.test" })).toContainText("validExpires in 60 days");
+    await expect(names.getByRole("row", { name: "new.test" })).toContainText("not issued");
+  }
+  await names.getByRole("link", { name: "Ingress on node edge is down" }).click();
+  await expect(page.getByRole("article", { name: "Ingress on node edge is down" })).toBeInViewport();
+  await expect(page.getByRole("region", { name: "Ingress" })).toContainText("down");
+  const attribute = page.getByText("unique.ingress.problem", { exact: true });
+  expect(await attribute.evaluate((name) => name.getClientRects().length), "lines of an attribute's name").toBe(1);
 });
 
 test("a failing snapshot target is a problem", async ({ page, start }) => {
   const server = await start("server", { client: false, snapshot: { local_storage: { path: "/dev/null/snapshots" } } });
   await page.goto(`${server.url}/ui/`);
-  await expect(page.getByRole("article", { name: "Scheduled snapshots fail" })).toContainText("Not a directory");
+  await expect(page.getByRole("article", { name: "There is no recent snapshot" })).toContainText("Not a directory");
 });
 
 test("variables stay hidden until asked for, and are not overwritten", async ({ page, agent }) => {
@@ -105,6 +128,9 @@ test("namespaces, search, volumes and events", async ({ page, agent }) => {
   agent.run(job("blog", { count: 0 }));
   await agent.api("PUT", "/v1/volume/host/create", { Volume: { Name: "uploads", PluginID: "mkdir" } });
   await expect(page.getByRole("listitem").filter({ hasText: "checkout version 0 submitted" })).toBeVisible();
+  await expect(page.getByRole("main")).not.toContainText("evaluation complete");
+  await page.getByRole("button", { name: "Evaluations" }).click();
+  await expect(page.getByRole("main")).toContainText("evaluation complete");
   await page.getByRole("link", { name: "Volumes" }).click();
   await expect(page.getByRole("row", { name: "uploads" })).toContainText("ready");
 

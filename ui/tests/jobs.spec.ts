@@ -11,17 +11,29 @@ test("the overview gives each problem its cause and next step", async ({ page, a
   agent.run(job("sick", { script: HTTPD, group: service("sick") }));
   await page.goto(`${agent.url}/ui/`);
   const problem = (name) => page.getByRole("article", { name });
-  await expect(problem("Job huge cannot be placed")).toContainText(/Not enough memory on 1 node.*Next: Request less/);
-  await expect(problem("Job picky cannot be placed")).toContainText("= plan9");
-  await expect(problem("Job crash is failing")).toContainText("Exit Code: 3no database");
+  await expect(problem('Job "huge" cannot be placed')).toContainText(/warning.*started.*"memory" exhausted on 1 node.*Next: Request less/);
+  await expect(problem('Job "picky" cannot be placed')).toContainText("= plan9");
+  // Two problems of one job share a card and the task's output.
+  const crash = problem('job "crash" is not running');
+  await expect(crash).toContainText('Job "crash" has crashed');
+  await expect(crash).toContainText("Exit Code: 3");
+  await expect(crash.locator("pre")).toHaveText(["no database"]);
   await agent.stable("sick");
-  agent.cli("alloc", "exec", await agent.running("sick"), "rm", "/local/www/index.html");
-  await expect(problem("Job sick is failing")).toContainText("Check alive of service sick fails");
-  await expect(page).toHaveTitle("(4) Overview · floe");
+  const sick = await agent.running("sick");
+  agent.cli("alloc", "exec", sick, "rm", "/local/www/index.html");
+  await expect(problem('Service "sick" of job "sick" has no passing instance')).toContainText(/HTTP status 404.*404 Not Found/);
+  await expect(page.getByRole("main")).not.toContainText(/<html/i);
+  await expect(page).toHaveTitle("(5) Overview · floe");
+  await agent.api("PUT", "/v1/silences", { JobID: "picky", Duration: 600e9 });
+  await expect(problem('Job "picky" cannot be placed')).toContainText("silenced");
   agent.cli("job", "stop", "-detach", "huge");
-  await expect(problem("Job huge cannot be placed")).toBeHidden();
-  await problem("Job crash is failing").getByRole("link", { name: "Logs" }).click();
+  await expect(problem('Job "huge" cannot be placed')).toBeHidden();
+  await crash.getByRole("link", { name: "Logs" }).click();
   await expect(page.getByRole("log")).toContainText("no database");
+
+  await page.goto(`${agent.url}/ui/allocations/${sick}`);
+  await expect(page.getByRole("row", { name: "alive" })).toContainText("404 Not Found");
+  await expect(page.getByRole("main")).not.toContainText(/<html|port and path/i);
 
   await page.goto(`${agent.url}/ui/services`);
   await expect(page.getByRole("row", { name: "sick" })).toContainText("0 of 1 passing");
@@ -64,7 +76,7 @@ test("a job is edited, promoted, failed, reverted, scaled and stopped", async ({
   agent.run(version("three"));
   await expect(heading(page)).toContainText("needs promotion");
   await confirm(page, "Fail");
-  await expect(page.getByText("The deployment of version 2 failed")).toBeVisible();
+  await expect(page.getByText('The deployment of job "web" version 2 failed')).toBeVisible();
   await confirm(page, "Revert to version 1");
   expect(await release()).toBe("two");
   await tab(page, "Versions");
@@ -115,18 +127,59 @@ test("a parameterized job is dispatched", async ({ page, agent }) => {
   await page.goto(`${agent.url}/ui/jobs/report`);
   await confirm(page, "Dispatch", { month: "May", Payload: "größer" });
   await expect(heading(page)).toContainText("complete");
-  await page.getByRole("link", { name: "Logs" }).click();
+  await page.getByRole("table").getByRole("link", { name: "Logs" }).click();
   await expect(page.getByRole("log")).toHaveText("Maygrößer");
   await page.goto(`${agent.url}/ui/jobs/report`);
   await expect(page.getByRole("region", { name: "Runs" })).toContainText("report/dispatch-");
 });
 
 test("a failed run of a periodic job is a problem", async ({ page, agent }) => {
-  agent.run(job("backup", { top: 'type = "batch"\nperiodic {\n crons = ["0 3 1 1 *"]\n}', script: "exit 1", group: NO_RETRY }));
+  agent.run(
+    job("backup", {
+      top: 'type = "batch"\nperiodic {\n crons = ["0 3 1 1 *"]\n}',
+      script: "sleep 2; echo disk full >&2; exit 1",
+      group: NO_RETRY,
+    }),
+  );
   await page.goto(`${agent.url}/ui/jobs/backup`);
+  const runs = page.getByRole("region", { name: "Runs" });
+  await expect(runs).toContainText(/Next launch.*\(in \d/);
   await confirm(page, "Launch now");
-  await expect(page.getByRole("region", { name: "Runs" })).toContainText("failing");
+  await expect(runs.getByRole("row", { name: "failed" }).getByRole("cell").nth(3)).toHaveText(/^([2-9]|\d\d) s$/);
+  await expect(page.getByRole("article", { name: 'The last run of job "backup" failed' })).toContainText("disk full");
+  await expect(heading(page)).toContainText("failing");
   await expect(page).toHaveTitle("(1) backup · floe");
+  await tab(page, "Logs");
+  await expect(page.getByRole("log")).toContainText("disk full");
+});
+
+test("a plan counts the whole rolling update, and a crashing version is not just deploying", async ({ page, agent }) => {
+  const version = (script) => job("web", { script, count: 3, group: NO_RETRY }).replace(/max_parallel += 4/, "max_parallel = 1");
+  agent.run(version("exec sleep 10000"));
+  await agent.stable("web");
+  await page.goto(`${agent.url}/ui/jobs/web/definition`);
+  await page.getByRole("button", { name: "Edit" }).click();
+  await page.getByLabel("Job specification").fill(version("exit 1"));
+  await page.getByRole("button", { name: "Plan" }).click();
+  await expect(page.locator("p", { hasText: "Group main" })).toHaveText("Group main3 to replace, 1 at a time");
+  await page.getByRole("button", { name: "Run" }).click();
+  await expect(page.getByRole("article")).toContainText('Job "web" has crashed');
+  await expect(page.getByRole("button", { name: "Revert to version 0" })).toBeVisible();
+  await page.goto(`${agent.url}/ui/jobs?show=attention`);
+  await expect(page.getByRole("row", { name: "web" })).toContainText("degraded");
+});
+
+test("nothing looks healthy while problems cannot be read", async ({ page, start }) => {
+  const server = await start("server", { client: false, server: { enabled: true, cluster_name: "staging" } });
+  server.run(job("web", { count: 0 }));
+  await page.goto(`${server.url}/ui/`);
+  await expect(page.getByText("Nothing needs attention")).toBeVisible();
+  await expect(page).toHaveTitle("Overview · staging · floe");
+  await page.route("**/v1/problems?*", (route) => route.fulfill({ status: 500, body: "injected" }));
+  await expect(page.getByText("Problems cannot be read")).toBeVisible();
+  await expect(page.getByText("Nothing needs attention")).toBeHidden();
+  await page.getByRole("link", { name: "Jobs", exact: true }).click();
+  await expect(page.getByRole("row", { name: "web" })).toContainText("unchecked");
 });
 
 test("a background tab closes its stream, and catches up when it is shown", async ({ page, start }) => {

@@ -60,10 +60,11 @@ test("every page renders, and fits at 360 px", async ({ page, start }) => {
   const alloc = `allocations/${await agent.running("shop")}`;
   const node = (await agent.api("GET", "/v1/nodes")).find(({ Name }) => Name === "gpu-1");
   const pages = [
-    ["overview", "", /connection refused.*Not enough memory.*waiting for promotion.*are healthy/],
+    ["overview", "", /connection refused.*"memory" exhausted.*waits for promotion.*are healthy/],
     ["jobs", "jobs", "postgres"],
     ["job", "jobs/shop", "shop.main[0]"],
-    ["job-blocked", "jobs/analytics", "Not enough memory"],
+    ["job-logs", "jobs/shop/logs", "GET /cart"],
+    ["job-blocked", "jobs/analytics", '"memory" exhausted'],
     ["job-periodic", "jobs/backup", "has not run yet"],
     ["versions", "jobs/shop/versions", "2.4.0"],
     ["definition", "jobs/shop/definition", "2.4.0"],
@@ -88,6 +89,13 @@ test("every page renders, and fits at 360 px", async ({ page, start }) => {
     await expect(page.getByRole("main")).toContainText(text);
     await check(name);
   }
+
+  await page.setViewportSize(SIZES.phone);
+  await page.goto(`${agent.url}/ui/`);
+  await expect(page.getByRole("article").nth(1)).toBeInViewport({ ratio: 1 });
+  await page.getByRole("button", { name: "Details and 1 more problem" }).click();
+  await expect(page.getByRole("article").first().getByText("connection refused")).toBeVisible();
+  await page.setViewportSize(SIZES.desktop);
 
   await page.goto(`${agent.url}/ui/${alloc}/terminal`);
   await page.getByRole("button", { name: "Connect" }).click();

@@ -11,6 +11,7 @@ export type Job = Schemas["Job"];
 export type JobOverview = Schemas["JobOverview"];
 export type Node = Schemas["Node"];
 export type NodeStub = Schemas["NodeListStub"];
+export type Problem = Schemas["Problem"];
 export type StreamEvent = Schemas["Event"];
 export type TaskState = Schemas["TaskState"];
 export type JobKey = Pick<Job, "ID" | "Namespace">;

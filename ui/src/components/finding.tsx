@@ -2,8 +2,8 @@
 
 import type { VNode } from "preact";
 import { send, url } from "../api/client";
+import type { Finding } from "../lib/diagnose";
 import { stripEscapes } from "../lib/format";
-import type { Finding } from "../lib/problems";
 import { useResource } from "../state/resource";
 import { Command } from "./basics";
 
@@ -31,9 +31,10 @@ export function FindingText({ finding }: { finding: Finding }): VNode {
       {finding.cause.map((line) => (
         <p key={line}>{line}</p>
       ))}
+      {finding.checkOutput && <pre title="The check's output">{finding.checkOutput}</pre>}
       {finding.output && <LastOutput {...finding.output} />}
       <p class="next">
-        <b>Next:</b> {finding.next} {finding.link && <a href={finding.link.href}>{finding.link.label} →</a>}
+        {finding.next && <b>Next:</b>} {finding.next} {finding.link && <a href={finding.link.href}>{finding.link.label} →</a>}
       </p>
       {finding.command && <Command text={finding.command} />}
     </div>

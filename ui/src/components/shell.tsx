@@ -4,7 +4,7 @@ import type { VNode } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, hasLeader } from "../api/client";
 import { plural, type Tone, timeOfDay } from "../lib/format";
-import { ClusterContext, useClusterSource } from "../state/cluster";
+import { ClusterContext, isSettled, useClusterSource } from "../state/cluster";
 import { connect, offlineSince, stream } from "../state/live";
 import { useResource } from "../state/resource";
 import { namespace, navigate, route, segments, selectNamespace } from "../state/router";
@@ -110,13 +110,14 @@ export function Shell({ children }: Children): VNode {
   const lostAt = useStore(offlineSince);
   const isLed = useStore(hasLeader);
   const streamState = useStore(stream);
-  const cluster = useClusterSource(useStore(namespace), isLed);
-  useConnection(cluster.jobs.loadedAt !== undefined || cluster.jobs.error !== undefined);
-  const count = cluster.problems.length;
+  const cluster = useClusterSource(useStore(namespace));
+  useConnection(isSettled(cluster.jobs));
+  const { selectedProblems: problems, name } = cluster;
+  const count = problems.length;
 
   useEffect(() => {
-    document.title = `${lostAt ? "(offline) " : count ? `(${count}) ` : ""}${title} · floe`;
-  }, [count, lostAt, title]);
+    document.title = `${lostAt ? "(offline) " : count ? `(${count}) ` : ""}${title} · ${name ? `${name} · ` : ""}floe`;
+  }, [count, lostAt, title, name]);
   const main = useRef<HTMLElement>(null);
   const shownPath = useRef(url.pathname);
   useLayoutEffect(() => {
@@ -139,12 +140,20 @@ export function Shell({ children }: Children): VNode {
         <a class="brand" href="/ui/">
           <Logo /> floe
         </a>
+        {name && (
+          <p class="cluster-name" title="The cluster's name">
+            {name}
+          </p>
+        )}
         <nav aria-label="Main">
           {SECTIONS.map(({ label, href, icon, key }) => (
             <a key={href} href={href} aria-current={href === section ? "page" : undefined} title={`Shortcut: g ${key}`}>
               <Icon name={icon} /> {label}
               {icon === "overview" && count > 0 && (
-                <span class={`count ${cluster.problems[0]?.tone}`} title={plural(count, "problem")}>
+                <span
+                  class={`count ${problems.some((problem) => problem.Severity === "critical") ? "bad" : "warn"}`}
+                  title={plural(count, "problem")}
+                >
                   {count}
                 </span>
               )}

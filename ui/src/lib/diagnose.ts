@@ -1,10 +1,18 @@
-// Why a job or a task does not run, and what to do about it.
+// Describes one plan, evaluation or allocation. The servers decide what is a problem.
 
-import type { AllocStub, Deployment, Evaluation, Schemas, TaskState } from "../api/types";
+import type { AllocStub, Schemas, TaskState } from "../api/types";
 import { links } from "../state/router";
-import { groupBy, plural } from "./format";
-import type { JobRow } from "./health";
-import type { Finding } from "./problems";
+import { checkText, plural } from "./format";
+
+export interface Finding {
+  cause: string[];
+  checkOutput?: string;
+  /** The task whose last output belongs to the cause. */
+  output?: { alloc: string; task: string };
+  next: string;
+  command?: string;
+  link?: { href: string; label: string };
+}
 
 /** Why the scheduler found no node for a group. */
 export function explainPlacement(group: string, metric: Schemas["AllocationMetric"]): Finding {
@@ -28,7 +36,7 @@ export function explainPlacement(group: string, metric: Schemas["AllocationMetri
     : filtered.length
       ? "Relax the job's requirements, or add a node that meets them."
       : "Add a node, make one eligible, or change the job's datacenters or node_pool.";
-  return { cause, next, link: { href: "/ui/nodes", label: "Node capacity" } };
+  return { cause, next };
 }
 
 const FAILURES = [
@@ -68,7 +76,7 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
   for (const [task, state] of Object.entries(alloc.TaskStates ?? {})) {
     const reason = taskReason(state);
     if (!reason) continue;
-    const cause = [`Task ${task}: ${reason}`];
+    const cause = [`Task ${task}: ${checkText(reason)}`];
     if (!state.Events.some((event) => event.Type === "Started")) {
       return { cause, next: "The task has not started. Its events show each step.", link: { href, label: "Task events" } };
     }
@@ -79,13 +87,13 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
       cause,
       output: { alloc: alloc.ID, task },
       next,
-      link: { href: `${href}/logs?task=${encodeURIComponent(task)}&type=stderr`, label: "Logs" },
+      link: { href: links.logs(alloc.ID, task), label: "Logs" },
     };
   }
   const checks = Object.values(alloc.Checks ?? {}).filter((check) => check.Status === "critical" && check.Output);
   if (alloc.ClientStatus === "running" && alloc.DesiredStatus === "run" && checks.length) {
-    const cause = checks.map((check) => `Check ${check.Name} of service ${check.Service} fails: ${check.Output}`);
-    return { cause, next: "Verify that the task listens on the check's port and path.", link: { href, label: "Checks" } };
+    const cause = checks.map((check) => `Check ${check.Name} of service ${check.Service} fails: ${checkText(check.Output)}`);
+    return { cause, next: "Look for the reason in the check's output and the task's logs.", link: { href: `${href}/logs`, label: "Logs" } };
   }
   if (alloc.ClientStatus !== "failed") return undefined;
   return {
@@ -93,57 +101,4 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
     next: "Its events show each step.",
     link: { href, label: "Task events" },
   };
-}
-
-export interface JobDetails {
-  row?: JobRow;
-  allocs: AllocStub[];
-  /** Newest first. */
-  evaluations: Evaluation[];
-  deployment: Deployment | null;
-  dependencies: Schemas["DependencyStatus"][];
-}
-
-function placementFindings({ evaluations, dependencies }: JobDetails): Finding[] {
-  const waiting = dependencies.filter((dependency) => dependency.Blocking);
-  const isBlocked = evaluations.some((evaluation) => evaluation.Status === "blocked");
-  // System jobs have no blocked evaluations.
-  const candidates = isBlocked ? evaluations : evaluations.slice(0, 1).filter((evaluation) => evaluation.Type.startsWith("sys"));
-  const failed = candidates.map((evaluation) => Object.entries(evaluation.FailedTGAllocs ?? {})).find((groups) => groups.length) ?? [];
-  return [
-    ...waiting.map((dependency) => ({
-      cause: [`Group ${dependency.TaskGroup} waits for a dependency: ${dependency.Description}`],
-      next: "Start or repair the dependency. The group is placed when it is met.",
-    })),
-    ...failed.filter(([group]) => !waiting.some((d) => d.TaskGroup === group)).map(([group, metric]) => explainPlacement(group, metric)),
-  ];
-}
-
-function deploymentFindings(deployment: Deployment | null, version: number): Finding[] {
-  if (deployment?.JobVersion !== version) return [];
-  const link = { href: `${links.job(deployment.JobID, deployment.Namespace)}/versions`, label: "Compare versions" };
-  const groups = Object.values(deployment.TaskGroups).filter((group) => group.DesiredCanaries && !group.Promoted);
-  if (deployment.Status === "failed") {
-    const cause = [`The deployment of version ${version} failed: ${deployment.StatusDescription}`];
-    return [{ cause, next: "Run a corrected version, or revert to an earlier one.", link }];
-  }
-  if (deployment.Status === "paused")
-    return [{ cause: [`The deployment of version ${version} is paused.`], next: "Resume it, or fail it." }];
-  if (deployment.Status === "running" && groups.length && groups.every((g) => !g.AutoPromote && g.HealthyAllocs >= g.DesiredCanaries)) {
-    return [{ cause: [`The canaries of version ${version} are healthy.`], next: "Promote them, or fail the deployment.", link }];
-  }
-  return [];
-}
-
-export function explainJob(details: JobDetails, version: number): Finding[] {
-  const isCurrent = (alloc: AllocStub): boolean =>
-    !alloc.NextAllocation && (alloc.ClientStatus === "failed" ? alloc.JobVersion === version : alloc.DesiredStatus === "run");
-  const found = details.allocs.filter(isCurrent).flatMap((alloc) => explainAlloc(alloc) ?? []);
-  // Allocations that fail alike, apart from their addresses, are reported once.
-  const kinds = [...groupBy(found, ({ cause }) => cause.join().replace(/[\d.]+:\d+/g, "")).values()];
-  const allocs = kinds.slice(0, 3).flatMap(([first, ...others]) => {
-    if (!first) return [];
-    return others.length ? { ...first, cause: [...first.cause, `${plural(others.length + 1, "allocation")} are affected.`] } : first;
-  });
-  return [...placementFindings(details), ...allocs, ...deploymentFindings(details.deployment, version)];
 }

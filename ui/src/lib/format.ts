@@ -3,7 +3,7 @@
 export type Tone = "good" | "bad" | "warn" | "info" | "idle";
 
 const TONES: Record<Exclude<Tone, "idle">, string[]> = {
-  good: ["running", "ready", "healthy", "passing", "success", "successful", "alive"],
+  good: ["running", "ready", "healthy", "passing", "success", "successful", "succeeded", "alive"],
   bad: ["failed", "failure", "lost", "down", "critical", "unhealthy", "unavailable"],
   warn: ["blocked", "unknown", "disconnected", "warning", "paused", "draining", "ineligible", "interrupted", "timed out"],
   info: ["pending", "initializing", "canary"],
@@ -46,6 +46,14 @@ export function duration(ms: number): string {
   return seconds < 2 * 86_400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} days`;
 }
 
+/** A measured time, with two units. */
+export function elapsed(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 60) return `${seconds} s`;
+  const minutes = Math.floor(seconds / 60);
+  return minutes < 60 ? `${minutes} min ${seconds % 60} s` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+}
+
 export function relative(ms: number, now: number): string {
   if (Math.abs(now - ms) < 5000) return "just now";
   return ms < now ? `${duration(now - ms)} ago` : `in ${duration(ms - now)}`;
@@ -67,6 +75,15 @@ export function command(words: string, namespace: string, ...names: string[]): s
 export function stripEscapes(text: string): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: escape sequences start with one
   return text.replace(/\x1b\[[0-9;?]*[A-Za-z]|\r/g, "");
+}
+
+/** A check's output, with an HTML error page reduced to its text. The node may have cut the page off. */
+export function checkText(output: string): string {
+  if (!/<(!doctype|html|body)/i.test(output)) return output;
+  return output
+    .replace(/<(style|script)[^<]*|<[^>]*>?/gi, " ")
+    .replace(/\s+/g, " ")
+    .trim();
 }
 
 /** Whether each word of the filter occurs in one of the fields. */

@@ -1,16 +1,19 @@
-// Reduces a job's allocations, deployment and checks to one state.
+// Reduces a job's problems, allocations and deployment to one state.
 
-import type { Evaluation, JobOverview, Schemas } from "../api/types";
-import { groupBy, millis, type Tone } from "./format";
+import type { JobOverview, Problem, Schemas } from "../api/types";
+import type { Resource } from "../state/resource";
+import { groupBy, type Tone } from "./format";
 
 export const STATES = {
   failing: "bad",
   degraded: "warn",
   blocked: "warn",
+  stuck: "warn",
   "needs promotion": "warn",
   paused: "warn",
   deploying: "info",
   starting: "info",
+  unchecked: "info",
   healthy: "good",
   running: "good",
   scheduled: "idle",
@@ -26,12 +29,9 @@ export interface JobRow {
   /** Allocations by status. Running ones with a failing check count as `unhealthy`, and replaced ones are left out. */
   counts: Record<"running" | "unhealthy" | "pending" | "unknown" | "failed" | "complete" | "unplaced", number>;
   desired: number;
-  /** Whether a newer launch of the same periodic or parameterized job exists. */
-  isSuperseded: boolean;
+  /** Most urgent first. The problems of a run belong to its periodic or parameterized job. */
+  problems: Problem[];
 }
-
-/** After this long, a job that is not deploying should have all its allocations. */
-const START_GRACE_MS = 60_000;
 
 /** The allocations with a critical check. A service instance's ID contains that of its allocation. */
 export function criticalAllocs(checks: Schemas["ConsulCheck"][]): string[] {
@@ -62,42 +62,50 @@ function count(job: JobOverview, unhealthy: Set<string>): Pick<JobRow, "counts" 
   return { counts, desired };
 }
 
-function stateOf(job: JobOverview, { counts, desired }: Pick<JobRow, "counts" | "desired">, isBlocked: boolean): JobState {
+/** The state that a job's problems give it. A deployment that only waits is left to the caller. */
+function problemState(problems: Problem[]): JobState | undefined {
+  const kinds = problems.map((problem) => problem.Kind).filter((kind) => kind !== "deployment-stuck");
+  if (problems.some((problem) => problem.Severity === "critical" || problem.Kind === "run-failed")) return "failing";
+  if (kinds.includes("placement-blocked")) return "blocked";
+  return kinds.length ? "degraded" : undefined;
+}
+
+function stateOf({ job, counts, desired, problems }: Omit<JobRow, "state">): JobState {
   const deployment = job.LatestDeployment?.JobVersion === job.Version ? job.LatestDeployment : undefined;
-  const shortfall = counts.running ? "degraded" : "failing";
   if (job.Stop) return "stopped";
+  const reported = problemState(problems);
+  if (reported) return reported;
   if (job.ChildStatuses) return "scheduled";
-  if (isBlocked) return "blocked";
-  if (counts.failed || counts.unhealthy || counts.unknown || deployment?.Status === "failed") return shortfall;
-  if (job.Type.endsWith("batch")) return job.Status === "dead" ? "complete" : counts.running ? "running" : "starting";
+  if (job.Type.endsWith("batch")) {
+    if (job.Status === "dead") return counts.failed ? "failing" : "complete";
+    return counts.running ? "running" : "starting";
+  }
   if (deployment?.Status === "paused") return "paused";
   if (deployment?.IsActive) {
     const canaries = job.Allocs.filter((a) => a.DeploymentStatus.Canary && a.JobVersion === job.Version && a.ClientStatus !== "complete");
     const isReady = canaries.length > 0 && canaries.every((alloc) => alloc.DeploymentStatus.Healthy);
-    return deployment.RequiresPromotion && !deployment.AllAutoPromote && isReady ? "needs promotion" : "deploying";
+    if (deployment.RequiresPromotion && !deployment.AllAutoPromote && isReady) return "needs promotion";
   }
-  const isRecent = Date.now() - (millis(job.SubmitTime) ?? 0) < START_GRACE_MS;
-  if (job.Type === "system" && !desired) return "blocked";
-  if (counts.running >= desired) return "healthy";
-  return isRecent ? "starting" : shortfall;
+  if (problems.length) return "stuck";
+  if (deployment?.IsActive) return "deploying";
+  // The servers take a few seconds to confirm a problem.
+  if (counts.failed || counts.unhealthy || counts.unknown || deployment?.Status === "failed") return "degraded";
+  return counts.running >= Math.max(desired, job.Type === "system" ? 1 : 0) ? "healthy" : "starting";
 }
 
-/** Sorted by urgency, then by name. */
-export function assessJobs(jobs: JobOverview[], blocked: Evaluation[], unhealthyAllocs: string[]): JobRow[] {
+/** Sorted by urgency, then by name. While the problems cannot be read, no job counts as healthy. */
+export function assessJobs(jobs: JobOverview[], unhealthyAllocs: string[], { data: problems, error }: Resource<Problem[]>): JobRow[] {
   const unhealthy = new Set(unhealthyAllocs);
-  const blockedJobs = new Set(blocked.map((evaluation) => `${evaluation.Namespace}/${evaluation.JobID}`));
-  const family = (job: JobOverview): string => `${job.Namespace}/${job.ParentID}`;
-  const families = groupBy(jobs, family);
-  const newest = new Set([...families.values()].map((children) => children.reduce((a, b) => (b.SubmitTime > a.SubmitTime ? b : a))));
+  const byJob = groupBy(problems ?? [], (problem) => `${problem.Namespace}/${problem.JobID}`);
   const rows = jobs.map((job): JobRow => {
-    const allocs = count(job, unhealthy);
-    const state = stateOf(job, allocs, blockedJobs.has(`${job.Namespace}/${job.ID}`));
-    return { job, ...allocs, state, isSuperseded: job.ParentID !== "" && !newest.has(job) };
+    const row = { job, ...count(job, unhealthy), problems: byJob.get(`${job.Namespace}/${job.ID}`) ?? [] };
+    const state = stateOf(row);
+    return { ...row, state: state === "healthy" && error ? "unchecked" : state };
   });
   const order = Object.keys(STATES);
   return rows.sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state) || (a.job.ID < b.job.ID ? -1 : 1));
 }
 
-export function needsAttention({ state, isSuperseded }: JobRow): boolean {
-  return !isSuperseded && (STATES[state] === "bad" || STATES[state] === "warn");
+export function needsAttention(row: JobRow): boolean {
+  return row.problems.length > 0;
 }

@@ -1,7 +1,7 @@
 // Turns stream events into timeline entries, which keep no payload.
 
-import type { Allocation, Deployment, Evaluation, Job, Node, Schemas, StreamEvent } from "../api/types";
-import { links } from "../state/router";
+import type { Allocation, Deployment, Evaluation, Job, Node, Problem, Schemas, StreamEvent } from "../api/types";
+import { links, problemLink } from "../state/router";
 import { millis, type Tone, toneOf } from "./format";
 
 export interface TimelineEntry {
@@ -11,6 +11,8 @@ export interface TimelineEntry {
   namespace: string;
   /** Unknown for some events that happened before the page was opened. */
   time?: number;
+  /** The latest time at which it can have happened. */
+  latest: number;
   tone: Tone;
   subject: string;
   href?: string;
@@ -23,6 +25,7 @@ interface Payload {
   Deployment?: Deployment;
   Evaluation?: Evaluation;
   Node?: Node;
+  Problem?: Problem;
   Service?: Schemas["ServiceRegistration"];
   Volume?: Schemas["HostVolume"];
   Metadata?: Schemas["VariableMetadata"];
@@ -61,7 +64,19 @@ function details(event: StreamEvent): Partial<TimelineEntry> {
   }
   if (node) {
     const status = event.Type === "NodeDeregistration" ? "removed" : nodeState(node);
-    return { subject: node.Name, href: links.node(node.ID), text: `is ${status}`, tone: toneOf(status) };
+    const time = millis(node.Events?.find((own) => own.CreateIndex === event.Index)?.Timestamp);
+    return { subject: node.Name, href: links.node(node.ID), text: `is ${status}`, tone: toneOf(status), time };
+  }
+  if (other.Problem) {
+    const { Summary, Severity, StartTime, EndTime } = other.Problem;
+    const subject = { subject: Summary, href: problemLink(other.Problem) };
+    if (event.Type === "ProblemEnded") return { ...subject, text: "(ended)", tone: "good", time: millis(EndTime) };
+    return {
+      ...subject,
+      text: `(${Severity})`,
+      tone: toneOf(Severity),
+      time: event.Type === "ProblemOpened" ? millis(StartTime) : undefined,
+    };
   }
   if (other.Service) {
     const { ServiceName, Namespace, Address, Port, Status } = other.Service;
@@ -91,9 +106,19 @@ let serial = 0;
 /** Without an event, describes a gap in the stream. */
 export function describe(event: StreamEvent | undefined, receivedAt: number | undefined): TimelineEntry {
   const gap = { index: 0, topic: "", namespace: "", subject: "", text: "Some events were missed here." };
-  if (!event) return { ...gap, serial: serial++, tone: "warn", time: receivedAt };
+  if (!event) return { ...gap, serial: serial++, tone: "warn", time: receivedAt, latest: Date.now() };
   const { Index: index, Topic: topic, Namespace: namespace, Key: subject } = event;
   const text = event.Type.replace(topic, "").toLowerCase();
-  const entry: TimelineEntry = { serial: serial++, index, topic, namespace, subject, text, tone: "idle", ...details(event) };
+  const entry: TimelineEntry = {
+    serial: serial++,
+    index,
+    topic,
+    namespace,
+    subject,
+    text,
+    tone: "idle",
+    latest: Date.now(),
+    ...details(event),
+  };
   return { ...entry, time: entry.time ?? receivedAt };
 }

@@ -10,7 +10,7 @@ import { namespace, useParameter } from "../state/router";
 import { useStore } from "../state/store";
 
 const MAX_SHOWN = 300;
-const TOPICS = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
+const TOPICS = ["Problem", "Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
 
 /** The entries of the selected namespace, without repetitions. */
 export function useTimeline(): TimelineEntry[] {
@@ -22,7 +22,13 @@ export function useTimeline(): TimelineEntry[] {
     last.set(key, entry.text);
     return !isRepeated;
   };
-  const entries = useStore(timeline).filter((entry) => space === "*" || !entry.namespace || entry.namespace === space);
+  // An event without a time happened no later than those that follow it. A problem is reported some time after its start.
+  let latest = Number.POSITIVE_INFINITY;
+  const bounded = useStore(timeline).map((entry) => {
+    latest = Math.min(latest, entry.topic === "Problem" ? entry.latest : (entry.time ?? entry.latest));
+    return { ...entry, latest };
+  });
+  const entries = bounded.filter((entry) => space === "*" || !entry.namespace || entry.namespace === space);
   return entries.reverse().filter(isNews).reverse();
 }
 
@@ -34,7 +40,7 @@ export function Timeline({ entries }: { entries: TimelineEntry[] }): VNode {
     <ol class="timeline">
       {entries.map((entry) => (
         <li key={entry.serial} class={entry.tone}>
-          <time title={`Raft index ${entry.index}`}>{entry.time ? timeOfDay(entry.time) : "earlier"}</time>
+          <time title={`Raft index ${entry.index}`}>{entry.time ? timeOfDay(entry.time) : `by ${timeOfDay(entry.latest)}`}</time>
           <span class="topic wide">{entry.topic}</span>
           <span>
             {entry.href ? <a href={entry.href}>{entry.subject}</a> : entry.subject} {entry.text}
@@ -50,7 +56,10 @@ export function EventsPage(): VNode {
   const [topic] = useParameter("topic");
   const [frozen, setFrozen] = useState<TimelineEntry[]>();
   const live = useTimeline();
-  const entries = (frozen ?? live).filter((entry) => (!topic || entry.topic === topic) && matches(filter, entry.subject, entry.text));
+  // Nearly every change causes an evaluation, so the summary has only those that were blocked or failed.
+  const isSelected = (entry: TimelineEntry): boolean =>
+    topic ? entry.topic === topic : entry.topic !== "Evaluation" || entry.tone === "warn" || entry.tone === "bad";
+  const entries = (frozen ?? live).filter((entry) => isSelected(entry) && matches(filter, entry.subject, entry.text));
   const pause = (
     <button type="button" onClick={() => setFrozen(frozen ? undefined : live)}>
       {frozen ? "Resume" : "Pause"}
@@ -60,7 +69,7 @@ export function EventsPage(): VNode {
     <Page title="Events" command="floe events" actions={pause}>
       <div class="toolbar">
         <Filter label="Filter events" />
-        <Choice parameter="topic" options={[["", "All"], ...TOPICS.map((name): [string, string] => [name, `${name}s`])]} />
+        <Choice parameter="topic" options={[["", "Summary"], ...TOPICS.map((name): [string, string] => [name, `${name}s`])]} />
       </div>
       {frozen && <Notice tone="warn">Paused. New events are not shown.</Notice>}
       <Card>

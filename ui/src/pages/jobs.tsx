@@ -3,6 +3,7 @@
 import type { VNode } from "preact";
 import { Ago, Badge, Card, Choice, Filter, Loaded, Page } from "../components/basics";
 import { AllocBar } from "../components/charts";
+import { ProblemsFailure } from "../components/problems";
 import { Table } from "../components/table";
 import { command, matches, plural } from "../lib/format";
 import { type JobRow, needsAttention, STATES } from "../lib/health";
@@ -23,14 +24,23 @@ function Allocations({ row: { job, counts, desired } }: { row: JobRow }): VNode 
   );
 }
 
-export function JobTable({ rows, empty }: { rows: JobRow[]; empty: string }): VNode {
+function JobTable({ rows, empty }: { rows: JobRow[]; empty: string }): VNode {
   return (
     <Table
       rows={rows}
       id={({ job }) => `${job.Namespace}/${job.ID}`}
       empty={empty}
       columns={[
-        { title: "Job", cell: ({ job }) => <a href={links.job(job.ID, job.Namespace)}>{job.ID}</a>, class: "name" },
+        {
+          title: "Job",
+          class: "name",
+          cell: ({ job, problems: [problem] }) => (
+            <>
+              <a href={links.job(job.ID, job.Namespace)}>{job.ID}</a>
+              {problem && <div class="detail wide">{problem.Summary}</div>}
+            </>
+          ),
+        },
         { title: "State", cell: ({ state }) => <Badge text={state} tone={STATES[state]} /> },
         { title: "Allocations", cell: (row) => <Allocations row={row} /> },
         { title: "Namespace", class: "wide", cell: ({ job }) => job.Namespace },
@@ -53,10 +63,11 @@ export function JobsPage(): VNode {
   const { jobs } = useCluster();
   const [filter] = useParameter("q");
   const [view] = useParameter("show");
-  // Child jobs are listed on their parent's page, and here only if they have a problem or are searched for.
+  // Child jobs are listed on their parent's page, and here only if they are searched for.
   const rows = (jobs.data ?? []).filter((row) => {
     const { ID, Name, Namespace, Type, NodePool, ParentID } = row.job;
-    return filter ? matches(filter, ID, Name, Namespace, Type, NodePool, row.state) : !ParentID || needsAttention(row);
+    const kinds = row.problems.map((problem) => problem.Kind);
+    return filter ? matches(filter, ID, Name, Namespace, Type, NodePool, row.state, ...kinds) : !ParentID;
   });
   const shown = rows.filter(VIEWS.find(([value]) => value === view)?.[2] ?? (() => true));
   const run = (
@@ -70,6 +81,7 @@ export function JobsPage(): VNode {
         <Filter label="Filter jobs" />
         <Choice parameter="show" options={VIEWS.map(([value, label, includes]) => [value, `${label} ${rows.filter(includes).length}`])} />
       </div>
+      <ProblemsFailure />
       <Card>
         <Loaded resource={jobs}>
           {(all) => <JobTable rows={shown} empty={all.length ? "No job matches." : "There are no jobs yet."} />}

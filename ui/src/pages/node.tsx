@@ -7,6 +7,7 @@ import { Action } from "../components/action";
 import { AllocTable, isLive } from "../components/allocs";
 import { Ago, Badge, Card, Facts, Filter, Loaded, Notice, Page } from "../components/basics";
 import { CHART_POLL_MS, CHART_WINDOW_MS, Chart } from "../components/charts";
+import { Problems } from "../components/problems";
 import { Table } from "../components/table";
 import { bytes, matches, megahertz, millis, shortId } from "../lib/format";
 import { nodeState } from "../lib/timeline";
@@ -97,6 +98,25 @@ function Usage({ node }: { node: Node }): VNode {
   );
 }
 
+function Ingress({ node: { Attributes: attributes, Status } }: { node: Node }): VNode | null {
+  const [port, error] = [attributes["floe.ingress_http_port"], attributes["unique.ingress.problem"]];
+  if (!port) return null;
+  const state = Status !== "ready" ? "unknown" : error ? "down" : "running";
+  return (
+    <Card title="Ingress" aside={<Badge text={state} />}>
+      <Facts
+        rows={[
+          ["HTTP port", port],
+          ["Error", error],
+          ["Warning", attributes["unique.ingress.warning"]],
+          ["No certificate yet", attributes["unique.ingress.without_certificate"]],
+          ["Certificate not renewed", attributes["unique.ingress.expiring"]],
+        ]}
+      />
+    </Card>
+  );
+}
+
 function Details({ node }: { node: Node }): VNode {
   const [filter] = useParameter("q");
   const attributes = [
@@ -146,7 +166,7 @@ function Details({ node }: { node: Node }): VNode {
           id={([key]) => key}
           empty="No attribute matches."
           columns={[
-            { title: "Name", cell: ([key]) => <code>{key}</code> },
+            { title: "Name", class: "half", cell: ([key]) => <code>{key}</code> },
             { title: "Value", cell: ([, value]) => <code>{value}</code> },
           ]}
         />
@@ -176,6 +196,7 @@ export function NodePage({ id }: { id: string }): VNode {
       <Loaded resource={resource}>
         {(node) => (
           <>
+            <Problems select={(problem) => problem.ObjectID === node.ID || problem.NodeName === node.Name} />
             {node.DrainStrategy && (
               <Notice tone="warn">
                 The node is draining. A service moves when another node has capacity for it.{" "}
@@ -201,6 +222,7 @@ export function NodePage({ id }: { id: string }): VNode {
                 ]}
               />
             </Card>
+            <Ingress node={node} />
             <div class="columns">
               {node.Status === "ready" ? (
                 <Usage node={node} />

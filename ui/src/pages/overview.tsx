@@ -1,24 +1,18 @@
 // Is anything wrong, why, and what to do next.
 
 import type { ComponentChildren, VNode } from "preact";
-import { useState } from "preact/hooks";
 import { hasLeader } from "../api/client";
 import { Ago, Card, Notice, Page } from "../components/basics";
-import { FindingText } from "../components/finding";
 import { Icon } from "../components/icon";
+import { ProblemList, ProblemsFailure } from "../components/problems";
 import { plural, type Tone } from "../lib/format";
 import { needsAttention } from "../lib/health";
-import type { Problem } from "../lib/problems";
-import { useCluster } from "../state/cluster";
+import { isSettled, useCluster } from "../state/cluster";
 import { offlineSince } from "../state/live";
 import type { Resource } from "../state/resource";
 import { namespace } from "../state/router";
 import { useStore } from "../state/store";
 import { Timeline, useTimeline } from "./events";
-import { Diagnosis, useJobDetails } from "./job/details";
-
-/** Each job's problem takes five requests. */
-const PROBLEMS_PER_PAGE = 8;
 
 type Reading = [tone: Tone, value: ComponentChildren, detail: string];
 
@@ -46,16 +40,17 @@ function Tile<T>({
 }
 
 function Tiles(): VNode {
-  const { servers, nodes, jobs, snapshots } = useCluster();
+  const { servers, nodes, jobs, snapshots, problems } = useCluster();
+  const assessed = { ...jobs, error: jobs.error ?? problems.error };
   const isLed = useStore(hasLeader);
   return (
     <div class="tiles">
       <Tile
-        title="Quorum"
+        title="Servers healthy"
         href="/ui/servers"
         resource={isLed ? servers : { data: null }}
         read={(health) => {
-          if (!health) return ["bad", "Lost", "No leader"];
+          if (!health) return ["bad", "No quorum", "No leader"];
           const healthy = health.Servers.filter((server) => server.Healthy).length;
           const tolerance = health.FailureTolerance ? `Tolerates ${plural(health.FailureTolerance, "failure")}` : "Tolerates no failure";
           return [health.Healthy ? "good" : "warn", `${healthy} of ${health.Servers.length}`, tolerance];
@@ -77,7 +72,7 @@ function Tiles(): VNode {
       <Tile
         title="Failing jobs"
         href="/ui/jobs?show=attention"
-        resource={jobs}
+        resource={assessed}
         read={(rows) => {
           const failing = rows.filter((row) => needsAttention(row) && ["failing", "degraded"].includes(row.state));
           return [failing.length ? "bad" : "good", failing.length, `of ${plural(rows.filter((row) => !row.job.ParentID).length, "job")}`];
@@ -85,10 +80,10 @@ function Tiles(): VNode {
       />
       <Tile
         title="Blocked jobs"
-        href="/ui/jobs?q=blocked"
-        resource={jobs}
+        href="/ui/jobs?q=placement-blocked"
+        resource={assessed}
         read={(rows) => {
-          const blocked = rows.filter((row) => row.state === "blocked").length;
+          const blocked = rows.filter((row) => row.problems.some((problem) => problem.Kind === "placement-blocked")).length;
           return blocked ? ["warn", blocked, "Waiting for placement"] : ["good", 0, "Everything is placed"];
         }}
       />
@@ -109,47 +104,26 @@ function Tiles(): VNode {
   );
 }
 
-function JobFindings({ row }: Extract<Problem, { row: unknown }>): VNode {
-  return <Diagnosis row={row} details={useJobDetails(row.job)} />;
-}
-
 export function OverviewPage(): VNode {
-  const { problems, jobs, nodes, servers, snapshots } = useCluster();
-  const [limit, setLimit] = useState(PROBLEMS_PER_PAGE);
+  const { problems: reported, selectedProblems: problems, jobs, nodes, servers, snapshots, name } = useCluster();
   const space = useStore(namespace);
   const isOffline = useStore(offlineSince) !== undefined;
+  const isLed = useStore(hasLeader);
   const entries = useTimeline().filter((entry) => entry.topic !== "Evaluation" && entry.topic !== "Service");
+  // The servers leave out the problems of objects that the token may not read.
   const sources = Object.entries({ jobs, nodes, servers, snapshots });
-  const unread = sources.filter(([, resource]) => resource.error).map(([name]) => name);
-  const isLoading = sources.some(([, resource]) => !resource.error && !resource.loadedAt);
+  const denied = sources.filter(([, resource]) => resource.error?.status === 403).map(([source]) => source);
+  const isComplete = reported.data && !reported.error && isLed && !denied.length && sources.every(([, resource]) => isSettled(resource));
   return (
-    <Page title="Overview">
-      <Tiles />
-      <div class="columns">
+    <Page title="Overview" status={name && <span class="muted">{name}</span>} command="floe problems">
+      <div class={problems.length ? "overview troubled" : "overview"}>
+        <Tiles />
         <Card title={problems.length ? plural(problems.length, "problem") : "Problems"}>
-          {unread.length > 0 && !isOffline && <Notice tone="idle">Not checked, because they cannot be read: {unread.join(", ")}.</Notice>}
-          {problems.slice(0, limit).map((problem) => (
-            <article key={problem.key} class={`problem ${problem.tone}`} aria-label={problem.title}>
-              <Icon name="alert" />
-              <div>
-                <h3>
-                  <a href={problem.href}>{problem.title}</a>
-                  {"row" in problem && problem.row.job.Namespace !== "default" && (
-                    <span class="muted"> in {problem.row.job.Namespace}</span>
-                  )}
-                </h3>
-                {"row" in problem ? <JobFindings {...problem} /> : <FindingText finding={problem.finding} />}
-              </div>
-            </article>
-          ))}
-          {problems.length > limit && (
-            <p class="empty">
-              <button type="button" onClick={() => setLimit(limit + PROBLEMS_PER_PAGE)}>
-                Show more ({problems.length - limit} left)
-              </button>
-            </p>
-          )}
-          {!problems.length && !isLoading && !unread.length && !isOffline && (
+          <ProblemsFailure />
+          {denied.length > 0 && <Notice tone="idle">This token may not see the problems of: {denied.join(", ")}.</Notice>}
+          {!isSettled(reported) && <p class="empty loading">Loading…</p>}
+          <ProblemList problems={problems} />
+          {!problems.length && isComplete && !isOffline && (
             <div class="all-clear good">
               <Icon name="check" />
               <b>Nothing needs attention{space === "*" ? "" : ` in namespace ${space}`}.</b>

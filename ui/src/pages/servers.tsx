@@ -3,6 +3,7 @@
 import type { VNode } from "preact";
 import { get, hasLeader } from "../api/client";
 import { Ago, Badge, Card, Facts, Loaded, Page } from "../components/basics";
+import { Problems } from "../components/problems";
 import { Table } from "../components/table";
 import { plural } from "../lib/format";
 import { useCluster } from "../state/cluster";
@@ -18,6 +19,7 @@ export function ServersPage(): VNode {
   const health = isLed && !servers.error ? servers.data : undefined;
   return (
     <Page title="Servers" command="floe operator autopilot health">
+      <Problems select={(problem) => problem.ObjectType === "server" || problem.ObjectType === "cluster"} />
       <Card title="Raft">
         <Loaded resource={raft}>
           {({ Servers: peers, Index }) => {
@@ -33,7 +35,11 @@ export function ServersPage(): VNode {
                 <Facts
                   rows={[
                     ["Leader", peers.find((peer) => peer.Leader)?.Node ?? "none"],
-                    ["Quorum", `${Math.floor(voters / 2) + 1} of ${plural(voters, "voter")}`],
+                    [
+                      "Servers healthy",
+                      health ? `${health.Servers.filter((server) => server.Healthy).length} of ${health.Servers.length}` : "unknown",
+                    ],
+                    ["Quorum needs", plural(Math.floor(voters / 2) + 1, "voter")],
                     ["Tolerates", health ? plural(health.FailureTolerance, "failure") : "unknown"],
                     ["Applied index", Index],
                   ]}

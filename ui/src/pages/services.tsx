@@ -4,6 +4,7 @@ import type { VNode } from "preact";
 import { get } from "../api/client";
 import type { JobKey } from "../api/types";
 import { Badge, Card, Filter, Loaded, Page, Tags } from "../components/basics";
+import { Hostnames } from "../components/hostnames";
 import { Table } from "../components/table";
 import { command, groupBy, matches, shortId } from "../lib/format";
 import { useResource } from "../state/resource";
@@ -65,6 +66,7 @@ export function ServicesPage(): VNode {
           )}
         </Loaded>
       </Card>
+      <Hostnames namespace={selected} />
     </Page>
   );
 }
@@ -73,6 +75,7 @@ export function ServicePage({ service: { ID: name, Namespace: space } }: { servi
   const instances = useResource("", () => get("/v1/service/{name}", { name, namespace: space }), { topics: ["Service"], about: name });
   return (
     <Page title={name} parents={[["Services", "/ui/services"]]} command={command("service info", space, name)}>
+      <Hostnames namespace={space} service={name} />
       <Card title="Instances" aside={<code class="muted">{`${name}.${space}.service.floe`}</code>}>
         <Loaded resource={instances}>
           {(all) => (

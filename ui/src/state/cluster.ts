@@ -1,11 +1,10 @@
-// The data behind the problem count, which every page shows and several reuse.
+// The cluster's problems, which every page counts, and the lists that several pages share.
 
 import { createContext } from "preact";
-import { useContext } from "preact/hooks";
+import { useContext, useMemo } from "preact/hooks";
 import { asApiError, get } from "../api/client";
-import type { NodeStub, Schemas } from "../api/types";
+import type { NodeStub, Problem, Schemas } from "../api/types";
 import { assessJobs, criticalAllocs, type JobRow } from "../lib/health";
-import { findProblems, type Problem } from "../lib/problems";
 import { type Resource, useResource } from "./resource";
 
 export interface Cluster {
@@ -13,7 +12,11 @@ export interface Cluster {
   nodes: Resource<NodeStub[]>;
   servers: Resource<Schemas["OperatorHealthReply"]>;
   snapshots: Resource<Schemas["SnapshotTargetStatus"][]>;
-  problems: Problem[];
+  /** Of all namespaces, most urgent first. */
+  problems: Resource<Problem[]>;
+  /** The problems of the selected namespace, and those outside namespaces. */
+  selectedProblems: Problem[];
+  name?: string;
 }
 
 export const ClusterContext = createContext<Cluster>({
@@ -21,21 +24,32 @@ export const ClusterContext = createContext<Cluster>({
   nodes: {},
   servers: {},
   snapshots: {},
-  problems: [],
+  problems: {},
+  selectedProblems: [],
 });
 
 export function useCluster(): Cluster {
   return useContext(ClusterContext);
 }
 
-/** The three lists are read together, because a mix of old and new ones would show states that never existed. */
-export async function jobRows(namespace: string, prefix?: string): Promise<JobRow[]> {
-  const [jobs, blocked, checks] = await Promise.all([
-    get("/v1/jobs/statuses", { namespace, prefix, include_children: true }),
-    get("/v1/evaluations", { namespace, status: "blocked" }),
-    get("/v1/health/state/any", { namespace }),
-  ]);
-  return assessJobs(jobs, blocked, criticalAllocs(checks));
+/** Whether a resource has loaded or failed. */
+export function isSettled({ loadedAt, error }: Resource<unknown>): boolean {
+  return loadedAt !== undefined || error !== undefined;
+}
+
+async function openProblems(): Promise<Problem[]> {
+  const rank = (problem: Problem): number => 2 * Number(problem.Silenced) + Number(problem.Severity !== "critical");
+  const problems = await get("/v1/problems", { namespace: "*" });
+  return problems.sort((a, b) => rank(a) - rank(b) || (a.ID < b.ID ? -1 : 1));
+}
+
+function useJobRows(namespace: string, problems: Resource<Problem[]>): Resource<JobRow[]> {
+  // The lists are read together, because a mix of old and new ones would show states that never existed.
+  const load = () =>
+    Promise.all([get("/v1/jobs/statuses", { namespace, include_children: true }), get("/v1/health/state/any", { namespace })]);
+  const { data, ...status } = useResource(namespace, load, { topics: ["Job", "Allocation", "Deployment", "Service"], everyMs: 60_000 });
+  const rows = useMemo(() => data && assessJobs(data[0], criticalAllocs(data[1]), problems), [data, problems]);
+  return isSettled(problems) ? { ...status, data: rows } : {};
 }
 
 /** The route reports unhealthy servers with status 429 and the usual body. */
@@ -47,15 +61,16 @@ async function serverHealth(): Promise<Schemas["OperatorHealthReply"]> {
   });
 }
 
-export function useClusterSource(namespace: string, hasLeader: boolean): Cluster {
-  // A job that is slow to start becomes a problem without an event.
-  const jobs = useResource(namespace, () => jobRows(namespace), {
-    topics: ["Job", "Allocation", "Deployment", "Evaluation", "Service"],
-    everyMs: 60_000,
-  });
+export function useClusterSource(namespace: string): Cluster {
+  // No event announces a lost leader, or a problem of a cluster whose servers are not all upgraded.
+  const problems = useResource("", openProblems, { topics: ["Problem"], everyMs: 10_000 });
+  const jobs = useJobRows(namespace, problems);
   const nodes = useResource("", () => get("/v1/nodes", { resources: true, os: true }), { topics: ["Node"] });
   const servers = useResource("", serverHealth, { everyMs: 5000 });
   const snapshots = useResource("", () => get("/v1/operator/snapshot/status", {}), { everyMs: 15_000 });
-  const problems = findProblems({ hasLeader, jobs: jobs.data, nodes: nodes.data, servers: servers.data, snapshots: snapshots.data });
-  return { jobs, nodes, servers, snapshots, problems };
+  // The name is optional, so a token that may not read the members does without it.
+  const members = useResource("", () => get("/v1/agent/members", {}));
+  const name = members.data?.Members.map((member) => member.Tags.cluster_name).find(Boolean);
+  const selectedProblems = problems.data?.filter((problem) => namespace === "*" || ["", namespace].includes(problem.Namespace)) ?? [];
+  return { jobs, nodes, servers, snapshots, problems, selectedProblems, name };
 }

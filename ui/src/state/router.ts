@@ -1,6 +1,6 @@
 // The URL as state: pages, filters and the namespace.
 
-import type { JobKey } from "../api/types";
+import type { JobKey, Problem } from "../api/types";
 import { Store, useStore } from "./store";
 
 export const route = new Store(new URL(location.href));
@@ -50,10 +50,18 @@ const escaped = encodeURIComponent;
 export const links = {
   job: (id: string, space: string): string => `/ui/jobs/${escaped(id)}@${escaped(space)}`,
   alloc: (id: string): string => `/ui/allocations/${escaped(id)}`,
+  logs: (alloc: string, task: string): string => `/ui/allocations/${escaped(alloc)}/logs?task=${escaped(task)}`,
   node: (id: string): string => `/ui/nodes/${escaped(id)}`,
   service: (name: string, space: string): string => `/ui/services/${escaped(name)}@${escaped(space)}`,
   variable: (path: string, space: string): string => `/ui/variables/${escaped(path)}@${escaped(space)}`,
 };
+
+/** The page of a problem's object, if it has one. */
+export function problemLink({ ObjectType, ObjectID, JobID, Namespace }: Problem): string | undefined {
+  if (JobID) return links.job(JobID, Namespace);
+  if (ObjectType === "node") return links.node(ObjectID);
+  return ObjectType === "server" || ObjectType === "cluster" ? "/ui/servers" : undefined;
+}
 
 addEventListener("popstate", () => route.set(new URL(location.href)));
 document.addEventListener("click", (event) => {

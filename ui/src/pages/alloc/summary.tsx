@@ -8,7 +8,7 @@ import { CHART_POLL_MS, CHART_WINDOW_MS, Chart } from "../../components/charts";
 import { FindingText } from "../../components/finding";
 import { Table } from "../../components/table";
 import { explainAlloc, isFailure } from "../../lib/diagnose";
-import { bytes, MIB, megahertz, millis, plural, shortId, timeOfDay } from "../../lib/format";
+import { bytes, checkText, MIB, megahertz, millis, plural, shortId, timeOfDay } from "../../lib/format";
 import { type Sample, useHistory, useResource } from "../../state/resource";
 import { links } from "../../state/router";
 
@@ -29,7 +29,7 @@ function Checks({ id }: { id: string }): VNode | null {
                 cell: (check) => (
                   <>
                     {check.Check}
-                    <div class="detail">{check.Output}</div>
+                    <div class="detail">{checkText(check.Output)}</div>
                   </>
                 ),
               },

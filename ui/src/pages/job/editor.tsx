@@ -46,7 +46,24 @@ async function planDraft(draft: Draft, original: Job | undefined): Promise<Plann
   return { job, existing, plan, submission: { Source: draft.source, Variables: draft.variables, Format: format } };
 }
 
+/** The scheduler counts only the first step of a rolling update, and the later ones as ignored. */
+function GroupUpdates({ group, annotations }: { group: string; annotations: Schemas["PlanAnnotations"] }): VNode | null {
+  const [first, rollout] = [annotations.DesiredTGUpdates[group], annotations.Rollouts?.[group]];
+  if (!first) return null;
+  const updates = rollout ? { ...first, DestructiveUpdate: rollout.Replace, Ignore: first.Ignore - rollout.Deferred } : first;
+  const pace = rollout ? [rollout.MaxParallel > 0 && `${rollout.MaxParallel} at a time`, first.Canary > 0 && "after promotion"] : [];
+  const label = (key: keyof typeof updates, text: string): string =>
+    [`${updates[key]} ${text}`, ...(key === "DestructiveUpdate" ? pace : [])].filter(Boolean).join(", ");
+  return (
+    <p class="row padded">
+      <b>Group {group}</b>
+      {UPDATES.map(([key, text, tone]) => updates[key] > 0 && <Badge key={key} text={label(key, text)} tone={tone} />)}
+    </p>
+  );
+}
+
 function PlanResult({ planned: { job, existing, plan }, original }: { planned: Planned; original?: Job }): VNode {
+  const annotations = plan.Annotations;
   const isSame = original?.ID === job.ID && original.Namespace === job.Namespace;
   return (
     <>
@@ -62,15 +79,13 @@ function PlanResult({ planned: { job, existing, plan }, original }: { planned: P
       {plan.Warnings && <Notice tone="warn">{plan.Warnings}</Notice>}
       {Object.entries(plan.FailedTGAllocs ?? {}).map(([group, metric]) => (
         <Notice key={group} tone="warn">
-          <FindingText finding={{ ...explainPlacement(group, metric), link: undefined }} />
+          <FindingText finding={explainPlacement(group, metric)} />
         </Notice>
       ))}
-      {Object.entries(plan.Annotations?.DesiredTGUpdates ?? {}).map(([group, updates]) => (
-        <p key={group} class="row padded">
-          <b>Group {group}</b>
-          {UPDATES.map(([key, text, tone]) => updates[key] > 0 && <Badge key={key} text={`${updates[key]} ${text}`} tone={tone} />)}
-        </p>
-      ))}
+      {annotations &&
+        Object.keys(annotations.DesiredTGUpdates ?? {}).map((group) => (
+          <GroupUpdates key={group} group={group} annotations={annotations} />
+        ))}
       {plan.Diff && existing && <Diff diff={plan.Diff} />}
     </>
   );

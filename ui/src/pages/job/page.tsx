@@ -13,10 +13,11 @@ import { links } from "../../state/router";
 import { JobActions } from "./actions";
 import { scope, useJobDetails } from "./details";
 import { Definition } from "./editor";
+import { JobLogs } from "./logs";
 import { JobSummary } from "./summary";
 import { Versions } from "./versions";
 
-const TABS = ["overview", "versions", "definition", "evaluations"];
+const TABS = ["overview", "logs", "versions", "definition", "evaluations"];
 
 function Evaluations({ evaluations }: { evaluations: Evaluation[] }): VNode {
   const outcome = ({ FailedTGAllocs, StatusDescription }: Evaluation): string =>
@@ -48,8 +49,7 @@ function Evaluations({ evaluations }: { evaluations: Evaluation[] }): VNode {
 
 export function JobPage({ job: key, tab = "overview" }: { job: JobKey; tab?: string }): VNode {
   const job = useResource("", () => get("/v1/job/{id}", scope(key)), { topics: ["Job"], about: key.ID });
-  const details = useJobDetails(key);
-  const row = details.data?.row;
+  const [details, row] = useJobDetails(key);
   const parents: [string, string][] = [["Jobs", "/ui/jobs"]];
   if (job.data?.ParentID) parents.push([job.data.ParentID, links.job(job.data.ParentID, key.Namespace)]);
   return (
@@ -58,11 +58,12 @@ export function JobPage({ job: key, tab = "overview" }: { job: JobKey; tab?: str
       parents={parents}
       status={row && <Badge text={row.state} tone={STATES[row.state]} />}
       actions={job.data && <JobActions job={job.data} />}
-      command={command("job status", key.Namespace, key.ID)}
+      command={command(tab === "logs" ? "logs -f" : "job status", key.Namespace, key.ID)}
     >
       <Tabs base={links.job(key.ID, key.Namespace)} tabs={TABS} current={TABS.includes(tab) ? tab : "overview"} />
       <Loaded resource={job}>
         {(loaded) => {
+          if (tab === "logs") return <JobLogs job={loaded} />;
           if (tab === "versions") return <Versions job={loaded} />;
           if (tab === "definition") return <Definition job={loaded} />;
           if (tab !== "evaluations") return <JobSummary job={loaded} row={row} details={details} />;

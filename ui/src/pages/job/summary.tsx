@@ -1,20 +1,20 @@
 // A job's present state: problems, deployment, groups and allocations.
 
 import type { VNode } from "preact";
-import type { AllocStub, Job } from "../../api/types";
+import type { AllocStub, Job, Problem } from "../../api/types";
 import { AllocTable, allocState, isLive } from "../../components/allocs";
-import { Ago, Card, Choice, Facts, Loaded, Notice } from "../../components/basics";
+import { Ago, Card, Choice, Facts, Loaded } from "../../components/basics";
+import { Hostnames } from "../../components/hostnames";
+import { Problems } from "../../components/problems";
 import { Table } from "../../components/table";
-import { explainJob, type JobDetails } from "../../lib/diagnose";
 import { groupBy, mebibytes, megahertz, plural, shortId, sum } from "../../lib/format";
-import { type JobRow, needsAttention, STATES } from "../../lib/health";
-import { jobRows } from "../../state/cluster";
-import { type Resource, useResource } from "../../state/resource";
+import type { JobRow } from "../../lib/health";
+import type { Resource } from "../../state/resource";
 import { links, useParameter } from "../../state/router";
-import { JobTable } from "../jobs";
 import { OWNER_KEY, Scale } from "./actions";
 import { DeploymentCard, isActive } from "./deployment";
-import { Diagnosis } from "./details";
+import type { JobDetails } from "./details";
+import { Runs } from "./runs";
 
 const MAX_SQUARES = 120;
 
@@ -77,20 +77,6 @@ function Allocations({ allocs }: { allocs: AllocStub[] }): VNode {
   );
 }
 
-function Runs({ job }: { job: Job }): VNode {
-  const children = useResource("", () => jobRows(job.Namespace, `${job.ID}/`), { topics: ["Job", "Allocation", "Evaluation"] });
-  return (
-    <Card title="Runs">
-      <Loaded resource={children}>
-        {(all) => {
-          const rows = all.filter((row) => row.job.ParentID === job.ID);
-          return <JobTable rows={rows.sort((a, b) => b.job.SubmitTime - a.job.SubmitTime)} empty="The job has not run yet." />;
-        }}
-      </Loaded>
-    </Card>
-  );
-}
-
 function About({ job }: { job: Job }): VNode {
   const services = job.TaskGroups.flatMap((group) => [group, ...group.Tasks]).flatMap((owner) => owner.Services ?? []);
   const names = [...new Set(services.map((service) => service.Name))].filter((name) => !name.includes("${"));
@@ -134,23 +120,23 @@ function About({ job }: { job: Job }): VNode {
 }
 
 export function JobSummary({ job, row, details }: { job: Job; row?: JobRow; details: Resource<JobDetails> }): VNode {
+  // The problems of a run are reported for its parent.
+  const owner = job.ParentID && row && !["complete", "stopped"].includes(row.state) ? job.ParentID : job.ID;
+  const isOwn = (problem: Problem): boolean => problem.Namespace === job.Namespace && problem.JobID === owner;
   if (job.Periodic || (job.ParameterizedJob && !job.Dispatched)) {
     return (
       <>
+        <Problems select={isOwn} />
         <About job={job} />
         <Runs job={job} />
       </>
     );
   }
-  const hasFindings = !job.Stop && row?.state !== "complete" && details.data && explainJob(details.data, job.Version).length > 0;
   return (
     <>
-      {row && (needsAttention(row) || hasFindings) && (
-        <Notice tone={STATES[row.state] === "bad" ? "bad" : "warn"}>
-          <Diagnosis row={row} details={details} />
-        </Notice>
-      )}
+      <Problems select={isOwn} />
       <About job={job} />
+      <Hostnames namespace={job.Namespace} job={job.ID} />
       <Loaded resource={details}>
         {({ deployment, allocs }) => (
           <>
