@@ -10,8 +10,8 @@ from pathlib import Path
 DATA = "/var/lib/floe"
 FORMATS = {"ext4": "mkfs.ext4 -q -O quota,project", "xfs": "mkfs.xfs -q"}
 SIZE_MIB = 10
-# Half as much again, and a log file of 1 MiB for each of two outputs.
-QUOTA_MIB = 17
+# Half as much again, and a log file of 1 MiB and a time index of half that for each of two outputs.
+QUOTA_MIB = 18
 CURL = "curl --silent --show-error --fail-with-body http://127.0.0.1:4646/v1"
 ON_IMAGE = {"image": "docker-archive:/srv/image.tar", "command": "/busybox"}
 
