@@ -55,36 +55,6 @@ fn wait_addresses(servers: &[Arc<Agent>]) {
     }
 }
 
-#[test]
-fn cluster_survives_rolling_address_changes() {
-    world(|world| {
-        let (servers, mut hosts) = start_servers(world);
-        let client = world.agent("c").client_of(&servers[0]).on(world.host()).start();
-        let alloc = servers[0].api().run_one(&web("web"));
-        let (pid, before) = (client.task_pid(&alloc, "t"), member_ids(&servers[0]));
-        for (n, server) in servers.iter().enumerate() {
-            if n == 2 {
-                // The client learns new addresses from heartbeat responses, and must do so before the last address it knows goes away.
-                thread::sleep(2 * HEARTBEAT);
-            }
-            assert!(server.terminate().success());
-            change_address(server, &mut hosts[n]);
-            write_retrying(&servers[(n + 1) % 3], &format!("without-{}", server.name()));
-            server.start();
-            wait_addresses(&servers);
-            write_retrying(server, &format!("by-{}", server.name()));
-        }
-        for server in &servers {
-            assert_eq!(member_ids(server), before, "member IDs are unchanged");
-            assert_eq!(job_ids(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
-        }
-        // By now, none of the server addresses that the client knew when it joined is valid.
-        let scaled_up = servers[2].api().run(&web("web").copies(2));
-        assert!(scaled_up.iter().any(|a| a["ID"] == alloc.as_str()), "the node was never marked down");
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
-    });
-}
-
 /// Writes a hosts file that maps server names to their current addresses.
 fn write_hosts_file(world: &World, servers: &[Arc<Agent>], hosts: &[Host]) -> PathBuf {
     let lines: String = servers.iter().zip(hosts).map(|(server, host)| format!("{} {}.test\n", host.ip(), server.name())).collect();
@@ -113,4 +83,38 @@ fn servers_rejoin_by_host_name_after_all_addresses_change() {
             assert_eq!(job_ids(server), ["after", "before"]);
         }
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn cluster_survives_rolling_address_changes() {
+        world(|world| {
+            let (servers, mut hosts) = start_servers(world);
+            let client = world.agent("c").client_of(&servers[0]).on(world.host()).start();
+            let alloc = servers[0].api().run_one(&web("web"));
+            let (pid, before) = (client.task_pid(&alloc, "t"), member_ids(&servers[0]));
+            for (n, server) in servers.iter().enumerate() {
+                if n == 2 {
+                    // The client learns new addresses from heartbeat responses, and must do so before the last address it knows goes away.
+                    thread::sleep(2 * HEARTBEAT);
+                }
+                assert!(server.terminate().success());
+                change_address(server, &mut hosts[n]);
+                write_retrying(&servers[(n + 1) % 3], &format!("without-{}", server.name()));
+                server.start();
+                wait_addresses(&servers);
+                write_retrying(server, &format!("by-{}", server.name()));
+            }
+            for server in &servers {
+                assert_eq!(member_ids(server), before, "member IDs are unchanged");
+                assert_eq!(job_ids(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
+            }
+            // By now, none of the server addresses that the client knew when it joined is valid.
+            let scaled_up = servers[2].api().run(&web("web").copies(2));
+            assert!(scaled_up.iter().any(|a| a["ID"] == alloc.as_str()), "the node was never marked down");
+            assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
+        });
+    }
 }

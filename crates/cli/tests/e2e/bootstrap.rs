@@ -73,24 +73,6 @@ fn restart_all(servers: &[Arc<Agent>]) {
 }
 
 #[test]
-fn three_servers_bootstrap_in_any_start_order() {
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-        world(|world| {
-            let servers = initial_servers(world, 3);
-            for n in order {
-                servers[n].launch();
-                wait_log(&servers[n], "waiting to bootstrap a cluster of 3 servers");
-                if n != order[2] {
-                    // Make sure that this server is already probing its peers when the next one starts.
-                    wait_log(&servers[n], "does not respond");
-                }
-            }
-            wait_one_cluster(&servers);
-        });
-    }
-}
-
-#[test]
 fn two_servers_bootstrap_with_a_warning() {
     world(|world| {
         let servers = initial_servers(world, 2);
@@ -108,26 +90,6 @@ fn five_servers_bootstrap() {
         servers.iter().for_each(|s| s.launch());
         wait_one_cluster(&servers);
     });
-}
-
-#[test]
-fn server_killed_during_bootstrap_still_joins() {
-    for log_line in [
-        "waiting to bootstrap",
-        "will bootstrap the cluster",
-        "bootstrapping a new cluster",
-        "cluster leadership acquired",
-        "joining the cluster",
-    ] {
-        world(|world| {
-            let servers = initial_servers(world, 3);
-            servers.iter().for_each(|s| s.launch());
-            let victim = eventually(&format!("a server logs {log_line:?}"), || servers.iter().find(|s| s.log().contains(log_line)));
-            victim.kill();
-            victim.launch();
-            wait_one_cluster(&servers);
-        });
-    }
 }
 
 #[test]
@@ -240,6 +202,44 @@ mod slow {
                     servers[usize::try_from(*n).unwrap()].launch();
                     thread::sleep(*pause);
                 }
+                wait_one_cluster(&servers);
+            });
+        }
+    }
+
+    #[test]
+    fn three_servers_bootstrap_in_any_start_order() {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            world(|world| {
+                let servers = initial_servers(world, 3);
+                for n in order {
+                    servers[n].launch();
+                    wait_log(&servers[n], "waiting to bootstrap a cluster of 3 servers");
+                    if n != order[2] {
+                        // Make sure that this server is already probing its peers when the next one starts.
+                        wait_log(&servers[n], "does not respond");
+                    }
+                }
+                wait_one_cluster(&servers);
+            });
+        }
+    }
+
+    #[test]
+    fn server_killed_during_bootstrap_still_joins() {
+        for log_line in [
+            "waiting to bootstrap",
+            "will bootstrap the cluster",
+            "bootstrapping a new cluster",
+            "cluster leadership acquired",
+            "joining the cluster",
+        ] {
+            world(|world| {
+                let servers = initial_servers(world, 3);
+                servers.iter().for_each(|s| s.launch());
+                let victim = eventually(&format!("a server logs {log_line:?}"), || servers.iter().find(|s| s.log().contains(log_line)));
+                victim.kill();
+                victim.launch();
                 wait_one_cluster(&servers);
             });
         }

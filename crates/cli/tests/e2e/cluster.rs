@@ -296,42 +296,6 @@ fn removal_preserves_quorum_and_indeterminate_writes_are_reported() {
     });
 }
 
-#[test]
-fn removed_server_can_be_readded_with_its_id() {
-    world(|world| {
-        let servers = three_servers(world);
-        let api = format!("http://{}", servers[0].http());
-        let operator = |args: &[&str]| world.floe(&[&["operator", "raft", args[0], "-address", &api], &args[1..]].concat());
-        let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
-        let (id, address) = (text(&old["ID"]), servers[2].rpc());
-        let add = |id: &str, address: &str| operator(&["add-peer", "-peer-id", id, "-peer-address", address]);
-        add(id, &address).fails(1, &["is already a member"]);
-        add("11111111-1111-8111-8111-111111111111", &address).fails(1, &["was removed from this cluster", "floe server token -server"]);
-        let out = operator(&["remove-peer", "-peer-id", id]);
-        assert!(out.stderr.contains("2 voters: the cluster tolerates no failure"), "{out:#?}");
-        eventually("the server logs its removal", || servers[2].log().contains("add it back with its current state").then_some(()));
-        write_retrying(&servers[0], "meanwhile");
-        add(id, "nowhere").fails(1, &["is not an RPC address"]);
-        for round in 0..2 {
-            // First while the server is running, then while it is stopped and returns at another address.
-            if round == 1 {
-                operator(&["remove-peer", "-peer-id", id]).ok();
-                servers[2].terminate();
-            }
-            assert!(add(id, &address).ok().contains("Re-added the server"));
-            if round == 1 {
-                servers[2].reconfigure(|c| c["ports"]["rpc"] = json!(7003));
-                servers[2].start();
-            }
-            wait_voters(&servers[0], &["s1", "s2", "s3"]);
-        }
-        let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
-        assert_eq!((text(&new["ID"]), text(&new["Address"])), (id, "127.0.0.1:7003"));
-        write_retrying(&servers[2], "again");
-        assert_eq!(job_ids(&servers[2]), ["again", "meanwhile"]);
-    });
-}
-
 /// A removed server keeps a stale list of removed members, which must not evict members that were re-added later.
 #[test]
 fn restarting_a_removed_server_does_not_evict_members() {
@@ -400,64 +364,104 @@ fn server_removed_by_autopilot_rejoins_automatically() {
     });
 }
 
-#[test]
-fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
-    world(|world| {
-        let servers = three_servers(world);
-        let revoked = world.agent("x1").client_of(&servers[0]).start();
-        let node = text(&servers[0].api().get("/v1/nodes")[0]["ID"]).to_owned();
-        let old = servers[0].api().run_one(&web("web"));
-        let pid = revoked.task_pid(&old, "t");
-        world.agent("x2").client_of(&servers[1]).start();
-        let api = format!("http://{}", servers[2].http());
-        let revoke = |node: &str| world.floe(&["node", "revoke", "-address", &api, node]);
-        revoke("11111111").fails(1, &["no node with id"]);
-        let server = text(&members(&servers[0]).unwrap()[0]["ID"]).to_owned();
-        revoke(&server).fails(1, &["is a server", "remove-peer"]);
-        assert!(revoke("x1").ok().contains(&node));
-        eventually("the allocation is rescheduled", || {
-            let allocs = servers[0].api().get("/v1/job/web/allocations");
-            allocs.as_array()?.iter().any(|a| a["ClientStatus"] == "running" && a["ID"] != old).then_some(())
+mod slow {
+    use super::*;
+
+    #[test]
+    fn removed_server_can_be_readded_with_its_id() {
+        world(|world| {
+            let servers = three_servers(world);
+            let api = format!("http://{}", servers[0].http());
+            let operator = |args: &[&str]| world.floe(&[&["operator", "raft", args[0], "-address", &api], &args[1..]].concat());
+            let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
+            let (id, address) = (text(&old["ID"]), servers[2].rpc());
+            let add = |id: &str, address: &str| operator(&["add-peer", "-peer-id", id, "-peer-address", address]);
+            add(id, &address).fails(1, &["is already a member"]);
+            add("11111111-1111-8111-8111-111111111111", &address).fails(1, &["was removed from this cluster", "floe server token -server"]);
+            let out = operator(&["remove-peer", "-peer-id", id]);
+            assert!(out.stderr.contains("2 voters: the cluster tolerates no failure"), "{out:#?}");
+            eventually("the server logs its removal", || servers[2].log().contains("add it back with its current state").then_some(()));
+            write_retrying(&servers[0], "meanwhile");
+            add(id, "nowhere").fails(1, &["is not an RPC address"]);
+            for round in 0..2 {
+                // First while the server is running, then while it is stopped and returns at another address.
+                if round == 1 {
+                    operator(&["remove-peer", "-peer-id", id]).ok();
+                    servers[2].terminate();
+                }
+                assert!(add(id, &address).ok().contains("Re-added the server"));
+                if round == 1 {
+                    servers[2].reconfigure(|c| c["ports"]["rpc"] = json!(7003));
+                    servers[2].start();
+                }
+                wait_voters(&servers[0], &["s1", "s2", "s3"]);
+            }
+            let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
+            assert_eq!((text(&new["ID"]), text(&new["Address"])), (id, "127.0.0.1:7003"));
+            write_retrying(&servers[2], "again");
+            assert_eq!(job_ids(&servers[2]), ["again", "meanwhile"]);
         });
-        for server in &servers {
-            let nodes = server.api().get("/v1/nodes");
-            let status = |name: &str| nodes.as_array().unwrap().iter().find(|n| n["Name"] == name).unwrap()["Status"].clone();
-            assert_eq!((status("x1"), status("x2")), (json!("down"), json!("ready")));
-        }
-        // Every server rejects the revoked client's requests.
-        let refused = |target: &str| {
-            revoked.reconfigure(|c| c["client"]["servers"] = json!([target]));
+    }
+
+    #[test]
+    fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
+        world(|world| {
+            let servers = three_servers(world);
+            let revoked = world.agent("x1").client_of(&servers[0]).start();
+            let node = text(&servers[0].api().get("/v1/nodes")[0]["ID"]).to_owned();
+            let old = servers[0].api().run_one(&web("web"));
+            let pid = revoked.task_pid(&old, "t");
+            world.agent("x2").client_of(&servers[1]).start();
+            let api = format!("http://{}", servers[2].http());
+            let revoke = |node: &str| world.floe(&["node", "revoke", "-address", &api, node]);
+            revoke("11111111").fails(1, &["no node with id"]);
+            let server = text(&members(&servers[0]).unwrap()[0]["ID"]).to_owned();
+            revoke(&server).fails(1, &["is a server", "remove-peer"]);
+            assert!(revoke("x1").ok().contains(&node));
+            eventually("the allocation is rescheduled", || {
+                let allocs = servers[0].api().get("/v1/job/web/allocations");
+                allocs.as_array()?.iter().any(|a| a["ClientStatus"] == "running" && a["ID"] != old).then_some(())
+            });
+            for server in &servers {
+                let nodes = server.api().get("/v1/nodes");
+                let status = |name: &str| nodes.as_array().unwrap().iter().find(|n| n["Name"] == name).unwrap()["Status"].clone();
+                assert_eq!((status("x1"), status("x2")), (json!("down"), json!("ready")));
+            }
+            // Every server rejects the revoked client's requests.
+            let refused = |target: &str| {
+                revoked.reconfigure(|c| c["client"]["servers"] = json!([target]));
+                revoked.terminate();
+                revoked.launch();
+                eventually(&format!("{target} rejects the client"), || {
+                    let response = Request::get("/v1/jobs").send(revoked.http()).ok()?;
+                    (response.status() == 403).then(|| response.text())
+                })
+            };
+            for server in &servers {
+                assert!(refused(&server.rpc()).contains("was removed from the cluster for good"));
+            }
+            assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task keeps running, because no server can stop it");
+            // Once stopped and wiped, the machine can join as a new node.
             revoked.terminate();
-            revoked.launch();
-            eventually(&format!("{target} rejects the client"), || {
-                let response = Request::get("/v1/jobs").send(revoked.http()).ok()?;
-                (response.status() == 403).then(|| response.text())
-            })
-        };
-        for server in &servers {
-            assert!(refused(&server.rpc()).contains("was removed from the cluster for good"));
-        }
-        assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task keeps running, because no server can stop it");
-        // Once stopped and wiped, the machine can join as a new node.
-        revoked.terminate();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
-        eventually("the task exits", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
-        // Simulate a reboot.
-        world.unmount_all();
-        fs::remove_dir_all(revoked.data()).unwrap();
-        let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
-        world.file("x1.token", text(&token["Token"]));
-        revoked.reconfigure(|c| c["client"]["servers"] = json!([servers[0].rpc()]));
-        revoked.start();
-        let nodes = servers[0].api().get("/v1/nodes").as_array().unwrap().clone();
-        assert_eq!(nodes.len(), 3);
-        // A node name takes precedence over an ID prefix.
-        let other = text(&nodes.iter().find(|n| n["Name"] == "x2").unwrap()["ID"]).to_owned();
-        let prefix_name = &other[..4];
-        world.agent(prefix_name).client_of(&servers[0]).start();
-        let output = revoke(prefix_name).ok();
-        let nodes = servers[0].api().get("/v1/nodes");
-        let named = nodes.as_array().unwrap().iter().find(|n| n["Name"] == prefix_name).unwrap().clone();
-        assert!(output.contains(text(&named["ID"])) && !output.contains(&other), "{output}");
-    });
+            nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
+            eventually("the task exits", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+            // Simulate a reboot.
+            world.unmount_all();
+            fs::remove_dir_all(revoked.data()).unwrap();
+            let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
+            world.file("x1.token", text(&token["Token"]));
+            revoked.reconfigure(|c| c["client"]["servers"] = json!([servers[0].rpc()]));
+            revoked.start();
+            let nodes = servers[0].api().get("/v1/nodes").as_array().unwrap().clone();
+            assert_eq!(nodes.len(), 3);
+            // A node name takes precedence over an ID prefix.
+            let other = text(&nodes.iter().find(|n| n["Name"] == "x2").unwrap()["ID"]).to_owned();
+            let prefix_name = &other[..4];
+            world.agent(prefix_name).client_of(&servers[0]).start();
+            let output = revoke(prefix_name).ok();
+            let nodes = servers[0].api().get("/v1/nodes");
+            let named = nodes.as_array().unwrap().iter().find(|n| n["Name"] == prefix_name).unwrap().clone();
+            assert!(output.contains(text(&named["ID"])) && !output.contains(&other), "{output}");
+        });
+    }
 }

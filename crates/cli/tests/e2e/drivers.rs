@@ -165,26 +165,32 @@ fn driver_rejections_and_lost_tasks_are_reported() {
     });
 }
 
-#[test]
-fn driver_is_healthy_only_while_responsive_and_trusted() {
-    world(|world| {
-        let driver = Driver::new(world);
-        let agent = driver.agent();
-        let node = format!("/v1/node/{}", id(&agent.api().get("/v1/nodes")[0]));
-        let wait_health = |expected: &str| {
-            agent.api().wait(expected, &node, |n| text(&n["Drivers"]["plain"]["HealthDescription"]).contains(expected).then(|| n.clone()));
-        };
-        wait_health("Healthy");
-        assert_eq!(agent.api().get(&node)["Attributes"]["driver.plain.version"], "1.0");
-        fs::set_permissions(driver.socket(), fs::Permissions::from_mode(0o777)).unwrap();
-        wait_health("non-root users can control it");
-        driver.kill();
-        wait_health("does not respond");
-        let job = plain(service("s", ""), SIGNAL_LOOP);
-        let eval = agent.api().evaluate(&job);
-        assert!(eval["FailedTGAllocs"].to_string().contains("missing drivers"), "{eval:#}");
-        driver.start();
-        assert_eq!(agent.api().run(&job).len(), 1, "the job waited for the driver");
-        agent.api().stop(&job);
-    });
+mod slow {
+    use super::*;
+
+    #[test]
+    fn driver_is_healthy_only_while_responsive_and_trusted() {
+        world(|world| {
+            let driver = Driver::new(world);
+            let agent = driver.agent();
+            let node = format!("/v1/node/{}", id(&agent.api().get("/v1/nodes")[0]));
+            let wait_health = |expected: &str| {
+                agent
+                    .api()
+                    .wait(expected, &node, |n| text(&n["Drivers"]["plain"]["HealthDescription"]).contains(expected).then(|| n.clone()));
+            };
+            wait_health("Healthy");
+            assert_eq!(agent.api().get(&node)["Attributes"]["driver.plain.version"], "1.0");
+            fs::set_permissions(driver.socket(), fs::Permissions::from_mode(0o777)).unwrap();
+            wait_health("non-root users can control it");
+            driver.kill();
+            wait_health("does not respond");
+            let job = plain(service("s", ""), SIGNAL_LOOP);
+            let eval = agent.api().evaluate(&job);
+            assert!(eval["FailedTGAllocs"].to_string().contains("missing drivers"), "{eval:#}");
+            driver.start();
+            assert_eq!(agent.api().run(&job).len(), 1, "the job waited for the driver");
+            agent.api().stop(&job);
+        });
+    }
 }

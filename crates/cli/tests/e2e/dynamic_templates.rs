@@ -114,49 +114,6 @@ fn task_waits_for_its_variable_and_restarts_on_change() {
     });
 }
 
-/// A change that would break every task fails only one of three. The others keep running with the old value.
-#[test]
-fn change_rolls_through_a_group_and_stops_at_the_first_failure() {
-    world(|world| {
-        let agent = agent_with_keyring(world, "n1");
-        put_var(&agent, "nomad/jobs/s", "one");
-        let script = format!("test $(cat /local/conf) != bad || exit 1; {READER}");
-        let job = live_template(service("s", &script), &var_template("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"))
-            .copies(3);
-        let job = job.group(|g| g["ReschedulePolicy"] = json!({ "Unlimited": true, "Delay": seconds(5), "DelayFunction": "constant" }));
-        let allocs: Vec<String> = agent.api().run(&job).iter().map(id).collect();
-        put_var(&agent, "nomad/jobs/s", "bad");
-        let all = || agent.api().get(&job.path("/allocations")).as_array().cloned().unwrap_or_default();
-        let failed = || all().iter().filter(|a| a["ClientStatus"] == "failed").count();
-        eventually("the replacement fails too", || (failed() > 1).then_some(()));
-        let running: Vec<String> = all().iter().filter(|a| a["ClientStatus"] == "running").map(id).collect();
-        let others: Vec<Value> = allocs.iter().filter(|id| running.contains(id)).map(|id| agent.api().alloc(id)).collect();
-        assert_eq!(others.len(), 2, "{running:?}");
-        for other in &others {
-            assert_eq!(other["TaskStates"]["t"]["Restarts"], 0, "{other:#}");
-            let message = messages(other, "Template").concat();
-            assert!(
-                message.contains("Waiting for its turn")
-                    && message.contains("1 other allocations in the group are applying a change or unavailable"),
-                "{message}"
-            );
-        }
-        put_var(&agent, "nomad/jobs/s", "two");
-        let mut times: Vec<(u64, u64)> = Vec::new();
-        for other in &others {
-            let other = agent.api().wait_alloc(&id(other), "runs again", |a| {
-                a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running"
-            });
-            let signaled_at = event(&other, "t", "Restart Signaled")["Time"].as_u64().unwrap();
-            let started = other["TaskStates"]["t"]["Events"].as_array().unwrap().iter().rfind(|e| e["Type"] == "Started").unwrap();
-            assert!(started["Time"].as_u64().unwrap() > signaled_at, "{other:#}");
-            times.push((signaled_at, started["Time"].as_u64().unwrap()));
-        }
-        times.sort_unstable();
-        assert!(times[0].1 + 100_000_000 <= times[1].0, "the second restart started before the first was healthy: {times:?}");
-    });
-}
-
 /// The servers still consider the failed allocation healthy, so the client must keep the other allocations waiting after it restarts.
 #[test]
 fn unhealthy_alloc_blocks_template_rollout_across_an_agent_crash() {
@@ -492,4 +449,52 @@ fn example_runs_as_in_the_guide() {
         eventually("the page is updated", || page_with("good day"));
         assert_eq!(restarts, agent.api().alloc(&page)["TaskStates"]["web"]["Restarts"], "the environment is unchanged");
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// A change that would break every task fails only one of three. The others keep running with the old value.
+    #[test]
+    fn change_rolls_through_a_group_and_stops_at_the_first_failure() {
+        world(|world| {
+            let agent = agent_with_keyring(world, "n1");
+            put_var(&agent, "nomad/jobs/s", "one");
+            let script = format!("test $(cat /local/conf) != bad || exit 1; {READER}");
+            let job =
+                live_template(service("s", &script), &var_template("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"))
+                    .copies(3);
+            let job = job.group(|g| g["ReschedulePolicy"] = json!({ "Unlimited": true, "Delay": seconds(5), "DelayFunction": "constant" }));
+            let allocs: Vec<String> = agent.api().run(&job).iter().map(id).collect();
+            put_var(&agent, "nomad/jobs/s", "bad");
+            let all = || agent.api().get(&job.path("/allocations")).as_array().cloned().unwrap_or_default();
+            let failed = || all().iter().filter(|a| a["ClientStatus"] == "failed").count();
+            eventually("the replacement fails too", || (failed() > 1).then_some(()));
+            let running: Vec<String> = all().iter().filter(|a| a["ClientStatus"] == "running").map(id).collect();
+            let others: Vec<Value> = allocs.iter().filter(|id| running.contains(id)).map(|id| agent.api().alloc(id)).collect();
+            assert_eq!(others.len(), 2, "{running:?}");
+            for other in &others {
+                assert_eq!(other["TaskStates"]["t"]["Restarts"], 0, "{other:#}");
+                let message = messages(other, "Template").concat();
+                assert!(
+                    message.contains("Waiting for its turn")
+                        && message.contains("1 other allocations in the group are applying a change or unavailable"),
+                    "{message}"
+                );
+            }
+            put_var(&agent, "nomad/jobs/s", "two");
+            let mut times: Vec<(u64, u64)> = Vec::new();
+            for other in &others {
+                let other = agent.api().wait_alloc(&id(other), "runs again", |a| {
+                    a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running"
+                });
+                let signaled_at = event(&other, "t", "Restart Signaled")["Time"].as_u64().unwrap();
+                let started = other["TaskStates"]["t"]["Events"].as_array().unwrap().iter().rfind(|e| e["Type"] == "Started").unwrap();
+                assert!(started["Time"].as_u64().unwrap() > signaled_at, "{other:#}");
+                times.push((signaled_at, started["Time"].as_u64().unwrap()));
+            }
+            times.sort_unstable();
+            assert!(times[0].1 + 100_000_000 <= times[1].0, "the second restart started before the first was healthy: {times:?}");
+        });
+    }
 }

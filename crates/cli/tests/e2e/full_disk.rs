@@ -170,37 +170,6 @@ fn full_disk_marks_the_node_unhealthy_and_reruns_no_task() {
 }
 
 #[test]
-fn default_disk_size_is_enforced_only_on_low_space_and_largest_first() {
-    world(|world| {
-        let disk = SmallDisk::with_options(world, "n1.data/alloc", "size=720m");
-        let agent = world.start_agent("n1");
-        let run_writer = |id: &str, mib: u32| {
-            let job = service(id, &format!("fallocate -l {mib}M /local/data; echo written; exec sleep 10000"));
-            let job = job.group(|g| g["EphemeralDisk"] = json!(null)).task(|t| t["Resources"]["MemoryMB"] = json!(400));
-            let alloc = agent.api().run_one(&job);
-            agent.api().wait_output(&alloc, "t", "written");
-            alloc
-        };
-        let explicit = agent.api().run_one(&service("stated", "fallocate -l 13M /local/data; echo written; exec sleep 10000"));
-        agent.api().wait_output(&explicit, "t", "written");
-        // A disk size is enforced only after two usage measurements, which these writes trigger.
-        let (small, large) = (run_writer("small", 305), run_writer("large", 340));
-        assert!(text(&agent.api().wait_status(&explicit, "failed")["ClientDescription"]).contains("its ephemeral_disk has 10 MiB"));
-        assert!([&small, &large].iter().all(|alloc| agent.api().alloc(alloc)["ClientStatus"] == "running"));
-
-        disk.leave_free(15 << 20);
-        let failed = agent.api().wait_status(&large, "failed");
-        let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
-        assert!(message.starts_with("The node's disk is nearly full") && message.contains(" MiB and reserves 300 MiB"), "{message}");
-        eventually("the failed allocation's space is freed", || (!disk.0.join(&large).join("t").exists()).then_some(()));
-        assert_eq!(agent.api().alloc(&small)["ClientDescription"], "Tasks are running");
-        agent.api().stop_all_jobs();
-        assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
-    });
-}
-
-#[test]
 fn directories_are_collected_when_inodes_run_low() {
     world(|world| {
         let disk = SmallDisk::with_options(world, "n1.data/alloc", "size=2g,nr_inodes=3000");
@@ -225,4 +194,39 @@ fn directories_are_collected_when_inodes_run_low() {
         assert!(agent.terminate().success());
         umount(&disk.0).unwrap();
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn default_disk_size_is_enforced_only_on_low_space_and_largest_first() {
+        world(|world| {
+            let disk = SmallDisk::with_options(world, "n1.data/alloc", "size=720m");
+            let agent = world.start_agent("n1");
+            let run_writer = |id: &str, mib: u32| {
+                let job = service(id, &format!("fallocate -l {mib}M /local/data; echo written; exec sleep 10000"));
+                let job = job.group(|g| g["EphemeralDisk"] = json!(null)).task(|t| t["Resources"]["MemoryMB"] = json!(400));
+                let alloc = agent.api().run_one(&job);
+                agent.api().wait_output(&alloc, "t", "written");
+                alloc
+            };
+            let explicit = agent.api().run_one(&service("stated", "fallocate -l 13M /local/data; echo written; exec sleep 10000"));
+            agent.api().wait_output(&explicit, "t", "written");
+            // A disk size is enforced only after two usage measurements, which these writes trigger.
+            let (small, large) = (run_writer("small", 305), run_writer("large", 340));
+            assert!(text(&agent.api().wait_status(&explicit, "failed")["ClientDescription"]).contains("its ephemeral_disk has 10 MiB"));
+            assert!([&small, &large].iter().all(|alloc| agent.api().alloc(alloc)["ClientStatus"] == "running"));
+
+            disk.leave_free(15 << 20);
+            let failed = agent.api().wait_status(&large, "failed");
+            let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
+            assert!(message.starts_with("The node's disk is nearly full") && message.contains(" MiB and reserves 300 MiB"), "{message}");
+            eventually("the failed allocation's space is freed", || (!disk.0.join(&large).join("t").exists()).then_some(()));
+            assert_eq!(agent.api().alloc(&small)["ClientDescription"], "Tasks are running");
+            agent.api().stop_all_jobs();
+            assert!(agent.terminate().success());
+            umount(&disk.0).unwrap();
+        });
+    }
 }

@@ -314,45 +314,6 @@ fn templated_image_name_can_be_updated() {
 }
 
 #[test]
-fn tasks_share_one_pull_and_writable_layers_are_removed() {
-    world(|world| {
-        let registry = Registry::start();
-        let image = image(world, "shared");
-        registry.push("shared", "v1", &image);
-        let (gate, base) = (Arc::new(Gate::default()), floe_images::Digest::of(&image.layers[0].packed).to_string());
-        let (rule_gate, serving) = (gate.clone(), registry.clone());
-        registry.rule(move |request, _| {
-            let hold = request.path.ends_with(&base);
-            hold.then(|| Response { gate: Some(rule_gate.clone()), ..serving.content(request) })
-        });
-        let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "gc_delay": "0s" })).start();
-        let job = job("two", &registry.name("shared:v1"))
-            .copies(2)
-            .task(|t| t["Config"]["args"] = json!(["touch /written; cat /etc/hello; exec sleep 10000"]));
-        agent.api().submit(&job);
-        gate.wait_for_waiter();
-        agent.api().wait("both allocations wait for the image", &job.path("/allocations"), |all| {
-            let all = all.as_array()?;
-            let is_pulling = |a: &&Value| events(a, "t").contains(&"Driver".to_owned());
-            (all.iter().filter(is_pulling).count() == 2).then_some(())
-        });
-        gate.open();
-        for alloc in agent.api().run(&job) {
-            assert_eq!(agent.api().wait_output(&id(&alloc), "t", "hello"), "hello from shared\n");
-            assert!(agent.data().join("alloc").join(id(&alloc)).join("t/image/upper/written").exists());
-        }
-        assert_eq!(registry.requests("/blobs/").len(), 3, "each blob is requested once");
-        let allocs: Vec<String> = agent.api().allocs(&job).iter().map(id).collect();
-        agent.api().stop(&job);
-        for alloc in &allocs {
-            let scratch = agent.data().join("alloc").join(alloc).join("t/image");
-            eventually("the writable layer is removed", || (!scratch.exists()).then_some(()));
-        }
-        eventually("the image is gone", || store_entries(&agent).is_empty().then_some(()));
-    });
-}
-
-#[test]
 fn pull_resumes_after_an_agent_crash() {
     world(|world| {
         let registry = Registry::start();
@@ -485,4 +446,47 @@ fn concurrent_exits_do_not_race_on_the_image_record() {
         });
         assert!(!agent.log().contains("failed to record an image's last use"));
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn tasks_share_one_pull_and_writable_layers_are_removed() {
+        world(|world| {
+            let registry = Registry::start();
+            let image = image(world, "shared");
+            registry.push("shared", "v1", &image);
+            let (gate, base) = (Arc::new(Gate::default()), floe_images::Digest::of(&image.layers[0].packed).to_string());
+            let (rule_gate, serving) = (gate.clone(), registry.clone());
+            registry.rule(move |request, _| {
+                let hold = request.path.ends_with(&base);
+                hold.then(|| Response { gate: Some(rule_gate.clone()), ..serving.content(request) })
+            });
+            let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "gc_delay": "0s" })).start();
+            let job = job("two", &registry.name("shared:v1"))
+                .copies(2)
+                .task(|t| t["Config"]["args"] = json!(["touch /written; cat /etc/hello; exec sleep 10000"]));
+            agent.api().submit(&job);
+            gate.wait_for_waiter();
+            agent.api().wait("both allocations wait for the image", &job.path("/allocations"), |all| {
+                let all = all.as_array()?;
+                let is_pulling = |a: &&Value| events(a, "t").contains(&"Driver".to_owned());
+                (all.iter().filter(is_pulling).count() == 2).then_some(())
+            });
+            gate.open();
+            for alloc in agent.api().run(&job) {
+                assert_eq!(agent.api().wait_output(&id(&alloc), "t", "hello"), "hello from shared\n");
+                assert!(agent.data().join("alloc").join(id(&alloc)).join("t/image/upper/written").exists());
+            }
+            assert_eq!(registry.requests("/blobs/").len(), 3, "each blob is requested once");
+            let allocs: Vec<String> = agent.api().allocs(&job).iter().map(id).collect();
+            agent.api().stop(&job);
+            for alloc in &allocs {
+                let scratch = agent.data().join("alloc").join(alloc).join("t/image");
+                eventually("the writable layer is removed", || (!scratch.exists()).then_some(()));
+            }
+            eventually("the image is gone", || store_entries(&agent).is_empty().then_some(()));
+        });
+    }
 }

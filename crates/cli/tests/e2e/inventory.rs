@@ -237,98 +237,6 @@ fn step_command<'a>(step: &'a Value, prefix: &str) -> Vec<&'a str> {
     found.trim_start_matches("(umask 077; ").split(" > ").next().unwrap().split(' ').skip(1).collect()
 }
 
-/// Converges a one-server cluster to two different servers and a client, running each plan's commands exactly as printed.
-#[test]
-fn plans_converge_a_cluster_to_its_inventory() {
-    world(|world| {
-        let path = |name: &str, hosts: &[(&str, u8, &str, &str)]| -> PathBuf { world.file(name, inventory(hosts)) };
-        let one = path("one.nix", &[("one", 1, "server", "dc1")]);
-        let all = [("one", 1, "server", "dc1"), ("two", 2, "server", "dc1"), ("three", 3, "server", "dc1"), ("work", 4, "client", "dc1")];
-        let all = path("all.nix", &all);
-        let fewer = path("fewer.nix", &[("two", 2, "server", "dc1"), ("three", 3, "server", "dc1"), ("work", 4, "client", "dc2")]);
-        let [one, all, fewer] = [&one, &all, &fewer].map(|p| p.to_str().unwrap());
-        let hosts = [world.host(), world.host(), world.host(), world.host()];
-        let server = |name: &str| fast_autopilot(world.agent(name).server_only());
-        let first = Machine::start(server("one"), hosts[0]);
-        first.wait_diff(world, one, &[]);
-        assert!(first.floe(world, &["cluster", "diff", one]).ok().contains("matches"));
-        assert_eq!(first.steps(world, one), [] as [Value; 0]);
-        assert!(first.floe(world, &["cluster", "plan", one]).ok().contains("there is nothing to do"));
-
-        // Grow the cluster.
-        first.wait_diff(world, all, &[("three", "host"), ("two", "host"), ("work", "host")]);
-        assert_diff_matches_guide(&first.floe(world, &["cluster", "diff", all]));
-        let steps = first.steps(world, all);
-        assert_eq!(outline(&steps), ["switch one", "join three", "join two", "join work"]);
-        let mut machines = vec![first];
-        for (step, (name, host)) in steps[1..].iter().zip([("three", hosts[2]), ("two", hosts[1]), ("work", hosts[3])]) {
-            let token = machines[0].floe(world, &step_command(step, "floe server token")).ok();
-            let token = world.file(&format!("{name}.token"), token);
-            let is_client = step["Role"] == "client";
-            let retry: Vec<String> = [1, 2, 3].map(|n| format!("10.77.0.{n}:{RPC_PORT}")).into();
-            let builder = if is_client { world.agent(name).set(|c| c["server"] = json!({ "enabled": false })) } else { server(name) };
-            let builder = builder.set(|c| {
-                c["join_token_file"] = json!(token);
-                c["datacenter"] = json!("dc1");
-                let part = if is_client { "client" } else { "server" };
-                c[part][if is_client { "servers" } else { "retry_join" }] = json!(retry);
-            });
-            machines.push(Machine::start(builder, host));
-            let voters = usize::try_from(step["Voters"].as_u64().unwrap()).unwrap();
-            eventually("the voter count matches the plan", || {
-                (members(&machines[0].agent)?.iter().filter(|m| m["Voter"] == true).count() == voters).then_some(())
-            });
-        }
-        machines[2].wait_diff(world, all, &[]);
-        // Version comparison relies on this tag, which each server reports for itself.
-        let response = machines[0].agent.api().get("/v1/agent/members");
-        let has_version = |m: &Value| text(&m["Tags"]["cluster_version"]).parse::<u32>().is_ok_and(|v| v > 0);
-        assert!(response["Members"].as_array().unwrap().iter().all(has_version), "{response:#}");
-        assert_eq!(machines[1].steps(world, all), [] as [Value; 0]);
-
-        // Remove the first server and move the client to another datacenter.
-        let (three, two, work) = (&machines[1], &machines[2], &machines[3]);
-        two.wait_diff(world, fewer, &[("one", "host"), ("work", "datacenter")]);
-        let agents: Vec<Arc<Agent>> = machines[..3].iter().map(|m| m.agent.clone()).collect();
-        let plan = two.plan(world, fewer);
-        let steps = plan["Steps"].as_array().unwrap().clone();
-        let mut outlined = outline(&steps);
-        if plan["Leader"] == "one" {
-            let to = outlined.remove(0);
-            assert!(["hand-over two", "hand-over three"].contains(&to.as_str()), "{to}");
-        }
-        assert_eq!(outlined, ["remove-server one", "switch work", "refresh"], "{steps:#?}");
-        for step in steps.iter().filter(|s| ["hand-over", "remove-server"].contains(&text(&s["Do"]))) {
-            two.floe(world, &step_command(step, "floe operator raft")).ok();
-            if step["Do"] == "hand-over" {
-                eventually("leadership is transferred", || (leader(&agents, &two.agent).name() != "one").then_some(()));
-            }
-        }
-        wait_voters(&three.agent, &["three", "two"]);
-        machines[0].agent.terminate();
-        work.agent.terminate();
-        work.agent.reconfigure(|c| c["datacenter"] = json!("dc2"));
-        work.agent.start();
-        three.wait_diff(world, fewer, &[]);
-        // `diff` fails on a client, which lacks the permission.
-        work.floe(world, &["cluster", "diff", fewer]).fails(1, &["compare"]);
-
-        // The plan starts a host that is down. Without quorum, planning fails.
-        work.agent.kill();
-        three.wait_diff(world, fewer, &[("work", "status")]);
-        assert_eq!(outline(&three.steps(world, fewer)), ["start work"]);
-        work.agent.start();
-        three.wait_diff(world, fewer, &[]);
-        two.agent.kill();
-        let refused = eventually("planning fails without quorum", || {
-            Some(three.floe(world, &["cluster", "plan", fewer])).filter(|out| out.code == Some(1))
-        });
-        refused.fails(1, &["plan from the cluster to"]);
-        two.agent.start();
-        three.wait_diff(world, fewer, &[]);
-    });
-}
-
 /// Asserts that the output of `floe cluster diff` matches the example in the guide.
 fn assert_diff_matches_guide(out: &Outcome) {
     let guide = fs::read_to_string(format!("{ROOT}/docs/guide/nixos.md")).unwrap();
@@ -336,4 +244,101 @@ fn assert_diff_matches_guide(out: &Outcome) {
     let documented: Vec<&str> = block.lines().take_while(|l| l.starts_with("    ")).collect();
     assert_eq!(trimmed_lines(&documented.join("\n")), trimmed_lines(&out.stdout));
     assert!(out.stderr.contains("3 differences between") && out.stderr.contains("floe cluster plan shows the steps to apply"), "{out:#?}");
+}
+
+mod slow {
+    use super::*;
+
+    /// Converges a one-server cluster to two different servers and a client, running each plan's commands exactly as printed.
+    #[test]
+    fn plans_converge_a_cluster_to_its_inventory() {
+        world(|world| {
+            let path = |name: &str, hosts: &[(&str, u8, &str, &str)]| -> PathBuf { world.file(name, inventory(hosts)) };
+            let one = path("one.nix", &[("one", 1, "server", "dc1")]);
+            let all =
+                [("one", 1, "server", "dc1"), ("two", 2, "server", "dc1"), ("three", 3, "server", "dc1"), ("work", 4, "client", "dc1")];
+            let all = path("all.nix", &all);
+            let fewer = path("fewer.nix", &[("two", 2, "server", "dc1"), ("three", 3, "server", "dc1"), ("work", 4, "client", "dc2")]);
+            let [one, all, fewer] = [&one, &all, &fewer].map(|p| p.to_str().unwrap());
+            let hosts = [world.host(), world.host(), world.host(), world.host()];
+            let server = |name: &str| fast_autopilot(world.agent(name).server_only());
+            let first = Machine::start(server("one"), hosts[0]);
+            first.wait_diff(world, one, &[]);
+            assert!(first.floe(world, &["cluster", "diff", one]).ok().contains("matches"));
+            assert_eq!(first.steps(world, one), [] as [Value; 0]);
+            assert!(first.floe(world, &["cluster", "plan", one]).ok().contains("there is nothing to do"));
+
+            // Grow the cluster.
+            first.wait_diff(world, all, &[("three", "host"), ("two", "host"), ("work", "host")]);
+            assert_diff_matches_guide(&first.floe(world, &["cluster", "diff", all]));
+            let steps = first.steps(world, all);
+            assert_eq!(outline(&steps), ["switch one", "join three", "join two", "join work"]);
+            let mut machines = vec![first];
+            for (step, (name, host)) in steps[1..].iter().zip([("three", hosts[2]), ("two", hosts[1]), ("work", hosts[3])]) {
+                let token = machines[0].floe(world, &step_command(step, "floe server token")).ok();
+                let token = world.file(&format!("{name}.token"), token);
+                let is_client = step["Role"] == "client";
+                let retry: Vec<String> = [1, 2, 3].map(|n| format!("10.77.0.{n}:{RPC_PORT}")).into();
+                let builder = if is_client { world.agent(name).set(|c| c["server"] = json!({ "enabled": false })) } else { server(name) };
+                let builder = builder.set(|c| {
+                    c["join_token_file"] = json!(token);
+                    c["datacenter"] = json!("dc1");
+                    let part = if is_client { "client" } else { "server" };
+                    c[part][if is_client { "servers" } else { "retry_join" }] = json!(retry);
+                });
+                machines.push(Machine::start(builder, host));
+                let voters = usize::try_from(step["Voters"].as_u64().unwrap()).unwrap();
+                eventually("the voter count matches the plan", || {
+                    (members(&machines[0].agent)?.iter().filter(|m| m["Voter"] == true).count() == voters).then_some(())
+                });
+            }
+            machines[2].wait_diff(world, all, &[]);
+            // Version comparison relies on this tag, which each server reports for itself.
+            let response = machines[0].agent.api().get("/v1/agent/members");
+            let has_version = |m: &Value| text(&m["Tags"]["cluster_version"]).parse::<u32>().is_ok_and(|v| v > 0);
+            assert!(response["Members"].as_array().unwrap().iter().all(has_version), "{response:#}");
+            assert_eq!(machines[1].steps(world, all), [] as [Value; 0]);
+
+            // Remove the first server and move the client to another datacenter.
+            let (three, two, work) = (&machines[1], &machines[2], &machines[3]);
+            two.wait_diff(world, fewer, &[("one", "host"), ("work", "datacenter")]);
+            let agents: Vec<Arc<Agent>> = machines[..3].iter().map(|m| m.agent.clone()).collect();
+            let plan = two.plan(world, fewer);
+            let steps = plan["Steps"].as_array().unwrap().clone();
+            let mut outlined = outline(&steps);
+            if plan["Leader"] == "one" {
+                let to = outlined.remove(0);
+                assert!(["hand-over two", "hand-over three"].contains(&to.as_str()), "{to}");
+            }
+            assert_eq!(outlined, ["remove-server one", "switch work", "refresh"], "{steps:#?}");
+            for step in steps.iter().filter(|s| ["hand-over", "remove-server"].contains(&text(&s["Do"]))) {
+                two.floe(world, &step_command(step, "floe operator raft")).ok();
+                if step["Do"] == "hand-over" {
+                    eventually("leadership is transferred", || (leader(&agents, &two.agent).name() != "one").then_some(()));
+                }
+            }
+            wait_voters(&three.agent, &["three", "two"]);
+            machines[0].agent.terminate();
+            work.agent.terminate();
+            work.agent.reconfigure(|c| c["datacenter"] = json!("dc2"));
+            work.agent.start();
+            three.wait_diff(world, fewer, &[]);
+            // `diff` fails on a client, which lacks the permission.
+            work.floe(world, &["cluster", "diff", fewer]).fails(1, &["compare"]);
+
+            // The plan starts a host that is down. Without quorum, planning fails.
+            work.agent.kill();
+            three.wait_diff(world, fewer, &[("work", "status")]);
+            assert_eq!(outline(&three.steps(world, fewer)), ["start work"]);
+            work.agent.start();
+            three.wait_diff(world, fewer, &[]);
+            two.agent.kill();
+            let refused = eventually("planning fails without quorum", || {
+                Some(three.floe(world, &["cluster", "plan", fewer])).filter(|out| out.code == Some(1))
+            });
+            refused.fails(1, &["plan from the cluster to"]);
+            two.agent.start();
+            three.wait_diff(world, fewer, &[]);
+        });
+    }
 }

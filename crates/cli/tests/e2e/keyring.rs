@@ -283,68 +283,72 @@ fn recovery_on_another_machine_keeps_client_tasks_running() {
     });
 }
 
-#[test]
-fn recovered_cluster_rejects_servers_that_joined_after_the_backup() {
-    world(|world| {
-        let file = kek(world, "a.kek");
-        let hosts = [world.host(), world.host(), world.host(), world.host()];
-        let old = server_on(world, "s1", hosts[0], &file).start();
-        let new = server_on(world, "s4", hosts[3], &file).build();
-        write_retrying(&old, "before");
-        wait_keys_settled(&old);
-        let snapshot = world.dir().join("backup.snap");
-        let (name, address) = (snapshot.to_str().unwrap(), format!("http://{}", old.http()));
-        hosts[0].run(|| world.floe(&["operator", "snapshot", "save", name, "-address", &address]).ok());
-        // Two servers join after the backup. They form a majority of the old cluster.
-        let late: Vec<Arc<Agent>> =
-            [("s2", hosts[1]), ("s3", hosts[2])].map(|(name, host)| server_on(world, name, host, &file).joins(&old).start()).to_vec();
-        wait_voters(&old, &["s1", "s2", "s3"]);
-        write_retrying(&late[0], "lost-with-the-backup");
-        [&old, &late[0], &late[1]].iter().for_each(|server| server.kill());
-        let config = new.config().to_str().unwrap();
-        let output = world.floe(&["operator", "recover", "-from-snapshot", name, "-config", config, "-confirm"]).ok();
-        assert!(output.contains("all that joined after the snapshot was made"), "{output}");
-        new.start();
-        for server in &late {
-            server.reconfigure(|c| c["server"]["retry_join"] = json!([new.rpc(), late[0].rpc(), late[1].rpc()]));
-            server.launch();
-        }
-        for server in &late {
-            eventually("the server logs its removal and the remedy", || {
-                let log = server.log();
-                (log.contains("which was replaced by cluster") && log.contains("floe operator reset") && log.contains("was removed"))
-                    .then_some(())
-            });
-        }
-        // Although they are a majority of the old cluster, they must not revive it.
-        eventually("the stale servers accept no writes", || (!write(&late[0], "in-a-second-cluster")).then_some(()));
-        eventually("the new server logs the rejected servers", || {
-            let log = new.log();
-            (log.contains("(s2 at ") && log.contains("(s3 at ") && log.contains("cannot join with its old state")).then_some(())
-        });
-        wait_voters(&new, &["s4"]);
-        assert_eq!(job_ids(&new), ["before"]);
-        // Once wiped, a server can join as a new member.
-        late[0].terminate();
-        late[1].terminate();
-        fs::remove_dir_all(late[0].data()).unwrap();
-        let token = new.api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
-        world.file("s2.token", text(&token["Token"]));
-        late[0].start();
-        wait_voters(&new, &["s2", "s4"]);
-        assert_eq!(job_ids(&late[0]), ["before"]);
-        // Contact with the other stale server does not disturb the recovered cluster.
-        late[1].launch();
-        eventually("the remaining stale server is rejected again", || {
-            (late[1].log().matches("which was replaced by cluster").count() > 1).then_some(())
-        });
-        wait_voters(&new, &["s2", "s4"]);
-        write_retrying(&late[0], "after");
-        late[1].terminate();
-    });
-}
-
 fn job_ids(agent: &Agent) -> Vec<String> {
     let jobs = agent.api().get("/v1/jobs");
     jobs.as_array().unwrap().iter().map(|job| text(&job["ID"]).to_owned()).collect()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn recovered_cluster_rejects_servers_that_joined_after_the_backup() {
+        world(|world| {
+            let file = kek(world, "a.kek");
+            let hosts = [world.host(), world.host(), world.host(), world.host()];
+            let old = server_on(world, "s1", hosts[0], &file).start();
+            let new = server_on(world, "s4", hosts[3], &file).build();
+            write_retrying(&old, "before");
+            wait_keys_settled(&old);
+            let snapshot = world.dir().join("backup.snap");
+            let (name, address) = (snapshot.to_str().unwrap(), format!("http://{}", old.http()));
+            hosts[0].run(|| world.floe(&["operator", "snapshot", "save", name, "-address", &address]).ok());
+            // Two servers join after the backup. They form a majority of the old cluster.
+            let late: Vec<Arc<Agent>> =
+                [("s2", hosts[1]), ("s3", hosts[2])].map(|(name, host)| server_on(world, name, host, &file).joins(&old).start()).to_vec();
+            wait_voters(&old, &["s1", "s2", "s3"]);
+            write_retrying(&late[0], "lost-with-the-backup");
+            [&old, &late[0], &late[1]].iter().for_each(|server| server.kill());
+            let config = new.config().to_str().unwrap();
+            let output = world.floe(&["operator", "recover", "-from-snapshot", name, "-config", config, "-confirm"]).ok();
+            assert!(output.contains("all that joined after the snapshot was made"), "{output}");
+            new.start();
+            for server in &late {
+                server.reconfigure(|c| c["server"]["retry_join"] = json!([new.rpc(), late[0].rpc(), late[1].rpc()]));
+                server.launch();
+            }
+            for server in &late {
+                eventually("the server logs its removal and the remedy", || {
+                    let log = server.log();
+                    (log.contains("which was replaced by cluster") && log.contains("floe operator reset") && log.contains("was removed"))
+                        .then_some(())
+                });
+            }
+            // Although they are a majority of the old cluster, they must not revive it.
+            eventually("the stale servers accept no writes", || (!write(&late[0], "in-a-second-cluster")).then_some(()));
+            eventually("the new server logs the rejected servers", || {
+                let log = new.log();
+                (log.contains("(s2 at ") && log.contains("(s3 at ") && log.contains("cannot join with its old state")).then_some(())
+            });
+            wait_voters(&new, &["s4"]);
+            assert_eq!(job_ids(&new), ["before"]);
+            // Once wiped, a server can join as a new member.
+            late[0].terminate();
+            late[1].terminate();
+            fs::remove_dir_all(late[0].data()).unwrap();
+            let token = new.api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
+            world.file("s2.token", text(&token["Token"]));
+            late[0].start();
+            wait_voters(&new, &["s2", "s4"]);
+            assert_eq!(job_ids(&late[0]), ["before"]);
+            // Contact with the other stale server does not disturb the recovered cluster.
+            late[1].launch();
+            eventually("the remaining stale server is rejected again", || {
+                (late[1].log().matches("which was replaced by cluster").count() > 1).then_some(())
+            });
+            wait_voters(&new, &["s2", "s4"]);
+            write_retrying(&late[0], "after");
+            late[1].terminate();
+        });
+    }
 }
