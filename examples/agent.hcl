@@ -90,6 +90,7 @@ server {
   # deployment_gc_threshold = "1h"
   # How long the last failed allocations of each group keep their events and logs. Off by default if one of the first three above is set.
   # failed_alloc_gc_threshold = "168h"
+  # upload_gc_threshold       = "168h" # how long an unused pushed image is kept
 
   # root_key_rotation_threshold = "720h" # how long a root key is active; the next is prepublished at half that time
   # oidc_issuer = "https://floe.example.com" # the iss claim of workload identities; enables OIDC discovery

@@ -9,7 +9,10 @@ let
   inherit (lib) mkOption types;
   cfg = config.services.floe;
   inherit (cfg.cluster) jobs owner;
-  files = import ./job-files.nix { inherit config lib pkgs; };
+  files = import ./job-files.nix {
+    inherit config lib pkgs;
+    args = cfg.cluster.jobArguments;
+  };
   directory = files.directory jobs;
   command =
     wait:
@@ -25,6 +28,12 @@ in
         Jobs that belong to the cluster, in the same forms as {option}`services.floe.jobs`. `mkCluster { jobs = ...; }` sets this on every host.
         Clients keep the packages that the jobs refer to. Servers submit the jobs and stop removed ones, but not when they boot an older generation.
       '';
+    };
+    jobArguments = mkOption {
+      type = types.raw;
+      default = null;
+      internal = true;
+      description = "Arguments of the Nix job files, so that they are the same on every host. Null for the host's own.";
     };
     owner = mkOption {
       type = types.strMatching "[a-zA-Z0-9._-]{1,64}";

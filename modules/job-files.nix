@@ -3,6 +3,8 @@
   config,
   lib,
   pkgs,
+  # Arguments of Nix job files. Null for the host's own.
+  args ? null,
 }:
 let
   cfg = config.services.floe;
@@ -17,18 +19,57 @@ let
       localToken;
   isInline = job: builtins.isAttrs job && job.type or "" != "derivation";
   ending = file: builtins.head (builtins.match ".*\\.(nix|hcl|nomad|json)" (toString file));
-  text = name: job: builtins.toJSON { job.${name} = job; };
+
+  hostArguments =
+    builtins.intersectAttrs {
+      self = null;
+      inputs = null;
+    } (config._module.args or { } // config._module.specialArgs or { })
+    // {
+      inherit pkgs;
+      inherit (pkgs.stdenv.hostPlatform) system;
+    };
+  read =
+    file:
+    let
+      value = import file;
+      named = lib.optionalAttrs (builtins.isFunction value) (builtins.functionArgs value);
+      # To floe's built-in evaluator, `system ? "x"` is an ordinary variable.
+      kept = lib.optional (named.system or false && !(named ? pkgs)) "system";
+    in
+    (import ../nix/lib/jobs { inherit lib; }).read {
+      inherit file;
+      args = removeAttrs (if args == null then hostArguments else args) kept;
+    };
+  # Evaluated here, where its packages and the files that it imports are available.
+  isNixFile =
+    job: builtins.isPath job && lib.hasSuffix ".nix" (toString job) && !(read job).isApiFormat;
+  isRendered = job: isInline job || isNixFile job;
+  text =
+    name: job:
+    builtins.toJSON (
+      if isInline job then
+        lib.optionalAttrs (job.literal or false) { literal = true; }
+        // {
+          job.${name} = removeAttrs job [ "literal" ];
+        }
+      else
+        {
+          literal = true;
+          job = (read job).jobs;
+        }
+    );
   copy =
     name: job:
-    if isInline job then
+    if isRendered job then
       "cp ${pkgs.writeText "${name}.json" (text name job)} $out/${name}.json"
     else
       "cp ${job} $out/${name}.${ending job}";
   canValidate = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
 in
 {
-  # The inline jobs as JSON.
-  texts = jobs: builtins.mapAttrs text (lib.filterAttrs (_: isInline) jobs);
+  # The inline jobs and Nix files as JSON.
+  texts = jobs: builtins.mapAttrs text (lib.filterAttrs (_: isRendered) jobs);
 
   # A job with an error fails the build, not the switch.
   directory =

@@ -13,6 +13,7 @@ let
     "crates/[^/]+/(Cargo\\.toml|build\\.rs|src(/.*)?)"
     "crates/consensus/base2histogram(/.*)?"
     "nix/lib/inventory\\.nix"
+    "nix/lib/jobs(/.*)?"
     "templates(/.*)?"
   ];
   # Only tests use these.

@@ -10,11 +10,11 @@
   root ? (if builtins.isAttrs inventory then null else builtins.dirOf inventory),
   # Modules for every host.
   modules ? [ ],
-  # The cluster's jobs by name; or a function of `{ pkgs, lib, ... }` that returns them; or a file with either.
+  # The cluster's jobs: a .nix job file, or its value.
   jobs ? null,
   # The nixpkgs of the hosts.
   nixpkgs' ? nixpkgs,
-  # For those modules.
+  # For those modules, and for `jobs`.
   specialArgs ? { },
 }:
 let
@@ -59,17 +59,31 @@ let
   isEncrypted = hasHostSecrets && cluster.secrets != "files";
 
   # Evaluated once, so that all hosts declare the same jobs whatever their own architecture and overlays are.
-  clusterJobs =
+  jobArguments =
     let
-      given = if builtins.isPath jobs then import jobs else jobs;
       all = builtins.attrValues hosts;
       inherit (builtins.head (builtins.filter (host: host.isClient) all ++ all)) system;
-      arguments = specialArgs // {
-        inherit lib;
-        pkgs = nixpkgs'.legacyPackages.${system};
+    in
+    {
+      inherit system;
+    }
+    // specialArgs
+    // {
+      inherit lib;
+      pkgs = nixpkgs'.legacyPackages.${system};
+    };
+  clusterJobs =
+    let
+      file = (import ./jobs { inherit lib; }).read {
+        file = jobs;
+        args = jobArguments;
       };
     in
-    if builtins.isFunction given then given arguments else given;
+    # Jobs by name may be files, and their strings are HCL templates.
+    if file.byName != null then
+      file.byName
+    else
+      builtins.mapAttrs (_: job: job // { literal = true; }) file.jobs;
 
   # The host's end of the tunnels, one to each other host; floe's addresses are those within them.
   wireguard =
@@ -122,6 +136,7 @@ let
       ports.rpc = cluster.rpcPort;
       cluster = lib.mkIf (jobs != null) {
         jobs = clusterJobs;
+        inherit jobArguments;
         owner = builtins.substring 0 64 "cluster.${cluster.name}";
       };
     };

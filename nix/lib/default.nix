@@ -1,8 +1,28 @@
 # What the flake gives as `lib`.
 { self, nixpkgs }:
-{
+rec {
   mkCluster = import ./cluster.nix { inherit self nixpkgs; };
-  mkJob = import ./job.nix { inherit self; };
+  mkJob = import ./job.nix { inherit self evalJobs; };
+  # The jobs of a job file by name, as plain data.
+  evalJobs =
+    {
+      # A path or its value.
+      file,
+      pkgs ? null,
+      # Further arguments of the file, such as `self` and `inputs`.
+      args ? { },
+    }:
+    (import ./jobs { lib = pkgs.lib or nixpkgs.lib; }).eval {
+      inherit file;
+      args =
+        nixpkgs.lib.optionalAttrs (pkgs != null) {
+          inherit pkgs;
+          inherit (pkgs.stdenv.hostPlatform) system;
+        }
+        // args;
+    };
+  # The job options, for a call of lib.evalModules. The result is in `config.rendered`.
+  jobModule = (import ./jobs { inherit (nixpkgs) lib; }).module;
   # An inventory's errors, warnings, hosts and servers, without nixpkgs.
   readInventory = import ./inventory.nix;
 }

@@ -1,22 +1,61 @@
-# lib.mkJob: a job that is written in Nix, as the file that `floe job run` takes; floe says what is wrong with it when it is built.
-{ self }:
+# lib.mkJob: jobs that are written in Nix, as a file that `floe job run` takes. An invalid job fails the build.
+{ self, evalJobs }:
 {
   # Of the machine that builds it.
   pkgs,
-  # As in a .nix job file: { job.NAME = { ... }; }.
+  # A .nix job file, or its value.
   job,
+  # Further arguments of the file, such as `self` and `inputs`.
+  args ? { },
 }:
 let
-  names = builtins.attrNames (job.job or { });
+  inherit (builtins) attrNames isAttrs;
+  usesModules =
+    value:
+    if isAttrs value then
+      !(value ? outPath) && (value ? _type || builtins.any usesModules (builtins.attrValues value))
+    else
+      builtins.isFunction value || builtins.isList value && builtins.any usesModules value;
+  # A plain set with one job is HCL's JSON syntax, so existing callers may have escaped `${` as `$${`.
+  isHclJson =
+    isAttrs (job.job or null)
+    && builtins.length (attrNames job.job) == 1
+    &&
+      removeAttrs job [
+        "job"
+        "variable"
+        "variables"
+        "locals"
+        "//"
+        "literal"
+      ] == { }
+    && !usesModules job;
+  contents =
+    if isHclJson then
+      job
+    else
+      {
+        literal = true;
+        job = evalJobs {
+          inherit pkgs args;
+          file = job;
+        };
+      };
+  names = attrNames contents.job;
   name =
-    if builtins.length names == 1 then
+    if names == [ ] then
+      throw "lib.mkJob: the file has no job: write { job.NAME = { ... }; }"
+    else if builtins.length names == 1 then
       builtins.head names
     else
-      throw "lib.mkJob: a file holds one job, { job.NAME = { ... }; }, and this one holds ${toString (builtins.length names)}";
-  json = pkgs.writeText "${name}.json" (builtins.toJSON job);
+      "jobs";
+  json = pkgs.writeText "${name}.json" (builtins.toJSON contents);
 in
 pkgs.runCommand "${name}.json"
-  { nativeBuildInputs = [ self.packages.${pkgs.stdenv.hostPlatform.system}.floe ]; }
+  {
+    nativeBuildInputs = [ self.packages.${pkgs.stdenv.hostPlatform.system}.floe ];
+    passthru = { inherit contents; };
+  }
   ''
     floe job validate ${json}
     cp ${json} $out

@@ -25,6 +25,14 @@ let
     };
   cases = import ./cases.nix { inherit self lib; };
   inventories = import ./inventories.nix { inherit self lib; };
+  jobs = import ./jobs {
+    inherit
+      self
+      lib
+      pkgs
+      machine
+      ;
+  };
   switches = import ./switches.nix { inherit lib machine; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
@@ -44,7 +52,10 @@ let
       builtins.readFile ../../templates/default/jobs.nix
       == builtins.readFile ../../templates/hetzner/jobs.nix;
     builtins.mapAttrs (name: job: builtins.toJSON { job.${name} = job; }) (
-      import ../../templates/default/jobs.nix { inherit pkgs; }
+      self.lib.evalJobs {
+        inherit pkgs;
+        file = ../../templates/default/jobs.nix;
+      }
     );
   jobTexts = builtins.foldl' (found: config: found // config.services.floe.jobTexts) templateJobs (
     builtins.attrValues all
@@ -147,6 +158,7 @@ let
       name: map (unit: "${name}: ${unit} would start a stopped agent") (agentStarters all.${name})
     ) (builtins.attrNames all)
     ++ inventories.problems saysNothingElse
+    ++ jobs.problems
     ++ switches.problems;
 in
 if problems != [ ] then
@@ -165,6 +177,7 @@ else
         builtins.length (builtins.attrNames cases.accepted)
         + builtins.length (builtins.attrNames cases.refused)
         + inventories.count
+        + jobs.count
         + switches.count;
     };
   } "touch $out"

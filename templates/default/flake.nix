@@ -8,13 +8,18 @@
   };
 
   outputs =
-    { floe, nixpkgs, ... }:
+    { floe, nixpkgs, ... }@inputs:
     let
       cluster = floe.lib.mkCluster {
         # For the hosts. floe is built with the nixpkgs of its own lock file, so updating this one does not compile it again.
         nixpkgs' = nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;
+        # Further arguments of jobs.nix and of the modules.
+        specialArgs = {
+          inherit inputs;
+          inherit (inputs) self;
+        };
         modules = [ ./common.nix ];
       };
     in

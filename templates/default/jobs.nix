@@ -2,7 +2,7 @@
 { pkgs, ... }:
 {
   # A page on port 8000 of every client's public address.
-  welcome = {
+  job.welcome = {
     type = "system";
     group.web = {
       network = {

@@ -17,6 +17,11 @@
         nixpkgs' = inputs.nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;
+        # Further arguments of jobs.nix and of the modules.
+        specialArgs = {
+          inherit inputs;
+          inherit (inputs) self;
+        };
         modules = [
           inputs.disko.nixosModules.disko
           ./common.nix

@@ -13,6 +13,7 @@ mod preserve;
 mod request;
 mod scope;
 mod spec;
+mod uploads;
 
 pub use pipeline::{admit, needs_current_state, validate};
 pub use preserve::{preserve_counts, preserve_resources};

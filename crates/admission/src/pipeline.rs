@@ -7,7 +7,7 @@ use crate::{
         Operation::{self, Dispatch, Plan, Register, Revert, Scale, Validate},
         Rejection, Request,
     },
-    scope, spec,
+    scope, spec, uploads,
 };
 use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, service_name};
 
@@ -37,6 +37,12 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
     (SUBMIT, Stage::Both(keep_disk_limits)),
     (SUBMIT, Stage::Both(check_signing)),
+    // A plan may come before the upload.
+    (&[Plan], Stage::Both(|job, cluster| Ok(uploads::pin(job, cluster.state)?))),
+    (
+        &[Register],
+        Stage::Both(|job, cluster| uploads::pin(job, cluster.state)?.pop().map_or(Ok(Vec::new()), |missing| Err(missing.into()))),
+    ),
     (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
@@ -69,13 +75,15 @@ pub fn validate(job: &mut Job, unknown_fields: &[String]) -> Result<Vec<String>,
     admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster: None })
 }
 
-/// Whether a submitted job depends on recent writes, which a lagging follower may lack: its namespace, its stored version or other jobs.
+/// Whether a submitted job depends on recent writes, which a lagging follower may lack: its namespace, its stored version, other jobs or
+/// uploads.
 pub fn needs_current_state(job: &Job) -> bool {
     job.namespace != DEFAULT_NAMESPACE
         || container_network::relies_on_default(job)
         || service_name::relies_on_default(job)
         || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()
+        || floe_model::upload::references(job).next().is_some()
 }
 
 fn check_registration_allowed(cluster: &Cluster<'_>) -> Outcome {

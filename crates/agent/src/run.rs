@@ -172,6 +172,7 @@ impl Agent {
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             server.configure_notifications(config.notifications.clone());
+            server.start_uploads(self.data_dir.join("uploads"), peers.clone(), config.file.server.upload_gc_threshold);
             self.server = Some(server.clone());
             if let Some(identity) = &shared.identity {
                 identity.record_initial_servers(&server).await?;

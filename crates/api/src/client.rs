@@ -2,16 +2,22 @@
 
 mod batch;
 mod call;
+mod connection;
 mod error;
 mod exec;
 mod files;
+mod forward;
+mod proxy;
 mod scaling;
 mod snapshot;
+mod uploads;
 mod usage;
 mod volumes;
 
-pub use error::ApiError;
+pub use connection::{Connection, Connector};
+pub use error::{ApiError, with_advice};
 pub use exec::{ExecReceiver, ExecSender};
+pub use proxy::ProxyError;
 
 use crate::{
     reason::{REASON_HEADER, Reason},
@@ -26,12 +32,10 @@ use floe_model::{Allocation, Deployment, Evaluation, Job, Nanos, Node, ServiceRe
 use futures::{Stream, StreamExt};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use reqwest::{Method, Response, StatusCode};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use rustls::ClientConfig;
 use serde::{Serialize, de::DeserializeOwned};
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-/// Timeout for establishing a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Response timeout, in addition to the wait time of a blocking query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -93,7 +97,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// HTTP client for one agent.
+/// HTTP client for an agent.
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     address: String,
@@ -102,10 +106,8 @@ pub struct ApiClient {
     narrowed: std::sync::OnceLock<String>,
     region: Option<String>,
     token: Option<String>,
-    /// Operator token file of a local agent. It is read for each request, because the agent may start later or restart.
-    token_file: Option<PathBuf>,
     is_stale: bool,
-    http: reqwest::Client,
+    connector: Arc<dyn Connector>,
 }
 
 /// A request body. Clones share the buffer.
@@ -150,29 +152,13 @@ impl ApiClient {
         (namespace, token): (Option<String>, Option<String>),
         tls: Option<ClientConfig>,
     ) -> Result<Self, String> {
-        let address = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let is_supported = address.starts_with("http://") || address.starts_with("https://") && tls.is_some();
-        if !is_supported {
-            return Err(format!("address {address:?}: not supported yet: anything but http://HOST:PORT and https://HOST:PORT"));
-        }
-        let url = reqwest::Url::parse(&address).map_err(|e| format!("address {address:?}: {e}; write http://HOST:PORT"))?;
-        let token_file = if token.is_none() { local_token_file(&url) } else { None };
-        let http = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .no_proxy()
-            .tls_backend_preconfigured(tls.map_or_else(empty_tls_config, Ok)?)
-            .build()
-            .map_err(|e| format!("create an HTTP client: {e}"))?;
-        Ok(Self {
-            address: address.trim_end_matches('/').to_owned(),
-            namespace,
-            token,
-            token_file,
-            narrowed: std::sync::OnceLock::new(),
-            region: None,
-            is_stale: false,
-            http,
-        })
+        let connection = Connection::new(address, tls)?;
+        Ok(Self::with_connector(connection.address.clone(), (namespace, token), Arc::new(connection)))
+    }
+
+    /// Creates a client that gets its connections from `connector`. Messages call its agents `address`.
+    pub fn with_connector(address: String, (namespace, token): (Option<String>, Option<String>), connector: Arc<dyn Connector>) -> Self {
+        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, connector }
     }
 
     /// Enables stale reads, which the contacted server serves from its local state. They also work without a leader.
@@ -181,7 +167,7 @@ impl ApiClient {
         Self { is_stale, ..self }
     }
 
-    /// The agent's address.
+    /// The agent's address, or the addresses of all agents that the connector may use.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -194,27 +180,72 @@ impl ApiClient {
         body: Option<Body>,
         timeout: Option<Duration>,
     ) -> Result<Response, ApiError> {
-        let send = || {
-            let mut request = self.request(method.clone(), path, query);
+        let response = self.send_with_token(method == Method::GET, |connection| {
+            let mut request = self.request(connection, method.clone(), path, query);
             if let Some(timeout) = timeout {
                 request = request.timeout(timeout);
             }
             if let Some(body) = body.clone() {
                 request = request.header("content-type", body.content_type).body(body.bytes);
             }
-            request.send()
-        };
-        let token = self.current_token();
-        let mut response = send().await.map_err(|source| self.unreachable(source))?;
-        // An agent that restarted in the meantime has a new operator token.
-        if response.status() == StatusCode::FORBIDDEN && self.current_token() != token {
-            response = send().await.map_err(|source| self.unreachable(source))?;
-        }
+            request
+        });
+        let response = response.await?;
         if response.status().is_success() { Ok(response) } else { Err(error_from_response(response, path).await) }
     }
 
-    /// Builds a request with the shared query parameters and the token.
-    fn request(&self, method: Method, path: &str, query: &[(&str, String)]) -> reqwest::RequestBuilder {
+    /// As [`ApiClient::execute`], with the configured token, or else the agent's operator token.
+    async fn send_with_token(
+        &self,
+        is_repeatable: bool,
+        build: impl Fn(&Connection) -> reqwest::RequestBuilder,
+    ) -> Result<Response, ApiError> {
+        let operator_token = if self.token.is_none() { Some(self.connect().await?.operator_token()) } else { None };
+        let with_token = |connection: &Connection| match self.token.clone().or_else(|| connection.operator_token()) {
+            Some(token) => build(connection).header(crate::TOKEN_HEADER, token),
+            None => build(connection),
+        };
+        let response = self.execute(is_repeatable, &with_token).await?;
+        // An agent that restarted in the meantime has a new operator token.
+        if let (StatusCode::FORBIDDEN, Some(old)) = (response.status(), operator_token) {
+            self.connector.refresh_token().await;
+            if self.connect().await?.operator_token() != old {
+                return self.execute(is_repeatable, &with_token).await;
+            }
+        }
+        Ok(response)
+    }
+
+    /// Sends a request. If its connection is lost, sends it once more on the next one, provided that it was not sent or is repeatable.
+    async fn execute(&self, is_repeatable: bool, build: impl Fn(&Connection) -> reqwest::RequestBuilder) -> Result<Response, ApiError> {
+        let mut may_repeat = true;
+        loop {
+            let connection = self.connect().await?;
+            let source = match build(&connection).send().await {
+                Ok(response) => return Ok(response),
+                Err(source) => source,
+            };
+            let Some(cause) = self.connector.check(&connection).await else { return Err(self.unreachable(source)) };
+            if !(may_repeat && (is_repeatable || source.is_connect())) {
+                return Err(ApiError::Unreachable { address: self.address.clone(), cause, source });
+            }
+            may_repeat = false;
+        }
+    }
+
+    async fn connect(&self) -> Result<Connection, ApiError> {
+        let cause = match self.connector.connect().await {
+            Ok(connection) => return Ok(connection),
+            Err(cause) => cause,
+        };
+        Err(match connection::connect_error(&cause).await {
+            Some(source) => ApiError::Unreachable { address: self.address.clone(), cause, source },
+            None => ApiError::BadAnswer { path: self.address.clone(), cause },
+        })
+    }
+
+    /// Builds a request with the shared query parameters.
+    fn request(&self, connection: &Connection, method: Method, path: &str, query: &[(&str, String)]) -> reqwest::RequestBuilder {
         let mut query: Vec<(&str, String)> = query.to_vec();
         if let Some(namespace) = self.namespace()
             && !query.iter().any(|(k, _)| *k == "namespace")
@@ -225,17 +256,7 @@ impl ApiClient {
         if self.is_stale && method == Method::GET {
             query.push(("stale", "true".to_owned()));
         }
-        let request = self.http.request(method, format!("{}{path}", self.address)).query(&query);
-        match self.current_token() {
-            Some(token) => request.header(crate::TOKEN_HEADER, token),
-            None => request,
-        }
-    }
-
-    /// The token to send: the configured one, or else the current operator token.
-    fn current_token(&self) -> Option<String> {
-        let operator_token = || std::fs::read_to_string(self.token_file.as_ref()?).ok();
-        self.token.clone().or_else(operator_token)
+        connection.http.request(method, format!("{}{path}", connection.base_url)).query(&query)
     }
 
     /// Sends a write with a new idempotency token and retries if the response is lost. The write is applied at most once.
@@ -616,19 +637,6 @@ impl ApiClient {
         let response = self.send(Method::GET, &path, &query, None, None).await?;
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })))
     }
-}
-
-/// The operator token file for `url`, if it is a loopback address.
-fn local_token_file(url: &reqwest::Url) -> Option<PathBuf> {
-    let host = url.host_str()?.trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    is_local.then(|| url.port_or_known_default().map(crate::operator_token_file))?
-}
-
-/// TLS configuration without trust roots, for plain HTTP. The HTTP library requires one.
-fn empty_tls_config() -> Result<ClientConfig, String> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
-    Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
 /// Converts an error response into an [`ApiError`].

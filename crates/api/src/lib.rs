@@ -26,6 +26,7 @@ pub mod search;
 pub mod snapshot_status;
 pub mod statuses;
 pub mod types;
+pub mod uploads;
 
 pub use client::{ApiClient, ApiError, Rows};
 pub use filter::{Filter, FilterError};

@@ -207,6 +207,11 @@ pub struct Sample {
 /// One direction of a connection.
 pub type ByteStream = BoxStream<'static, std::io::Result<Bytes>>;
 
+/// The read buffer size at both ends of a `floe proxy` connection.
+pub const PROXY_CHUNK_BYTES: usize = 64 << 10;
+/// How often each end pings an idle `floe proxy` connection.
+pub const PROXY_PING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// The in-process node.
 pub trait NodeApi: Send + Sync + 'static {
     /// The node ID.
@@ -241,6 +246,16 @@ pub trait NodeApi: Send + Sync + 'static {
         _caller: Option<NodeId>,
         alloc: AllocId,
         _service: String,
+        _input: ByteStream,
+    ) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))
+    }
+
+    /// Connects to a port of a running allocation for `floe proxy`, and returns its output stream. An error in `input` resets the connection.
+    fn proxy(
+        &self,
+        alloc: AllocId,
+        _target: floe_model::service::proxy::ProxyTarget,
         _input: ByteStream,
     ) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
         Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))

@@ -18,6 +18,9 @@
 //! | [`TURN`] | [`AskTurn`] | [`Turn`] |
 //! | [`DISK`] | [`FetchDisk`] | a streamed archive of directories; 409 until it is available |
 //! | [`DISK_HERE`] + allocation (GET), from a server | empty | the same |
+//! | [`BLOB`] | [`FetchBlob`] | the blob |
+//! | [`BLOB_HERE`], from a server | [`ReadBlob`] | the same |
+//! | [`COPY_UPLOAD`], from a server | an upload | empty; 202 until it is copied |
 //! | [`VOLUME`], from a server | [`AskVolume`] | [`VolumeAnswer`] |
 //! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
@@ -28,6 +31,7 @@
 //! | [`INGRESS`] | [`SyncIngress`] | [`IngressState`] |
 //! | [`CONNECT`] + allocation and service, from any member | a stream of bytes | a stream of bytes |
 //! | [`MAY_CONNECT`] | [`MayConnect`] | a boolean |
+//! | [`PROXY`] + allocation and target, from a server | a stream of bytes | a stream of bytes |
 //! | [`SIGN_IDENTITY`] | [`SignIdentity`] | [`SignedIdentity`]; 409 while this server cannot sign |
 //! | [`AUTHENTICATE`] | a token in the usual header | empty, or 403 |
 //!
@@ -39,12 +43,13 @@ mod csi;
 mod enroll;
 mod identity;
 mod ingress;
+mod uploads;
 mod values;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
-pub use connect::{CONNECT, MAY_CONNECT, MayConnect};
+pub use connect::{CONNECT, MAY_CONNECT, MayConnect, PROXY};
 pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
 pub use enroll::{ENROLL, Enroll};
 use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
@@ -52,6 +57,7 @@ pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+pub use uploads::{BLOB, BLOB_HERE, COPY_UPLOAD, FetchBlob, ReadBlob};
 pub use values::{
     AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
 };

@@ -454,6 +454,8 @@ wire! {
         "Signs" signs: bool,
         /// The CA certificate, in PEM.
         "Certificate" certificate: String,
+        /// The certificate of the CA that signs for browsers, in PEM. Empty while the server lacks this CA's key.
+        "BrowserCertificate" browser_certificate: String,
     }
 
     /// An agent that the current rotation step is waiting for.

@@ -5,10 +5,14 @@ pub(crate) mod auth;
 pub(crate) mod authoring;
 pub(crate) mod batch;
 mod cluster;
+pub(crate) mod context;
+pub(crate) mod convert;
+pub(crate) mod deploy;
 mod doctor;
 pub(crate) mod events;
 mod exec;
 mod fs;
+pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod inspect;
 mod job;
@@ -16,6 +20,7 @@ mod keyring;
 mod logs;
 mod node;
 pub(crate) mod problems;
+pub(crate) mod proxy;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
@@ -66,7 +71,11 @@ const EXAMPLES: &str = "Examples:
 /// Flags of every command that talks to an agent.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Global {
-    /// Address of the agent's HTTP API [env: FLOE_ADDR, NOMAD_ADDR] [default: http://127.0.0.1:4646]
+    /// Saved cluster to use in place of the current one; see `floe context` [env: FLOE_CONTEXT]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// The agent's http://, https://, ssh:// or unix:// address [env: FLOE_ADDR, NOMAD_ADDR] [default: the current context, or
+    /// http://127.0.0.1:4646]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) address: Option<String>,
     /// Target namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
@@ -101,6 +110,11 @@ pub(crate) enum Command {
     Agent(AgentArgs),
     /// Run jobs on a temporary local node, and clean up on Ctrl-C
     Up(UpArgs),
+    /// Build a flake's jobs, upload the missing store paths, show the plan and follow the rollout
+    Deploy(deploy::DeployArgs),
+    /// Save and select clusters, reached over SSH or HTTPS
+    #[command(subcommand)]
+    Context(context::ContextCommand),
     /// Format HCL job and configuration files
     Fmt(authoring::FmtArgs),
     /// Run, plan, inspect, scale and stop jobs
@@ -144,6 +158,11 @@ pub(crate) enum Command {
     Ui(ui::UiArgs),
     /// Copy namespaces, node pools, ACL policies, variables and jobs from a running Nomad cluster
     Import(import::ImportArgs),
+    /// Forward a local port to a service
+    Proxy(proxy::ProxyArgs),
+    /// Push container images to the cluster without a registry, list and remove them
+    #[command(subcommand)]
+    Image(image::ImageCommand),
     /// Query service discovery
     Service {
         #[command(subcommand)]
@@ -576,7 +595,11 @@ pub(crate) enum CaCommand {
         json: bool,
     },
     /// Print the CA certificates in PEM format, for HTTPS clients
-    Cert,
+    Cert {
+        /// Print the CA that signs for browsers, which cannot verify the cluster CA's Ed25519 signatures
+        #[arg(long)]
+        browser: bool,
+    },
     /// Rotate the CA without downtime
     Rotate {
         /// Advance to the next step without the pending agents, which must then rejoin

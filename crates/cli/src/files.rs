@@ -1,11 +1,13 @@
-//! File access for job files, confined to the directory that contains the job file.
+//! File access for job files, confined to the directory that contains the job file or, for Nix, to its project.
 
+mod project;
 mod search_path;
 
 use anyhow::Context;
 use floe_agent::files::read_error as io;
 pub(crate) use floe_agent::files::{create_private_dir, has_extension, read_bounded, read_text, write_atomic};
 use floe_jobspec::{Files, FilesError};
+pub(crate) use project::ProjectDir;
 pub(crate) use search_path::SearchPath;
 use std::{
     fs,

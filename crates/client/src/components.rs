@@ -1,6 +1,6 @@
 //! The node-wide components that runners and their steps are built from.
 
-use crate::{db::Db, host::Host, packages::Packages, task::process::Processes};
+use crate::{closures::Closures, db::Db, host::Host, packages::Packages, task::process::Processes};
 use floe_images::Images;
 use floe_inputs::values::Values;
 use floe_node::{link::Link, report::Reporter};
@@ -23,6 +23,7 @@ pub(crate) struct Components {
     pub(crate) images: Result<Images, String>,
     /// The Nix package store, or why it is unavailable.
     pub(crate) packages: Arc<Result<Packages, String>>,
+    pub(crate) closures: Closures,
     /// The host volumes that this node offers.
     pub(crate) host_volumes: watch::Sender<Arc<VolumeSet>>,
     pub(crate) csi: Arc<Csi>,

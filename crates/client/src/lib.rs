@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod alloc_table;
+mod closures;
 mod cni;
 mod components;
 mod config;

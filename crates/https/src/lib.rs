@@ -101,6 +101,17 @@ pub fn client_config(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError>
     Ok(tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
+/// As [`client_config`], with the content of a CA file.
+///
+/// # Errors
+/// If `pem` has no usable certificate.
+pub fn client_config_from_pem(pem: &[u8]) -> Result<ClientConfig, String> {
+    let certificates = CertificateDer::pem_slice_iter(secret_file::without_bom(pem)).collect::<Result<_, _>>();
+    let verifier = verify::CaFileVerifier::new(certificates.map_err(|e| e.to_string())?)?;
+    let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
+    Ok(tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
 /// Builds a TLS server configuration from a PEM certificate chain (including intermediates) and a PEM private key.
 ///
 /// # Errors

@@ -68,6 +68,7 @@ fn pull(base_dir: &Path, name: &str) {
     let pull = PullRequest {
         source: name.parse().unwrap(),
         credentials: None,
+        uploads: None,
         force: false,
         timeout: Duration::from_secs(600),
         holder_id: "bench".to_owned(),

@@ -45,11 +45,21 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    fn whole(file: File) -> Self {
+    pub(crate) fn whole(file: File) -> Self {
         Self { file: Arc::new(file), offset: 0, remaining: u64::MAX }
     }
 
-    fn detect_format(&self) -> io::Result<LayerFormat> {
+    /// Like [`Span::whole`], for a file whose size is needed.
+    pub(crate) fn of_file(file: File) -> io::Result<Self> {
+        Ok(Self { remaining: file.metadata()?.len(), ..Self::whole(file) })
+    }
+
+    /// The number of unread bytes.
+    pub(crate) fn size(&self) -> u64 {
+        self.remaining
+    }
+
+    pub(crate) fn detect_format(&self) -> io::Result<LayerFormat> {
         let mut magic = Vec::new();
         self.clone().take(4).read_to_end(&mut magic)?;
         Ok(detect_format(&magic))
@@ -66,11 +76,14 @@ impl Read for Span {
     }
 }
 
+/// An entry of `manifest.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct RawManifest {
-    config: String,
-    layers: Vec<String>,
+pub(crate) struct RawManifest {
+    pub(crate) config: String,
+    pub(crate) layers: Vec<String>,
+    #[serde(default)]
+    pub(crate) repo_tags: Option<Vec<String>>,
 }
 
 /// Opens an archive for random access, because its layers may be in any order. A compressed archive is decompressed once, into an unnamed
@@ -109,42 +122,63 @@ pub(crate) fn detect_format(magic: &[u8]) -> LayerFormat {
     }
 }
 
+/// The files in an archive.
+pub(crate) struct Members {
+    links: BTreeMap<PathBuf, PathBuf>,
+    spans: BTreeMap<PathBuf, Span>,
+}
+
+impl Members {
+    /// Indexes an uncompressed archive.
+    pub(crate) fn index(archive: &Span, stop: &CancellationToken) -> Result<Self, LayerError> {
+        let (mut links, mut spans) = (BTreeMap::new(), BTreeMap::new());
+        tarball::for_each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
+            if stop.is_cancelled() {
+                return Err(LayerError::Cancelled);
+            }
+            let entry_path = layer::path(&item.path)?;
+            match item.kind {
+                // A layer that occurs twice in an image is stored as a link to the first copy.
+                EntryType::Symlink | EntryType::Link if links.len() < MAX_FILES => {
+                    let base = if item.kind == EntryType::Symlink {
+                        entry_path.parent().unwrap_or(Path::new("")).to_owned()
+                    } else {
+                        PathBuf::new()
+                    };
+                    links.insert(entry_path, resolve_link(&base, &String::from_utf8_lossy(&item.link)));
+                }
+                EntryType::Regular if spans.len() < MAX_FILES => {
+                    spans.insert(entry_path, Span { offset: item.offset, remaining: item.size, ..archive.clone() });
+                }
+                EntryType::Regular | EntryType::Symlink | EntryType::Link => {
+                    return Err(LayerError::Invalid(format!("it has more than {MAX_FILES} files")));
+                }
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(Self { links, spans })
+    }
+
+    /// The content of a file, or of a link's target.
+    pub(crate) fn get(&self, path: &Path) -> Option<Span> {
+        self.spans.get(self.links.get(path).map_or(path, PathBuf::as_path)).cloned()
+    }
+}
+
 /// Indexes an archive and reads its manifest and configuration.
 pub(crate) fn contents(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
     let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason };
-    let (mut links, mut spans) = (BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
     let archive = open_seekable(image, path, temp_dir, stop)?;
-    tarball::for_each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
-        if stop.is_cancelled() {
-            return Err(LayerError::Cancelled);
-        }
-        let entry_path = layer::path(&item.path)?;
-        match item.kind {
-            // A layer that occurs twice in an image is stored as a link to the first copy.
-            EntryType::Symlink | EntryType::Link if links.len() < MAX_FILES => {
-                let base =
-                    if item.kind == EntryType::Symlink { entry_path.parent().unwrap_or(Path::new("")).to_owned() } else { PathBuf::new() };
-                links.insert(entry_path, resolve_link(&base, &String::from_utf8_lossy(&item.link)));
-            }
-            EntryType::Regular if spans.len() < MAX_FILES => {
-                spans.insert(entry_path, Span { offset: item.offset, remaining: item.size, ..archive.clone() });
-            }
-            EntryType::Regular | EntryType::Symlink | EntryType::Link => {
-                return Err(LayerError::Invalid(format!("it has more than {MAX_FILES} files")));
-            }
-            _ => {}
-        }
-        Ok(())
-    })
-    .map_err(|error| match error {
+    let members = Members::index(&archive, stop).map_err(|error| match error {
         LayerError::Cancelled => ImageError::Cancelled { image: image.to_owned() },
         error => unusable(format!("{}: {error}", path.display())),
     })?;
     let limit = MAX_CONFIG_BYTES.max(MAX_MANIFEST_BYTES) as u64;
     let read_small = |name: &Path| -> Result<Option<Vec<u8>>, ImageError> {
-        let Some(span) = spans.get(name).filter(|span| span.remaining <= limit) else { return Ok(None) };
+        let Some(mut span) = members.get(name).filter(|span| span.remaining <= limit) else { return Ok(None) };
         let mut content = Vec::new();
-        span.clone().read_to_end(&mut content).map_err(|source| ImageError::Io { what: format!("read {}", path.display()), source })?;
+        span.read_to_end(&mut content).map_err(|source| ImageError::Io { what: format!("read {}", path.display()), source })?;
         Ok(Some(content))
     };
     let manifest = read_small(Path::new("manifest.json"))?
@@ -160,11 +194,7 @@ pub(crate) fn contents(image: &str, path: &Path, temp_dir: &Path, stop: &Cancell
     let normalize = |name: &str| layer::path(name.as_bytes()).map_err(|e| unusable(e.to_string()));
     let config =
         read_small(&normalize(&entry.config)?)?.ok_or_else(|| unusable(format!("its configuration {} is missing", entry.config)))?;
-    let span = |name: &String| {
-        let entry_path = normalize(name)?;
-        let entry_path = links.get(&entry_path).unwrap_or(&entry_path);
-        spans.get(entry_path).cloned().ok_or_else(|| unusable(format!("its layer {name} is missing")))
-    };
+    let span = |name: &String| members.get(&normalize(name)?).ok_or_else(|| unusable(format!("its layer {name} is missing")));
     let layers = entry.layers.iter().map(span).collect::<Result<_, _>>()?;
     Ok(Contents { config, layers })
 }

@@ -63,6 +63,16 @@ pub enum ImageError {
         /// The problem with the response.
         reason: String,
     },
+    /// A pushed image cannot be read from the servers.
+    #[error("read image {image} from the servers: {reason}")]
+    Upload {
+        /// The image.
+        image: String,
+        /// The cause.
+        reason: String,
+        /// Whether a retry would fail the same way.
+        is_fatal: bool,
+    },
     /// Downloaded content does not match its digest.
     #[error(
         "{what} of image {image} has the digest {found}, but {expected} was expected: it was modified in transit or in the registry; push it \
@@ -147,6 +157,7 @@ impl ImageError {
         match self {
             ImageError::Shared(error) => error.is_fatal(),
             ImageError::Explained(error, _) => error.is_fatal(),
+            ImageError::Upload { is_fatal, .. } => *is_fatal,
             ImageError::Name(_)
             | ImageError::NotFound { .. }
             | ImageError::Denied { .. }

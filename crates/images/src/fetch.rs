@@ -1,24 +1,25 @@
-//! Downloads a blob from a registry to disk, retrying for as long as it makes progress.
+//! Downloads a blob to disk, retrying for as long as it makes progress.
 
-use crate::{blob::PartialBlob, error::ImageError, manifest::Blob, registry::Repository, store::Store};
+use crate::{blob::PartialBlob, error::ImageError, manifest::Blob, origin::Origin, store::Store};
 
 /// Maximum consecutive attempts without progress per layer.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Downloads a blob into the store, resuming an earlier partial download.
-pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, on_progress: impl Fn(u64)) -> Result<(), ImageError> {
-    let dest = store.blob_path(&blob.digest);
+pub(crate) async fn fetch(store: &Store, origin: &Origin, blob: &Blob, on_progress: impl Fn(u64)) -> Result<(), ImageError> {
+    let file_id = origin.file_id(blob);
+    let dest = store.blob_path(&file_id);
     if tokio::fs::try_exists(&dest).await.unwrap_or(false) {
         on_progress(blob.size);
         return Ok(());
     }
-    let (part, size) = (store.partial_path(&blob.digest), blob.size);
+    let (part, size) = (store.partial_path(&file_id), blob.size);
     let mut partial = blocking(move || PartialBlob::open(&part, size)).await?;
     on_progress(partial.bytes());
     let mut attempts = 1;
     while partial.bytes() < blob.size {
         let before = partial.bytes();
-        let (returned, outcome) = append(repository, blob, partial, &on_progress).await?;
+        let (returned, outcome) = append(origin, blob, partial, &on_progress).await?;
         partial = returned;
         match outcome {
             Ok(()) => {}
@@ -36,36 +37,36 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, o
         }
         // Delete the corrupt file so that the next attempt does not resume from it.
         partial.discard();
-        let image = repository.image();
+        let image = origin.image();
         Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, expected: blob.digest })
     })
 }
 
 /// Requests the rest of a blob and appends the response to `partial`.
 async fn append(
-    repository: &Repository,
+    origin: &Origin,
     blob: &Blob,
     mut partial: PartialBlob,
     on_progress: &impl Fn(u64),
 ) -> Result<(PartialBlob, Result<(), ImageError>), ImageError> {
-    let mut body = match repository.layer(blob, partial.bytes()).await {
+    let mut body = match origin.layer(blob, partial.bytes()).await {
         Ok(body) => body,
         Err(error) => return Ok((partial, Err(error))),
     };
-    if !body.is_resumed && partial.bytes() > 0 {
+    if !body.is_resumed() && partial.bytes() > 0 {
         partial.restart()?;
     }
     loop {
-        let chunk = match repository.next_chunk(&mut body).await {
+        let chunk = match body.next_chunk().await {
             Ok(Some(chunk)) => chunk,
-            Ok(None) if partial.bytes() < blob.size => return Ok((partial, Err(repository.truncated(blob)))),
+            Ok(None) if partial.bytes() < blob.size => return Ok((partial, Err(origin.truncated(blob)))),
             Ok(None) => return Ok((partial, Ok(()))),
             Err(error) => return Ok((partial, Err(error))),
         };
         let length = u64::try_from(chunk.len()).unwrap_or(u64::MAX);
         if partial.bytes().saturating_add(length) > blob.size {
             partial.discard();
-            return Err(repository.too_long(blob));
+            return Err(origin.too_long(blob));
         }
         partial = blocking(move || partial.write(&chunk).map(|()| partial)).await?;
         on_progress(length);

@@ -1,4 +1,5 @@
-//! Container images: resolved by reference, pulled from registries, directories and archives, unpacked once, and cached while in use.
+//! Container images: resolved by reference, pulled from registries, directories, archives and the cluster's servers, unpacked once, and
+//! cached while in use. [`PortableImage`] reads an image for a push.
 //!
 //! The decision logic is pure and does no I/O: reference parsing ([`reference`]), platform selection ([`manifest`]), container defaults
 //! ([`config`]), layer entry semantics ([`layer`]), authentication challenges ([`challenge`]) and garbage collection ([`gc`]). These tasks
@@ -30,7 +31,9 @@ mod layer;
 mod layer_dir;
 mod layout;
 mod limits;
+mod local_image;
 mod manifest;
+mod origin;
 mod pull;
 mod pull_task;
 mod reference;
@@ -40,6 +43,7 @@ mod store;
 mod tar_reader;
 mod tarball;
 mod unpack;
+mod uploads;
 
 pub use config::{Command, ImageConfig, Overrides};
 pub use digest::{BadDigest, Digest};
@@ -48,9 +52,11 @@ pub use docker_auth::DockerAuth;
 pub use error::ImageError;
 pub use gc::Retention;
 pub use limits::*;
+pub use local_image::{ImageFiles, PortableImage, PortableLayer, ReadImageError, Selection, decompress_archive};
 pub use manifest::Platform;
 pub use pull::{Image, Images, Progress, PullRequest};
 pub use reference::{BadReference, Reference, Source, Version};
 pub use settings::{Credentials, RegistrySettings, Settings};
 pub use tar_reader::{ArchiveEntry, EntryKind, gunzip, read_tar, unzstd};
 pub use unpack::WASM_MODULE_FILE;
+pub use uploads::{BlobChunks, BlobError, BlobReader, Uploads};

@@ -14,6 +14,11 @@ pub(crate) const WASM: &str = "wasm";
 pub(crate) const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
      application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 
+/// The annotation with an image's tag or, from some tools, its full reference.
+const REF_NAME: &str = "org.opencontainers.image.ref.name";
+/// The annotation in which Docker and containerd record an image's full reference.
+const IMAGE_NAME: &str = "io.containerd.image.name";
+
 /// A target platform, named as in OCI images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
@@ -170,10 +175,9 @@ pub(crate) fn parse(content: &[u8], platform: &Platform) -> Result<Document, Bad
 
 /// Finds the tagged image, or the only one, in an image layout's index. The inner error lists the available names.
 pub(crate) fn find_tag(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, Vec<String>>, BadManifest> {
-    const NAME: &str = "org.opencontainers.image.ref.name";
     let raw: RawManifest = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
     let entries = raw.manifests.unwrap_or_default();
-    let name = |e: &RawIndexEntry| e.annotations.get(NAME).cloned().unwrap_or_default();
+    let name = |e: &RawIndexEntry| e.annotations.get(REF_NAME).cloned().unwrap_or_default();
     let found = match (tag, entries.as_slice()) {
         (None, [only]) => Some(only),
         (None, _) => None,
@@ -184,6 +188,27 @@ pub(crate) fn find_tag(content: &[u8], tag: Option<&str>) -> Result<Result<Blob,
         Some(entry) => entry.blob.blob().map(Ok),
         None => Ok(Err(entries.iter().map(name).collect())),
     }
+}
+
+/// An entry of an index.
+pub(crate) struct IndexEntry {
+    pub(crate) blob: Blob,
+    /// Its full reference and its tag, as far as they are recorded.
+    pub(crate) names: Vec<String>,
+}
+
+/// Lists the entries of an index, except for build attestations. `None` if the document is not an index.
+pub(crate) fn index_entries(content: &[u8]) -> Result<Option<Vec<IndexEntry>>, BadManifest> {
+    let raw: RawManifest = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
+    if raw.config.is_some() || raw.fs_layers.is_some() {
+        return Ok(None);
+    }
+    let entry = |raw: &RawIndexEntry| {
+        let names = [IMAGE_NAME, REF_NAME].iter().filter_map(|key| raw.annotations.get(*key).cloned()).collect();
+        Ok(IndexEntry { blob: raw.blob.blob()?, names })
+    };
+    let images = raw.manifests.iter().flatten().filter(|e| e.platform.as_ref().is_none_or(|p| p.os != "unknown"));
+    images.map(entry).collect::<Result<_, _>>().map(Some)
 }
 
 fn parse_image(config: &RawDescriptor, layers: &[RawDescriptor]) -> Result<Manifest, BadManifest> {

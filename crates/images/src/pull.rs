@@ -11,6 +11,7 @@ use crate::{
     reference::Source,
     settings::{Credentials, Settings},
     store::{PinTarget, Store},
+    uploads::Uploads,
 };
 use std::{
     collections::HashMap,
@@ -46,6 +47,8 @@ pub struct PullRequest {
     pub source: Source,
     /// The job's registry credentials, if any.
     pub credentials: Option<Credentials>,
+    /// Set for a pushed image, which is then read from here instead of a registry. Its reference must have a digest.
+    pub uploads: Option<Uploads>,
     /// Whether to contact the registry even if the image is cached.
     pub force: bool,
     /// The timeout of the pull.
@@ -160,12 +163,18 @@ impl Images {
         key: &str,
         on_progress: &mut impl FnMut(Progress),
     ) -> Result<(), ImageError> {
-        let shared = self.shared_pull(pull, name, key);
+        let (mut shared, mut is_own) = self.shared_pull(pull, name, key);
         let mut state = shared.state.clone();
         loop {
             let current = state.borrow_and_update().clone();
             match current.outcome {
                 Some(Ok(())) => return Ok(()),
+                // The servers refuse a reader whose allocation has stopped, which says nothing about this caller's.
+                Some(Err(error)) if !is_own && matches!(*error, ImageError::Upload { is_fatal: true, .. }) => {
+                    (shared, is_own) = self.shared_pull(pull, name, key);
+                    state = shared.state.clone();
+                    continue;
+                }
                 Some(Err(error)) => return Err(Arc::try_unwrap(error).unwrap_or_else(ImageError::Shared)),
                 None => on_progress(current.progress),
             }
@@ -175,20 +184,21 @@ impl Images {
         }
     }
 
-    fn shared_pull(&self, pull: &PullRequest, name: &str, key: &str) -> Arc<SharedPull> {
+    /// Returns the running pull for `key`, and whether this call started it.
+    fn shared_pull(&self, pull: &PullRequest, name: &str, key: &str) -> (Arc<SharedPull>, bool) {
         let mut pulls = self.inner.pulls.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, pending| pending.strong_count() > 0);
         let running = pulls.get(key).and_then(Weak::upgrade).filter(|s| s.state.borrow().outcome.is_none());
         if let Some(pending) = running {
-            return pending;
+            return (pending, false);
         }
         let (sender, state) = watch::channel(PullState::default());
         let stop = CancellationToken::new();
         let task = PullTask { inner: self.inner.clone(), name: name.to_owned(), key: key.to_owned(), stop: stop.clone(), state: sender };
-        tokio::spawn(task.run(pull.source.clone(), pull.credentials.clone()));
+        tokio::spawn(task.run(pull.clone()));
         let pending = Arc::new(SharedPull { state, _stop: stop.drop_guard() });
         pulls.insert(key.to_owned(), Arc::downgrade(&pending));
-        pending
+        (pending, true)
     }
 
     /// Releases the image lease of `holder_id`.
@@ -217,6 +227,7 @@ impl Images {
 impl Inner {
     /// Returns an image's cache key, and whether its reference may now resolve to different content. The key includes the credentials, so
     /// that an image pulled with one job's credentials is not served to a job without them. Common layers are still stored only once.
+    /// The key of a pushed image includes its namespace instead.
     fn cache_key(&self, pull: &PullRequest) -> Result<(String, bool), ImageError> {
         let mut text = pull.source.to_string();
         let is_mutable = match &pull.source {
@@ -234,7 +245,9 @@ impl Inner {
                 false
             }
         };
-        if let Some(Credentials { username, password }) = &pull.credentials {
+        if let Some(uploads) = &pull.uploads {
+            text.insert_str(0, &format!("\0{}\0", uploads.namespace));
+        } else if let Some(Credentials { username, password }) = &pull.credentials {
             text.push_str(&format!("\0{username}\0{password}"));
         }
         Ok((Digest::of(text.as_bytes()).hex(), is_mutable))

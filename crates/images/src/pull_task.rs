@@ -7,14 +7,16 @@ use crate::{
     error::ImageError,
     fetch::{blocking, fetch},
     layout,
-    limits::MAX_UNPACKED_BYTES,
+    limits::{MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, MAX_UNPACKED_BYTES},
     manifest::{self, Document, LayerFormat, Manifest},
-    pull::{Inner, Progress, PullState},
-    reference::{Reference, Source},
+    origin::Origin,
+    pull::{Inner, Progress, PullRequest, PullState},
+    reference::{Reference, Source, Version},
     registry::Repository,
     settings::Credentials,
     store::{ImageRecord, Layer, Pin, PinTarget, now_ms},
     unpack::{UnpackOptions, unpack},
+    uploads::{PushedImage, Uploads},
 };
 use std::{collections::HashMap, fmt, io::Read, path::PathBuf, sync::Arc};
 use tokio::sync::{Semaphore, watch};
@@ -46,9 +48,10 @@ fn chain_id(parent: Option<Digest>, diff_id: Digest) -> Digest {
     parent.map_or(diff_id, |parent| Digest::of(format!("{parent} {diff_id}").as_bytes()))
 }
 
-fn chain_ids(ids: &[Digest]) -> Vec<Digest> {
+/// Computes the chain IDs of an image's layers. A `scope` counts as a layer below all others.
+fn chain_ids(scope: Option<Digest>, ids: &[Digest]) -> Vec<Digest> {
     ids.iter()
-        .scan(None, |parent, id| {
+        .scan(scope, |parent, id| {
             let next = chain_id(*parent, *id);
             *parent = Some(next);
             Some(next)
@@ -58,21 +61,41 @@ fn chain_ids(ids: &[Digest]) -> Vec<Digest> {
 
 impl PullTask {
     /// Pulls the image until done or cancelled, and publishes the result.
-    pub(crate) async fn run(self, source: Source, credentials: Option<Credentials>) {
+    pub(crate) async fn run(self, request: PullRequest) {
         let stop = self.stop.clone();
-        let outcome = match stop.run_until_cancelled(self.pull(source, credentials)).await {
+        let outcome = match stop.run_until_cancelled(self.pull(request)).await {
             Some(outcome) => outcome,
             None => Err(ImageError::Cancelled { image: self.name.clone() }),
         };
         self.state.send_modify(|s| s.outcome = Some(outcome.map_err(Arc::new)));
     }
 
-    async fn pull(&self, source: Source, credentials: Option<Credentials>) -> Result<(), ImageError> {
-        match source {
-            Source::Registry(reference) => self.pull_registry(&reference, credentials.as_ref()).await,
+    async fn pull(&self, request: PullRequest) -> Result<(), ImageError> {
+        match request.source {
+            Source::Registry(reference) => match request.uploads {
+                Some(uploads) => self.pull_pushed(&reference, uploads).await,
+                None => self.pull_registry(&reference, request.credentials.as_ref()).await,
+            },
             Source::Layout { dir, tag } => self.pull_layout(dir, tag).await,
             Source::Archive { file } => self.pull_archive(file).await,
         }
+    }
+
+    async fn pull_pushed(&self, reference: &Reference, Uploads { namespace, reader }: Uploads) -> Result<(), ImageError> {
+        let unusable = |reason: &str| ImageError::Unusable { image: self.name.clone(), reason: reason.to_owned() };
+        let Version::Digest(digest) = reference.version else {
+            return Err(unusable(
+                "the reference has no digest; write the name without variables, push it with floe image push, and submit the job again",
+            ));
+        };
+        let store = self.inner.store.clone();
+        let scope = blocking(move || store.scope(&namespace)).await?;
+        let image = PushedImage { name: self.name.clone(), reader, scope };
+        let content = image.document(digest, "the manifest", MAX_MANIFEST_BYTES).await?;
+        let parsed = manifest::parse(&content, &self.inner.platform).map_err(|e| ImageError::manifest(&self.name, &e))?;
+        let Document::Image(manifest) = parsed else { return Err(unusable("it is an index; push the image of one platform")) };
+        let config = image.document(manifest.config.digest, "the configuration", MAX_CONFIG_BYTES).await?;
+        self.download_image(&Origin::Servers(Arc::new(image)), digest, &manifest, &config).await
     }
 
     async fn pull_registry(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<(), ImageError> {
@@ -120,11 +143,16 @@ impl PullTask {
             || ImageError::Unusable { image: self.name.clone(), reason: format!("more than {MAX_INDEX_DEPTH} nested image indexes") };
         let manifest = manifest.ok_or_else(too_deep)?;
         let config = repository.config(&manifest.config).await?;
-        let (config, ids) = self.config_of(&config, &manifest)?;
-        let chain_ids = chain_ids(&ids);
+        self.download_image(&Origin::Registry(repository.clone()), digest, &manifest, &config).await
+    }
+
+    /// Downloads and unpacks the layers that the store lacks, and records the image.
+    async fn download_image(&self, origin: &Origin, digest: Digest, manifest: &Manifest, config: &[u8]) -> Result<(), ImageError> {
+        let (config, ids) = self.config_of(config, manifest)?;
+        let chain_ids = chain_ids(origin.scope(), &ids);
         let pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
-        self.report_totals(&manifest, &chain_ids);
-        let mut downloads = self.start_downloads(repository, &manifest, &chain_ids);
+        self.report_totals(manifest, &chain_ids);
+        let mut downloads = self.start_downloads(origin, manifest, &chain_ids);
         let mut layers = Vec::new();
         for (i, ((blob, format), id)) in manifest.layers.iter().zip(&ids).enumerate() {
             let Some(chain) = chain_ids.get(i) else { break };
@@ -133,7 +161,7 @@ impl PullTask {
                 Some(download) => Some(download.await.map_err(|e| self.task_error(e))??),
                 None => None,
             };
-            let open = open_file(self.inner.store.blob_path(&blob.digest), *format);
+            let open = open_file(self.inner.store.blob_path(&origin.file_id(blob)), *format);
             self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await?;
         }
         let saved = self.save_record(digest, config, layers).await;
@@ -167,7 +195,7 @@ impl PullTask {
     /// Starts downloading the missing layers, a few at a time. Each task returns a pin that keeps its blob on disk.
     fn start_downloads(
         &self,
-        repository: &Arc<Repository>,
+        origin: &Origin,
         manifest: &Manifest,
         chain_ids: &[Digest],
     ) -> HashMap<usize, AbortOnDropHandle<Result<Pin, ImageError>>> {
@@ -175,13 +203,14 @@ impl PullTask {
         let missing = manifest.layers.iter().zip(chain_ids).enumerate().filter(|(_, (_, chain))| !self.inner.store.has_layer(chain));
         missing
             .map(|(i, ((blob, _), _))| {
-                let (inner, repository, blob, permits, state) =
-                    (self.inner.clone(), repository.clone(), blob.clone(), permits.clone(), self.state.clone());
+                let (inner, origin, blob, permits, state) =
+                    (self.inner.clone(), origin.clone(), blob.clone(), permits.clone(), self.state.clone());
                 let download = async move {
                     let _permit = permits.acquire_owned().await;
-                    let pin = inner.store.pin(PinTarget::Blob(blob.digest));
-                    let _lock = inner.lock(format!("blob {}", blob.digest)).await;
-                    fetch(&inner.store, &repository, &blob, |bytes| state.send_modify(|s| s.progress.bytes += bytes)).await.map(|()| pin)
+                    let file_id = origin.file_id(&blob);
+                    let pin = inner.store.pin(PinTarget::Blob(file_id));
+                    let _lock = inner.lock(format!("blob {file_id}")).await;
+                    fetch(&inner.store, &origin, &blob, |bytes| state.send_modify(|s| s.progress.bytes += bytes)).await.map(|()| pin)
                 };
                 (i, AbortOnDropHandle::new(tokio::spawn(download)))
             })
@@ -236,7 +265,7 @@ impl PullTask {
         let read = tokio::task::spawn_blocking(move || layout::read(&name, &layout_dir, tag.as_deref(), &platform)).await;
         let (manifest, digest, config) = read.map_err(|e| self.task_error(e))??;
         let (config, ids) = self.config_of(&config, &manifest)?;
-        let chain_ids = chain_ids(&ids);
+        let chain_ids = chain_ids(None, &ids);
         let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         let mut layers = Vec::new();
         for (((blob, format), id), chain) in manifest.layers.iter().zip(&ids).zip(&chain_ids) {
@@ -252,7 +281,7 @@ impl PullTask {
         let contents = read.map_err(|e| self.task_error(e))??;
         let digest = Digest::of(&contents.config);
         let (config, ids) = self.read_config(&contents.config, contents.layers.len())?;
-        let chain_ids = chain_ids(&ids);
+        let chain_ids = chain_ids(None, &ids);
         let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         let mut layers = Vec::new();
         for ((span, id), chain) in contents.layers.into_iter().zip(&ids).zip(&chain_ids) {

@@ -5,6 +5,7 @@
 //! <dir>/layers/<chain>/{fs,bytes}   unpacked layers; a chain ID covers a layer and all below it
 //! <dir>/images/<key>.json           image records; a key covers the reference and the credentials
 //! <dir>/users/<holder>.json         leases: the image that each holder uses
+//! <dir>/scope-key                  a random secret, from which the names of pushed layers are derived
 //! ```
 //!
 //! A layer gets its final name only once it is complete and on disk. Anything leased or pinned is never removed.
@@ -128,6 +129,25 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// The scope of a namespace's pushed layers, from which their chain IDs and download files are derived.
+    ///
+    /// A cached layer is used without a download, so an image gets any layer whose chain ID it can name. The scope is secret, which leaves
+    /// no way to name a pushed layer from another namespace, from a registry or from an archive.
+    pub(crate) fn scope(&self, namespace: &str) -> Result<Digest, ImageError> {
+        let path = self.dir.join("scope-key");
+        let _index = self.lock();
+        let key = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let mut key = vec![0; 32];
+                getrandom::fill(&mut key).map_err(|e| io_error("generate", &path, io::Error::other(e.to_string())))?;
+                write_file(&path, &key)?;
+                key
+            }
+            key => key.map_err(|e| io_error("read", &path, e))?,
+        };
+        Ok(Digest::of(&[key.as_slice(), namespace.as_bytes()].concat()))
     }
 
     /// The path of a complete blob.

@@ -52,6 +52,16 @@ pub trait Files: Sync {
         Ok(self.list(max)?.iter().filter_map(|file| file.strip_prefix(&prefix).map(str::to_owned)).collect())
     }
 
+    /// For Nix: the job file's directory, if paths are relative to the root of its project.
+    fn job_directory(&self) -> Option<&str> {
+        None
+    }
+
+    /// For Nix's `readDir`: lists one directory, and fails if it has more than `max` entries. `None` if that is not supported.
+    fn read_dir(&self, _path: &str, _max: usize) -> Option<Result<crate::DirEntries, FilesError>> {
+        None
+    }
+
     /// Resolves a path from an HCL function to the form that the other methods take. Returns `None` if the path is not allowed.
     fn resolve(&self, path: &str) -> Option<String> {
         normalise(path)

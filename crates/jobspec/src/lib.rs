@@ -5,7 +5,7 @@
 //!
 //! | step | modules |
 //! |---|---|
-//! | text to syntax | `hcl` (the hcl-edit parser, guarded by `hcl::scan`), `json`, `nix` (floe's evaluator) |
+//! | text to syntax | `hcl` (the hcl-edit parser, guarded by `hcl::scan`), `json`, `nix` (floe's evaluator), `nix::form` |
 //! | expressions, variables, functions | `hcl::eval`, `hcl::variables`, `functions` |
 //! | syntax to tree | `hcl::body`, `data_body` |
 //! | tree to job | `schema`, `convert`; `api_form` for jobs in API JSON format |
@@ -27,12 +27,15 @@ mod diagnostic;
 mod files;
 mod functions;
 mod hcl;
+mod job_file;
 mod json;
 pub mod limits;
 mod nix;
 mod nix_source_map;
+mod outline;
 mod parse;
 mod schema;
+mod shared;
 mod specification;
 mod text;
 mod tree;
@@ -41,10 +44,14 @@ mod yaml;
 
 pub use diagnostic::{Diagnostic, ParseErrors, Position};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
+pub use floe_nixlang::{DirEntries, FileType};
 pub use hcl::variables::{VariableFile, Variables};
 pub use hcl::{format::format_hcl, legacy::parse_hcl1};
+pub use job_file::{JobFile, JobFileError, NeedsNix};
 pub use limits::Limits;
-pub use parse::parse;
+pub use outline::{BlockOutline, job_outline};
+pub use parse::{parse, parse_jobs, parse_rendered};
+pub use shared::{FileRole, file_role, may_define_job, referenced_files};
 pub use specification::{VolumeSpec, parse_any_volume, parse_namespace, parse_node_pools, parse_policy, parse_volume};
 pub use text::decode_text;
 

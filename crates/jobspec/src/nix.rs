@@ -1,12 +1,14 @@
 //! Evaluates Nix job files with floe's own evaluator. Locations in the result are attribute paths such as `job.web.group`.
 
+pub(crate) mod form;
+
 use std::collections::BTreeMap;
 
-use floe_nixlang::{DefaultType, EvalError, Evaluation, NixPath, Request};
+use floe_nixlang::{DefaultType, DirEntries, ErrorKind, EvalError, Evaluation, NixPath, Request};
 use serde_json::{Map, Value as Json};
 
 use crate::{
-    ParseInput,
+    JobFileError, NeedsNix, ParseInput,
     data::{Data, Entry, Node},
     diagnostic::{Diagnostic, Error, Fallible, Location, ParseErrors, Position, quoted},
     files::{Files, FilesError},
@@ -14,11 +16,32 @@ use crate::{
     value::Number,
 };
 
-/// Adapts the job's directory, including the job file itself, to the evaluator's file interface.
+/// Arguments that only real Nix supplies. `config` and `options` come from the module system.
+const NIX_ARGUMENTS: [&str; 6] = ["pkgs", "self", "inputs", "system", "config", "options"];
+/// Top-level attributes that make a file a module, unless they are jobs with these names.
+const MODULE_KEYS: [&str; 4] = ["imports", "config", "options", "defaults"];
+
+/// Adapts the job's directory or project, including the job file itself, to the evaluator's file interface.
 struct JobDir<'a> {
     files: &'a dyn Files,
-    name: &'a str,
+    /// The job file's path in `files`.
+    name: String,
     source: &'a str,
+    limits: floe_nixlang::Limits,
+}
+
+impl<'a> JobDir<'a> {
+    fn new(input: &ParseInput<'a>) -> Self {
+        let name = input.name.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("job.nix");
+        let directory = input.files.job_directory().filter(|directory| !directory.is_empty());
+        let name = directory.map_or_else(|| name.to_owned(), |directory| format!("{directory}/{name}"));
+        Self { files: input.files, name, source: input.source, limits: limits(&input.limits) }
+    }
+
+    fn request<'r>(&'r self, args: &'r Map<String, Json>) -> Request<'r> {
+        let args = (!args.is_empty()).then_some(args);
+        Request { source_name: &self.name, source: self.source, files: self, limits: &self.limits, args }
+    }
 }
 
 impl floe_nixlang::Files for JobDir<'_> {
@@ -26,16 +49,24 @@ impl floe_nixlang::Files for JobDir<'_> {
         if path.as_str() == self.name {
             return Ok(self.source.to_owned());
         }
-        let bytes = self.files.read(path.as_str(), max_bytes).map_err(|error| match error {
-            FilesError::NotFound => floe_nixlang::FilesError::NotFound,
-            FilesError::IsDir => floe_nixlang::FilesError::IsDir,
-            FilesError::TooLarge(max) => floe_nixlang::FilesError::TooLarge(max),
-            other @ (FilesError::Refused | FilesError::Other(_)) => floe_nixlang::FilesError::Other(other.to_string()),
-        })?;
+        let bytes = self.files.read(path.as_str(), max_bytes).map_err(convert_error)?;
         crate::decode_text(bytes).map_err(|_| floe_nixlang::FilesError::NotText)
     }
     fn exists(&self, path: &NixPath) -> bool {
         path.as_str() == self.name || self.files.exists(path.as_str()).unwrap_or(false)
+    }
+    fn read_dir(&self, path: &NixPath, max_entries: usize) -> Option<Result<DirEntries, floe_nixlang::FilesError>> {
+        Some(self.files.read_dir(path.as_str(), max_entries)?.map_err(convert_error))
+    }
+}
+
+fn convert_error(error: FilesError) -> floe_nixlang::FilesError {
+    match error {
+        FilesError::NotFound => floe_nixlang::FilesError::NotFound,
+        FilesError::IsDir => floe_nixlang::FilesError::IsDir,
+        FilesError::TooLarge(max) => floe_nixlang::FilesError::TooLarge(max),
+        FilesError::Other(message) => floe_nixlang::FilesError::Other(message),
+        FilesError::Refused => floe_nixlang::FilesError::Other(FilesError::Refused.to_string()),
     }
 }
 
@@ -52,20 +83,58 @@ fn limits(job_limits: &Limits) -> floe_nixlang::Limits {
 
 /// Evaluates the file. Returns its value and the warnings, including messages from `builtins.trace` and `builtins.warn`.
 pub(crate) fn evaluate(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), ParseErrors> {
-    // Paths are relative to the job file's directory, so only the base name is needed.
-    let name = input.name.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("job.nix");
-    let dir = JobDir { files: input.files, name, source: input.source };
-    let mut warnings = Vec::new();
+    let (dir, mut warnings) = (JobDir::new(input), Vec::new());
     let args = arguments(input, &dir, &mut warnings)?;
-    let run = |source: &str, args: Option<&Map<String, Json>>| -> Result<Evaluation, EvalError> {
-        floe_nixlang::evaluate(&Request { source_name: name, source, files: &dir, limits: &limits(&input.limits), args })
-    };
-    let evaluation = run(input.source, (!args.is_empty()).then_some(&args)).map_err(|error| report(&error, name, input.name))?;
+    let evaluation = floe_nixlang::evaluate(&dir.request(&args)).map_err(|error| report(&error, &dir, input.name))?;
     warnings.extend(evaluation.messages);
     Ok((evaluation.value, warnings))
 }
 
-fn file_error(input: &ParseInput<'_>, message: String) -> ParseErrors {
+/// Like [`evaluate`], but distinguishes a job file that needs real Nix from an invalid one.
+pub(crate) fn evaluate_jobs(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), JobFileError> {
+    let (dir, mut warnings) = (JobDir::new(input), Vec::new());
+    let arguments = arguments(input, &dir, &mut warnings)?;
+    let request = dir.request(&arguments);
+    let reason = match floe_nixlang::evaluate(&request) {
+        Ok(Evaluation { value, messages, .. }) => {
+            // Beside `job`, no attribute is a job's name, and `defaults` may have a `group` of its own.
+            let has_jobs = value.get("job").is_some();
+            let is_module_key = |key: &&str| value.get(*key).is_some_and(|value| has_jobs || value.get("group").is_none());
+            match MODULE_KEYS.into_iter().find(is_module_key) {
+                Some(key) => file_error(input, module_reason(key)),
+                None => return Ok((value, [warnings, messages].concat())),
+            }
+        }
+        Err(error) if error.kind == ErrorKind::Unsupported => report(&error, &dir, input.name),
+        Err(error) => match (error.kind == ErrorKind::Evaluation).then(|| nix_feature(&request)).flatten() {
+            Some(feature) => file_error(input, feature),
+            None => return Err(report(&error, &dir, input.name).into()),
+        },
+    };
+    Err(JobFileError::NeedsNix(NeedsNix { reason, arguments }))
+}
+
+/// Names the argument or top-level attribute that only real Nix understands, if the file has one.
+fn nix_feature(request: &Request<'_>) -> Option<String> {
+    let required = floe_nixlang::parameters(request).ok()?.required;
+    let is_missing = |name: &&str| required.contains(*name) && !request.args.is_some_and(|args| args.contains_key(*name));
+    if let Some(name) = NIX_ARGUMENTS.into_iter().find(is_missing) {
+        return Some(format!("the file takes the argument {name}, which only Nix supplies"));
+    }
+    let names = floe_nixlang::top_level_names(request).ok()?;
+    MODULE_KEYS.into_iter().find(|key| names.iter().any(|name| name == key)).map(module_reason)
+}
+
+fn module_reason(key: &str) -> String {
+    format!("the top-level attribute {key} makes the file a module, which only Nix evaluates")
+}
+
+/// The attribute names of the file's value when it is given no variables.
+pub(crate) fn top_level_names(input: &ParseInput<'_>) -> Result<Vec<String>, EvalError> {
+    floe_nixlang::top_level_names(&JobDir::new(input).request(&Map::new()))
+}
+
+pub(crate) fn file_error(input: &ParseInput<'_>, message: String) -> ParseErrors {
     ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), position: None, message }], truncated: false }
 }
 
@@ -78,8 +147,7 @@ fn arguments(input: &ParseInput<'_>, dir: &JobDir<'_>, warnings: &mut Vec<String
     if variables.flags.is_empty() && variables.environment.is_empty() && variables.files.is_empty() {
         return Ok(args);
     }
-    let request = Request { source_name: dir.name, source: input.source, files: dir, limits: &limits(&input.limits), args: None };
-    let parameters = floe_nixlang::parameters(&request).map_err(|error| report(&error, dir.name, input.name))?;
+    let parameters = floe_nixlang::parameters(&dir.request(&args)).map_err(|error| report(&error, dir, input.name))?;
     let typed = |(name, text): (&String, &String)| match argument(text, parameters.named.get(name).copied()) {
         Ok(value) => Ok((name.clone(), value)),
         Err(expected) => Err(file_error(input, format!("variable {name}: expected {expected}, like its default, found {}", quoted(text)))),
@@ -119,9 +187,13 @@ fn argument(text: &str, default: Option<DefaultType>) -> Result<Json, &'static s
     }
 }
 
-fn report(error: &EvalError, name: &str, display_name: &str) -> ParseErrors {
-    let file = if error.file == name { display_name.to_owned() } else { error.file.clone() };
+fn report(error: &EvalError, dir: &JobDir<'_>, display_name: &str) -> ParseErrors {
+    let file = if error.file == dir.name { display_name.to_owned() } else { error.file.clone() };
     let mut message = error.message.clone();
+    if error.kind == ErrorKind::File && dir.files.job_directory().is_some() {
+        let project = "the project (the nearest directory with flake.nix or .git, or else the job file's directory)";
+        message = message.replace("the job file's directory", project);
+    }
     for frame in &error.trace {
         message.push_str(&format!("; {} ({}:{}:{})", frame.message, frame.file, frame.line, frame.column));
     }

@@ -26,6 +26,11 @@ impl SourceMap {
         scanner.out
     }
 
+    /// All recorded paths.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.spans.keys().map(String::as_str)
+    }
+
     /// The span of `path`, or of its nearest recorded ancestor.
     pub(crate) fn find(&self, path: &str) -> Option<Range<usize>> {
         let mut path = path;

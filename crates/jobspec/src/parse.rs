@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
 
@@ -10,12 +10,12 @@ use floe_model::{Job, wire};
 use serde_json::Value as Json;
 
 use crate::{
-    Format, ParseErrors, ParseInput, Parsed, api_form,
+    Format, JobFile, JobFileError, ParseErrors, ParseInput, Parsed, api_form,
     budget::Budget,
     convert::{Converter, Syntax},
     data::{Data, Entry, Node, StringMode},
     data_body::{self, Reader},
-    diagnostic::{Diagnostic, Error, Errors, Location, Sources},
+    diagnostic::{Diagnostic, Error, Errors, Location, Sources, quoted},
     hcl::{
         self,
         body::Preamble,
@@ -31,48 +31,93 @@ use crate::{
     value::Value,
 };
 
-/// Parses a job file.
+/// The top-level key that marks JSON as rendered by Nix, so that its strings are not templates.
+const LITERAL: &str = "literal";
+
+/// Parses a file that holds one job.
 ///
 /// # Errors
 /// All errors that can be found in one pass, each with its position.
 pub fn parse(input: &ParseInput<'_>) -> Result<Parsed, ParseErrors> {
+    let JobFile { jobs, format, variables, warnings } = parse_file(input, JobCount::One)?;
+    let job = jobs.into_iter().next().ok_or_else(|| nix::file_error(input, "the file has no job".to_owned()))?;
+    Ok(Parsed { job, format, variables, warnings })
+}
+
+/// Parses a job file. A Nix or JSON file may hold several jobs.
+///
+/// # Errors
+/// As [`parse`], or that the file needs real Nix.
+pub fn parse_jobs(input: &ParseInput<'_>) -> Result<JobFile, JobFileError> {
+    parse_file(input, if input.format == Format::Hcl2 { JobCount::One } else { JobCount::Several })
+}
+
+/// Parses `json`, which real Nix rendered from the file `name`, as if the built-in evaluator had produced it. `nix_source` is that file's
+/// text, for positions in errors; it may be empty.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_rendered(json: &str, name: &str, nix_source: &str) -> Result<JobFile, ParseErrors> {
+    let input = &ParseInput::text(nix_source, name, Format::Nix);
+    let json = serde_json::from_str(json).map_err(|error| nix::file_error(input, format!("Nix returned invalid JSON: {error}")))?;
+    let budget = Budget::new(input.limits.clone());
+    let mut parser = Parser::new(input, &budget, JobCount::Several);
+    let mut sources = Sources::default();
+    sources.add(name, nix_source);
+    let outcome = parser.nix_value(&json);
+    parser.finish(outcome, &mut sources)
+}
+
+/// How many jobs a file may hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JobCount {
+    One,
+    Several,
+}
+
+fn parse_file(input: &ParseInput<'_>, count: JobCount) -> Result<JobFile, JobFileError> {
     // Ignore a byte order mark.
     let input = &ParseInput { source: input.source.strip_prefix('\u{feff}').unwrap_or(input.source), ..input.clone() };
     let budget = Budget::new(input.limits.clone());
-    let mut parser = Parser { input, budget: &budget, errors: Errors::default(), warnings: Errors::default() };
+    let mut parser = Parser::new(input, &budget, count);
     let mut sources = Sources::default();
     sources.add(input.name, input.source);
     if input.source.len() > input.limits.source_bytes {
         let message = format!("the job file has {} bytes, more than {}, the limit", input.source.len(), input.limits.source_bytes);
         parser.errors.push(Error::fatal(&Location::File(0), message));
-        return Err(parser.errors.report(&sources));
+        return Err(parser.errors.report(&sources).into());
     }
     if let Some(message) = crate::yaml::refusal(input.name, input.source) {
         parser.errors.push(Error::fatal(&Location::File(0), message));
-        return Err(parser.errors.report(&sources));
+        return Err(parser.errors.report(&sources).into());
     }
     let outcome = match input.format {
         Format::Hcl2 => parser.hcl(&mut sources),
         Format::Json => parser.json(&mut sources),
         Format::Nix => parser.nix()?,
     };
-    parser.finish(outcome, &mut sources)
+    Ok(parser.finish(outcome, &mut sources)?)
 }
 
 struct Parser<'i, 'a> {
     input: &'i ParseInput<'a>,
     budget: &'i Budget,
+    count: JobCount,
     errors: Errors,
     warnings: Errors,
 }
 
-/// A job and the values of its variables.
+/// A file's jobs and the values of its variables.
 struct Outcome {
-    job: Option<Job>,
+    jobs: Vec<Job>,
     variables: BTreeMap<String, Json>,
 }
 
-impl<'i> Parser<'i, '_> {
+impl<'i, 'a> Parser<'i, 'a> {
+    fn new(input: &'i ParseInput<'a>, budget: &'i Budget, count: JobCount) -> Self {
+        Self { input, budget, count, errors: Errors::default(), warnings: Errors::default() }
+    }
+
     fn context<'s>(&self, scope: Scope<'s>) -> Context<'s>
     where
         'i: 's,
@@ -97,6 +142,13 @@ impl<'i> Parser<'i, '_> {
             return self.api_form(&data, job);
         }
         let Node::Map(entries) = &data.node else { return self.not_a_map(&data) };
+        if data.get(LITERAL).is_some_and(|marker| matches!(marker.node, Node::Bool(true))) {
+            let variables = &self.input.variables;
+            if variables.strict && !(variables.flags.is_empty() && variables.files.is_empty()) {
+                self.errors.add(&Location::File(0), "literal JSON has no variables: remove -var and -var-file");
+            }
+            return self.literal(&data, &entries.iter().filter(|entry| &*entry.key != LITERAL).cloned().collect::<Vec<_>>());
+        }
         let constants = self.context(Scope::default());
         let (preamble, rest) = data_body::preamble(&constants, entries, &mut self.errors);
         let cx = self.scope(&constants, &preamble, sources);
@@ -106,20 +158,34 @@ impl<'i> Parser<'i, '_> {
         self.job(&cx, &body, Syntax::Data)
     }
 
-    fn nix(&mut self) -> Result<Outcome, ParseErrors> {
-        let (json, messages) = nix::evaluate(self.input)?;
+    fn nix(&mut self) -> Result<Outcome, JobFileError> {
+        let (json, messages) = nix::evaluate_jobs(self.input)?;
         for message in messages {
             self.warnings.add(&Location::File(0), message);
         }
-        let Some(data) = self.errors.take(nix::data(&json)) else { return Ok(Outcome::none()) };
+        Ok(self.nix_value(&json))
+    }
+
+    fn nix_value(&mut self, json: &Json) -> Outcome {
+        let Some(data) = self.errors.take(nix::data(json)) else { return Outcome::none() };
         if let Some(job) = api_form::detect(&data) {
-            return Ok(self.api_form(&data, job));
+            return self.api_form(&data, job);
         }
-        let Node::Map(entries) = &data.node else { return Ok(self.not_a_map(&data)) };
+        let Node::Map(entries) = &data.node else { return self.not_a_map(&data) };
+        self.literal(&data, entries)
+    }
+
+    /// Reads the top-level `entries` of a value that Nix produced. Its strings are not templates.
+    fn literal(&mut self, file: &Data, entries: &[Entry]) -> Outcome {
+        let normalized = nix::form::normalize(file, entries, &mut self.errors);
         let cx = self.context(Scope::default());
         let mut reader = Reader { cx: &cx, strings: StringMode::Verbatim, errors: &mut self.errors };
-        let body = reader.body(&JOB_FILE, entries, &data.at, &Env::EMPTY);
-        Ok(self.job(&cx, &body, Syntax::Data))
+        let body = reader.body(&JOB_FILE, &normalized, &file.at, &Env::EMPTY);
+        let outcome = self.job(&cx, &body, Syntax::Data);
+        if self.errors.is_empty() {
+            nix::form::require_groups(entries, &mut self.errors);
+        }
+        outcome
     }
 
     /// Resolves variables and locals, and returns the context for evaluating the job's expressions.
@@ -149,7 +215,7 @@ impl<'i> Parser<'i, '_> {
         if !self.input.variables.flags.is_empty() {
             self.errors.add(&Location::File(0), "a job in API JSON format has no variables: remove -var");
         }
-        Outcome { job: api_form::decode(root, job, &mut self.errors), variables: BTreeMap::new() }
+        Outcome { jobs: api_form::decode(root, job, &mut self.errors).into_iter().collect(), variables: BTreeMap::new() }
     }
 
     fn job(&mut self, cx: &Context<'_>, body: &Body, syntax: Syntax) -> Outcome {
@@ -158,64 +224,75 @@ impl<'i> Parser<'i, '_> {
         }
         let variables = cx.scope.values().map(|(name, value)| (name.to_owned(), value.to_json())).collect();
         if !self.errors.is_fatal() {
-            self.check_single_job(body);
+            self.check_job_count(body);
         }
         let mut out = Converter { syntax, errors: &mut self.errors }.body(&JOB_FILE, body);
-        let job = match out.remove("Jobs") {
-            Some(Json::Array(jobs)) => jobs.into_iter().next(),
-            _ => None,
+        let jobs = match out.remove("Jobs") {
+            Some(Json::Array(jobs)) => jobs,
+            _ => Vec::new(),
         };
-        if let Some(warning) = job.as_ref().and_then(|job| crate::text::crlf_warning(job, self.input.source, self.input.format)) {
+        if let Some(warning) = jobs.iter().find_map(|job| crate::text::crlf_warning(job, self.input.source, self.input.format)) {
             self.warnings.add(&Location::File(0), warning);
         }
-        let job = job.filter(|_| self.errors.is_empty()).and_then(|json| self.decode(json, body));
-        Outcome { job, variables }
+        let jobs = if self.errors.is_empty() { self.decode_all(jobs, body) } else { Vec::new() };
+        Outcome { jobs, variables }
     }
 
-    fn check_single_job(&mut self, body: &Body) {
+    fn check_job_count(&mut self, body: &Body) {
         let mut jobs = body.blocks.iter().filter(|b| &*b.kind == "job");
         match (jobs.next(), jobs.next()) {
             (None, _) if self.errors.is_empty() => {
-                self.errors.add(&Location::File(0), "the file has no job: write job \"name\" { ... }");
+                let example = if self.input.format == Format::Nix { "{ job.NAME = { ... }; }" } else { "job \"name\" { ... }" };
+                self.errors.add(&Location::File(0), format!("the file has no job: write {example}"));
             }
-            (Some(_), Some(second)) => {
+            (Some(_), Some(second)) if self.count == JobCount::One => {
                 self.errors.add(&second.kind_at, "a file holds exactly one job: move this one to a file of its own");
             }
             _ => {}
         }
     }
 
+    /// Decodes the API JSON of each of `body`'s jobs, and checks that their IDs differ.
+    fn decode_all(&mut self, jobs: Vec<Json>, body: &Body) -> Vec<Job> {
+        let (mut decoded, mut seen) = (Vec::new(), BTreeSet::new());
+        for (json, block) in jobs.into_iter().zip(&body.blocks) {
+            let Some(job) = self.decode(json, &block.kind_at) else { continue };
+            if !seen.insert((job.namespace.to_string(), job.id.to_string())) {
+                self.errors.add(&block.kind_at, format!("two jobs have the ID {}: rename one", quoted(job.id.as_str())));
+            }
+            decoded.push(job);
+        }
+        decoded
+    }
+
     /// Decodes the job's API JSON. This fails only if the schema tables disagree with the model.
-    fn decode(&mut self, json: Json, body: &Body) -> Option<Job> {
-        let at = body.blocks.first().map_or(Location::File(0), |job| job.kind_at.clone());
-        let decoded = wire::from_value::<Job>(json).map_err(|error| Error::new(&at, error.to_string()));
+    fn decode(&mut self, json: Json, at: &Location) -> Option<Job> {
+        let decoded = wire::from_value::<Job>(json).map_err(|error| Error::new(at, error.to_string()));
         let decoded = self.errors.take(decoded)?;
         for key in decoded.unknown {
-            self.errors.add(&at, format!("the job model does not know {key}"));
+            self.errors.add(at, format!("the job model does not know {key}"));
         }
         Some(decoded.value)
     }
 
-    fn finish(mut self, outcome: Outcome, sources: &mut Sources<'_>) -> Result<Parsed, ParseErrors> {
+    fn finish(mut self, outcome: Outcome, sources: &mut Sources<'_>) -> Result<JobFile, ParseErrors> {
         if self.input.format == Format::Nix && !self.errors.is_empty() {
             sources.set_source_map(SourceMap::scan(self.input.source));
         }
-        if self.errors.is_empty() && outcome.job.is_none() {
+        if self.errors.is_empty() && outcome.jobs.is_empty() {
             self.errors.add(&Location::File(0), "the file has no job");
         }
-        match outcome.job {
-            Some(job) if self.errors.is_empty() => {
-                let mut warnings: Vec<Diagnostic> = self.warnings.report(sources).errors;
-                warnings.truncate(MAX_WARNINGS);
-                Ok(Parsed { job, format: self.input.format, variables: outcome.variables, warnings })
-            }
-            _ => Err(self.errors.report(sources)),
+        if !self.errors.is_empty() {
+            return Err(self.errors.report(sources));
         }
+        let mut warnings: Vec<Diagnostic> = self.warnings.report(sources).errors;
+        warnings.truncate(MAX_WARNINGS);
+        Ok(JobFile { jobs: outcome.jobs, format: self.input.format, variables: outcome.variables, warnings })
     }
 }
 
 impl Outcome {
     fn none() -> Self {
-        Self { job: None, variables: BTreeMap::new() }
+        Self { jobs: Vec::new(), variables: BTreeMap::new() }
     }
 }

@@ -17,6 +17,7 @@
 //! | [`acl`] | policies, tokens and permissions |
 //! | [`artifact`] | artifact sources |
 //! | [`disconnect`] | what happens to an allocation whose node is unreachable |
+//! | [`upload`] | pushed images and Nix closures |
 //! | [`canonical`] | fills in the defaults |
 //! | [`validate`] | job validation |
 //! | [`support`] | rejects job features that floe does not support yet, by name |
@@ -75,6 +76,7 @@ pub mod task_path;
 pub mod tenancy;
 mod text;
 pub mod time;
+pub mod upload;
 pub mod validate;
 pub mod variable;
 pub mod volume;

@@ -5,6 +5,7 @@ pub mod feed;
 mod health;
 pub mod ingress;
 mod interpolation;
+pub mod proxy;
 pub mod requirements;
 pub mod routes;
 mod routing;

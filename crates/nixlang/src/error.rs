@@ -30,7 +30,7 @@ pub enum ErrorKind {
     Aborted,
     /// One of the [`Limits`](crate::Limits) was exceeded.
     Limit,
-    /// Valid Nix that this evaluator does not support. Render the file with `nix eval --json` instead.
+    /// Nix that this evaluator does not support, or an attribute that its `lib` lacks. Real Nix may succeed.
     Unsupported,
     /// A file could not be read, or a path is not allowed.
     File,

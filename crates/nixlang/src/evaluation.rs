@@ -125,7 +125,7 @@ fn run<T>(
 }
 
 /// If the file's value is a function, calls it with `args` and, if it takes one, `lib`.
-fn call_file(evaluator: &mut Evaluator<'_>, value: Value, root: ExprId, args: Option<&Map<String, Json>>) -> Fallible<Value> {
+pub(crate) fn call_file(evaluator: &mut Evaluator<'_>, value: Value, root: ExprId, args: Option<&Map<String, Json>>) -> Fallible<Value> {
     let Value::Lambda(lambda, _) = &value else {
         let first = args.and_then(|args| args.keys().next());
         return match first {

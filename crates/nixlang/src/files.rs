@@ -7,6 +7,37 @@ use std::fmt;
 /// Maximum path length, in bytes.
 pub const MAX_PATH_BYTES: usize = 4_096;
 
+/// Maximum number of entries in a directory that `builtins.readDir` lists.
+pub const MAX_DIRECTORY_ENTRIES: usize = 10_000;
+
+/// The type of a directory entry. Symlinks are not followed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileType {
+    /// A regular file.
+    Regular,
+    /// A directory.
+    Directory,
+    /// A symbolic link.
+    Symlink,
+    /// A device, socket or pipe.
+    Unknown,
+}
+
+impl FileType {
+    /// The name that `builtins.readDir` gives the type.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Regular => "regular",
+            Self::Directory => "directory",
+            Self::Symlink => "symlink",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The entries of one directory, by name.
+pub type DirEntries = BTreeMap<String, FileType>;
+
 /// A normalised path inside the job's directory, with no leading `/` and no `.`, `..` or empty components. The directory itself is the
 /// empty path and displays as `.`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -156,6 +187,11 @@ pub trait Files: Sync {
 
     /// Whether a file or directory exists at `path`.
     fn exists(&self, path: &NixPath) -> bool;
+
+    /// Lists the directory at `path`, and fails if it has more than `max_entries`. `None` if this implementation cannot list directories.
+    fn read_dir(&self, _path: &NixPath, _max_entries: usize) -> Option<Result<DirEntries, FilesError>> {
+        None
+    }
 }
 
 /// An in-memory directory, for tests and for files included in a request.

@@ -11,8 +11,8 @@
 //! - Integer overflow is an error, as in recent releases (2.8 still wraps around).
 //! - `substring` fails rather than split a character; strings are always UTF-8.
 //! - In regular expressions the first matching alternative wins, not the longest, and `.` matches a character, not a byte.
-//! - Paths are never coerced to strings, because that copies them into the store. They are only for `import`, `readFile` and `pathExists`,
-//!   within the job's directory.
+//! - Paths are never coerced to strings, because that copies them into the store. They are only for `import`, `readFile`, `readDir` and
+//!   `pathExists`, within the job's directory.
 //! - `let { ... }`, pipes and a bare `or` are rejected, as are all builtins that need the store, the network, the machine or the clock.
 //!
 //! ```
@@ -29,6 +29,7 @@ mod eval;
 mod evaluation;
 mod files;
 mod heap;
+mod inspect;
 mod json;
 pub mod limits;
 mod parameters;
@@ -37,6 +38,7 @@ mod value;
 
 pub use error::{ErrorKind, EvalError, Report, TraceEntry};
 pub use evaluation::{Evaluation, Request, eval_file, eval_with_args, evaluate};
-pub use files::{Files, FilesError, MAX_PATH_BYTES, MemoryFiles, NixPath, PathError};
+pub use files::{DirEntries, FileType, Files, FilesError, MAX_DIRECTORY_ENTRIES, MAX_PATH_BYTES, MemoryFiles, NixPath, PathError};
+pub use inspect::{relative_paths, top_level_names};
 pub use limits::Limits;
 pub use parameters::{DefaultType, Parameters, parameters};

@@ -1,7 +1,7 @@
 //! Inspects the parameters of a Nix file that evaluates to a function, so that a caller can check and convert text arguments such as `-var`
 //! values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     error::EvalError,
@@ -26,6 +26,8 @@ pub enum DefaultType {
 pub struct Parameters {
     /// The parameters that the pattern names.
     pub named: BTreeMap<String, DefaultType>,
+    /// The parameters without a default.
+    pub required: BTreeSet<String>,
     /// The pattern has `...` and no `@` binding, so other arguments are accepted but cannot be read.
     ignores_others: bool,
 }
@@ -62,6 +64,9 @@ pub fn parameters(request: &Request<'_>) -> Result<Parameters, EvalError> {
             };
             (evaluator.program.name(name).to_string(), kind)
         });
-        Ok(Parameters { named: named.collect(), ignores_others: pattern.has_ellipsis && !pattern.binds_whole })
+        let named = named.collect();
+        let required = pattern.formals.iter().filter(|formal| formal.1.is_none());
+        let required = required.map(|formal| evaluator.program.name(formal.0).to_string()).collect();
+        Ok(Parameters { named, required, ignores_others: pattern.has_ellipsis && !pattern.binds_whole })
     })
 }

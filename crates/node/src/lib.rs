@@ -13,6 +13,7 @@ pub mod subprocess;
 #[cfg(test)]
 #[path = "../../runtime/tests/it/support/swap.rs"]
 mod swap;
+pub mod uploads;
 
 use floe_model::Allocation;
 

@@ -6,6 +6,7 @@
 //!   <task>/{local,secrets,private,tmp}  per task; NOMAD_TASK_DIR is local
 //! <data>/alloc/.fetched/<allocation>.<task>.fetch    prefetched artifacts
 //! <data>/alloc/<allocation>/<task>/image    the image's writable layer; removed at cleanup
+//! <data>/client/closures                    the store paths of uploaded closures
 //! <data>/client/collected/<allocation>      why the allocation's directory was garbage-collected
 //! <data>/client/images                      container images
 //! <data>/client/logs/<forwarder>.json       the forwarder's position in the logs
@@ -53,6 +54,11 @@ impl NodePaths {
     /// The directory of the service catalog's journal and the standby DNS process's files.
     pub fn catalog(&self) -> PathBuf {
         self.shims.with_file_name("catalog")
+    }
+
+    /// The unpacked store paths of uploaded closures.
+    pub fn closures(&self) -> PathBuf {
+        self.shims.with_file_name("closures")
     }
 
     /// Copies of image archives that are being loaded.

@@ -2,13 +2,14 @@
 
 use crate::{
     CLOCK_SKEW, CertificateDer, ClusterId, Fingerprint, KeyError, Keypair, Request, Role, Validity,
+    browser::{BrowserCa, HttpsCertificates},
     certificate::{self, Root},
     key::CertificateSigner,
     random, tls,
 };
 use floe_model::{Nanos, Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose, SanType, SerialNumber};
-use rustls::ServerConfig;
+use rustls::{ServerConfig, sign::CertifiedKey};
 use std::{fmt, sync::Arc, time::Duration};
 
 /// Failure to load or create a CA, or to issue a certificate.
@@ -142,7 +143,8 @@ impl Ca {
 
 impl Ca {
     /// Builds the HTTPS configuration for API clients that trust this CA: a new key, and a certificate for all `names` (host names and IP
-    /// addresses). No agent accepts it as an agent certificate.
+    /// addresses). No agent accepts it as an agent certificate. Clients without Ed25519 get one from the
+    /// [browser CA](Self::browser_certificate).
     ///
     /// # Errors
     /// As [`issue`](Self::issue), and if a name is invalid.
@@ -167,7 +169,21 @@ impl Ca {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&CertificateSigner(key.clone()), &self.issuer).map_err(CaError::Build)?;
-        Ok(tls::https_config(certificate.der().clone(), &key))
+        let cluster = Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key.tls_key()));
+        Ok(tls::https_config(HttpsCertificates { cluster, browser: self.browser_ca()?.issue(&params)? }))
+    }
+
+    /// The certificate of the P-256 CA that signs HTTPS certificates for browsers, in DER. Each call returns other bytes for the same
+    /// name and key.
+    ///
+    /// # Errors
+    /// If the certificate cannot be built.
+    pub fn browser_certificate(&self) -> Result<CertificateDer<'static>, CaError> {
+        self.browser_ca()?.certificate()
+    }
+
+    fn browser_ca(&self) -> Result<BrowserCa, CaError> {
+        BrowserCa::derive(self.key.pkcs8(), format!("floe browser CA {}", self.key.id()), base_params(self.root.validity))
     }
 }
 

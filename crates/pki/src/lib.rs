@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bootstrap;
+mod browser;
 pub mod ca;
 mod certificate;
 pub mod clock_lag;

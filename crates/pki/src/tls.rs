@@ -1,12 +1,12 @@
 //! Settings shared by all TLS configurations: algorithms, protocol, clock, and handshake signature verification.
 
-use crate::{CertificateDer, Keypair};
+use crate::{CertificateDer, browser::HttpsCertificates};
 use floe_model::{Nanos, Timestamp};
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
     client::{Resumption, WantsClientCert, danger::HandshakeSignatureValid, danger::ServerCertVerifier},
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
-    pki_types::{PrivatePkcs8KeyDer, ServerName, UnixTime},
+    pki_types::{ServerName, UnixTime},
     time_provider::TimeProvider,
 };
 use std::{fmt, sync::Arc};
@@ -46,11 +46,10 @@ pub(crate) fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
 }
 
 /// The server configuration for API clients: HTTP/1.1 and HTTP/2 over rustls's default protocol versions.
-pub(crate) fn https_config(certificate: CertificateDer<'static>, key: &Keypair) -> Arc<ServerConfig> {
-    let key = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec()).into();
+pub(crate) fn https_config(certificates: HttpsCertificates) -> Arc<ServerConfig> {
     let versions = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = versions.expect("invariant: ring has cipher suites of TLS 1.3").with_no_client_auth();
-    let mut config = config.with_single_cert(vec![certificate], key).expect("invariant: the certificate was made for this key");
+    let mut config = config.with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![ALPN_H2.to_vec(), b"http/1.1".to_vec()];
     Arc::new(config)
 }

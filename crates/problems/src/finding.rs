@@ -63,6 +63,7 @@ kinds! {
     QuorumMargin = "quorum-margin" in "quorum",
     NoLeader = "no-leader" in "leader",
     RootKeyUnavailable = "root-key-unavailable" in "keyring",
+    UploadMissing = "upload-missing" in "uploads",
     SnapshotFailed = "snapshot-failed" in "snapshots",
     SnapshotStale = "snapshot-stale" in "snapshots",
     NotificationFailed = "notification-failed" in "notifications",

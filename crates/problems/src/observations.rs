@@ -50,6 +50,8 @@ pub struct Machine {
     pub forwarder_errors: Vec<(String, String)>,
     /// How many root keys a server cannot decrypt.
     pub unavailable_root_keys: usize,
+    /// The pushed images and closures that a server failed to copy, and why.
+    pub missing_uploads: Option<String>,
     /// The receivers that a server is configured with, separated by commas. `None` for clients and older servers.
     pub receivers: Option<String>,
 }

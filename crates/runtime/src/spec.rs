@@ -122,6 +122,9 @@ pub struct TaskSpec {
     /// dangles unless its target is listed too.
     #[serde(default)]
     pub store_paths: Vec<PathBuf>,
+    /// Where the content of a store path is, if that is not the path itself.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub store_sources: BTreeMap<PathBuf, PathBuf>,
     /// First host ID of the range that container IDs 0 to 65535 map to (`exec` and `image`).
     pub id_range_start: u32,
     /// Namespaces shared with the host (`exec` and `image`).
@@ -383,6 +386,7 @@ impl TaskSpec {
             no_new_privs: driver != Driver::RawExec,
             host_view: if driver == Driver::Image { Vec::new() } else { default_host_view() },
             store_paths: Vec::new(),
+            store_sources: BTreeMap::new(),
             id_range_start: DEFAULT_ID_RANGE_START,
             host_namespaces: HostNamespaces::default(),
             image: None,
@@ -555,6 +559,13 @@ mod tests {
         let mut raw = spec(Driver::RawExec);
         raw.store_paths = paths(1);
         assert!(raw.validate().unwrap_err().to_string().contains("store_paths is not supported by the raw_exec driver"));
+    }
+
+    #[test]
+    fn store_sources_are_stored_only_if_set() {
+        let stored = serde_json::to_string(&spec(Driver::Exec)).unwrap();
+        assert!(!stored.contains("store_sources"), "{stored}");
+        assert!(serde_json::from_str::<TaskSpec>(&stored).unwrap().store_sources.is_empty());
     }
 
     #[test]

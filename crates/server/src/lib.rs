@@ -13,6 +13,7 @@
 //! | autoscaler ([`autoscaler`]) | scaling policies and their metrics | on the leader: new group counts, machines for node pools |
 //! | snapshot agent ([`backup`]), one per configured directory or bucket | time, existing snapshots | on the leader: backups |
 //! | problem monitor ([`problems`]) | the state, server health, probes of the machines | on the leader: problems, notifications |
+//! | uploads ([`uploads`]) | the upload table, every minute | blobs copied from other servers or deleted; on the leader: garbage collection |
 //! | attacher ([`csi`]) | CSI volume attachments | on the leader: controller plugin calls and their results |
 //! | keyring ([`keyring`]) | root keys in the state, every second | decrypted keys; on the leader: key maintenance |
 //! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
@@ -46,6 +47,7 @@ mod serve;
 mod server;
 mod signers;
 mod sso;
+mod uploads;
 mod worker;
 
 pub use audit::{AuditConfig, AuditLog};

@@ -11,6 +11,7 @@ use crate::{
     problems::{self, NotificationConfig},
     reports::{self, Reports},
     rpc::JoinHandler,
+    uploads::{self, Uploads},
     worker,
 };
 use floe_consensus::{Consensus, ProposeError, executor};
@@ -24,7 +25,7 @@ use floe_keyring::Keks;
 use floe_model::{JobType, Timestamp};
 use floe_state::{Command, Outcome, State, command::Refusal};
 use std::{
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock},
     time::{Duration, Instant},
 };
 use tokio::sync::{Semaphore, watch};
@@ -125,6 +126,7 @@ struct Inner {
     providers: crate::sso::provider::Providers,
     floating_ip_warning: Mutex<Option<String>>,
     notifications: watch::Sender<Arc<NotificationConfig>>,
+    uploads: OnceLock<Arc<Uploads>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -161,6 +163,7 @@ impl Server {
             providers: Default::default(),
             floating_ip_warning: Mutex::default(),
             notifications: watch::Sender::default(),
+            uploads: OnceLock::new(),
             stop,
             tasks,
         };
@@ -183,6 +186,16 @@ impl Server {
     /// Starts the problem monitor, which acts whenever this server leads. It reaches other machines through `agent`.
     pub fn start_problem_monitor(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
+    }
+
+    /// Starts storing the blobs of uploads in `dir`. Tagged images are kept for `retention` after their last use.
+    pub fn start_uploads(&self, dir: std::path::PathBuf, peers: crate::peers::Peers, retention: Option<floe_model::Nanos>) {
+        let uploads = self.inner.uploads.get_or_init(|| Arc::new(Uploads::new(dir, self.consensus().clone(), peers, retention)));
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(uploads::run(uploads.clone())));
+    }
+
+    pub(crate) fn uploads(&self) -> Result<&Arc<Uploads>, uploads::StoreError> {
+        self.inner.uploads.get().ok_or_else(|| uploads::StoreError::Unavailable("this server is still starting".to_owned()))
     }
 
     /// Replaces the notification settings. Deliveries in progress are interrupted only if they differ.

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | [`Connect::listen`] | Listens on each upstream's port in the caller's network namespace, and picks an instance for each connection. |
 //! | [`Connect::accept`] | Checks that the calling node runs an allocation with this upstream, and connects to the service on its loopback. |
+//! | [`Connect::proxy`] | Connects to the port of an allocation that a server has chosen for `floe proxy`. |
 //!
 //! Between nodes each connection has its own mutual TLS session on the RPC port, so that a slow reader does not block others.
 
 mod inbound;
 mod outbound;
+mod proxy;
 
 use crate::settings::Settings;
 use floe_api::node::ByteStream;
@@ -17,7 +19,12 @@ use floe_node::link::Link;
 use floe_rpc::Security;
 use futures::StreamExt;
 use inbound::AdmissionControl;
-use std::{io, net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 use tokio::{
     io::AsyncWriteExt,
     net::{
@@ -59,11 +66,16 @@ impl Connect {
 
 /// Connects to a loopback port in an allocation's network namespace, without blocking a thread on the service.
 pub async fn dial_in_netns(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
+    dial_address_in_netns(netns, (Ipv4Addr::LOCALHOST, port).into()).await
+}
+
+async fn dial_address_in_netns(netns: PathBuf, address: SocketAddr) -> Result<TcpStream, String> {
+    let port = address.port();
     let permit = SOCKET_PERMITS.acquire().await.map_err(|e| e.to_string())?;
     let created = tokio::task::spawn_blocking(move || floe_network::alloc_netns::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
     drop(permit);
     let socket = TcpSocket::from_std_stream(created.map_err(|e| floe_errors::chain(&e))?);
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect((Ipv4Addr::LOCALHOST, port).into())).await;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await;
     let stream = connected.map_err(io::Error::from).flatten().map_err(|e| format!("connect to port {port} in the allocation: {e}"))?;
     stream.set_nodelay(true).map_err(|e| e.to_string())?;
     Ok(stream)

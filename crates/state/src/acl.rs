@@ -6,7 +6,7 @@
 use crate::State;
 use floe_model::{
     Timestamp,
-    acl::{Policy, Rules, Token},
+    acl::{Capability, Policy, Rules, Token},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -45,6 +45,12 @@ pub enum AclChange {
 }
 
 impl AclChange {
+    /// Whether the change stores a policy that grants `service-proxy`.
+    pub(crate) fn grants_service_proxy(&self) -> bool {
+        let AclChange::PutPolicy(policy) = self else { return false };
+        policy.rules.namespaces.values().any(|rule| rule.capabilities.contains(&Capability::ServiceProxy))
+    }
+
     /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
@@ -117,5 +123,21 @@ impl State {
     /// Whether an unexpired management token exists.
     pub(crate) fn has_management_token(&self, now: Timestamp) -> bool {
         self.acl_tokens.values().any(|token| token.kind == floe_model::acl::TokenKind::Management && !token.is_expired(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_model::acl::NamespaceRule;
+
+    #[test]
+    fn service_proxy_capability_needs_cluster_version_14() {
+        let since = |capability| {
+            let rule = NamespaceRule { capabilities: vec![capability], ..NamespaceRule::default() };
+            let rules = Rules { namespaces: [("default".to_owned(), rule)].into(), ..Rules::default() };
+            crate::Command::Acl(Box::new(AclChange::PutPolicy(Policy { rules, ..Policy::default() }))).since()
+        };
+        assert_eq!([since(Capability::AllocExec), since(Capability::ServiceProxy)], [ACL, 14]);
     }
 }

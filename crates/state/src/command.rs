@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems |
+/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads |
 pub const CLUSTER_VERSION: u32 = 14;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
@@ -280,6 +280,8 @@ pub enum Command {
         /// Terminal allocations.
         ids: Vec<AllocId>,
     },
+    /// Records, removes or garbage-collects pushed images and closures.
+    Uploads(Box<crate::uploads::UploadChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -303,6 +305,7 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::Acl(change) if change.grants_service_proxy() => floe_model::service::proxy::SERVICE_PROXY_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
@@ -317,6 +320,7 @@ impl Command {
             command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
             Command::Lock(_) => crate::locks::LOCKS,
             Command::RetainAllocs { .. } => crate::retained::RETAINED_ALLOCS,
+            Command::Uploads(_) => floe_model::upload::UPLOADS_SINCE,
             Command::Problems(_) => floe_model::problem::PROBLEMS_SINCE,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_needed_by_job(&r.job) => DISCONNECTS,
@@ -408,6 +412,7 @@ impl Command {
             Command::Auth(_) => "auth",
             Command::Lock(_) => "lock",
             Command::Problems(_) => "problems",
+            Command::Uploads(_) => "uploads",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
@@ -628,4 +633,7 @@ pub enum Refusal {
         /// The token's role.
         given: JoinRole,
     },
+    /// A change to an upload was refused.
+    #[error(transparent)]
+    Upload(#[from] crate::uploads::UploadRefusal),
 }

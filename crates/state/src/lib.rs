@@ -37,6 +37,7 @@
 //! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
 //! | [`locks`] | locks on variables |
 //! | [`problems`] | problems, silences and queued notifications |
+//! | [`uploads`] | pushed images and Nix closures |
 //! | [`scaling`] | task group scaling |
 //! | [`machines`] | machines that the autoscaler created for node pools |
 //! | [`ca`] | trusted CAs and CA rotation progress |
@@ -87,6 +88,7 @@ pub mod tenancy;
 pub mod tokens;
 mod topic;
 mod unpack;
+pub mod uploads;
 pub mod variables;
 pub mod volume_claims;
 

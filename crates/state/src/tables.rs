@@ -38,6 +38,7 @@ use floe_model::{
     scaling::{JobScalingEvents, PoolScaling},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
+    upload::Upload,
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -241,6 +242,12 @@ tables! {
         #[rows(Notification, key = |row| (row.receiver.clone(), row.sequence))]
         #[write(change = |row| Change::Notification(row.id.clone()))]
         notifications: Rows<(String, u64), Arc<Notification>>,
+
+        #[table(since = 14, backup = Content, redact = keep)]
+        #[topic(Uploads, Upload(String))]
+        #[rows(Upload, key = Upload::key)]
+        #[write(change = |row| Change::Upload(row.digest.clone()))]
+        uploads: Rows<(Namespace, String), Arc<Upload>>,
 
         // New tables go above this line.
     }

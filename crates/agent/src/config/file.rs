@@ -202,6 +202,7 @@ wire! {
         "failed_alloc_gc_threshold" failed_alloc_gc_threshold: Option<Nanos>,
         "node_gc_threshold" node_gc_threshold: Option<Nanos>,
         "deployment_gc_threshold" deployment_gc_threshold: Option<Nanos>,
+        "upload_gc_threshold" upload_gc_threshold: Option<Nanos>,
         "root_key_rotation_threshold" root_key_rotation_threshold: Option<Nanos>,
         "root_key_gc_threshold" root_key_gc_threshold: Option<Nanos>,
         "oidc_issuer" oidc_issuer: String,

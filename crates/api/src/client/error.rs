@@ -6,7 +6,7 @@ use crate::reason::Reason;
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     /// The agent cannot be reached.
-    #[error("cannot reach the agent at {address}: {cause}; {}", connection_advice(cause))]
+    #[error("cannot reach the agent at {address}: {}", describe(address, cause))]
     Unreachable {
         /// The agent's address.
         address: String,
@@ -34,6 +34,16 @@ pub enum ApiError {
         /// Why the response is invalid.
         cause: String,
     },
+}
+
+/// The end of the message. Over SSH and with several addresses, the connector's `cause` already has the next step.
+fn describe(address: &str, cause: &str) -> String {
+    if address.starts_with("ssh://") || address.contains(", ") { cause.to_owned() } else { with_advice(cause) }
+}
+
+/// Appends the next step to the cause of an [`ApiError::Unreachable`].
+pub fn with_advice(cause: &str) -> String {
+    format!("{cause}; {}", connection_advice(cause))
 }
 
 /// The next step for a connection that failed with `cause`. TLS errors are matched by text, because the HTTP client erases their type.

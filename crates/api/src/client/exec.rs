@@ -16,7 +16,7 @@ use tokio_tungstenite::{
     },
 };
 
-type Socket = WebSocketStream<Upgraded>;
+pub(super) type Socket = WebSocketStream<Upgraded>;
 
 /// The sending half of an exec session.
 #[derive(Debug)]
@@ -48,11 +48,20 @@ impl ApiClient {
     }
 
     async fn open_session(&self, path: String, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
+        // The request starts a command, so it is not repeatable.
+        let (sink, stream) = self.open_socket(path.clone(), query, false).await?.split();
+        Ok((ExecSender(sink), ExecReceiver { stream, path }))
+    }
+
+    /// Opens a WebSocket.
+    pub(super) async fn open_socket(&self, path: String, query: &[(&str, String)], is_repeatable: bool) -> Result<Socket, ApiError> {
         let key = generate_key();
-        let request = self.request(Method::GET, &path, query);
-        let request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "websocket");
-        let request = request.header(header::SEC_WEBSOCKET_VERSION, "13").header(header::SEC_WEBSOCKET_KEY, &key);
-        let response = request.send().await.map_err(|source| self.unreachable(source))?;
+        let response = self.send_with_token(is_repeatable, |connection| {
+            let request = self.request(connection, Method::GET, &path, query);
+            let request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "websocket");
+            request.header(header::SEC_WEBSOCKET_VERSION, "13").header(header::SEC_WEBSOCKET_KEY, &key)
+        });
+        let response = response.await?;
         let invalid = |cause: &str| ApiError::BadAnswer { path: path.clone(), cause: cause.to_owned() };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(if response.status().is_success() {
@@ -70,8 +79,7 @@ impl ApiClient {
         // Base64 encoding makes a message larger than its payload.
         let config =
             WebSocketConfig::default().max_message_size(Some(2 * MAX_EXEC_FRAME_BYTES)).max_frame_size(Some(2 * MAX_EXEC_FRAME_BYTES));
-        let (sink, stream) = WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await.split();
-        Ok((ExecSender(sink), ExecReceiver { stream, path }))
+        Ok(WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await)
     }
 }
 

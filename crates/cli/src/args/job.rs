@@ -21,10 +21,12 @@ pub(crate) struct VariableArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
-    /// Submit a job and monitor its deployment
+    /// Submit the jobs of a file and monitor their deployments
     Run(JobRunArgs),
     /// Create an example job file
     Init(super::authoring::InitArgs),
+    /// Convert a Docker Compose project to job files
+    Convert(super::convert::ConvertArgs),
     /// Show what submitting a job would change. Exits with 0 for no changes, 1 for changes, 255 on error
     Plan(JobPlanArgs),
     /// Sync the cluster with a directory of job files: run new and changed jobs, and with -prune stop removed ones
@@ -62,6 +64,9 @@ pub(crate) struct JobFileArgs {
     /// Parse the file as JSON, regardless of its extension
     #[arg(long)]
     pub(crate) json: bool,
+    /// Use only this job of a file that holds several; may be repeated
+    #[arg(long = "job", value_name = "NAME")]
+    pub(crate) jobs: Vec<String>,
     #[command(flatten)]
     pub(crate) variables: VariableArgs,
 }

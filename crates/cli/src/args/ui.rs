@@ -10,6 +10,9 @@ pub(crate) struct UiArgs {
     /// Print the URL instead of opening a browser
     #[arg(long)]
     pub(crate) show_url: bool,
+    /// Serve the UI on a local port until Ctrl-C [default: true for ssh://, unix://, and contexts with a CA or several addresses]
+    #[arg(long, value_name = "BOOL", default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    pub(crate) proxy: Option<bool>,
     /// Sign in with a one-time token, if ACLs are enabled
     #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
     pub(crate) authenticate: bool,

@@ -32,10 +32,14 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the trusted CA certificates. During a rotation, both the old and the new CA are trusted.
-pub(super) async fn certificates(client: &ApiClient) -> anyhow::Result<ExitCode> {
+/// Prints the trusted CA certificates, or their browser CAs. During a rotation, both the old and the new CA are trusted.
+pub(super) async fn certificates(client: &ApiClient, for_browser: bool) -> anyhow::Result<ExitCode> {
     let reply: AuthorityReply = client.get("/v1/operator/ca", &[]).await?.value;
-    reply.authorities.iter().for_each(|ca| output::line(ca.certificate.trim_end()));
+    for ca in &reply.authorities {
+        let pem = if for_browser { &ca.browser_certificate } else { &ca.certificate };
+        anyhow::ensure!(!pem.is_empty(), "this server has no browser CA for {}: upgrade it, or retry after the rotation", ca.fingerprint);
+        output::line(pem.trim_end());
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,119 +1,75 @@
 //! `floe job ...`.
 
+mod submit;
 mod unchanged;
 
-use super::{
-    batch_outcome, block_on, client, monitor,
-    monitor::{Monitor, Outcome},
-    reasons, resolve, source,
-};
+pub(super) use submit::{job_client, message_prefix, submit_all};
+
+use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source};
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
     output::{self, Progress, columns, pairs},
 };
 use anyhow::bail;
-use floe_api::{
-    ApiClient, ApiError, Rows,
-    types::{AllocationListStub, JobRegisterRequest},
-};
+use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
 use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary};
-use std::{future::Future, io::BufRead, process::ExitCode};
+use std::{io::BufRead, process::ExitCode};
 
-/// Exit code when a submitted job fails to start.
-const EXIT_NOT_STARTED: u8 = 2;
 /// Prefix of the server's error when the job's modify index does not match the given one.
 pub(super) const INDEX_MISMATCH_PREFIX: &str = "Enforcing job modify index";
 
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
-    let source = source::read(&args.file)?;
-    if args.output {
-        let mut job = source.job;
-        floe_model::canonical::mark_default_disks(&mut job);
-        floe_model::canonical::canonicalize(&mut job);
-        output::json(&serde_json::json!({ "Job": job }))?;
-        return Ok(ExitCode::SUCCESS);
+    let sources = source::read_all(global, &args.file, None)?;
+    if !args.output {
+        let client = client(global)?;
+        return block_on(submit_all(&client, sources, args));
     }
-    block_on(submit(client(global)?, source, args))
+    let source = source::only(&sources, "-output")?;
+    if !source.is_built {
+        return print_json(source.job.clone());
+    }
+    let client = job_client(&client(global)?, &source.job);
+    block_on(async { print_json(source.resolved_job(&client, Transfer::Skip).await?) })
 }
 
-async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
-    let id = source.job.id.to_string();
-    let client = client.in_namespace(source.job.namespace.as_str());
-    client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
-    let launch_hint = source.job.is_template().then(|| super::batch::launch_hint(&client, &source.job));
-    let image_hints = unchanged::image_hints(&source.job);
-    let request = JobRegisterRequest {
-        job: Some(source.job),
-        submission: Some(source.submission),
-        enforce_index: args.check_index.is_some(),
-        job_modify_index: args.check_index.unwrap_or(0),
-        preserve_counts: args.preserve_counts,
-        eval_priority: args.eval_priority,
-        ..JobRegisterRequest::default()
-    };
-    let response = client.register_job(&request).await.map_err(explain_index_mismatch)?;
-    for warning in response.warnings.lines() {
-        output::warning(warning);
-    }
-    let eval = response.eval_id.to_string();
-    let mut progress = Progress::new();
-    progress.done(&format!("job {id:?} submitted (job modify index {})", response.job_modify_index));
-    if let Some(hint) = launch_hint {
-        progress.println(&hint);
-        return Ok(ExitCode::SUCCESS);
-    }
-    if eval.is_empty() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.detach {
-        progress.println(&format!("evaluation id: {eval}"));
-        return Ok(ExitCode::SUCCESS);
-    }
-    let outcome = Monitor::new(&client, &id, args.verbose, &mut progress).follow(&eval).await?;
-    if outcome == Outcome::Success && !image_hints.is_empty() && unchanged::kept_all_allocations(&client, &id, &response).await? {
-        image_hints.iter().for_each(|hint| progress.println(&format!("  {hint}")));
-    }
-    Ok(if outcome == Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
-}
-
-/// Adds a hint to the error that results when the job changed after its index was read.
-fn explain_index_mismatch(error: ApiError) -> anyhow::Error {
-    if error.to_string().starts_with(INDEX_MISMATCH_PREFIX) {
-        anyhow::anyhow!("{error}; floe job plan shows the current diff and the index to use")
-    } else {
-        error.into()
-    }
-}
-
-pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
-    let mut job = source::read(args)?.job;
-    // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
-    let (client, copy) = (client(global)?, job.clone());
-    match block_on_request(async move { client.validate_job(copy).await }) {
-        Ok(response) => {
-            response.warnings.lines().for_each(output::warning);
-            if !response.error.is_empty() {
-                bail!("{}", response.error);
-            }
-            output::line("Job validation successful");
-            return Ok(ExitCode::SUCCESS);
-        }
-        Err(ApiError::Unreachable { .. }) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let warnings = floe_admission::validate(&mut job, &[])?;
-    warnings.iter().for_each(|w| output::warning(w));
-    output::line("Job validation successful (without an agent: none could be reached)");
+fn print_json(mut job: Job) -> anyhow::Result<ExitCode> {
+    floe_model::canonical::mark_default_disks(&mut job);
+    floe_model::canonical::canonicalize(&mut job);
+    output::json(&serde_json::json!({ "Job": job }))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs one request to completion, keeping its typed error so that the caller can match on it.
-fn block_on_request<T>(request: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("invariant: building a current-thread runtime spawns no threads, so it cannot fail")
-        .block_on(request)
+pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
+    let sources = source::read_all(global, args, None)?;
+    block_on(validate_all(client(global)?, sources))
+}
+
+async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow::Result<ExitCode> {
+    let (mut errors, mut is_local) = (Vec::new(), false);
+    for source in &sources {
+        let mut job = source.resolved_job(&job_client(&client, &source.job), Transfer::Skip).await?;
+        // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
+        let (warnings, error) = match client.validate_job(job.clone()).await {
+            Ok(response) => (response.warnings, response.error),
+            Err(ApiError::Unreachable { .. }) => {
+                is_local = true;
+                match floe_admission::validate(&mut job, &[]) {
+                    Ok(warnings) => (warnings.join("\n"), String::new()),
+                    Err(rejection) => (String::new(), rejection.to_string()),
+                }
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let prefix = message_prefix(&job, sources.len());
+        warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
+        errors.extend((!error.is_empty()).then(|| format!("{prefix}{error}")));
+    }
+    if !errors.is_empty() {
+        bail!("{}", errors.join("\n"));
+    }
+    let jobs = if sources.len() > 1 { format!(" for {}", source::list_ids(&sources)) } else { String::new() };
+    output::line(format!("Job validation successful{jobs}{}", if is_local { " (without an agent: none could be reached)" } else { "" }));
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {

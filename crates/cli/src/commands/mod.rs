@@ -7,10 +7,15 @@ mod batch;
 mod batch_outcome;
 mod ca;
 mod cluster;
+mod connect;
+mod context;
+mod convert;
+mod deploy;
 mod doctor;
 mod drain;
 mod events;
 mod fmt;
+mod image;
 mod import;
 mod init;
 mod inspect;
@@ -24,6 +29,7 @@ mod operator;
 mod plan;
 mod pool_scaling;
 mod problems;
+mod proxy;
 mod reasons;
 mod reconcile;
 mod resolve;
@@ -36,8 +42,10 @@ mod source;
 mod status;
 mod tenancy;
 mod ui;
+mod ui_proxy;
 mod unreachable;
 mod up;
+mod upload;
 mod usage;
 mod var;
 mod var_lock;
@@ -48,19 +56,13 @@ use crate::args::{
     AllocCommand, AutopilotCommand, CaCommand, Cli, Command, ConfigCommand, Global, JobCommand, NodeCommand, OperatorCommand, RaftCommand,
     RootCommand, ServerCommand, ServiceCommand, SnapshotCommand, SystemCommand,
 };
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::CommandFactory;
+use connect::{EnvVars, client, client_from};
 use floe_api::ApiClient;
-use std::{
-    future::Future,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{future::Future, process::ExitCode};
 
 pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
-
-/// Maximum size of a token file.
-const MAX_TOKEN_BYTES: usize = 4_096;
 
 /// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
@@ -74,26 +76,14 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Notify(command) => block_on(problems::notify(&client(global)?, &command)),
         Command::Events(args) => block_on(events::follow(&client(global)?, &args)),
         Command::Import(args) => block_on(import::command(&client_from(global, EnvVars::Floe)?, &args)),
+        Command::Proxy(args) => block_on(proxy::command(&client(global)?, &args)),
+        Command::Image(command) => block_on(image::command(&client(global)?, &command)),
+        Command::Context(command) => block_on(context::command(global, &command)),
         Command::Fmt(args) => fmt::command(&args),
         Command::Ui(args) => block_on(ui::command(global, &args)),
         Command::Up(args) => up::command(&args),
-        Command::Job { command } => match command {
-            JobCommand::Init(args) => init::command(&args),
-            JobCommand::Run(args) => job::run(global, &args),
-            JobCommand::Plan(args) => Ok(plan::command(global, &args)),
-            JobCommand::Reconcile(args) => Ok(reconcile::command(global, &args)),
-            JobCommand::Status(args) => block_on(job::status(&client(global)?, &args)),
-            JobCommand::Dispatch(args) => block_on(batch::dispatch(&client(global)?, &args)),
-            JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => block_on(batch::force(&client(global)?, &args)),
-            JobCommand::Rollout(command) => block_on(rollout::job::command(&client(global)?, &command)),
-            JobCommand::Scale(args) => block_on(scaling::scale(&client(global)?, &args)),
-            JobCommand::ScalingEvents(args) => block_on(scaling::events(&client(global)?, &args)),
-            JobCommand::Stop(args) => block_on(job::stop(&client(global)?, &args)),
-            JobCommand::Validate(args) => job::validate(global, &args),
-            JobCommand::Inspect(args) => block_on(job::inspect(&client(global)?, &args)),
-            JobCommand::Action(args) => block_on(alloc::action(&client(global)?, &args)),
-            JobCommand::Versions(args) => block_on(versions::show(&client(global)?, &args)),
-        },
+        Command::Deploy(args) => deploy::command(global, &args),
+        Command::Job { command } => run_job(global, command),
         Command::Alloc { command } => match command {
             AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),
             AllocCommand::Logs(args) => block_on(alloc::logs(&client(global)?, &args)),
@@ -147,7 +137,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::line(format!("This machine is {}", floe_agent::install_user_data(&args).await?));
             Ok(ExitCode::SUCCESS)
         }),
-        Command::Config { command: ConfigCommand::Reload { json } } => block_on(reload(&client(global)?, json)),
+        Command::Config { command: ConfigCommand::Reload { json } } => block_on(reload(global, json)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "floe", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)
@@ -160,6 +150,28 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::line(format!("floe v{}", crate::VERSION));
             Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+/// `floe job`.
+fn run_job(global: &Global, command: JobCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        JobCommand::Init(args) => init::command(&args),
+        JobCommand::Convert(args) => block_on(convert::command(global, &args)),
+        JobCommand::Run(args) => job::run(global, &args),
+        JobCommand::Plan(args) => Ok(plan::command(global, &args)),
+        JobCommand::Reconcile(args) => Ok(reconcile::command(global, &args)),
+        JobCommand::Status(args) => block_on(job::status(&client(global)?, &args)),
+        JobCommand::Dispatch(args) => block_on(batch::dispatch(&client(global)?, &args)),
+        JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => block_on(batch::force(&client(global)?, &args)),
+        JobCommand::Rollout(command) => block_on(rollout::job::command(&client(global)?, &command)),
+        JobCommand::Scale(args) => block_on(scaling::scale(&client(global)?, &args)),
+        JobCommand::ScalingEvents(args) => block_on(scaling::events(&client(global)?, &args)),
+        JobCommand::Stop(args) => block_on(job::stop(&client(global)?, &args)),
+        JobCommand::Validate(args) => job::validate(global, &args),
+        JobCommand::Inspect(args) => block_on(job::inspect(&client(global)?, &args)),
+        JobCommand::Action(args) => block_on(alloc::action(&client(global)?, &args)),
+        JobCommand::Versions(args) => block_on(versions::show(&client(global)?, &args)),
     }
 }
 
@@ -181,7 +193,7 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
         OperatorCommand::Reset(args) => operator::reset::command(&args),
         OperatorCommand::Recover(args) => block_on(operator::recover::command(&args)),
         OperatorCommand::Ca { command: CaCommand::Status { json } } => block_on(ca::status(&client(global)?, json)),
-        OperatorCommand::Ca { command: CaCommand::Cert } => block_on(ca::certificates(&client(global)?)),
+        OperatorCommand::Ca { command: CaCommand::Cert { browser } } => block_on(ca::certificates(&client(global)?, browser)),
         OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => block_on(ca::rotate(&client(global)?, force, cancel)),
         OperatorCommand::Root { command: RootCommand::Keyring { command } } => {
             block_on(operator::keyring::command(&client(global)?, &command))
@@ -205,7 +217,13 @@ async fn collect_garbage(client: &ApiClient) -> anyhow::Result<ExitCode> {
 }
 
 /// `floe config reload`.
-async fn reload(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
+async fn reload(global: &Global, json: bool) -> anyhow::Result<ExitCode> {
+    let client = client(global)?;
+    if let Some((context, _)) = connect::selected_context(global, connect::EnvVars::FloeAndNomad)? {
+        let agent = client.agent_self().await?.config;
+        let name = agent.get("NodeName").and_then(|name| name.as_str()).unwrap_or_default();
+        crate::output::note(&format!("Reloading only the agent {name} of context {context}; -context none reloads this machine's."));
+    }
     let reloaded = client.reload_agent().await?;
     if json {
         crate::output::json(&reloaded)?;
@@ -215,51 +233,13 @@ async fn reload(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds an API client from the global flags and the environment.
-fn client(global: &Global) -> anyhow::Result<ApiClient> {
-    client_from(global, EnvVars::FloeAndNomad)
-}
-
-/// Which environment variables configure a client.
-#[derive(Clone, Copy, PartialEq)]
-enum EnvVars {
-    Floe,
-    FloeAndNomad,
-}
-
-fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<ApiClient> {
-    let is_allowed = |name: &&&str| env_vars == EnvVars::FloeAndNomad || name.starts_with("FLOE_");
-    let env = |names: [&str; 2]| names.iter().filter(is_allowed).find_map(|n| std::env::var(n).ok()).filter(|v| !v.is_empty());
-    let address = global.address.clone().or_else(|| env(["FLOE_ADDR", "NOMAD_ADDR"]));
-    let address = address.unwrap_or_else(|| format!("http://127.0.0.1:{}", floe_api::HTTP_PORT));
-    let namespace = global.namespace.clone().or_else(|| env(["FLOE_NAMESPACE", "NOMAD_NAMESPACE"]));
-    let file = || std::env::var_os("FLOE_TOKEN_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
-    let token = match (&global.token, &global.token_file) {
-        (Some(token), _) => Some(token.clone()),
-        (None, Some(file)) => Some(read_token(file)?),
-        (None, None) => match env(["FLOE_TOKEN", "NOMAD_TOKEN"]) {
-            None => file().map(|file| read_token(&file)).transpose()?,
-            token => token,
-        },
-    };
-    let ca_cert = global.ca_cert.clone().or_else(|| env(["FLOE_CACERT", "NOMAD_CACERT"]).map(PathBuf::from));
-    let tls = if address.starts_with("https://") { Some(floe_https::client_config(ca_cert.as_deref())?) } else { None };
-    Ok(ApiClient::with_tls(&address, (namespace, token), tls)
-        .map_err(|e| anyhow!(e))?
-        .stale(global.stale)
-        .in_region(global.region.clone().or_else(|| std::env::var("FLOE_REGION").ok())))
-}
-
-/// Reads an ACL token from a file.
-fn read_token(file: &Path) -> anyhow::Result<String> {
-    let text = crate::files::read_text(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
-    Ok(text.trim().to_owned())
-}
-
 /// Runs an async command on a single-threaded runtime, which is enough for API calls.
 fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the async runtime")?;
     let result = runtime.block_on(command);
+    if result.is_err() {
+        runtime.block_on(connect::report_lost_connection());
+    }
     // Shut down without waiting for blocking tasks, so that a blocked write of unread output cannot keep the command from exiting.
     runtime.shutdown_background();
     result

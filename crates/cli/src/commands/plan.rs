@@ -1,6 +1,11 @@
 //! `floe job plan`: shows what submitting a job would change.
 
-use super::{block_on, client, source};
+use super::{
+    block_on, client,
+    deploy::Transfer,
+    job::{job_client, message_prefix},
+    source::{self, Source},
+};
 use crate::{
     args::{Global, JobPlanArgs},
     output::{self, diff},
@@ -10,7 +15,7 @@ use floe_api::{
     types::{JobPlanResponse, PlannedRollout},
 };
 use floe_model::{
-    JobType,
+    Job, JobType,
     diff::{DesiredUpdates, DiffType, UpdateKind},
 };
 use std::process::ExitCode;
@@ -23,30 +28,72 @@ const EXIT_CHANGES: u8 = 1;
 pub(crate) const EXIT_ERROR: u8 = 255;
 
 pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
-    let planned = source::read(&args.file).and_then(|source| block_on(plan(client(global)?, source, args)));
+    let planned = source::read_all(global, &args.file, None).and_then(|sources| block_on(plan(client(global)?, &sources, args)));
     planned.unwrap_or_else(|error| {
         output::error(&error);
         ExitCode::from(EXIT_ERROR)
     })
 }
 
-async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
-    let (client, id) = (client.in_namespace(source.job.namespace.as_str()), source.job.id.clone());
-    let job_type = source.job.job_type;
-    let mut response = client.plan_job(source.job, true).await?;
-    let code = if has_changes(&response) { EXIT_CHANGES } else { EXIT_NO_CHANGES };
-    if !args.diff {
-        response.diff = None;
-    }
+async fn plan(client: ApiClient, sources: &[Source], args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
     if args.json_output {
-        output::json(&response)?;
-        return Ok(ExitCode::from(code));
+        source::only(sources, "-json-output")?;
     }
-    response.warnings.lines().for_each(output::warning);
-    super::unreachable::warn_for_job(&client, id.as_str()).await?;
-    count_whole_rollouts(&mut response);
-    show(&response, job_type, args);
+    let mut code = EXIT_NO_CHANGES;
+    for (position, source) in sources.iter().enumerate() {
+        let mut response = request(&client, source, sources.len()).await?;
+        if has_changes(&response) {
+            code = EXIT_CHANGES;
+        }
+        if !args.diff {
+            response.diff = None;
+        }
+        if args.json_output {
+            output::json(&response)?;
+            continue;
+        }
+        if position > 0 {
+            output::line("");
+        }
+        show(&client, &source.job, sources.len(), &mut response, args.verbose).await?;
+        let selector = (sources.len() > 1 || !args.file.jobs.is_empty()).then_some(source.job.id.as_str());
+        show_submit_command(response.job_modify_index, selector, args);
+    }
     Ok(ExitCode::from(code))
+}
+
+/// Prints the plan of each job. Returns whether submitting them would change anything.
+pub(super) async fn show_all(client: &ApiClient, sources: &[Source], verbose: bool) -> anyhow::Result<bool> {
+    let mut has_any_changes = false;
+    for source in sources {
+        let mut response = request(client, source, sources.len()).await?;
+        has_any_changes |= has_changes(&response);
+        show(client, &source.job, sources.len(), &mut response, verbose).await?;
+        output::line("");
+    }
+    Ok(has_any_changes)
+}
+
+async fn request(client: &ApiClient, source: &Source, job_count: usize) -> anyhow::Result<JobPlanResponse> {
+    let client = job_client(client, &source.job);
+    let job = source.resolved_job(&client, Transfer::Skip).await?;
+    client.plan_job(job, true).await.map_err(|error| match job_count {
+        1 => error.into(),
+        _ => anyhow::Error::from(error).context(format!("job {:?}", source.job.id.as_str())),
+    })
+}
+
+/// Prints a plan's warnings and changes.
+async fn show(client: &ApiClient, job: &Job, job_count: usize, response: &mut JobPlanResponse, verbose: bool) -> anyhow::Result<()> {
+    let prefix = message_prefix(job, job_count);
+    response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
+    super::unreachable::warn_for_job(&job_client(client, job), job.id.as_str()).await?;
+    count_whole_rollouts(response);
+    if job_count > 1 && response.diff.is_none() {
+        output::line(format!("Job: {:?}", job.id.as_str()));
+    }
+    show_changes(response, job.job_type, verbose);
+    Ok(())
 }
 
 /// Whether the job differs from the registered one. The plan must have been requested with a diff.
@@ -55,7 +102,7 @@ pub(super) fn differs(response: &JobPlanResponse) -> bool {
 }
 
 /// Whether registering the job would change it or any allocation.
-fn has_changes(response: &JobPlanResponse) -> bool {
+pub(super) fn has_changes(response: &JobPlanResponse) -> bool {
     let mut desired = response.annotations.iter().flat_map(|a| a.desired_tg_updates.values());
     differs(response) || desired.any(|d| !d.is_noop())
 }
@@ -73,9 +120,10 @@ pub(super) fn count_whole_rollouts(response: &mut JobPlanResponse) {
     }
 }
 
-fn show(response: &JobPlanResponse, job_type: JobType, args: &JobPlanArgs) {
+/// Prints the diff and the scheduler's dry run.
+pub(super) fn show_changes(response: &JobPlanResponse, job_type: JobType, verbose: bool) {
     if let Some(found) = &response.diff {
-        output::line(diff::job(found, job_type, args.verbose));
+        output::line(diff::job(found, job_type, verbose));
     }
     output::line(output::bold("Scheduler dry run"));
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
@@ -92,17 +140,21 @@ fn show(response: &JobPlanResponse, job_type: JobType, args: &JobPlanArgs) {
         output::line("  All allocations can be placed.");
     }
     for alloc in response.annotations.iter().flat_map(|a| &a.preempted_allocs) {
-        output::line(format!("  Preempts allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name));
+        output::line(format!("  Preempts allocation {} ({})", output::id(alloc.id.as_str(), verbose), alloc.name));
     }
     if !response.next_periodic_launch.is_never() {
         output::line(format!("  Next periodic launch: {}", response.next_periodic_launch));
     }
-    let (index, file) = (response.job_modify_index, args.file.file.display());
+}
+
+/// Prints the command that submits exactly the planned job. `selector` is its ID if the file holds others.
+fn show_submit_command(index: u64, selector: Option<&str>, args: &JobPlanArgs) {
+    let (selector, file) = (selector.map(|id| format!("-job {id} ")).unwrap_or_default(), args.file.file.display());
     output::line(format!("\n{} {index}", output::bold("Job Modify Index:")));
     output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
     let vars_hint = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
-    output::line(format!("\n  floe job run -check-index {index} {file}{vars_hint}"));
+    output::line(format!("\n  floe job run -check-index {index} {selector}{file}{vars_hint}"));
 }
 
 /// Formats update counts, as in `1 create, 3 create/destroy update (1 at a time)`.

@@ -3,9 +3,12 @@
 //! `floe_model::declared` chooses the steps. This module reads the files, queries the cluster, and applies each step only if the job's
 //! modify index has not changed since planning. One job's failure does not stop the others.
 
-use super::{block_on, client, plan, source};
+use super::{
+    block_on, client, plan,
+    source::{self, Role, SharedFiles},
+};
 use crate::{
-    args::{Global, JobFileArgs, JobReconcileArgs, VariableArgs},
+    args::{Global, JobReconcileArgs, VariableArgs},
     output::{self, diff},
 };
 use anyhow::{Context, bail};
@@ -123,7 +126,9 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
     let owner = Owner::new(&args.owner)?;
     let mut counts = OutcomeCounts::default();
     let selected_namespace = client.namespace().filter(|name| *name != "*");
-    let mut namespaces = read(&args.folder, &owner, selected_namespace.unwrap_or(DEFAULT_NAMESPACE), &mut counts)?;
+    let files = job_files(&args.folder)?;
+    let mut shared = SharedFiles::scan(&files);
+    let mut namespaces = read(&files, &mut shared, &owner, selected_namespace.unwrap_or(DEFAULT_NAMESPACE), &mut counts);
     let is_complete = !counts.has_errors();
     wait_for_leader(&client, args.wait).await?;
     for file in &args.node_pool_file {
@@ -143,6 +148,7 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
             client: client.in_namespace(&namespace),
             owner: owner.clone(),
             declared: DeclaredJobs { is_complete, ..declared },
+            shared: &shared,
             args,
         };
         match run.steps().await {
@@ -159,30 +165,43 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
 }
 
 /// Reads all job files, grouped by namespace. An invalid file is reported and does not stop the others from being read.
-fn read(path: &Path, owner: &Owner, default_namespace: &str, counts: &mut OutcomeCounts) -> anyhow::Result<BTreeMap<String, DeclaredJobs>> {
+fn read(
+    files: &[PathBuf],
+    shared: &mut SharedFiles,
+    owner: &Owner,
+    default_namespace: &str,
+    counts: &mut OutcomeCounts,
+) -> BTreeMap<String, DeclaredJobs> {
     let mut namespaces: BTreeMap<String, DeclaredJobs> = BTreeMap::new();
-    for file in job_files(path)? {
+    for file in files {
         let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-        let variables = VariableArgs { hcl2_strict: true, ..VariableArgs::default() };
-        let source = source::read(&JobFileArgs { file, json: false, variables }).and_then(|mut source| {
-            owner.mark(&mut source.job)?;
-            Ok(source)
+        let sources = read_file(file, &name, shared, owner).unwrap_or_else(|error| {
+            counts.record(Outcome::Failed, &name, &format!("{error:#}"));
+            Vec::new()
         });
-        match source {
-            Ok(source) => {
-                let id = source.job.id.clone();
-                let namespace = if source.job.namespace.is_empty() { default_namespace } else { source.job.namespace.as_str() };
-                let declared = namespaces.entry(namespace.to_owned()).or_default();
-                declared.order.push(id.clone());
-                let both_files = declared.jobs.remove(&id).map(|(first, _)| format!("{first}, {name}"));
-                declared.jobs.insert(id, (both_files.unwrap_or(name), source));
-            }
-            Err(error) => {
-                counts.record(Outcome::Failed, &name, &format!("{error:#}"));
-            }
+        for source in sources {
+            let id = source.job.id.clone();
+            let namespace = if source.job.namespace.is_empty() { default_namespace } else { source.job.namespace.as_str() };
+            let declared = namespaces.entry(namespace.to_owned()).or_default();
+            declared.order.push(id.clone());
+            let both_files = declared.jobs.remove(&id).map(|(first, _)| format!("{first}, {name}"));
+            declared.jobs.insert(id, (both_files.unwrap_or_else(|| name.clone()), source));
         }
     }
-    Ok(namespaces)
+    namespaces
+}
+
+/// Reads the jobs of one file and marks them with their owner. A shared file has none.
+fn read_file(file: &Path, name: &str, shared: &mut SharedFiles, owner: &Owner) -> anyhow::Result<Vec<source::Source>> {
+    if let Role::Skipped(reason) = shared.role(file)? {
+        output::line(format!("{:<9}  {name}: {reason}, and it has no jobs of its own", "skipped"));
+        return Ok(Vec::new());
+    }
+    let mut sources = source::read_without_nix(file, &VariableArgs { hcl2_strict: true, ..VariableArgs::default() })?;
+    for source in &mut sources {
+        owner.mark(&mut source.job)?;
+    }
+    Ok(sources)
 }
 
 pub(super) fn job_files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
@@ -236,6 +255,7 @@ struct Reconciler<'a> {
     client: ApiClient,
     owner: Owner,
     declared: DeclaredJobs,
+    shared: &'a SharedFiles,
     args: &'a JobReconcileArgs,
 }
 
@@ -285,7 +305,10 @@ impl Reconciler<'_> {
     async fn try_step(&self, step: &Step) -> Result<(Outcome, String), StepError> {
         match step {
             Step::Submit { id, index } => self.submit(id, *index).await.map(|outcome| (outcome, String::new())),
-            Step::Prune { id, index } => self.prune(id, *index).await.map(|outcome| (outcome, String::new())),
+            Step::Prune { id, index } => match self.shared.skipped_file_defining(id.as_str()) {
+                Some(file) => Ok((Outcome::Kept, format!("the skipped file {file} seems to define it: fix that file, or stop the job"))),
+                None => self.prune(id, *index).await.map(|outcome| (outcome, String::new())),
+            },
             Step::Refuse { reason, .. } => Ok((Outcome::Refused, reason.clone())),
             Step::Keep { .. } if !self.declared.is_complete => {
                 Ok((Outcome::Kept, "it is no longer declared, unless by a file that could not be read".to_owned()))
@@ -309,7 +332,7 @@ impl Reconciler<'_> {
         if let Some(found) = planned.diff.as_ref().filter(|_| self.args.dry_run) {
             output::line(diff::job(found, source.job.job_type, false));
         } else {
-            let submission = Some(source.submission.clone());
+            let submission = source.submission.clone();
             self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) }).await?;
         }
         Ok(if index == 0 { Outcome::Created } else { Outcome::Changed })

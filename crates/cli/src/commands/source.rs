@@ -1,12 +1,20 @@
 //! Reads and parses job files, with their variable values.
 
+mod order;
+mod shared;
+
+pub(super) use order::depends_on;
+pub(super) use shared::{Role, SharedFiles};
+
+use super::deploy::{self, BuildRequest, Transfer};
 use crate::{
-    args::{JobFileArgs, VariableArgs},
-    files::{SearchPath, SourceDir, read_stdin, read_text},
+    args::{Global, JobFileArgs, VariableArgs},
+    files::{ProjectDir, SearchPath, SourceDir, read_stdin, read_text},
     output,
 };
-use anyhow::{Context, anyhow};
-use floe_jobspec::{Format, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES};
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_api::ApiClient;
+use floe_jobspec::{Files, Format, JobFile, JobFileError, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES};
 use floe_model::{Job, job::JobSubmission};
 use std::path::Path;
 
@@ -14,40 +22,130 @@ use std::path::Path;
 const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
 
 /// A parsed job and its source text.
+#[derive(Clone)]
 pub(super) struct Source {
     pub(super) job: Job,
-    pub(super) submission: JobSubmission,
+    pub(super) submission: Option<JobSubmission>,
+    /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
+    pub(super) is_built: bool,
 }
 
-/// Reads and parses a job file.
-pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
-    let name = args.file.to_string_lossy().into_owned();
-    let text = if name == "-" { read_stdin_source()? } else { read_file(&args.file)? };
-    let format = match () {
-        () if args.json => Format::Json,
-        () if name == "-" => Format::sniff(&text),
-        () => Format::from_path(&name),
-    };
-    let variables = variables(&args.variables)?;
-    let dir = (name != "-").then(|| SourceDir::containing(&args.file)).transpose().with_context(|| format!("directory of {name}"))?;
-    let search_path = SearchPath::new(dir.as_ref());
-    let files: &dyn floe_jobspec::Files = match (format, &dir) {
-        (Format::Nix, Some(dir)) => dir,
-        (Format::Nix, None) => &NoFiles,
-        _ => &search_path,
-    };
-    let input = ParseInput { source: &text, name: &name, format, files, variables: variables.clone(), limits: Limits::default() };
-    let parsed = floe_jobspec::parse(&input).map_err(|e| anyhow!("{e}"))?;
-    for warning in &parsed.warnings {
-        output::warning(&warning.to_string());
+impl Source {
+    /// The job as it is sent to the cluster, with references to what Nix built for it. `client` is in the job's namespace.
+    pub(super) async fn resolved_job(&self, client: &ApiClient, transfer: Transfer) -> anyhow::Result<Job> {
+        let mut job = self.job.clone();
+        if self.is_built {
+            deploy::attach_uploads(client, &mut job, transfer).await?;
+        }
+        Ok(job)
     }
-    let submission = JobSubmission {
-        source: text.clone(),
-        format: parsed.format.as_str().to_owned(),
-        variable_flags: variables.flags,
-        variables: variables.files.iter().map(|f| f.text.as_str()).collect::<Vec<_>>().join("\n"),
+}
+
+/// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built, for `system` if that is given.
+/// Call it outside the async runtime.
+pub(super) fn read_all(global: &Global, args: &JobFileArgs, system: Option<&str>) -> anyhow::Result<Vec<Source>> {
+    let file = SourceFile::read(&args.file, args.json, &args.variables)?;
+    let sources = match file.with_input(floe_jobspec::parse_jobs)? {
+        Ok(parsed) => file.sources(parsed, false),
+        Err(JobFileError::Invalid(errors)) => bail!("{errors}"),
+        Err(JobFileError::NeedsNix(needs)) => {
+            ensure!(!file.is_stdin(), "{}\nNix cannot build standard input: save the job to a .nix file", needs.reason);
+            let request = BuildRequest { file: &args.file, args: needs.arguments, is_strict: args.variables.hcl2_strict, system };
+            let json = deploy::build(global, &request).map_err(|error| match error.downcast_ref::<deploy::NotInstalled>() {
+                Some(missing) => anyhow!("{missing}\nNix is needed because of {}", needs.reason),
+                None => error,
+            })?;
+            file.sources(floe_jobspec::parse_rendered(&json, &file.name, &file.text).map_err(|errors| anyhow!("{errors}"))?, true)
+        }
     };
-    Ok(Source { job: parsed.job, submission })
+    select(sources, &args.jobs)
+}
+
+/// Reads all jobs of a file, dependencies first. Refuses a file that needs real Nix.
+pub(super) fn read_without_nix(path: &Path, variables: &VariableArgs) -> anyhow::Result<Vec<Source>> {
+    let file = SourceFile::read(path, false, variables)?;
+    match file.with_input(floe_jobspec::parse_jobs)? {
+        Ok(parsed) => Ok(file.sources(parsed, false)),
+        Err(JobFileError::Invalid(errors)) => bail!("{errors}"),
+        Err(JobFileError::NeedsNix(needs)) => bail!("{}\nthis command does not run Nix: use `floe deploy {}`", needs.reason, file.name),
+    }
+}
+
+/// Keeps the jobs whose IDs are in `names`, or all if it is empty.
+pub(super) fn select(mut sources: Vec<Source>, names: &[String]) -> anyhow::Result<Vec<Source>> {
+    if let Some(unknown) = names.iter().find(|name| sources.iter().all(|source| source.job.id.as_str() != name.as_str())) {
+        bail!("-job: the file has no job {unknown:?}; it has {}", list_ids(&sources));
+    }
+    sources.retain(|source| names.is_empty() || names.iter().any(|name| name == source.job.id.as_str()));
+    Ok(sources)
+}
+
+/// Returns the only job, for a `flag` that cannot apply to several.
+pub(super) fn only<'a>(sources: &'a [Source], flag: &str) -> anyhow::Result<&'a Source> {
+    match sources {
+        [source] => Ok(source),
+        _ => bail!("{flag} applies to one job: choose one of {} with -job NAME", list_ids(sources)),
+    }
+}
+
+/// The jobs' IDs, for a message.
+pub(super) fn list_ids(sources: &[Source]) -> String {
+    sources.iter().map(|source| format!("{:?}", source.job.id.as_str())).collect::<Vec<_>>().join(", ")
+}
+
+/// The text of a job file, and the values for its variables.
+struct SourceFile<'a> {
+    path: &'a Path,
+    name: String,
+    text: String,
+    format: Format,
+    variables: Variables,
+}
+
+impl<'a> SourceFile<'a> {
+    fn read(path: &'a Path, is_json: bool, args: &VariableArgs) -> anyhow::Result<Self> {
+        let name = path.to_string_lossy().into_owned();
+        let text = if name == "-" { read_stdin_source()? } else { read_file(path)? };
+        let format = match () {
+            () if is_json => Format::Json,
+            () if name == "-" => Format::sniff(&text),
+            () => Format::from_path(&name),
+        };
+        Ok(Self { path, name, text, format, variables: variables(args)? })
+    }
+
+    fn is_stdin(&self) -> bool {
+        self.name == "-"
+    }
+
+    /// Calls `parse` with access to the files that this file may read.
+    fn with_input<T>(&self, parse: impl FnOnce(&ParseInput<'_>) -> T) -> anyhow::Result<T> {
+        let context = || format!("directory of {}", self.name);
+        let files: Box<dyn Files> = match (self.format, self.is_stdin()) {
+            (Format::Nix, true) => Box::new(NoFiles),
+            (Format::Nix, false) => Box::new(ProjectDir::containing(self.path).with_context(context)?),
+            (_, true) => Box::new(SearchPath::new(None)),
+            (_, false) => Box::new(SearchPath::new(Some(&SourceDir::containing(self.path).with_context(context)?))),
+        };
+        let (variables, limits) = (self.variables.clone(), Limits::default());
+        Ok(parse(&ParseInput { source: &self.text, name: &self.name, format: self.format, files: &*files, variables, limits }))
+    }
+
+    /// Prints the warnings, and pairs each job with this file's text.
+    fn sources(&self, parsed: JobFile, is_built: bool) -> Vec<Source> {
+        for warning in &parsed.warnings {
+            output::warning(&warning.to_string());
+        }
+        // Anyone who can read a job can read its submission, which must not reveal the jobs of another namespace.
+        let is_one_namespace = parsed.jobs.iter().zip(parsed.jobs.iter().skip(1)).all(|(a, b)| a.namespace == b.namespace);
+        let submission = is_one_namespace.then(|| JobSubmission {
+            source: self.text.clone(),
+            format: parsed.format.as_str().to_owned(),
+            variable_flags: self.variables.flags.clone(),
+            variables: self.variables.files.iter().map(|f| f.text.as_str()).collect::<Vec<_>>().join("\n"),
+        });
+        order::dependencies_first(parsed.jobs).into_iter().map(|job| Source { job, submission: submission.clone(), is_built }).collect()
+    }
 }
 
 pub(super) fn read_file(path: &Path) -> anyhow::Result<String> {

@@ -38,7 +38,7 @@ fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     let mut config = AgentConfig::load(&agent)?;
     config.warnings.iter().for_each(|warning| crate::output::warning(warning));
     config.shutdown_mode = ShutdownMode::StopTasks;
-    if let Some((_, job)) = project.jobs.iter().find(|(_, job)| job.region != floe_model::ids::DEFAULT_REGION) {
+    if let Some(job) = project.jobs().find(|job| job.region != floe_model::ids::DEFAULT_REGION) {
         config.region.clone_from(&job.region);
     }
     config.temp_dir_name = BRIDGE;
@@ -74,7 +74,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     result
 }
 
-/// Runs the jobs in order, each once the previous one is healthy, and then waits.
+/// Runs the files in order, each once the jobs of the previous one are healthy, and then waits.
 async fn run_jobs(
     args: &UpArgs,
     agent: &Agent,
@@ -89,27 +89,37 @@ async fn run_jobs(
     let client = ApiClient::new(&address, None, None).map_err(|e| anyhow::anyhow!(e))?;
     provision(&client, &project, progress).await?;
     let mut code = ExitCode::SUCCESS;
-    let mut jobs = project.jobs.into_iter().peekable();
+    let mut files = project.job_files.iter().peekable();
     while code == ExitCode::SUCCESS
-        && let Some((source, job)) = jobs.next()
+        && let Some(jobs) = files.next()
     {
-        let is_last = jobs.peek().is_none();
-        let client = client.in_namespace(job.namespace.as_str());
-        let outcome = submit(&client, &address, source, &job, progress).await?;
-        if is_last {
-            print_addresses(&client, job.id.as_str(), progress).await?;
+        let is_last = files.peek().is_none();
+        // Submit all jobs of a file before following any, because one may wait for another.
+        let mut evals = Vec::new();
+        for (source, job) in jobs {
+            evals.push(submit(&client.in_namespace(job.namespace.as_str()), source, progress).await?);
         }
-        for ((host, service), port) in floe_model::service::ingress::claimed_hostnames(&job).filter_map(|claim| Some((claim, https_port?)))
-        {
-            progress.println(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
-        }
-        if outcome != Outcome::Success {
-            code = ExitCode::from(2);
-        } else if job.job_type.is_batch() && !job.is_template() && (args.once || !is_last) {
-            code = wait_until_finished(&client, job.id.as_str(), job.job_type).await?;
+        for ((_, job), eval) in jobs.iter().zip(&evals) {
+            let client = client.in_namespace(job.namespace.as_str());
+            let outcome = follow(&client, &address, job, eval, progress).await?;
+            if is_last {
+                print_addresses(&client, job.id.as_str(), progress).await?;
+            }
+            let hostnames = floe_model::service::ingress::claimed_hostnames(job);
+            for ((host, service), port) in hostnames.filter_map(|claim| Some((claim, https_port?))) {
+                progress.println(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
+            }
+            if outcome != Outcome::Success {
+                code = ExitCode::from(2);
+            } else if job.job_type.is_batch() && !job.is_template() && (args.once || !is_last) {
+                code = wait_until_finished(&client, job.id.as_str(), job.job_type).await?;
+            }
+            if code != ExitCode::SUCCESS {
+                break;
+            }
         }
     }
-    jobs.for_each(|(_, job)| output::warning(&format!("job {:?} was not started, because an earlier job failed", job.id)));
+    files.flatten().for_each(|(_, job)| output::warning(&format!("job {:?} was not started, because an earlier job failed", job.id)));
     if args.once {
         return Ok(code);
     }
@@ -120,7 +130,7 @@ async fn run_jobs(
 
 /// Writes the variables, and creates the volumes that the data directory does not have yet.
 async fn provision(client: &ApiClient, project: &Project, progress: &mut Progress) -> anyhow::Result<()> {
-    for (_, job) in project.jobs.iter().filter(|(_, job)| job.namespace != floe_model::ids::DEFAULT_NAMESPACE) {
+    for job in project.jobs().filter(|job| job.namespace != floe_model::ids::DEFAULT_NAMESPACE) {
         client.put_namespace(&super::tenancy::namespace_or_default(client, job.namespace.as_str()).await?).await?;
     }
     for variable in &project.variables {
@@ -135,18 +145,23 @@ async fn provision(client: &ApiClient, project: &Project, progress: &mut Progres
     Ok(())
 }
 
-/// Submits a job and reports its progress.
-async fn submit(client: &ApiClient, address: &str, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<Outcome> {
-    let request = JobRegisterRequest { job: Some(source.job), submission: Some(source.submission), ..JobRegisterRequest::default() };
-    let response = client.register_job(&request).await?;
+/// Submits a job, and returns the ID of its evaluation.
+async fn submit(client: &ApiClient, source: &source::Source, progress: &mut Progress) -> anyhow::Result<String> {
+    let (job, submission) = (Some(source.job.clone()), source.submission.clone());
+    let response = client.register_job(&JobRegisterRequest { job, submission, ..JobRegisterRequest::default() }).await?;
     response.warnings.lines().for_each(output::warning);
+    progress.done(&format!("job {:?} submitted", source.job.id.as_str()));
+    Ok(response.eval_id.to_string())
+}
+
+/// Reports the progress of a submitted job.
+async fn follow(client: &ApiClient, address: &str, job: &Job, eval: &str, progress: &mut Progress) -> anyhow::Result<Outcome> {
     let id = job.id.to_string();
-    progress.done(&format!("job {id:?} submitted"));
     if job.is_template() {
         progress.println(&super::batch::launch_hint(client, job));
         return Ok(Outcome::Success);
     }
-    let outcome = Monitor::new(client, &id, false, progress).follow(response.eval_id.as_str()).await?;
+    let outcome = Monitor::new(client, &id, false, progress).follow(eval).await?;
     if outcome == Outcome::Failure {
         progress.println(&format!("  for details: floe job status -address={address} {id}"));
     }

@@ -58,7 +58,11 @@ pub(crate) fn raw(bytes: &[u8]) {
 /// Prints an error with its causes.
 pub(crate) fn error(error: &anyhow::Error) {
     let mut text = error.to_string();
-    for cause in error.chain().skip(1) {
+    // An unreachable agent's error has the root cause and the next step; the HTTP library's layers below it add nothing.
+    let is_last = |error: &(dyn std::error::Error + 'static)| {
+        matches!(error.downcast_ref::<floe_api::ApiError>(), Some(floe_api::ApiError::Unreachable { .. }))
+    };
+    for (_, cause) in error.chain().zip(error.chain().skip(1)).take_while(|(parent, _)| !is_last(*parent)) {
         let cause = cause.to_string();
         if !text.ends_with(&cause) {
             text.push_str(": ");

@@ -26,7 +26,8 @@ pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
         command.env_remove(name).env_remove(name.to_lowercase());
     }
-    command.env("FLOE_E2E", tag).env("TMPDIR", tmp);
+    // The developer's current context may be a real cluster.
+    command.env("FLOE_E2E", tag).env("TMPDIR", tmp).env("FLOE_CONTEXT", "none");
 }
 
 /// Exit code and output of a finished command.

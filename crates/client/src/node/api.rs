@@ -15,7 +15,7 @@ use floe_api::{
     },
     types::PartHealth,
 };
-use floe_model::{AllocId, HostVolume, NodeId};
+use floe_model::{AllocId, HostVolume, NodeId, service::proxy::ProxyTarget};
 use floe_node::clock;
 use floe_storage::{disk, volumes};
 use futures::{
@@ -85,6 +85,15 @@ impl NodeApi for Client {
         let connect = self.inner.components.services.connect.clone();
         let entry = self.inner.registry.get(&alloc).filter(|entry| !entry.runner.is_finished());
         Box::pin(async move { connect.accept(caller, &entry.ok_or(NodeError::UnknownAlloc(alloc))?.alloc, &service, input).await })
+    }
+
+    fn proxy(&self, alloc: AllocId, target: ProxyTarget, input: ByteStream) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
+        let connect = self.inner.components.services.connect.clone();
+        // The host ports of a finished allocation may already belong to another one.
+        if self.inner.registry.get(&alloc).is_none_or(|entry| entry.runner.is_finished()) {
+            return Box::pin(ready(Err(NodeError::UnknownAlloc(alloc))));
+        }
+        Box::pin(async move { connect.proxy(&alloc, target, input).await })
     }
 
     fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {

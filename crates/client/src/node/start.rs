@@ -67,6 +67,7 @@ impl Client {
         let (network, bridge_error, lost_networks) = restore::open_network(&config, &saved).await;
         let packages = Packages::open(paths.packages().to_owned(), saved.live_tasks(), config.peer_cache_url());
         let (images, packages) = tokio::join!(restore::open_images(&config, &paths, &saved, saved.live_tasks()), packages);
+        let closures = crate::closures::Closures::open(paths.closures(), saved.live_tasks()).await;
 
         let checks = fingerprint::HostChecks {
             problems: &problems,
@@ -103,6 +104,7 @@ impl Client {
             processes: processes.clone(),
             images,
             packages: Arc::new(packages),
+            closures,
             host_volumes,
             dirs_lock: Arc::default(),
         });
@@ -212,6 +214,7 @@ impl Inner {
         );
         tasks.spawn(disk_monitor::enforce_limits(components.host.clone(), self.registry.clone(), stop.clone()));
         tasks.spawn(disk_monitor::reclaim_space(self.collector.clone(), stop.clone()));
+        self.spawn(components.closures.clone().collect_garbage(components.host.config.images.pulls.retention.delay));
         if let Ok(images) = &components.images {
             tasks.spawn(run_image_gc(images.clone(), stop.clone()));
         }

@@ -13,12 +13,12 @@ mod cache;
 mod error;
 mod evaluation;
 mod host_roots;
-mod names;
+mod resolve;
 mod serve;
 
 pub(crate) use error::PackageError;
-pub(crate) use names::find_store_paths;
 
+use crate::closures::Sources;
 use cache::Cache;
 use evaluation::Evaluation;
 use floe_node::{
@@ -26,6 +26,7 @@ use floe_node::{
     subprocess::{self, RunOptions},
 };
 use nix::sys::signal::Signal;
+use resolve::resolve_in_store;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,6 +80,8 @@ pub(crate) struct PackageRequest {
     pub(crate) packages: Vec<String>,
     /// Additional store paths that the task refers to.
     pub(crate) named: BTreeSet<String>,
+    /// The store paths that are already unpacked elsewhere. Nix is not asked for them.
+    pub(crate) uploaded: Sources,
     /// The timeout for fetching everything.
     pub(crate) timeout: Duration,
     /// When the task's job was submitted. Unpinned flakes are revalidated once for each submission.
@@ -173,17 +176,9 @@ impl Packages {
                 packages.extend(self.evaluate(package, request, report).await?);
             }
         }
-        let paths: BTreeSet<&String> = packages.iter().chain(&request.named).collect();
-        let mut realise = Command::new(self.bin_dir.join("nix-store"));
-        // Do not cache narinfo results: a cache may have gained a path since the last lookup, and a node that had it may be gone.
-        realise.args(["--option", "narinfo-cache-negative-ttl", "0", "--option", "narinfo-cache-positive-ttl", "0"]);
-        realise.args(["--option", "extra-substituters", &self.peer_cache]);
-        realise.args(["--realise", "--add-root"]).arg(dir.join("root")).args(&paths);
-        run_nix(realise, report).await?;
-        crash::point("start: packages have their roots");
-        let mut query = Command::new(self.bin_dir.join("nix-store"));
-        query.args(["--query", "--requisites"]).args(&paths);
-        let requisites: BTreeSet<String> = lines(&run_nix(query, |_| {}).await?).collect();
+        let paths = packages.iter().chain(&request.named).filter(|path| !request.uploaded.contains_key(Path::new(path))).collect();
+        let mut requisites = self.realise(&paths, &dir, report).await?;
+        requisites.extend(request.uploaded.keys().map(|path| path.display().to_string()));
         if requisites.len() > floe_runtime::MAX_STORE_PATHS {
             return Err(PackageError::TooManyPaths(floe_runtime::MAX_STORE_PATHS));
         }
@@ -193,6 +188,23 @@ impl Packages {
                 .map_err(|source| PackageError::Io { operation: format!("assemble the packages in {}", dir.display()), source })
         })
         .await
+    }
+
+    /// Fetches store paths, adds GC roots for them in `dir`, and returns their closure.
+    async fn realise(&self, paths: &BTreeSet<&String>, dir: &Path, report: impl Fn(&str)) -> Result<BTreeSet<String>, PackageError> {
+        if paths.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let mut realise = Command::new(self.bin_dir.join("nix-store"));
+        // Do not cache narinfo results: a cache may have gained a path since the last lookup, and a node that had it may be gone.
+        realise.args(["--option", "narinfo-cache-negative-ttl", "0", "--option", "narinfo-cache-positive-ttl", "0"]);
+        realise.args(["--option", "extra-substituters", &self.peer_cache]);
+        realise.args(["--realise", "--add-root"]).arg(dir.join("root")).args(paths);
+        run_nix(realise, report).await?;
+        crash::point("start: packages have their roots");
+        let mut query = Command::new(self.bin_dir.join("nix-store"));
+        query.args(["--query", "--requisites"]).args(paths);
+        Ok(lines(&run_nix(query, |_| {}).await?).collect())
     }
 
     /// Builds a flake's package and returns its store paths. A flake can read any file on the evaluating host, so evaluation runs as
@@ -274,7 +286,8 @@ fn find_nix() -> Option<PathBuf> {
 fn recorded_closure(dir: &Path, request: &PackageRequest) -> Option<Closure> {
     let record: Record = floe_model::msgpack::from_slice(&fs::read(dir.join("record")).ok()?).ok()?;
     let is_same = record.packages == request.packages && record.named == request.named;
-    (is_same && record.closure.paths.iter().all(|path| path.symlink_metadata().is_ok())).then_some(record.closure)
+    (is_same && record.closure.paths.iter().all(|path| request.uploaded.contains_key(path) || path.symlink_metadata().is_ok()))
+        .then_some(record.closure)
 }
 
 fn assemble(dir: &Path, packages: &[String], request: &PackageRequest, requisites: BTreeSet<String>) -> io::Result<Closure> {
@@ -284,7 +297,7 @@ fn assemble(dir: &Path, packages: &[String], request: &PackageRequest, requisite
     fs::set_permissions(&programs, fs::Permissions::from_mode(0o755))?;
     for package in packages.iter().map(Path::new) {
         let bin = package.join("bin");
-        let Some(found) = resolve_in_store(package, "bin").filter(|found| found.is_dir()) else { continue };
+        let Some(found) = resolve_in_store(package, "bin", &request.uploaded).filter(|found| found.is_dir()) else { continue };
         for entry in fs::read_dir(found)? {
             let name = entry?.file_name();
             match symlink(bin.join(&name), programs.join(&name)) {
@@ -294,19 +307,13 @@ fn assemble(dir: &Path, packages: &[String], request: &PackageRequest, requisite
         }
     }
     let paths: Vec<PathBuf> = requisites.into_iter().map(PathBuf::from).collect();
-    let certificates = paths.iter().find_map(|path| resolve_in_store(path, CA_BUNDLE));
+    let certificates = paths.iter().find_map(|path| resolve_in_store(path, CA_BUNDLE, &request.uploaded));
     let closure = Closure { paths, programs, certificates };
     let record = Record { packages: request.packages.clone(), named: request.named.clone(), closure: closure.clone() };
     let new = dir.join("record.new");
     fs::write(&new, rmp_serde::to_vec(&record).map_err(io::Error::other)?)?;
     fs::rename(&new, dir.join("record"))?;
     Ok(closure)
-}
-
-/// Resolves a path within a package. Packages may contain symlinks, which must not lead the agent outside the store.
-fn resolve_in_store(package: &Path, relative: &str) -> Option<PathBuf> {
-    let (found, store) = (package.join(relative).canonicalize().ok()?, package.parent()?.canonicalize().ok()?);
-    found.starts_with(store).then_some(found)
 }
 
 fn remove_stale(dir: &Path, owners: &BTreeSet<String>) {

@@ -30,7 +30,14 @@ impl Store {
 }
 
 fn request(packages: &[String]) -> PackageRequest {
-    PackageRequest { owner: "a.t".to_owned(), packages: packages.to_vec(), named: BTreeSet::new(), timeout: Duration::ZERO, submit_time: 0 }
+    PackageRequest {
+        owner: "a.t".to_owned(),
+        packages: packages.to_vec(),
+        named: BTreeSet::new(),
+        uploaded: Sources::new(),
+        timeout: Duration::ZERO,
+        submit_time: 0,
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod archive;
 mod config;
 mod engine_mounts;
 mod mounts;
+mod pushed;
 
 use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
 use crate::{
@@ -22,6 +23,7 @@ use floe_images::{Image, ImageError, Images, Progress, PullRequest};
 use floe_model::{AllocId, Allocation, container::image_setting};
 use floe_node::{
     crash,
+    link::Link,
     paths::{NodePaths, shim_id},
 };
 use floe_runtime::{Bind, Driver, Signal};
@@ -34,6 +36,8 @@ const MODULE_DIR: &str = "/module";
 
 pub(super) struct ContainerImages {
     pub(super) host: Arc<Host>,
+    /// The connection to the servers, which hold pushed images.
+    pub(super) link: Link,
     pub(super) images: Result<Images, String>,
 }
 
@@ -53,7 +57,7 @@ impl Step for ContainerImages {
             if draft.spec.driver == Driver::Image {
                 self.prepare_container(alloc, draft, events).await?;
             } else if draft.task.driver == wasm::NAME && draft.task.config.contains_key("image") {
-                self.prepare_module(&alloc.id, draft, events).await?;
+                self.prepare_module(alloc, draft, events).await?;
             }
             Ok(())
         })
@@ -88,7 +92,7 @@ impl ContainerImages {
         }
         let task = draft.task.name.clone();
         config.check(&self.host, alloc, &task)?;
-        let image = acquire(&config, images, &alloc.id, &task, events).await?;
+        let image = acquire(&config, (images, &self.link), alloc, &task, events).await?;
         if image.config.is_wasm {
             return Err(format!("{} is WebAssembly: run it with driver \"wasm\"", image.name).into());
         }
@@ -101,12 +105,12 @@ impl ContainerImages {
     }
 
     /// Pulls a WebAssembly module from a registry and mounts its layer at [`MODULE_DIR`].
-    async fn prepare_module(&self, alloc: &AllocId, draft: &mut Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
+    async fn prepare_module(&self, alloc: &Allocation, draft: &mut Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
         let images = self.images.as_ref().map_err(|reason| format!("this node cannot pull images: {reason}"))?;
         let image_keys = draft.task.config.iter().filter(|(key, _)| MODULE_KEYS.contains(&key.as_str()));
         let config = Config::read(&image_keys.map(|(k, v)| (k.clone(), v.clone())).collect(), &draft.env)?;
         let task = draft.task.name.clone();
-        let image = acquire(&config, images, alloc, &task, events).await?;
+        let image = acquire(&config, (images, &self.link), alloc, &task, events).await?;
         let [layer] = image.layers.as_slice() else {
             let reason = "a WebAssembly image with several layers; build it from scratch with one COPY";
             return Err(format!("{}: not supported yet: {reason}", image.name).into());
@@ -141,19 +145,20 @@ impl ContainerImages {
         };
         // Skip the pull for `load`: its archive exists only after the artifacts are downloaded.
         let (Ok(images), None) = (&self.images, image_setting(resolved.task, "load")) else { return Ok(()) };
-        acquire(&config, images, &alloc.id, task, events).await.map(drop)
+        acquire(&config, (images, &self.link), alloc, task, events).await.map(drop)
     }
 }
 
 /// Returns the task's image, pulling it if necessary.
 async fn acquire(
     config: &Config,
-    images: &Images,
-    alloc: &AllocId,
+    (images, link): (&Images, &Link),
+    alloc: &Allocation,
     task: &str,
     events: &mpsc::Sender<Event>,
 ) -> Result<Image, LaunchError> {
-    let pull = config.pull_request(alloc, task).map_err(|message| LaunchError { message, fatal: true })?;
+    let mut pull = config.pull_request(&alloc.id, task).map_err(|message| LaunchError { message, fatal: true })?;
+    pull.uploads = pushed::uploads_for(&pull.source, link, alloc);
     let image = match pull_image(images, &pull, task, events).await {
         Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
             send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;

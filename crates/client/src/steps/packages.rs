@@ -2,20 +2,26 @@
 
 use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
 use crate::{
+    closures::{ClosureRequest, Closures, Sources},
+    components::Components,
     events::Event,
     fingerprint::NIX,
-    packages::{Closure, PackageRequest, Packages, find_store_paths},
+    host::Host,
+    packages::{Closure, PackageError, PackageRequest, Packages},
     task::{error::LaunchError, progress::with_progress, spec::ResolvedTask},
 };
-use floe_model::{Allocation, Nanos, Task, Value};
-use floe_node::{crash, paths::shim_id};
+use floe_model::{
+    Allocation, Nanos, Task, Value,
+    upload::{ARCHITECTURE_ATTRIBUTE, CLOSURE_KEY, UploadRef, find_store_paths},
+};
+use floe_node::{crash, link::Link, paths::shim_id, uploads::UploadReader};
 use floe_runtime::ViewEntry;
 use floe_tasks::env::TaskEnv;
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
 /// The `config` keys about packages, as opposed to how the task is started.
-const PACKAGE_KEYS: [&str; 2] = ["packages", "fetch_timeout"];
+const PACKAGE_KEYS: [&str; 3] = ["packages", "fetch_timeout", CLOSURE_KEY];
 /// The default `fetch_timeout`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Host files that programs commonly need.
@@ -24,7 +30,10 @@ const HOST_FILES: [&str; 5] = ["/etc/group", "/etc/localtime", "/etc/passwd", "/
 const CA_BUNDLES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/ssl/certs/ca-bundle.crt"];
 
 pub(super) struct NixPackages {
-    pub(super) packages: Arc<Result<Packages, String>>,
+    packages: Arc<Result<Packages, String>>,
+    closures: Closures,
+    host: Arc<Host>,
+    link: Link,
 }
 
 impl Step for NixPackages {
@@ -34,7 +43,7 @@ impl Step for NixPackages {
         Box::pin(async move {
             let (Ok(nix), true) = (&*self.packages, task.task.driver == NIX && task.task.needs_fetch()) else { return Ok(()) };
             let Ok(request) = build_request(nix, alloc, task.task, &task.env) else { return Ok(()) };
-            Ok(acquire(nix, &request, &task.task.name, events).await.map(drop)?)
+            Ok(self.acquire(nix, request, alloc, task.task, events).await.map(drop)?)
         })
     }
 
@@ -46,10 +55,10 @@ impl Step for NixPackages {
             }
             let nix = (*self.packages).as_ref().map_err(String::clone)?;
             let request = build_request(nix, alloc, &draft.task, &draft.env)?;
-            let closure = acquire(nix, &request, &draft.task.name, events).await?;
+            let (closure, sources) = self.acquire(nix, request, alloc, &draft.task, events).await?;
             draft.config.retain(|key, _| !PACKAGE_KEYS.contains(&key.as_str()));
             draft.spec.host_view = host_view(&closure);
-            draft.spec.store_paths = closure.paths;
+            (draft.spec.store_paths, draft.spec.store_sources) = (closure.paths, sources);
             Ok(())
         })
     }
@@ -59,7 +68,13 @@ impl Step for NixPackages {
         Box::pin(async move {
             let (packages, owners) =
                 (self.packages.clone(), cleanup.tasks.iter().map(|task| shim_id(&cleanup.alloc, task)).collect::<Vec<_>>());
-            let release = move || packages.iter().for_each(|nix| owners.iter().for_each(|owner| nix.release(owner)));
+            let closures = self.closures.clone();
+            let release = move || {
+                for owner in &owners {
+                    packages.iter().for_each(|nix| nix.release(owner));
+                    closures.release(owner);
+                }
+            };
             if let Err(error) = tokio::task::spawn_blocking(release).await {
                 tracing::warn!(%error, "failed to release packages");
             }
@@ -68,11 +83,43 @@ impl Step for NixPackages {
     }
 }
 
-async fn acquire(nix: &Packages, request: &PackageRequest, task: &str, events: &mpsc::Sender<Event>) -> Result<Closure, LaunchError> {
-    let (progress_tx, progress_rx) = watch::channel(None);
-    let closure = with_progress(nix.prepare(request, &progress_tx), progress_rx, (events, task), ("Fetching packages", "Packages")).await;
-    crash::point("start: packages are put together");
-    closure.map_err(|e| LaunchError { message: format!("fetch packages: {}", floe_errors::chain(&e)), fatal: e.is_fatal() })
+impl NixPackages {
+    pub(super) fn new(Components { packages, closures, host, link, .. }: &Components) -> Self {
+        Self { packages: packages.clone(), closures: closures.clone(), host: host.clone(), link: link.clone() }
+    }
+
+    /// Fetches the task's uploaded closure, if it has one, and its other packages with the node's Nix.
+    async fn acquire(
+        &self,
+        nix: &Packages,
+        mut request: PackageRequest,
+        alloc: &Allocation,
+        task: &Task,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<(Closure, Sources), LaunchError> {
+        let (progress_tx, progress_rx) = watch::channel(None);
+        let failed = |cause: String, fatal| LaunchError { message: format!("fetch packages: {cause}"), fatal };
+        let fetch = async {
+            if let Some(digest) = UploadRef::of(task).and_then(|reference| reference.digest) {
+                let node = self.host.node();
+                let wanted = ClosureRequest {
+                    owner: &request.owner,
+                    namespace: alloc.namespace.as_str(),
+                    digest,
+                    store: &nix.store,
+                    architecture: node.attributes.get(ARCHITECTURE_ATTRIBUTE).map_or("", String::as_str),
+                    reader: UploadReader::new(self.link.clone(), alloc.id.clone()),
+                };
+                let fetched = tokio::time::timeout(request.timeout, self.closures.prepare(&wanted, &progress_tx)).await;
+                let fetched = fetched.map_err(|_| failed(PackageError::Timeout(request.timeout).to_string(), false))?;
+                request.uploaded = fetched.map_err(|e| failed(e.to_string(), e.is_fatal()))?;
+            }
+            nix.prepare(&request, &progress_tx).await.map_err(|e| failed(floe_errors::chain(&e), e.is_fatal()))
+        };
+        let closure = with_progress(fetch, progress_rx, (events, &task.name), ("Fetching packages", "Packages")).await;
+        crash::point("start: packages are put together");
+        Ok((closure?, request.uploaded))
+    }
 }
 
 /// Builds the request from the task's `packages`, and the store paths in its command, arguments, environment and templates.
@@ -89,7 +136,7 @@ fn build_request(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv)
         return Err("config: no package is specified: set packages, or set command to a Nix store path".to_owned());
     }
     let submit_time = alloc.job.as_ref().map_or(0, |job| job.submit_time);
-    Ok(PackageRequest { owner: shim_id(&alloc.id, &task.name), packages, named, timeout, submit_time })
+    Ok(PackageRequest { owner: shim_id(&alloc.id, &task.name), packages, named, uploaded: Sources::new(), timeout, submit_time })
 }
 
 fn read_packages(value: &Value, env: &TaskEnv, store: &str) -> Result<Vec<String>, String> {

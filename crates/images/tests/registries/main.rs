@@ -65,6 +65,7 @@ fn pull(name: &str, holder_id: &str) -> PullRequest {
     PullRequest {
         source: name.parse().unwrap(),
         credentials: None,
+        uploads: None,
         force: false,
         timeout: Duration::from_secs(120),
         holder_id: holder_id.to_owned(),

@@ -228,6 +228,7 @@ mod tests {
             assert!(!read.allows("default", capability) && write.allows("default", capability), "{capability}");
         }
         assert!(!write.allows("default", Capability::AllocNodeExec), "must be granted explicitly");
+        assert!(!write.allows("default", Capability::ServiceProxy), "must be granted explicitly");
         assert!(!write.allows("other", Capability::ReadJob));
         assert!(write.allows_anywhere(Capability::SubmitJob) && !read.allows_anywhere(Capability::SubmitJob));
     }

@@ -53,6 +53,7 @@ string_enum! {
         ReadScalingPolicy = "read-scaling-policy",
         ReadJobScaling = "read-job-scaling",
         ScaleJob = "scale-job",
+        ServiceProxy = "service-proxy",
     }
 
     /// A variables capability.

@@ -100,7 +100,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
                 let remedy = "declare the port as a static port of the group, or set the group's network mode to \"bridge\"";
                 r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in host network mode; {remedy}"));
             }
-            ("exec" | "raw_exec" | "nix", "command" | "args" | "work_dir") | ("nix", "packages" | "fetch_timeout") => {}
+            ("exec" | "raw_exec" | "nix", "command" | "args" | "work_dir") | ("nix", "packages" | "fetch_timeout" | "closure") => {}
             ("java", "jar_path" | "class" | "class_path" | "jvm_options" | "args" | "work_dir") => {}
             (
                 "qemu",

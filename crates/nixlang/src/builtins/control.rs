@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::{Builtin, Call, builtin};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::eval::Evaluator;
-use crate::files::NixPath;
+use crate::files::{MAX_DIRECTORY_ENTRIES, NixPath};
 use crate::limits::MAX_MESSAGES;
 use crate::value::{ThunkId, Value};
 
@@ -16,6 +16,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.deepSeq", 2, deep_seq),
     builtin("builtins.import", 1, import),
     builtin("builtins.pathExists", 1, path_exists),
+    builtin("builtins.readDir", 1, read_dir),
     builtin("builtins.readFile", 1, read_file),
     builtin("builtins.seq", 2, seq),
     builtin("builtins.throw", 1, throw),
@@ -112,6 +113,18 @@ fn import(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 fn read_file(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let path = path(evaluator, call)?;
     Ok(Value::Str(evaluator.read_text(&path, call.site)?))
+}
+
+fn read_dir(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
+    let path = path(evaluator, call)?;
+    let Some(listed) = evaluator.files.read_dir(&path, MAX_DIRECTORY_ENTRIES) else {
+        return Err(evaluator.unsupported(call.site, call.name));
+    };
+    let listed =
+        listed.map_err(|error| Failure::new(ErrorKind::File, evaluator.span(call.site), format!("cannot list '{path}': {error}")))?;
+    evaluator.consume_fuel(PATH_EXISTS_FUEL * (1 + listed.len() as u64), call.site)?;
+    let entries = listed.into_iter().map(|(name, kind)| (name, kind.as_str().into())).collect();
+    crate::json::to_value(evaluator, serde_json::Value::Object(entries), call.site)
 }
 
 fn path_exists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {

@@ -49,6 +49,7 @@ let
       floor
       foldl'
       fromJSON
+      fromTOML
       functionArgs
       genList
       getAttr
@@ -69,6 +70,8 @@ let
       listToAttrs
       mapAttrs
       partition
+      pathExists
+      readDir
       readFile
       removeAttrs
       replaceStrings
@@ -264,6 +267,58 @@ let
     trim = text: head (match "[[:space:]]*(|.*[^[:space:]])[[:space:]]*" text);
     versionOlder = a: b: builtins.compareVersions b a > 0;
     versionAtLeast = a: b: !(lib.versionOlder a b);
+    escape = characters: replaceStrings characters (map (character: "\\${character}") characters);
+
+    # files
+    importJSON = path: builtins.fromJSON (builtins.readFile path);
+    importTOML = path: builtins.fromTOML (builtins.readFile path);
+    fileContents = path: lib.removeSuffix "\n" (builtins.readFile path);
+
+    generators = rec {
+      toJSON = { }: builtins.toJSON;
+      toYAML = toJSON;
+      mkValueStringDefault =
+        { }:
+        value:
+        if isString value then
+          value
+        else if builtins.isInt value || builtins.isFloat value then
+          toString value
+        else if builtins.isBool value || value == null then
+          builtins.toJSON value
+        else
+          abort "lib.generators: a value of type ${builtins.typeOf value} cannot be written";
+      mkKeyValueDefault =
+        {
+          mkValueString ? mkValueStringDefault { },
+        }:
+        separator: key: value:
+        "${lib.escape [ separator ] key}${separator}${mkValueString value}";
+      toKeyValue =
+        {
+          mkKeyValue ? mkKeyValueDefault { } "=",
+          listsAsDuplicateKeys ? false,
+          indent ? "",
+        }:
+        set:
+        let
+          values = key: if listsAsDuplicateKeys then lib.toList set.${key} else [ set.${key} ];
+          lines = key: map (value: indent + mkKeyValue key value) (values key);
+        in
+        lib.concatLines (concatMap lines (attrNames set));
+      toINI =
+        {
+          mkSectionName ? lib.escape [
+            "["
+            "]"
+          ],
+          mkKeyValue ? mkKeyValueDefault { } "=",
+          listsAsDuplicateKeys ? false,
+        }:
+        lib.concatMapAttrsStringSep "\n" (
+          name: set: "[${mkSectionName name}]\n" + toKeyValue { inherit mkKeyValue listsAsDuplicateKeys; } set
+        );
+    };
   };
 in
 lib

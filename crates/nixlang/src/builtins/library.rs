@@ -25,7 +25,7 @@ const PRIMITIVES: &[Builtin] = &[
     builtin("lib.toUpper", 1, |evaluator, call| change_case(evaluator, call, str::make_ascii_uppercase)),
 ];
 
-/// Attributes of nixpkgs' module system, which job files do not need. They fail when evaluated.
+/// Attributes of nixpkgs' module system, which needs real Nix. They fail when evaluated.
 const UNSUPPORTED: [&str; 11] = [
     "lib.evalModules",
     "lib.mkAfter",

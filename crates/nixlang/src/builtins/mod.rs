@@ -8,6 +8,7 @@ mod lists;
 mod numbers;
 mod posix;
 mod strings;
+mod toml;
 mod types;
 mod unsupported;
 mod versions;
@@ -114,12 +115,22 @@ impl Call<'_> {
 }
 
 /// The names that are bound without `builtins.`, besides `true`, `false` and `null`.
-const GLOBAL_NAMES: [&str; 9] = ["map", "toString", "throw", "abort", "import", "removeAttrs", "baseNameOf", "dirOf", "isNull"];
+const GLOBAL_NAMES: [&str; 10] =
+    ["fromTOML", "map", "toString", "throw", "abort", "import", "removeAttrs", "baseNameOf", "dirOf", "isNull"];
 
 fn all_builtins() -> impl Iterator<Item = &'static Builtin> {
-    [attrs::FUNCTIONS, control::FUNCTIONS, lists::FUNCTIONS, numbers::FUNCTIONS, strings::FUNCTIONS, types::FUNCTIONS, versions::FUNCTIONS]
-        .into_iter()
-        .flatten()
+    [
+        attrs::FUNCTIONS,
+        control::FUNCTIONS,
+        lists::FUNCTIONS,
+        numbers::FUNCTIONS,
+        strings::FUNCTIONS,
+        toml::FUNCTIONS,
+        types::FUNCTIONS,
+        versions::FUNCTIONS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Builds the global scope, including `builtins`.

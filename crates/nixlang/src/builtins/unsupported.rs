@@ -21,7 +21,6 @@ pub(super) const NAMES: &[&str] = &[
     "builtins.filterSource",
     "builtins.findFile",
     "builtins.flakeRefToString",
-    "builtins.fromTOML",
     "builtins.genericClosure",
     "builtins.getContext",
     "builtins.getEnv",
@@ -34,7 +33,6 @@ pub(super) const NAMES: &[&str] = &[
     "builtins.parseFlakeRef",
     "builtins.path",
     "builtins.placeholder",
-    "builtins.readDir",
     "builtins.readFileType",
     "builtins.scopedImport",
     "builtins.storeDir",
@@ -47,7 +45,7 @@ pub(super) const NAMES: &[&str] = &[
 ];
 
 /// The unsupported builtins that Nix also binds without the `builtins.` prefix.
-const GLOBALS: [&str; 11] = [
+const GLOBALS: [&str; 10] = [
     "break",
     "derivation",
     "derivationStrict",
@@ -55,7 +53,6 @@ const GLOBALS: [&str; 11] = [
     "fetchMercurial",
     "fetchTarball",
     "fetchTree",
-    "fromTOML",
     "placeholder",
     "scopedImport",
     "fetchurl",
@@ -68,5 +65,5 @@ pub(crate) fn unsupported_global(name: &str) -> Option<&str> {
 
 /// The error message for an unsupported feature.
 pub(crate) fn unsupported_message(feature: &str) -> String {
-    format!("not supported in floe's evaluator: {feature}; render the file with `nix eval --json` and submit the JSON")
+    format!("not supported in floe's evaluator: {feature}")
 }

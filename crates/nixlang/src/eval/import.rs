@@ -9,7 +9,7 @@ use crate::files::{FilesError, NixPath};
 use crate::heap::EMPTY_ENV;
 use crate::limits::MAX_SOURCE_BYTES;
 use crate::syntax::{self, ExprId, SourceUnit};
-use crate::value::{ThunkId, Value};
+use crate::value::{Attrs, ThunkId, Value};
 
 /// The file that `import` loads when given a directory.
 const DEFAULT_FILE: &str = "default.nix";
@@ -123,6 +123,14 @@ impl Evaluator<'_> {
         };
         let kind = if matches!(error, FilesError::TooLarge(_)) { ErrorKind::Limit } else { ErrorKind::File };
         Failure::new(kind, self.span(site), format!("cannot read '{path}': {error}"))
+    }
+
+    /// Whether `attrs` is `lib` or `lib.generators`. Both have more attributes in nixpkgs.
+    pub(crate) fn is_library(&mut self, attrs: &Rc<Attrs>, site: ExprId) -> Fallible<bool> {
+        let Some(library) = self.imports.library else { return Ok(false) };
+        let Value::Attrs(library) = self.force(library, site)? else { return Ok(false) };
+        let Some(generators) = library.get(self.intern("generators", site)?) else { return Ok(false) };
+        Ok(Rc::ptr_eq(attrs, &library) || matches!(self.force(generators, site)?, Value::Attrs(set) if Rc::ptr_eq(attrs, &set)))
     }
 
     /// The `lib` argument passed to job files, parsed on first use.

@@ -1,7 +1,7 @@
 //! `set.name`, `set.name or default` and `set ? name`.
 
 use super::Evaluator;
-use crate::error::Fallible;
+use crate::error::{ErrorKind, Failure, Fallible};
 use crate::syntax::{ExprId, Key, Symbol};
 use crate::value::{EnvId, Value};
 
@@ -68,6 +68,10 @@ impl Evaluator<'_> {
             None => {
                 let suggestion = self.suggest_attr(attrs, name);
                 let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
+                if self.is_library(attrs, site)? {
+                    let message = format!("attribute '{text}' missing from floe's built-in lib{hint}");
+                    return Err(Failure::new(ErrorKind::Unsupported, self.span(site), message));
+                }
                 Err(self.error(site, format!("attribute '{text}' missing{hint}")))
             }
         }

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use super::Evaluator;
-use crate::error::Fallible;
+use crate::error::{ErrorKind, Failure, Fallible};
 use crate::heap::{ENV_BYTES, Pending, SLOT_BYTES, Thunk};
-use crate::syntax::{BindValue, Bindings, ExprId, Symbol, nearest};
+use crate::syntax::{BindValue, Bindings, ExprId, Symbol, escape_hint, nearest};
 use crate::value::{Attrs, EnvId, ThunkId, Value};
 
 impl Evaluator<'_> {
@@ -93,14 +93,17 @@ impl Evaluator<'_> {
 
     /// Looks up a name in the enclosing `with` scopes, innermost first.
     pub(super) fn with_variable(&mut self, name: Symbol, level: u32, withs: &[u32], env: EnvId, site: ExprId) -> Fallible<Value> {
-        let mut suggestion = None;
+        let (mut suggestion, mut has_library) = (None, false);
         for &with in withs {
             self.consume_fuel(1, site)?;
             let thunk = self.variable(env, level - with, 0, site)?;
             match self.force(thunk, site)? {
                 Value::Attrs(attrs) => match attrs.get(name) {
                     Some(found) => return self.force(found, site),
-                    None => suggestion = suggestion.or_else(|| self.suggest_attr(&attrs, name)),
+                    None => {
+                        suggestion = suggestion.or_else(|| self.suggest_attr(&attrs, name));
+                        has_library |= self.is_library(&attrs, site)?;
+                    }
                 },
                 other => {
                     let message = format!("'with' needs a set, got {}", other.describe());
@@ -110,7 +113,10 @@ impl Evaluator<'_> {
         }
         let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
         let name = self.program.name(name);
-        Err(self.error(site, format!("undefined variable '{name}': no enclosing 'with' binds it{hint}")))
+        let escape = escape_hint(&name);
+        let kind = if has_library && escape.is_none() { ErrorKind::Unsupported } else { ErrorKind::Evaluation };
+        let message = format!("undefined variable '{name}': no enclosing 'with' binds it{hint}{}", escape.unwrap_or_default());
+        Err(Failure::new(kind, self.span(site), message))
     }
 
     /// Suggests the attribute whose name is closest to `name`.

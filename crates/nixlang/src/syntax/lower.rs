@@ -161,7 +161,8 @@ impl<'a> Lowering<'a> {
         let names = self.names_in_scope();
         let suggestion = nearest(&name, names.iter().map(|name| &**name));
         let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
-        Err(self.syntax_error(span, format!("undefined variable '{name}'{hint}")))
+        let escape = super::escape_hint(&name).unwrap_or_default();
+        Err(self.syntax_error(span, format!("undefined variable '{name}'{hint}{escape}")))
     }
 
     fn names_in_scope(&self) -> Vec<Rc<str>> {

@@ -14,7 +14,7 @@ mod suggest;
 mod tree;
 
 pub(crate) use ast::{BinaryOp, BindValue, Bindings, Expr, ExprId, Key, Lambda, Param, Part, Pattern, Program, Span, Symbol};
-pub(crate) use suggest::nearest;
+pub(crate) use suggest::{escape_hint, nearest};
 
 use lower::Lowering;
 
@@ -28,6 +28,13 @@ pub(crate) struct SourceUnit<'a> {
     pub(crate) file: u32,
     pub(crate) text: &'a str,
     pub(crate) dir: NixPath,
+}
+
+/// The text of each relative path in `text`; none if it cannot be tokenized.
+pub(crate) fn relative_path_tokens(text: &str) -> Vec<&str> {
+    let tokens = scan::tokens(text, 0).unwrap_or_default();
+    let paths = tokens.iter().filter(|token| token.kind == rnix::SyntaxKind::TOKEN_PATH_REL);
+    paths.filter_map(|token| text.get(token.start as usize..token.end as usize)).collect()
 }
 
 /// Parses `unit` into `program`. `globals` resolves names in the global scope.

@@ -44,6 +44,16 @@ fn edit_distance(a: &[u8], b: &[u8]) -> usize {
     previous_row.last().copied().unwrap_or(0)
 }
 
+/// Advice for an undefined name that looks like a variable of the task or the node, which Nix must not interpolate.
+pub(crate) fn escape_hint(name: &str) -> Option<String> {
+    let is_environment =
+        name.starts_with("NOMAD_") || name.len() > 1 && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
+    let rest = if matches!(name, "attr" | "node" | "meta" | "device" | "secret") { ".NAME" } else { "" };
+    (is_environment || !rest.is_empty()).then(|| {
+        format!("; if it is set at run time, write \\${{{name}{rest}}} in a \"string\", or ''${{{name}{rest}}} in an ''indented string''")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

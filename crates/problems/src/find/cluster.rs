@@ -1,4 +1,4 @@
-//! Problems of the servers: quorum, keys, snapshots and notifications.
+//! Problems of the servers: quorum, keys, uploads, snapshots and notifications.
 
 use crate::{
     Finding, Kind, Observations, ServerStatus, SnapshotTarget,
@@ -26,6 +26,7 @@ pub(super) fn check(observed: &Observations, now: Timestamp) -> Vec<Finding> {
         found.push(finding.cause("It has two voters, and needs both.").next("Add a third server, or remove one.", "").grace(CHANGE_GRACE));
     }
     found.extend(root_keys(observed));
+    found.extend(missing_uploads(observed));
     found.extend(observed.snapshots.iter().filter_map(|target| snapshots(target, now)));
     found.extend(observed.ca_expiry.filter(|expiry| expiry.since(now) < CA_NOTICE).map(|expiry| {
         Finding::new(cluster("ca"), Kind::CertificateExpiring, Severity::Warning, "The cluster's CA expires soon")
@@ -68,6 +69,17 @@ fn root_keys(observed: &Observations) -> impl Iterator<Item = Finding> {
         Finding::new(server_object(id, &machine.name), Kind::RootKeyUnavailable, Severity::Critical, &summary)
             .cause("It cannot read the variables and certificates that were encrypted with them.")
             .next("Restore the key in its keyring block, and reload it.", "floe operator root keyring list")
+    })
+}
+
+fn missing_uploads(observed: &Observations) -> impl Iterator<Item = Finding> {
+    let lacks_some = |server: &ServerStatus| observed.machines.get(&server.id).is_none_or(|machine| machine.missing_uploads.is_some());
+    let severity = if observed.servers.iter().all(lacks_some) { Severity::Critical } else { Severity::Warning };
+    observed.machines.iter().filter_map(move |(id, machine)| {
+        let summary = format!("Server {} lacks pushed images or closures", machine.name);
+        let next = "Free disk space or start the other servers. If no server has the content, deploy or push it again.";
+        let finding = Finding::new(server_object(id, &machine.name), Kind::UploadMissing, severity, &summary);
+        Some(finding.cause(machine.missing_uploads.as_ref()?).next(next, "floe image list -all -namespace '*'"))
     })
 }
 

@@ -165,10 +165,11 @@ impl Builder<'_> {
     fn mount_store_paths(&self) -> Result<(), SystemError> {
         for path in &self.spec.store_paths {
             let operation = || format!("find {}, which the task needs from the Nix store", path.display());
-            if fs::symlink_metadata(path).context(operation)?.is_symlink() {
-                self.create_symlink(path, &fs::read_link(path).context(operation)?)?;
+            let source = self.spec.store_sources.get(path).unwrap_or(path);
+            if fs::symlink_metadata(source).context(operation)?.is_symlink() {
+                self.create_symlink(path, &fs::read_link(source).context(operation)?)?;
             } else {
-                self.mount_read_only(path, path)?;
+                self.mount_read_only(source, path)?;
             }
         }
         Ok(())

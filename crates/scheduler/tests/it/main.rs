@@ -25,4 +25,5 @@ mod rolling;
 mod rollouts;
 mod system_updates;
 mod unblock;
+mod uploads;
 mod volumes;

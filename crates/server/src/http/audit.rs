@@ -93,6 +93,12 @@ impl Record {
         self.namespace = namespace.clone();
     }
 
+    /// Records the allocation and port that a proxied connection reached.
+    pub(super) fn destination(&mut self, alloc: &floe_model::AllocId, port: u16) {
+        self.set("alloc", alloc);
+        self.set("port", port);
+    }
+
     /// Records the object named in the body, unless the path already names one. Uses the same field as the route's handler.
     pub(super) fn body(&mut self, route: &Route, body: &[u8]) {
         let is_needed = self.log.is_some() && self.should_log && !self.fields.contains_key("object");

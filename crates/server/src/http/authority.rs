@@ -42,16 +42,25 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
         Some(RotationStep::Renew) => "renew",
     };
     let cas = handler.ca_certificates(&state);
-    let described = cas.iter().enumerate().map(|(position, der)| describe(der, position == 0)).collect::<Result<_, _>>();
+    let described = cas.iter().enumerate().map(|(position, der)| describe(handler, der, position == 0)).collect::<Result<_, _>>();
     let cas = described.map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e))?;
     let begun = rotation.map(|rotation| rotation.begun).unwrap_or_default();
     Reply::plain(&AuthorityReply { step: step.to_owned(), begun, authorities: cas, pending: pending.collect() })
 }
 
-fn describe(certificate: &[u8], signs: bool) -> Result<AuthorityStatus, String> {
+fn describe(handler: &JoinHandler, certificate: &[u8], signs: bool) -> Result<AuthorityStatus, String> {
     let info = floe_pki::ca::describe(certificate).map_err(|e| e.to_string())?;
     let Validity { not_before, not_after } = info.1;
-    Ok(AuthorityStatus { fingerprint: info.0.to_string(), not_before, not_after, signs, certificate: pem(certificate) })
+    let browser = handler.signers().find(certificate).map(|ca| ca.browser_certificate()).transpose().map_err(|e| e.to_string())?;
+    let browser_certificate = browser.map(|der| pem(&der)).unwrap_or_default();
+    Ok(AuthorityStatus {
+        fingerprint: info.0.to_string(),
+        not_before,
+        not_after,
+        signs,
+        certificate: pem(certificate),
+        browser_certificate,
+    })
 }
 
 /// Encodes a DER certificate as PEM.

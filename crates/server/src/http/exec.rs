@@ -234,7 +234,8 @@ async fn run_handshake(
     }
 }
 
-async fn close(mut socket: WebSocket, message: &str) {
+/// Closes a WebSocket with an error message.
+pub(super) async fn close(mut socket: WebSocket, message: &str) {
     let mut end = message.len().min(MAX_REASON_BYTES);
     while !message.is_char_boundary(end) {
         end -= 1;

@@ -8,7 +8,11 @@ use super::{
 };
 use axum::http::{Method, StatusCode};
 use floe_control::garbage::{Thresholds, collect};
-use floe_model::{AllocId, NodeId};
+use floe_model::{AllocId, Nanos, NodeId};
+use floe_state::{
+    Command,
+    uploads::{Retention, UploadChange},
+};
 
 /// Garbage-collects all terminal objects, regardless of age. Nodes then remove the allocation directories.
 pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -18,13 +22,19 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
         let commands = collect(&server.view(), server.now(), Thresholds::ZERO);
         // Stop if the previous round made no progress.
         if commands.is_empty() || commands == last {
-            return Reply::plain(&serde_json::json!({}));
+            break;
         }
         for command in &commands {
             ctx.write(command.clone()).await?;
         }
         last = commands;
     }
+    // A tagged image may be waiting for its first job, and may be the only copy.
+    let retention = Retention { tagged: Nanos(i64::MAX), untagged: Nanos::ZERO };
+    if !server.view().upload_collection(server.now(), retention).is_empty() {
+        ctx.write(Command::Uploads(Box::new(UploadChange::Collect(retention)))).await?;
+    }
+    Reply::plain(&serde_json::json!({}))
 }
 
 pub(super) async fn alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -56,6 +56,7 @@ mod rollouts;
 mod scaling;
 mod scheduler_config;
 mod search;
+mod service_proxy;
 mod services;
 mod snapshot;
 mod statuses;
@@ -63,6 +64,7 @@ pub(crate) mod task_api;
 mod tenancy;
 mod ui;
 mod unsupported;
+mod uploads;
 mod usage;
 mod variables;
 mod viewer;
@@ -228,6 +230,9 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
         namespace = required.namespace(&view, &query);
         record.namespace(&namespace);
         grant.authorize(&view)?;
+    }
+    if let Route::ProxyService(name) = &route {
+        return service_proxy::handle(&agent, request, (name, &query), grant, record).await;
     }
     if let Route::RunAction(id) = route {
         return actions::run(agent, request, id, grant).await;

@@ -177,7 +177,8 @@ fn from_refusal(refusal: &Refusal) -> Failure {
             Failure::text(StatusCode::TOO_MANY_REQUESTS, refusal.to_string())
         }
         Refusal::Tenancy(floe_state::tenancy::TenancyRefusal::NotFound(object)) => Failure::not_found(object),
-        Refusal::Launch(_) | Refusal::Tenancy(_) => Failure::bad(refusal),
+        Refusal::Upload(floe_state::uploads::UploadRefusal::NotFound(object)) => Failure::not_found(object),
+        Refusal::Launch(_) | Refusal::Tenancy(_) | Refusal::Upload(_) => Failure::bad(refusal),
         Refusal::NodeNotFound(_) => Failure::not_found("node"),
         Refusal::AllocNotFound(_) => Failure::not_found("alloc"),
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),

@@ -19,6 +19,8 @@ const DISK_TAG: &str = "disk_usage";
 const ROOT_KEYS_TAG: &str = "unavailable_root_keys";
 const RECEIVERS_TAG: &str = "notification_receivers";
 const CLUSTER_NAME_TAG: &str = "cluster_name";
+/// The member tag with the uploads that a server failed to copy.
+const UPLOADS_TAG: &str = "missing_uploads";
 
 /// The time between probes is the notification delay, within these bounds.
 const INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
@@ -38,6 +40,7 @@ pub(crate) async fn own_tags(server: &Server, data_dir: Option<String>) -> Strin
     let tags = [
         (DISK_TAG, disk),
         (ROOT_KEYS_TAG, Some(server.root_keys().undecryptable().len().to_string())),
+        (UPLOADS_TAG, server.uploads().ok().and_then(|uploads| uploads.problem())),
         (RECEIVERS_TAG, Some(receivers.join(", "))),
         (CLUSTER_NAME_TAG, Some(config.cluster_name.clone()).filter(|name| !name.is_empty())),
     ];
@@ -66,6 +69,7 @@ fn of_server(name: &str, tags: &StringMap, window: (Timestamp, Timestamp)) -> Op
         clock_offset: clock_offset(tags.get(CLOCK_TAG)?.parse().ok()?, window),
         disks: Vec::from_iter(disk),
         unavailable_root_keys: tags.get(ROOT_KEYS_TAG).and_then(|count| count.parse().ok()).unwrap_or(0),
+        missing_uploads: tags.get(UPLOADS_TAG).cloned(),
         receivers: tags.get(RECEIVERS_TAG).cloned(),
         ..Machine::default()
     })

@@ -1,4 +1,5 @@
-//! Connections to `connect` services: the route on which a node accepts them, and their authorization by the servers.
+//! Connections to `connect` services: the route on which a node accepts them, and their authorization by the servers. Also the
+//! route on which a node accepts a server's `floe proxy` connections.
 
 use super::{Failure, RpcCtx, decode, encode, unavailable};
 use crate::http::Agent;
@@ -14,10 +15,17 @@ use floe_api::{
     node::NodeError,
     rpc::{self, MayConnect},
 };
-use floe_model::{Allocation, service::connect::upstreams};
+use floe_model::{
+    Allocation,
+    service::{
+        connect::upstreams,
+        proxy::{ProxyNetwork, ProxyTarget},
+    },
+};
 use floe_rpc::Caller;
 use floe_state::State;
 use futures::{StreamExt, TryStreamExt};
+use std::net::SocketAddr;
 
 /// Builds the route that accepts `connect` tunnels. It is the only route of a node that other clients may call.
 pub(super) fn router<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
@@ -42,6 +50,18 @@ async fn accept(
         Err(error @ NodeError::Forbidden(_)) => Err((StatusCode::FORBIDDEN, error.to_string())),
         Err(error) => Err(unavailable(error)),
     }
+}
+
+/// Accepts a `floe proxy` tunnel. Only servers may call this, because the caller has authorized the user and chosen the target.
+pub(super) async fn accept_proxy(
+    Extension(agent): Extension<Agent>,
+    Path((alloc, network, address)): Path<(String, ProxyNetwork, SocketAddr)>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let node = agent.node.get().ok_or_else(|| unavailable("this agent runs no tasks yet"))?;
+    let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
+    let output = node.proxy(alloc.into(), ProxyTarget { network, address }, input).await.map_err(unavailable)?;
+    Ok(Body::from_stream(output).into_response())
 }
 
 pub(super) async fn may_connect(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {

@@ -16,6 +16,7 @@ mod join;
 mod node_trust;
 mod nodes;
 mod raft;
+mod uploads;
 mod values;
 mod variables;
 pub(crate) mod volumes;
@@ -81,6 +82,8 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
     let server_routes = Router::new()
         .route(rpc::SERVER, post(raft::announce))
         .route(rpc::AUTHORITY_KEY, post(ca::key))
+        .route(rpc::BLOB_HERE, post(uploads::read_local))
+        .route(rpc::COPY_UPLOAD, post(uploads::copy))
         .merge(node_routes(&agent))
         .route(rpc::RAFT_CALLS, post(raft::calls))
         .route(&format!("{}{{kind}}", rpc::RAFT), post(raft::call).layer(DefaultBodyLimit::max(MAX_CALL_BYTES)))
@@ -103,6 +106,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::CSI, post(csi::handle))
         .route(rpc::TURN, post(nodes::rolling_permit))
         .route(rpc::DISK, post(disks::fetch_previous).layer(Extension(agent.clone())))
+        .route(rpc::BLOB, post(uploads::fetch))
         .route(rpc::RENEW, post(join::renew))
         .route(rpc::AUTHORITIES, post(ca::poll))
         .merge(server_routes)
@@ -131,6 +135,7 @@ pub fn node_router(agent: Agent) -> Router {
 fn node_routes<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
     let routes = Router::new()
         .route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::serve_local))
+        .route(&format!("{}{{alloc}}/{{network}}/{{address}}", rpc::PROXY), post(connect::accept_proxy))
         .route(rpc::VOLUME, post(volumes::serve_local));
     routes.layer(Extension(agent.clone()))
 }
@@ -192,7 +197,7 @@ async fn restrict_clients(State(ctx): State<RpcCtx>, Extension(caller): Extensio
                     Err(message) => (StatusCode::FORBIDDEN, message).into_response(),
                 };
             }
-            let advice = "operator requests, variable reads and exec on other nodes must go through a server: use a server agent";
+            let advice = "operator requests, variable reads, proxies and exec on other nodes must go through a server: use a server agent";
             (StatusCode::FORBIDDEN, advice).into_response()
         }
         _ => next.run(request).await,
@@ -404,6 +409,8 @@ mod tests {
         for (method, path) in [
             ("GET", "/v1/job/a/action?action=b"),
             ("GET", "/v1/job/a/b/action/"),
+            ("GET", "/v1/proxy/a"),
+            ("POST", "/rpc/v1/proxy/a/Alloc/192.0.2.1:80"),
             ("PUT", "/v1/acl/bootstrap"),
             ("POST", "/v1/acl/token"),
             ("GET", "/v1/acl/tokens"),
@@ -428,6 +435,7 @@ mod tests {
             let refused = if matches!(caller, Caller::Anonymous) { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
             assert_eq!(node_status(caller.clone(), &disk_path).await, refused, "only servers may call a node");
             assert_eq!(node_status(caller.clone(), rpc::VOLUME).await, refused);
+            assert_eq!(node_status(caller.clone(), "/rpc/v1/proxy/a/Alloc/192.0.2.1:80").await, refused);
             let request = Request::get(&disk_path).body(Body::empty()).unwrap();
             assert_eq!(app.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);
         }

@@ -34,7 +34,7 @@ pub(super) struct AdmissionControl {
 }
 
 /// Counts one connection to an allocation until dropped.
-struct Slot {
+pub(super) struct Slot {
     open: Arc<Mutex<BTreeMap<AllocId, usize>>>,
     alloc: AllocId,
 }
@@ -50,7 +50,7 @@ impl Drop for Slot {
 }
 
 impl AdmissionControl {
-    fn acquire_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
+    pub(super) fn acquire_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let (total, alloc_count) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
         let limit = if alloc_count < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };

@@ -31,6 +31,7 @@ mod scaling;
 mod services;
 mod tenancy;
 mod tokens;
+mod uploads;
 mod variables;
 mod versions;
 mod volume_adoption;
@@ -125,6 +126,7 @@ impl Writer<'_> {
             Command::Auth(change) => self.auth(change),
             Command::Lock(change) => self.lock(change),
             Command::Problems(change) => Ok(self.change_problems(change)),
+            Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

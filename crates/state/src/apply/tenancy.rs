@@ -74,6 +74,8 @@ impl Writer<'_> {
         if self.supports_data_claims() {
             self.remove_claims(|claim| claim.namespace == *name);
         }
+        let uploads: Vec<_> = self.state.uploads_in(name).map(|upload| upload.key()).collect();
+        uploads.iter().for_each(|key| drop(self.remove::<floe_model::upload::Upload>(key)));
         self.remove::<NamespaceSpec>(name);
         Ok(())
     }

@@ -40,6 +40,8 @@ mod variables;
 #[macro_use]
 mod volumes;
 #[macro_use]
+mod uploads;
+#[macro_use]
 mod csi;
 #[macro_use]
 mod children;
@@ -75,6 +77,7 @@ collect! {[
     variables
     volumes
     csi
+    uploads
     children
     tenancy
     acl

@@ -43,6 +43,17 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
     }
 }
 
+/// The `ssh://` addresses of the servers in a cluster's flake, and the ssh options with which `cluster apply` reaches them.
+pub(super) fn ssh_access(path: &Path) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+    let project = project::Project::open(&crate::args::ProjectArgs { path: path.to_owned(), secrets_dir: None })?;
+    let addresses = project.declared.servers().map(|server| {
+        let (user, host) = (&server.target_user, &server.target_host);
+        let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.clone() };
+        format!("ssh://{user}@{host}{}", if user == "root" { "" } else { "?sudo=true" })
+    });
+    Ok((addresses.collect(), remote::ssh_options().split_whitespace().map(str::to_owned).collect()))
+}
+
 fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
     let inventories = files::read(&args.path)?;
     if args.json {

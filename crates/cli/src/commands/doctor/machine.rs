@@ -26,7 +26,8 @@ impl LocalAgent {
     /// Queries the local agent's data directory and role. If the agent is unreachable or reports no data directory, assumes the NixOS
     /// module's default.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
-        let is_local = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
+        let is_loopback = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
+        let is_local = is_loopback && !client.address().contains("ssh://");
         ensure!(is_local, "the agent is on another machine: run floe doctor there");
         let config = client.agent_self().await.map(|agent| agent.config).unwrap_or_default();
         let data_dir = config.get("DataDir").and_then(|dir| dir.as_str()).unwrap_or("/var/lib/floe").into();

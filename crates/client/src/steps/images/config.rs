@@ -165,6 +165,7 @@ impl Config {
         Ok(PullRequest {
             source,
             credentials: self.credentials.clone(),
+            uploads: None,
             force: self.force_pull,
             timeout: self.pull_timeout.unwrap_or(DEFAULT_PULL_TIMEOUT),
             holder_id: shim_id(alloc, task),

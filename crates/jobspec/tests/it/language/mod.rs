@@ -5,6 +5,7 @@ mod functions;
 mod heredocs;
 mod limits;
 mod malicious_input;
+mod nix_files;
 mod nomad;
 mod variables;
 

@@ -100,6 +100,7 @@ const NIX: &[(&str, Kind)] = &[
     ("args", Kind::TextList),
     ("work_dir", Kind::Text),
     ("fetch_timeout", Kind::Text),
+    ("closure", Kind::Text),
     ("nixpkgs", Kind::Text),
     ("bind", Kind::Blocks),
     ("bind_read_only", Kind::Blocks),

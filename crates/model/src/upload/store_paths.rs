@@ -6,7 +6,7 @@ const DIGEST_CHARS: usize = 32;
 const OMITTED_LETTERS: &str = "eotu";
 
 /// The paths in `store` that appear anywhere in `text`. For `/nix/store/<digest>-hello/bin/hello`, that is `/nix/store/<digest>-hello`.
-pub(crate) fn find_store_paths<'t>(store: &str, text: &'t str) -> impl Iterator<Item = &'t str> {
+pub fn find_store_paths<'t>(store: &str, text: &'t str) -> impl Iterator<Item = &'t str> {
     let prefix_len = store.len() + 1;
     text.match_indices(store).filter_map(move |(start, _)| {
         let rest = text.get(start..)?;

@@ -1,0 +1,57 @@
+//! Prints the commands that take a converted project to the cluster.
+
+use super::ProjectDir;
+use crate::output;
+use floe_compose::{Conversion, Item};
+use std::path::{Path, PathBuf};
+
+/// `lacks_node` says that the jobs' `node` variable has no default.
+pub(super) fn print(conversion: &Conversion, dir: &ProjectDir, (files, env_files): (&[PathBuf], &[PathBuf]), lacks_node: bool) {
+    let mut steps = Vec::new();
+    if !conversion.builds.is_empty() {
+        let env_files = env_files.iter().map(|file| format!(" --env-file {}", path(file)));
+        let files: String = files.iter().map(|file| format!(" -f {}", path(file))).chain(env_files).collect();
+        let services: String = conversion.builds.iter().map(|build| format!(" {}", quote(&build.service))).collect();
+        steps.push(format!("docker compose -p {}{files} build{services}", conversion.project));
+    }
+    steps.extend(conversion.builds.iter().map(|build| format!("floe image push {} {}", quote(&build.local_name), build.pushed_name)));
+
+    let mut has_values = false;
+    for variable in &conversion.variables {
+        let mut words = vec![format!("floe var put {}", variable.path)];
+        if let Some((file, _)) = dir.secrets_file(conversion, variable) {
+            words.push(format!("@{}", path(&file)));
+            has_values = true;
+        }
+        words.extend(variable.items.iter().filter_map(|(key, item)| match item {
+            Item::Value(_) => None,
+            Item::File(file) => Some(format!("{key}=@{}", path(&dir.resolve(file)))),
+            Item::External => Some(format!("{key}=@FILE")),
+        }));
+        if variable.items.values().any(|item| *item == Item::External) {
+            words.push("  # replace FILE: the project does not contain this value".to_owned());
+        }
+        steps.push(words.join(" "));
+    }
+    steps.extend(has_values.then(|| format!("rm -r {}", path(&dir.secrets_dir(conversion)))));
+
+    let node = if lacks_node { " -var node=NAME" } else { "" };
+    for job in &conversion.jobs {
+        // A batch job may wait for a service that is submitted after it.
+        let detach = if job.is_batch && conversion.jobs.len() > 1 { " -detach" } else { "" };
+        steps.push(format!("floe job run{detach}{node} {}", path(&dir.job_file(job))));
+    }
+    output::line(format!("\n{}", output::bold("Next steps")));
+    steps.iter().for_each(|step| output::line(format!("  {}", output::one_line(step))));
+}
+
+fn path(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    quote(&if text.starts_with('-') { format!("./{text}") } else { text.into_owned() })
+}
+
+/// Quotes a word for a shell, if it needs that.
+fn quote(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:@".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
+}

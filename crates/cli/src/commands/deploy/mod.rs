@@ -1,0 +1,67 @@
+//! `floe deploy`: builds jobs with Nix, uploads their store paths, shows the plan and follows the rollout.
+
+mod architecture;
+mod build;
+mod closure;
+mod flake;
+mod nix;
+mod uploads;
+
+pub(super) use build::{BuildRequest, build};
+pub(super) use nix::NotInstalled;
+pub(super) use uploads::{Transfer, attach_uploads};
+
+use super::{block_on, client, job, plan, source};
+use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
+use anyhow::Context;
+use floe_api::{ApiError, route::endpoint};
+use std::{path::PathBuf, process::ExitCode};
+
+/// The job files that are used without an argument, in order of preference.
+const DEFAULT_FILES: [&str; 2] = ["jobs.nix", "job.nix"];
+
+pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    let file = args.file.clone().map_or_else(default_file, Ok)?;
+    let file = JobFileArgs { file, json: false, jobs: args.jobs.clone(), variables: args.variables.clone() };
+    let client = client(global)?;
+    // Without the cluster, the build could take long and be for the wrong system.
+    block_on(async {
+        match client.call(endpoint::UploadArchitectures, &[], &()).await {
+            Err(error @ ApiError::Unreachable { .. }) => Err(error.into()),
+            // Other errors are reported by the request that needs the response.
+            _ => Ok(ExitCode::SUCCESS),
+        }
+    })?;
+    let mut sources = source::read_all(global, &file, args.system.as_deref())?;
+    block_on(async {
+        for source in &mut sources {
+            let client = job::job_client(&client, &source.job);
+            attach_uploads(&client, &mut source.job, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;
+            // Planning and submitting must not attach the uploads again.
+            source.is_built = false;
+        }
+        plan::show_all(&client, &sources, args.verbose).await?;
+        if args.dry_run {
+            return Ok(ExitCode::SUCCESS);
+        }
+        let run = JobRunArgs {
+            file,
+            detach: args.detach,
+            output: false,
+            check_index: None,
+            preserve_counts: args.preserve_counts,
+            eval_priority: 0,
+            verbose: args.verbose,
+        };
+        job::submit_all(&client, sources, &run).await
+    })
+}
+
+/// The job file beside the nearest flake.nix, or in the current directory if there is no flake.
+fn default_file() -> anyhow::Result<PathBuf> {
+    let current = std::env::current_dir().context("read the current directory")?;
+    let dir = flake::find(&current).unwrap_or(&current);
+    let file = DEFAULT_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file());
+    let file = file.with_context(|| format!("{} has no jobs.nix or job.nix; write one, or run floe deploy FILE", dir.display()))?;
+    Ok(file.strip_prefix(&current).unwrap_or(&file).to_owned())
+}

@@ -1,0 +1,112 @@
+//! An image on this machine, which has been read and can be pushed.
+
+use super::{
+    name::ImageName,
+    source::{Opened, Source},
+};
+use crate::commands::upload::{self, LocalBlob, Push, Pushed};
+use anyhow::{Context, anyhow};
+use floe_api::ApiClient;
+use floe_images::{Digest, PortableImage, ReadImageError, Selection};
+use floe_model::upload::{Blob, UploadKind};
+use std::{
+    io::{Cursor, Read},
+    path::Path,
+};
+
+/// Whether a push moves the image's tag to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tagging {
+    Tagged,
+    /// The image can be used only by its digest.
+    Untagged,
+}
+
+/// An image that is ready to be pushed. It keeps its source open.
+pub(crate) struct LocalImage {
+    image: PortableImage,
+    pub(super) name: Option<ImageName>,
+    /// Describes the source in messages.
+    pub(super) label: String,
+}
+
+impl LocalImage {
+    /// Reads an archive or a layout directory, or runs a `streamLayeredImage` script. `architectures` are the nodes', best first; if there
+    /// are none, any is accepted.
+    pub(crate) async fn from_path(path: &Path, architectures: &[String]) -> anyhow::Result<Self> {
+        Self::read(Source::Path(path.to_owned()), None, None, architectures.to_vec()).await
+    }
+
+    /// Reads the image called `selected`, or the only one, for the `requested` architecture or else for one of the `nodes`.
+    pub(super) async fn read(
+        source: Source,
+        selected: Option<String>,
+        requested: Option<String>,
+        nodes: Vec<String>,
+    ) -> anyhow::Result<Self> {
+        let read = move || -> anyhow::Result<Self> {
+            let Opened { files, label, reference } = source.open()?;
+            let architectures = requested.as_ref().map_or(nodes.as_slice(), std::slice::from_ref);
+            let image = PortableImage::read(&files, Selection { name: selected.as_deref(), architectures })
+                .map_err(|error| explain(error, requested.as_deref(), &nodes))
+                .with_context(|| format!("read the image in {label}"))?;
+            // An OCI layout often records only a tag, which is no name.
+            let reference = reference.or_else(|| image.name.clone().filter(|name| name.contains([':', '/'])));
+            Ok(Self { name: reference.as_deref().and_then(ImageName::from_reference), image, label })
+        };
+        tokio::task::spawn_blocking(read).await.context("read the image")?
+    }
+
+    pub(crate) fn architecture(&self) -> &str {
+        &self.image.architecture
+    }
+
+    fn name_or_fallback(&self) -> ImageName {
+        self.name.clone().unwrap_or_else(ImageName::fallback)
+    }
+
+    /// The pinned reference, `images.floe/NAME:TAG@sha256:MANIFEST`.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}@{}", self.name_or_fallback().reference(), Digest::of(&self.image.manifest))
+    }
+
+    /// Sends the blobs that the cluster lacks.
+    pub(crate) async fn push(&self, client: &ApiClient, tagging: Tagging) -> anyhow::Result<Pushed> {
+        let PortableImage { architecture, manifest, config, layers, .. } = &self.image;
+        let content = config.clone();
+        let mut blobs = vec![LocalBlob {
+            blob: Blob { digest: Digest::of(config).to_string(), size: config.len() as u64 },
+            label: "the configuration".to_owned(),
+            open: Box::new(move || Ok(Box::new(Cursor::new(content.clone())) as Box<dyn Read + Send>)),
+        }];
+        for (number, layer) in (1..).zip(layers.iter().cloned()) {
+            let blob = Blob { digest: layer.digest.to_string(), size: layer.size };
+            blobs.push(LocalBlob { blob, label: format!("layer {number}"), open: Box::new(move || Ok(layer.open())) });
+        }
+        let name = self.name_or_fallback();
+        let push = Push {
+            kind: UploadKind::Image,
+            name: name.repository.clone(),
+            tag: (tagging == Tagging::Tagged).then(|| name.to_string()),
+            // WebAssembly runs on any architecture.
+            architecture: if architecture == "wasm" { String::new() } else { architecture.clone() },
+            manifest: manifest.clone(),
+            blobs,
+        };
+        upload::push(client, push).await
+    }
+}
+
+/// Adds the next step to an error.
+fn explain(error: ReadImageError, requested: Option<&str>, nodes: &[String]) -> anyhow::Error {
+    let fix = |architecture: &str| format!("build or pull it with --platform linux/{architecture}");
+    match (&error, requested, nodes.first()) {
+        (ReadImageError::Platform(_), Some(requested), _) => anyhow!("{error}, not for linux/{requested}; {}", fix(requested)),
+        (ReadImageError::Platform(_), None, Some(commonest)) => {
+            anyhow!("{error}, but the cluster's nodes run linux/{}; {}", nodes.join(", linux/"), fix(commonest))
+        }
+        (ReadImageError::Platform(_), None, None) => anyhow!("{error}, but nodes run Linux; {}", fix("ARCHITECTURE")),
+        (ReadImageError::Several(_), ..) => anyhow!("{error}; select one with docker-archive:PATH:NAME, oci:PATH:NAME or -platform"),
+        _ => error.into(),
+    }
+}

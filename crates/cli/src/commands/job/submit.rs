@@ -1,0 +1,143 @@
+//! Submits the jobs of one file and follows them.
+
+use super::{INDEX_MISMATCH_PREFIX, unchanged};
+use crate::{
+    args::JobRunArgs,
+    commands::{
+        batch,
+        deploy::Transfer,
+        monitor::{Monitor, Outcome},
+        source::{self, Source},
+    },
+    output::{self, Progress},
+};
+use anyhow::{anyhow, ensure};
+use floe_api::{
+    ApiClient, ApiError,
+    types::{JobRegisterRequest, JobRegisterResponse},
+};
+use floe_model::Job;
+use std::process::ExitCode;
+
+/// Exit code when a submitted job fails to start.
+const EXIT_NOT_STARTED: u8 = 2;
+
+/// A registered job.
+struct Submitted<'a> {
+    client: ApiClient,
+    job: &'a Job,
+    response: JobRegisterResponse,
+}
+
+/// A client for the namespace that `job` is submitted to.
+pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
+    let client = client.in_namespace(job.namespace.as_str());
+    client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
+    client
+}
+
+/// Names the job in front of a message, if it is one of several.
+pub(crate) fn message_prefix(job: &Job, job_count: usize) -> String {
+    if job_count > 1 { format!("job {:?}: ", job.id.as_str()) } else { String::new() }
+}
+
+/// Uploads what the jobs need, validates them all, submits them all, and only then follows them: one may wait for another.
+pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
+    if args.check_index.is_some() {
+        source::only(&sources, "-check-index")?;
+    }
+    for source in &mut sources {
+        source.job = source.resolved_job(&job_client(client, &source.job), Transfer::Send).await?;
+    }
+    if sources.len() > 1 {
+        validate(client, &sources).await?;
+    }
+    let mut progress = Progress::new();
+    let mut submitted = Vec::new();
+    for source in &sources {
+        let (client, prefix) = (job_client(client, &source.job), message_prefix(&source.job, sources.len()));
+        let response = register(&client, source, args).await.map_err(|error| match sources.get(submitted.len()..) {
+            Some(rest) if sources.len() > 1 => anyhow!("{prefix}{error:#}\nnot submitted: {}", source::list_ids(rest)),
+            _ => error,
+        })?;
+        response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
+        progress.done(&format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index));
+        if source.job.is_template() {
+            progress.println(&batch::launch_hint(&client, &source.job));
+        } else if args.detach && !response.eval_id.is_empty() {
+            progress.println(&format!("evaluation id: {}", response.eval_id));
+        }
+        submitted.push(Submitted { client, job: &source.job, response });
+    }
+    if args.detach { Ok(ExitCode::SUCCESS) } else { follow_all(&submitted, args, &mut progress).await }
+}
+
+async fn validate(client: &ApiClient, sources: &[Source]) -> anyhow::Result<()> {
+    let mut errors = Vec::new();
+    for Source { job, .. } in sources {
+        let error = job_client(client, job).validate_job(job.clone()).await?.error;
+        errors.extend((!error.is_empty()).then(|| format!("{}{error}", message_prefix(job, sources.len()))));
+    }
+    ensure!(errors.is_empty(), "{}\nno job was submitted", errors.join("\n"));
+    Ok(())
+}
+
+async fn register(client: &ApiClient, source: &Source, args: &JobRunArgs) -> anyhow::Result<JobRegisterResponse> {
+    let request = JobRegisterRequest {
+        job: Some(source.job.clone()),
+        submission: source.submission.clone(),
+        enforce_index: args.check_index.is_some(),
+        job_modify_index: args.check_index.unwrap_or(0),
+        preserve_counts: args.preserve_counts,
+        eval_priority: args.eval_priority,
+        ..JobRegisterRequest::default()
+    };
+    client.register_job(&request).await.map_err(explain_index_mismatch)
+}
+
+/// Adds a hint to the error that results when the job changed after its index was read.
+fn explain_index_mismatch(error: ApiError) -> anyhow::Error {
+    if error.to_string().starts_with(INDEX_MISMATCH_PREFIX) {
+        anyhow!("{error}; floe job plan shows the current diff and the index to use")
+    } else {
+        error.into()
+    }
+}
+
+async fn follow_all(submitted: &[Submitted<'_>], args: &JobRunArgs, progress: &mut Progress) -> anyhow::Result<ExitCode> {
+    let is_several = submitted.len() > 1;
+    let mut failed: Vec<&Job> = Vec::new();
+    for next in submitted.iter().filter(|next| !next.job.is_template() && !next.response.eval_id.is_empty()) {
+        let id = next.job.id.as_str();
+        if is_several {
+            progress.println(&output::bold(&format!("Job {id:?}")));
+        }
+        let outcome = if let Some(dependency) = failed.iter().find(|other| source::depends_on(next.job, other)) {
+            // A dependency has no deadline, so following this job might never end.
+            progress.failed(&format!("not followed: it depends on job {:?}; see floe job status {id}", dependency.id.as_str()));
+            Outcome::Failure
+        } else if is_several && next.client.job(id).await?.job_modify_index > next.response.job_modify_index {
+            // The monitor follows the latest version, and would report a rollback that happened in the meantime as a success.
+            progress.failed(&format!("the job was rolled back or changed again; see floe job status {id}"));
+            Outcome::Failure
+        } else {
+            follow(next, args, progress).await?
+        };
+        failed.extend((outcome == Outcome::Failure).then_some(next.job));
+    }
+    if is_several && !failed.is_empty() {
+        let ids: Vec<String> = failed.iter().map(|job| format!("{:?}", job.id.as_str())).collect();
+        progress.failed(&format!("{} of {} jobs did not start: {}", failed.len(), submitted.len(), ids.join(", ")));
+    }
+    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
+}
+
+async fn follow(submitted: &Submitted<'_>, args: &JobRunArgs, progress: &mut Progress) -> anyhow::Result<Outcome> {
+    let Submitted { client, job, response } = submitted;
+    let outcome = Monitor::new(client, job.id.as_str(), args.verbose, progress).follow(response.eval_id.as_str()).await?;
+    let image_hints = unchanged::image_hints(job);
+    if outcome == Outcome::Success && !image_hints.is_empty() && unchanged::kept_all_allocations(client, job.id.as_str(), response).await? {
+        image_hints.iter().for_each(|hint| progress.println(&format!("  {hint}")));
+    }
+    Ok(outcome)
+}

@@ -1,0 +1,40 @@
+//! `floe deploy`, from a workstation with real Nix and a store that the nodes cannot see.
+
+mod slow;
+mod workstation;
+
+use crate::world::world;
+
+#[test]
+fn plain_files_are_deployed_without_nix() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let deploy = |arguments: &[&str]| {
+            let mut command = world.command(&[&["deploy", "-address", &format!("http://{}", agent.http())], arguments].concat());
+            command.current_dir(world.dir()).env("PATH", "/nonexistent");
+            crate::command::run(command)
+        };
+        deploy(&[]).fails(1, &["has no jobs.nix or job.nix"]);
+
+        let job = |driver: &str, command: &str| {
+            format!(r#"{{ job.once = {{ type = "batch"; group.g.task.t = {{ driver = "{driver}"; config.command = "{command}"; }}; }}; }}"#)
+        };
+        let path = "/nix/store/x6ibccl4li5bqnzzgc0b0197rlrrfsp5-hello";
+        world.file("job.nix", job("raw_exec", path));
+        deploy(&[]).fails(1, &[r#"task "t" of job "once""#, path, r#"set driver = "nix""#]);
+        world.file("job.nix", job("nix", path));
+        deploy(&[]).fails(1, &[path, "Nix is not installed", "floe job run"]);
+        world.file("job.nix", "{ pkgs }: { }");
+        deploy(&[]).fails(1, &["Nix is not installed"]);
+        // An unreachable cluster is reported before anything is built.
+        let file = world.dir().join("job.nix");
+        world.floe(&["deploy", "-address", "http://127.0.0.1:1", file.to_str().unwrap()]).fails(1, &["cannot reach the agent"]);
+
+        world.file("job.nix", job("raw_exec", "/bin/true"));
+        assert!(deploy(&["-dry-run"]).ok().contains("1 create"));
+        assert_eq!(agent.api().get("/v1/jobs"), serde_json::json!([]));
+        let output = deploy(&["-detach"]).ok();
+        assert!(output.contains("1 create") && output.contains("submitted"), "{output}");
+        assert_eq!(agent.api().get("/v1/job/once")["Version"], 0);
+    });
+}

@@ -1,0 +1,180 @@
+//! Follows docs/guide/deploy.md with real Nix, sshd and Caddy.
+
+use super::workstation::{REPOSITORY, Workstation, nix_programs};
+use crate::{
+    agent::{Agent, AgentBuilder},
+    api::{id, text},
+    command::{Running, run},
+    world::{HOST, World, eventually, world},
+};
+use serde_json::{Value, json};
+use std::{fs, path::Path, sync::Arc};
+
+/// The app's host name. Caddy's own CA issues its certificate.
+const NAME: &str = "app.internal";
+
+fn node<'w>(world: &'w World, name: &str, nix: &str) -> AgentBuilder<'w> {
+    let store = world.dir().join(format!("{name}.nix")).display().to_string();
+    let env = [("PATH", format!("{nix}:{}", std::env::var("PATH").unwrap())), ("NIX_REMOTE", store)];
+    world.agent(name).env(&env).set(|c| c["client"]["advertise_ip"] = json!(HOST))
+}
+
+/// Starts a server that is also an ingress node, and its Caddy.
+fn start_ingress(world: &World, nix: &str) -> (Arc<Agent>, Running) {
+    let start = json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } });
+    let dir = world.file("caddy/start.json", start.to_string()).parent().unwrap().to_owned();
+    let agent = node(world, "n1", nix).set(|c| {
+        c["client"]["ingress"] = json!({ "directory": dir, "acme_directory": "https://127.0.0.1:14000/dir" });
+        c["keyring"] = json!({ "file": { "path": crate::keyring::kek(world, "a.kek") } });
+    });
+    let mut caddy = world.program("caddy", &["run", "--config", "start.json"]);
+    caddy.current_dir(&dir).envs([("XDG_CONFIG_HOME", &dir), ("XDG_DATA_HOME", &dir)]);
+    (agent.start(), Running::start(caddy))
+}
+
+/// Waits until the app's page, fetched from outside over verified HTTPS, contains `expected`.
+fn wait_page(world: &World, expected: &str) {
+    let storage = eventually("Caddy has a storage directory", || fs::read_dir(world.dir().join("caddy/storage")).ok()?.next()?.ok());
+    let ca = storage.path().join("pki/authorities/local/root.crt");
+    let (resolve, url) = (format!("{NAME}:443:{HOST}"), format!("https://{NAME}/"));
+    let arguments = ["--silent", "--max-time", "10", "--cacert", ca.to_str().unwrap(), "--resolve", &resolve, &url];
+    let get = || world.outside(|| run(world.program("curl", &arguments))).stdout;
+    eventually(&format!("{url} shows {expected:?}"), || get().contains(expected).then_some(()));
+}
+
+fn running(agent: &Agent, job: &str) -> Vec<Value> {
+    let all = agent.api().get(&format!("/v1/job/{job}/allocations"));
+    all.as_array().unwrap().iter().filter(|a| a["DesiredStatus"] == "run" && a["ClientStatus"] == "running").cloned().collect()
+}
+
+#[track_caller]
+fn assert_contains(output: &str, expected: &str) {
+    assert!(output.contains(expected), "{expected:?} is not in:\n{output}");
+}
+
+#[test]
+fn guide_takes_an_app_from_source_to_https() {
+    let nix = nix_programs();
+    let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/deploy.md")).unwrap();
+    assert_contains(&guide, &fs::read_to_string(format!("{REPOSITORY}/examples/app/job.nix")).unwrap());
+    world(|world| {
+        let (server, _caddy) = start_ingress(world, &nix);
+        let laptop = Workstation::new(world, &nix);
+        let mut commands = guide.lines().filter(|line| line.starts_with("    floe ") || line.starts_with("    git "));
+        let mut step = |line: &str| {
+            assert_eq!(commands.next().map(str::trim), Some(line), "the guide's next command");
+            laptop.sh(line).ok()
+        };
+        let uploads = || server.api().get("/v1/uploads").as_array().unwrap().len();
+        let alloc_ids = || running(&server, "app").iter().map(id).collect::<Vec<_>>();
+
+        step("floe context add prod ssh://root@n1.example.com");
+        laptop.edit("job.nix", "app.example.com", NAME);
+        laptop.edit("job.nix", "update.auto_revert = true;", r#"update = { auto_revert = true; min_healthy_time = "1s"; };"#);
+        step("git init");
+        step("git add .");
+        assert_contains(&step("floe deploy"), "sent 3 of 3 store paths");
+        wait_page(world, "Hello from floe");
+        assert!(laptop.file("flake.lock").exists());
+        let command = server.api().get("/v1/job/app")["TaskGroups"][0]["Tasks"][0]["Config"]["command"].clone();
+        assert!(text(&command).starts_with("/nix/store/") && !Path::new(text(&command)).exists(), "{command}");
+
+        laptop.edit("site/index.html", "Hello", "Goodbye");
+        assert_contains(&step("floe deploy -dry-run"), "create/destroy update");
+        assert_eq!((uploads(), server.api().get("/v1/job/app")["Version"].clone()), (1, json!(0)));
+        assert_contains(&step("floe deploy"), "sent 2 of 3 store paths");
+        wait_page(world, "Goodbye from floe");
+
+        // Neither an unchanged job nor a failed deployment touches the running version.
+        let before = alloc_ids();
+        assert_contains(&laptop.sh("floe deploy").ok(), "sent 0 of 3 store paths");
+        let foreign = if cfg!(target_arch = "aarch64") { "x86_64-linux" } else { "aarch64-linux" };
+        laptop.sh(&format!("floe deploy -system {foreign}")).fails(1, &[&format!("a builder for {foreign}")]);
+        let emulated = format!("NIX_CONFIG=\"$NIX_CONFIG\nextra-platforms = {foreign}\" floe deploy -system {foreign}");
+        laptop.sh(&emulated).fails(1, &["arm64", "amd64"]);
+        assert_eq!((alloc_ids(), server.api().get("/v1/job/app")["Version"].clone()), (before, json!(1)));
+        wait_page(world, "Goodbye from floe");
+
+        server.api().put("/v1/system/gc", &json!({}));
+        step("floe job history app");
+        step("floe job revert app 0");
+        wait_page(world, "Hello from floe");
+        assert_eq!(commands.next(), None, "the guide has a command that this test does not run");
+
+        drop(laptop);
+        let first = text(&running(&server, "app")[0]["NodeID"]).to_owned();
+        node(world, "n2", &nix).client_of(&server).start();
+        world.floe(&["node", "drain", "-address", &format!("http://{}", server.http()), "-enable", &first]).ok();
+        eventually("the app runs only on n2", || matches!(&running(&server, "app")[..], [only] if only["NodeName"] == "n2").then_some(()));
+        wait_page(world, "Hello from floe");
+    });
+}
+
+/// A flake in a subdirectory of its repository, whose output depends on the Git revision.
+const NESTED_FLAKE: &str = r#"{
+  inputs.nixpkgs.url = "@NIXPKGS@";
+  outputs = { self, ... }: { revision = self.shortRev or self.dirtyShortRev; };
+}"#;
+const JOBS: &str = r#"{ pkgs, self, word ? "none" }:
+let
+  job = task: { type = "batch"; group.g.task.t = task; };
+  container = image: job { driver = "docker"; config = { inherit image; command = "/bin/sh"; args = [ "-c" "echo in an image" ]; }; };
+in {
+  job.archive = container "docker-archive:${pkgs.image}";
+  job.stream = container "${pkgs.streamImage}";
+  job.script = job {
+    driver = "nix";
+    config = { command = "${pkgs.busybox}/bin/sh"; args = [ "/local/run" ]; };
+    env = { REVISION = self.revision; WORD = word; HOME_AT_BUILD = builtins.getEnv "HOME"; };
+    template = {
+      destination = "local/run";
+      data = "read -r text <${./data.txt}; echo \"$text|$REVISION|$WORD|\${HOME_AT_BUILD:-pure}\"";
+    };
+  };
+}"#;
+
+#[test]
+fn flake_jobs_get_images_variables_and_the_revision() {
+    let nix = nix_programs();
+    world(|world| {
+        let server = node(world, "n1", &nix).start();
+        let laptop = Workstation::new(world, &nix);
+        laptop.sh("floe context add prod ssh://root@n1.example.com; git init; mkdir ops").ok();
+        let nixpkgs = format!("path:{}/laptop/nixpkgs", world.dir().display());
+        for (name, text) in
+            [("flake.nix", NESTED_FLAKE.replace("@NIXPKGS@", &nixpkgs).as_str()), ("jobs.nix", JOBS), ("data.txt", "data\n")]
+        {
+            fs::write(laptop.file("ops").join(name), text).unwrap();
+        }
+        let in_ops = |line: &str| laptop.sh(&format!("cd ops; {line}"));
+        let wait_output = |job: &str, expected: &str| {
+            let path = format!("/v1/job/{job}/allocations");
+            let version = server.api().get(&format!("/v1/job/{job}"))["Version"].clone();
+            let is_done = |a: &&Value| a["JobVersion"] == version && a["ClientStatus"] == "complete";
+            let alloc = server.api().wait("the job completes", &path, |all| all.as_array()?.iter().find(is_done).map(id));
+            server.api().wait_output(&alloc, "t", expected);
+        };
+
+        in_ops("git add flake.nix; floe deploy").fails(1, &["run: git add", "jobs.nix"]);
+        in_ops("git add jobs.nix; floe deploy").fails(1, &["Git does not track: data.txt"]);
+        let revision = in_ops("git add ..; git -c user.name=test -c user.email=test@example.com commit -qm test; git rev-parse HEAD").ok();
+        let revision = &revision[..7];
+        in_ops("floe deploy -var wrod=x").fails(1, &["wrod"]);
+        in_ops("floe job validate jobs.nix").ok();
+        assert_eq!(in_ops("floe job plan -job script jobs.nix").code, Some(1));
+        assert_eq!(server.api().get("/v1/uploads"), json!([]));
+
+        let output = in_ops(r#"floe deploy -detach -var 'word=a"\$b'"#).ok();
+        assert_contains(&output, "sent 2 of 2 store paths");
+        assert_contains(&output, "sent 0 of");
+        wait_output("script", &format!("data|{revision}|a\"\\$b|pure"));
+        for job in ["archive", "stream"] {
+            wait_output(job, "in an image");
+            let image = server.api().get(&format!("/v1/job/{job}"))["TaskGroups"][0]["Tasks"][0]["Config"]["image"].clone();
+            assert!(text(&image).starts_with("images.floe/tools:v1@sha256:"), "{image}");
+        }
+
+        assert_contains(&in_ops("echo new >data.txt; floe job run -detach -job script jobs.nix").ok(), "sent 1 of 2 store paths");
+        wait_output("script", &format!("new|{revision}-dirty|none|pure"));
+    });
+}

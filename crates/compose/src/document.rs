@@ -1,0 +1,65 @@
+//! Interpolates and merges the Compose files with compose-lens.
+
+use crate::{
+    Conversion, Error, Source,
+    dotenv::Environment,
+    node::{Node, Text, Value, child_path},
+    yaml::Plain,
+};
+use compose_lens::{
+    diagnostic::Severity,
+    loader::{DocumentInput, DocumentOrigin, LoadedProject},
+    merge::{MergedValue, MergedValueKind, merge_project},
+    source::SourceId,
+};
+
+/// Reads the files as one document. `name` chooses the project's name, given the document's `name` key; interpolation can refer to it.
+pub(crate) fn load(
+    sources: &[Source],
+    environment: &mut Environment,
+    name: impl FnOnce(Option<&str>) -> Result<String, Error>,
+    out: &mut Conversion,
+) -> Result<Node, Error> {
+    let file_names = sources.iter().map(|source| source.name.as_str()).collect::<Vec<_>>().join(", ");
+    let plain: Vec<Plain> = sources.iter().map(Plain::parse).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
+    if plain.is_empty() {
+        return Err(Error::new(file_names, "it is empty"));
+    }
+    let inputs = plain.iter().zip(0..).map(|(plain, id)| DocumentInput::new(SourceId::new(id), DocumentOrigin::new("", ""), &*plain.text));
+    let project = LoadedProject::load(inputs).map_err(|error| Error::new(&file_names, error.to_string()))?;
+
+    let merged = merge_project(&project, Some(&project.interpolate(environment)));
+    out.project = name(merged.project().and_then(|merged| merged.value(&["name"])?.as_scalar()).map(|name| name.value()))?;
+    environment.set("COMPOSE_PROJECT_NAME", Text::plain(&out.project));
+
+    let interpolation = project.interpolate(environment);
+    for (plain, document) in plain.iter().zip(project.documents()) {
+        let interpolated = interpolation.document(document.source_id()).map(|values| values.diagnostics()).unwrap_or_default();
+        for diagnostic in document.syntax_diagnostics().iter().chain(interpolated) {
+            let path = plain.path_at(diagnostic.labels().first().map_or(0, |label| label.span().start()));
+            match diagnostic.severity() {
+                Severity::Error => return Err(Error::new(path, diagnostic.message())),
+                _ => out.note(path, diagnostic.message()),
+            }
+        }
+    }
+    let merged = merge_project(&project, Some(&interpolation));
+    let root = merged.project().ok_or_else(|| Error::new(file_names, "it has no services"))?.root();
+    Ok(node(root, String::new()))
+}
+
+fn node(merged: &MergedValue, path: String) -> Node {
+    let value = match merged.kind() {
+        MergedValueKind::Scalar(scalar) => Value::Text(Text { value: scalar.value().to_owned(), is_secret: scalar.is_sensitive() }),
+        MergedValueKind::Sequence(items) => {
+            Value::List(items.iter().zip(0..).map(|(item, n)| node(item, format!("{path}[{n}]"))).collect())
+        }
+        MergedValueKind::Mapping(entries) => {
+            Value::Map(entries.iter().map(|entry| (entry.key().to_owned(), node(entry.value(), child_path(&path, entry.key())))).collect())
+        }
+        MergedValueKind::Tagged { value, .. } => return node(value, path),
+        // The plain form has no aliases.
+        MergedValueKind::Null(_) | MergedValueKind::Alias(_) => Value::Null,
+    };
+    Node { path, value }
+}

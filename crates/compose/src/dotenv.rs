@@ -1,0 +1,128 @@
+//! Reads `.env` and `env_file` files in Compose's dialect, which has interpolation and quoted values of several lines.
+
+use crate::{Conversion, Error, Source, node::Text, secret};
+use compose_lens::{
+    diagnostic::Severity,
+    interpolation::{EnvironmentProvider, EnvironmentValue, InterpolationInput, interpolate},
+    source::{SourceId, SourceSpan},
+};
+use std::collections::BTreeMap;
+
+/// Variables by name. Each is marked as secret if its name or value looks like one.
+#[derive(Clone, Default)]
+pub(crate) struct Environment(pub(crate) BTreeMap<String, Text>);
+
+impl EnvironmentProvider for Environment {
+    fn get(&self, name: &str) -> Option<EnvironmentValue> {
+        let text = self.0.get(name)?;
+        Some(if text.is_secret { EnvironmentValue::sensitive(&text.value) } else { EnvironmentValue::plain(&text.value) })
+    }
+}
+
+/// Looks in the first environment, then in the second.
+struct Layers<'a>(&'a Environment, &'a Environment);
+
+impl EnvironmentProvider for Layers<'_> {
+    fn get(&self, name: &str) -> Option<EnvironmentValue> {
+        self.0.get(name).or_else(|| self.1.get(name))
+    }
+}
+
+impl Environment {
+    pub(crate) fn set(&mut self, name: &str, mut text: Text) {
+        text.is_secret |= secret::is_secret(name, &text.value);
+        self.0.insert(name.to_owned(), text);
+    }
+
+    /// Sets a variable to its value in `outer`, if it has one.
+    pub(crate) fn inherit(&mut self, name: &str, outer: &Environment) {
+        if let Some(text) = outer.0.get(name) {
+            self.set(name, text.clone());
+        }
+    }
+
+    /// Adds the variables of a file. References are looked up in `outer`, then among those set so far.
+    pub(crate) fn read(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
+        let text = source.text.replace("\r\n", "\n").replace('\r', "\n");
+        let mut lines = text.lines().zip(1..);
+        while let Some((line, number)) = lines.next() {
+            let (line, place) = (line.trim_start(), format!("{}:{number}", source.name));
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let line = line.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(line);
+            let (name, value) = line.split_once(['=', ':']).map_or((line.trim(), None), |(name, value)| (name.trim(), Some(value)));
+            if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
+                return Err(Error::new(place, "expected NAME=VALUE"));
+            }
+            match value {
+                None => self.inherit(name, outer),
+                Some(value) if is_raw => self.set(name, Text::plain(value)),
+                Some(value) => {
+                    let template = template(value, lines.by_ref().map(|(line, _)| line)).map_err(|reason| Error::new(&place, reason))?;
+                    let text = expand(&template, &Layers(outer, self), &place, out)?;
+                    self.set(name, text);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes quotes, escapes and the comment from a value. A literal `$` becomes `$$`. An open quote continues in `more` lines.
+fn template<'a>(value: &'a str, mut more: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
+    let mut chars = value.trim_start().chars();
+    let Some(quote) = chars.next().filter(|c| ['"', '\''].contains(c)) else {
+        let value = value.trim_start();
+        return Ok(value.split_once(" #").map_or(value, |(value, _)| value).trim_end().to_owned());
+    };
+    let mut text = String::new();
+    loop {
+        match chars.next() {
+            None => {
+                chars = more.next().ok_or("the quote is not closed")?.chars();
+                text.push('\n');
+            }
+            Some(c) if c == quote => {
+                let rest = chars.as_str().trim_start();
+                return if rest.is_empty() || rest.starts_with('#') { Ok(text) } else { Err("text follows the closing quote") };
+            }
+            Some('$') if quote == '\'' => text.push_str("$$"),
+            Some('\\') => {
+                let escaped = match (quote, chars.clone().next()) {
+                    ('\'', Some('\'')) => "'",
+                    ('\'', Some('\\')) => "\\\\",
+                    ('"', Some('"')) => "\"",
+                    ('"', Some('\\')) => "\\",
+                    ('"', Some('$')) => "$$",
+                    ('"', Some('n')) => "\n",
+                    ('"', Some('r')) => "\r",
+                    ('"', Some('t')) => "\t",
+                    _ => "",
+                };
+                text.push_str(if escaped.is_empty() { "\\" } else { escaped });
+                if !escaped.is_empty() {
+                    chars.next();
+                }
+            }
+            Some(c) => text.push(c),
+        }
+    }
+}
+
+fn expand(template: &str, variables: &Layers<'_>, place: &str, out: &mut Conversion) -> Result<Text, Error> {
+    let span = SourceSpan::new(SourceId::new(0), 0, 0).expect("invariant: an empty span is valid");
+    let result = interpolate(InterpolationInput::new(template, span), variables);
+    for diagnostic in result.diagnostics() {
+        if diagnostic.severity() == Severity::Error {
+            return Err(Error::new(place, diagnostic.message()));
+        }
+        // The library's message has the variable's name, which may be the rest of a password after its `$`.
+        out.note(place, "it refers to a variable that is not set; to keep a $, put the value in single quotes");
+    }
+    // Each line could double the previous one.
+    if result.resolved().len() > crate::MAX_FILE_BYTES {
+        return Err(Error::new(place, format!("the value has more than {} bytes", crate::MAX_FILE_BYTES)));
+    }
+    Ok(Text { value: result.resolved().to_owned(), is_secret: result.is_sensitive() })
+}
