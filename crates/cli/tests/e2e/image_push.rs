@@ -211,7 +211,7 @@ fn bad_sources_name_the_cause_and_leave_nothing() {
         let endless = script(world, "endless", &format!("cat {file}; touch {}; while echo; do sleep 0.1; done", started.display()));
         let pushing = Running::start(world.command(&["image", "push", &endless]));
         eventually("the archive is being copied", || started.exists().then_some(()));
-        pushing.signal(Signal::SIGINT);
+        pushing.signal(Signal::SIGKILL);
         assert!(!pushing.wait().success());
         assert_eq!(fs::read_dir(world.tmp()).unwrap().count(), before);
         assert_eq!(world.floe(&["image", "list"]).ok(), "No images found\n");
