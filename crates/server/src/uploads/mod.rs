@@ -86,6 +86,9 @@ struct Pending {
     index: u64,
 }
 
+/// The check of a stored blob against its digest, which several readers can wait for.
+type BlobCheck = Shared<BoxFuture<'static, ()>>;
+
 /// A server's store of blobs.
 pub(crate) struct Uploads {
     files: BlobFiles,
@@ -96,7 +99,7 @@ pub(crate) struct Uploads {
     /// A lock for each blob that is being copied, by file name.
     copying: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// The recent checks of stored blobs, by file name.
-    checks: Mutex<HashMap<String, (Instant, Shared<BoxFuture<'static, ()>>)>>,
+    checks: Mutex<HashMap<String, (Instant, BlobCheck)>>,
     /// Wakes the maintenance task after a blob was discarded.
     discarded: Notify,
     /// Which uploads this server failed to copy, and why.
@@ -163,7 +166,7 @@ impl Uploads {
     }
 
     /// Starts or joins a check of a stored blob, which discards it if it is damaged.
-    fn check(self: &Arc<Self>, request: &ReadBlob) -> Result<Shared<BoxFuture<'static, ()>>, StoreError> {
+    fn check(self: &Arc<Self>, request: &ReadBlob) -> Result<BlobCheck, StoreError> {
         let (this, ReadBlob { namespace, digest, .. }) = (self.clone(), request.clone());
         let name = files::file_name(&namespace, &digest)?;
         let work = move || match this.files.discard_if_damaged(&namespace, &digest) {
