@@ -13,6 +13,7 @@ use crate::{
     Consensus, Rpc, Server,
     leadership::server_of,
     network::{peers::CallError, wire::Candidacy},
+    raft_call,
     raft_types::{TransferRequest, Vote, WatchReceiver, log_id, position},
 };
 use futures::future::join_all;
@@ -83,7 +84,7 @@ async fn campaign(server: &Consensus, suspect: &SuspectedLeader) {
     tracing::info!(leader = %suspect.leader.id, agree, voters, "the leader's process has exited; starting an election");
     let request = TransferRequest::new(suspect.vote.clone(), server.id().clone(), None);
     // The call fails only if the Raft core has stopped, and has no effect if this server follows another leader by now.
-    let _stopped = server.raft().handle_transfer_leader(request).await;
+    let _stopped = raft_call::call(server.raft(), |raft| async move { raft.handle_transfer_leader(request).await }).await;
 }
 
 /// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is at least as up to date as

@@ -4,7 +4,7 @@
 //! leader's heartbeats.
 
 use crate::{
-    Consensus, Server, ServerId, StopReason, Timings,
+    Consensus, Server, ServerId, StopReason, Timings, raft_call,
     raft_types::{Instant, Raft, ReadPolicy, ServerMetrics, StoredMembership, WatchReceiver},
     stop::StopCell,
 };
@@ -132,7 +132,7 @@ fn should_pause_replication(without_quorum: Duration, timings: &Timings) -> bool
 
 /// Confirms leadership with a quorum and waits until all committed entries are applied locally.
 async fn confirm(raft: &Raft) -> bool {
-    let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
+    let confirmed = raft_call::call(raft, |raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await }).await.is_ok();
     if !confirmed {
         sleep(CONFIRM_RETRY_INTERVAL).await;
     }

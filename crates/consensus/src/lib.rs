@@ -66,6 +66,7 @@ pub mod membership;
 pub mod network;
 mod parallel;
 pub mod publish;
+mod raft_call;
 mod raft_types;
 pub mod recover;
 pub mod server_id;

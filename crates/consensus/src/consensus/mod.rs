@@ -20,6 +20,7 @@ use crate::{
     machine::Machine,
     network::{HandleError, handler, peer_client::Network, peers::Peers, snapshot_receiver::SnapshotReceiver, wire::ReadIndexResponse},
     publish::{self, Subscriber},
+    raft_call,
     raft_types::{Metrics, Raft, WatchReceiver, position},
     stamp::Stamper,
     status,
@@ -227,7 +228,7 @@ impl Consensus {
             return Ok(None);
         }
         let after = self.inner.timings.deadline;
-        self.inner.raft.trigger().snapshot().await.map_err(|_| stopped())?;
+        raft_call::call(self.raft(), |raft| async move { raft.trigger().snapshot().await }).await.map_err(|_| stopped())?;
         let covers_applied = |m: &Metrics| m.snapshot.as_ref().is_some_and(|id| position(id).index >= applied);
         let metrics = self.inner.raft.wait(Some(after)).metrics(covers_applied, "snapshot").await;
         let metrics = metrics.map_err(|_| match self.inner.stop.get() {

@@ -18,6 +18,7 @@ use crate::{
         peers::CallError,
         wire::{Proposal, ProposeResponse},
     },
+    raft_call,
     raft_types::{ClientWriteError, Metrics, RaftError, WatchReceiver},
 };
 use floe_state::{Command, Outcome};
@@ -204,7 +205,7 @@ impl Consensus {
         };
         let written = tokio::select! {
             biased;
-            written = timeout_at(end, self.raft().client_write(stamped)) => written,
+            written = timeout_at(end, raft_call::call(self.raft(), |raft| async move { raft.client_write(stamped).await })) => written,
             () = self.leader_lost() => return Attempt::Failed(ProposeError::OutcomeUnknown { command: name }),
         };
         match written {

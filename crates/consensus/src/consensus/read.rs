@@ -7,6 +7,7 @@ use super::{
 use crate::{
     ReadError, Rpc, Server,
     network::wire::ReadIndexResponse,
+    raft_call,
     raft_types::{ReadPolicy, WatchReceiver, position},
 };
 use floe_state::State;
@@ -78,7 +79,7 @@ impl Consensus {
         }
         let raft = self.raft().clone();
         let request = async move || {
-            let confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+            let confirmed = raft_call::call(&raft, |raft| async move { raft.get_read_linearizer(ReadPolicy::ReadIndex).await }).await;
             confirmed.ok().map(|read| position(read.read_log_id().log_id()).index)
         };
         self.inner.local_reads.send(request).await

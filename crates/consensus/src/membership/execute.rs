@@ -7,6 +7,7 @@ use super::{
 use crate::{
     Consensus, Rpc, Server, ServerAddress, ServerId,
     network::wire::{Change, ChangeResponse, ReadIndexResponse, RemovalNotice},
+    raft_call,
     raft_types::{
         ChangeMembers, ChangeMembershipError, ClientWriteError, LogId, Membership, Metrics, Payload, Precondition, RaftError,
         StoredMembership, TypeConfig, WatchReceiver,
@@ -140,7 +141,9 @@ impl Consensus {
         }
         self.write_with_retry(end, || async {
             let change = ChangeMembers::SetNodes(BTreeMap::from([(id.clone(), address.clone())]));
-            self.raft().change_membership(change, true).await.map(|written| written.log_id)
+            raft_call::call(self.raft(), |raft| async move { raft.change_membership(change, true).await })
+                .await
+                .map(|written| written.log_id)
         })
         .await
     }
@@ -174,7 +177,9 @@ impl Consensus {
                 .map_err(|e| RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::from(e))))?;
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
             let conditions = old.is_none().then_some(unchanged);
-            self.raft().append_membership(next, Payload::Blank, conditions).await.map(|written| written.log_id)
+            raft_call::call(self.raft(), |raft| async move { raft.append_membership(next, Payload::Blank, conditions).await })
+                .await
+                .map(|written| written.log_id)
         })
         .await
     }
@@ -186,7 +191,9 @@ impl Consensus {
         let removed: BTreeSet<ServerId> = [id.clone()].into_iter().chain(other).collect();
         self.write_with_retry(end, || async {
             let change = ChangeMembers::RemoveVoters(removed.clone());
-            self.raft().change_membership(change, false).await.map(|written| written.log_id)
+            raft_call::call(self.raft(), |raft| async move { raft.change_membership(change, false).await })
+                .await
+                .map(|written| written.log_id)
         })
         .await
     }
@@ -237,7 +244,8 @@ impl Consensus {
 
     async fn transfer_to(&self, change: &Change, to: ServerId, end: Instant) -> ChangeResponse {
         let mut leadership = self.leadership();
-        if self.raft().trigger().transfer_leader(to.clone()).await.is_err() {
+        let target = to.clone();
+        if raft_call::call(self.raft(), |raft| async move { raft.trigger().transfer_leader(target).await }).await.is_err() {
             return ChangeResponse::Failed(ChangeError::Stopped { change: change.to_string(), reason: self.stop_reason().to_string() });
         }
         let within = self.timings().contact_timeout().min(end.saturating_duration_since(Instant::now()));

@@ -5,7 +5,7 @@ use super::{
     wire::{Candidacy, ChangeRequest, Chunk, IncomingCall, Proposal, RemovalNotice, Response},
 };
 use crate::{
-    Consensus, ServerId, codec, leader_probe,
+    Consensus, ServerId, codec, leader_probe, raft_call,
     raft_types::{AppendRequest, AppendResponse, LogId, TransferRequest, VoteRequest, WatchReceiver, log_id, position},
 };
 use floe_store::{
@@ -20,7 +20,9 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
     match rpc {
         Rpc::Append => {
             let call: IncomingCall<AppendRequest> = decode_and_validate(server, rpc, body).await?;
-            let reply = server.raft().append_entries(call.request).await.map_err(|_| stopped())?;
+            let reply = raft_call::call(server.raft(), |raft| async move { raft.append_entries(call.request).await })
+                .await
+                .map_err(|_| stopped())?;
             if !matches!(reply, AppendResponse::HigherVote(_)) {
                 server.peers().record_leader_contact();
             }
@@ -34,14 +36,17 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             if is_removed_candidate(server, &call.from, call.request.last_log_id.as_ref()) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
-            let raft = server.raft();
-            let reply = if rpc == Rpc::Vote { raft.vote(call.request).await } else { raft.pre_vote(call.request).await };
+            let reply = raft_call::call(server.raft(), |raft| async move {
+                if rpc == Rpc::Vote { raft.vote(call.request).await } else { raft.pre_vote(call.request).await }
+            })
+            .await;
             encode_response(rpc, Response::Done(reply.map_err(|_| stopped())?))
         }
         Rpc::TransferLeader => {
             let call: IncomingCall<TransferRequest> = decode_and_validate(server, rpc, body).await?;
             wait_for_leader_entries(server, &call.request).await;
-            encode_response(rpc, Response::Done(server.raft().handle_transfer_leader(call.request).await.map_err(|_| stopped())?))
+            let reply = raft_call::call(server.raft(), |raft| async move { raft.handle_transfer_leader(call.request).await }).await;
+            encode_response(rpc, Response::Done(reply.map_err(|_| stopped())?))
         }
         Rpc::Snapshot => {
             let call: IncomingCall<Chunk> = decode_and_validate(server, rpc, body).await?;

@@ -7,7 +7,7 @@ use super::wire::{Chunk, ChunkResponse};
 use crate::{
     codec,
     config::MAX_SNAPSHOT_BYTES,
-    executor,
+    executor, raft_call,
     raft_types::{Raft, Snapshot, SnapshotMeta, SnapshotResponse, WatchReceiver},
 };
 use floe_store::{SnapshotFile, SnapshotStore};
@@ -68,7 +68,8 @@ impl SnapshotReceiver {
         let snapshots = self.snapshots.clone();
         let staged = executor::blocking(move || stage(&snapshots, &bytes)).await.map_err(|e| e.to_string())?;
         let (meta, file) = staged?;
-        let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot: file.clone() }).await;
+        let snapshot = Snapshot { meta, snapshot: file.clone() };
+        let installed = raft_call::call(raft, |raft| async move { raft.install_full_snapshot(vote, snapshot).await }).await;
         let snapshots = self.snapshots.clone();
         let discarded = executor::blocking(move || snapshots.discard(&file)).await.map_err(|e| e.to_string())?;
         if let Err(error) = discarded {
