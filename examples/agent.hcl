@@ -167,6 +167,17 @@ server {
 #   }
 # }
 
+# The restic repository for volumes and the cluster's state, on servers and clients (docs/guide/backup-repository.md).
+# backup {
+#   repository       = "sftp://backup@store.example.com:23/floe" # or a directory, s3:https://... or rest:https://...
+#   password_file    = "/run/keys/restic-password"
+#   ssh_key_file     = "/run/keys/restic-ssh-key"
+#   known_hosts_file = "/etc/floe/backup-known-hosts"
+#   # For S3 and rest-server, instead of the two SSH files:
+#   # environment_file = "/run/keys/restic-credentials"
+#   # ca_file          = "/etc/floe/store-ca.pem"
+# }
+
 # Messages about problems, from the leader (docs/guide/notifications.md).
 # notifications {
 #   delay = "30s"
@@ -414,6 +425,7 @@ client {
   #   allow_caps       = ["chown", "kill"] # what image tasks may have; default: Nomad's list
   #   allow_runtimes   = []    # "nvidia" lets tasks use GPUs without reserving them
   #   allow_unconfined = false # allow seccomp=unconfined in security_opt
+  #   allow_network_volumes = false # let jobs mount NFS and CIFS shares
   #   auth_config      = ""    # a Docker config.json with credentials or helpers
   #   auth_helper      = ""    # a credential helper for all other registries
   #   registry "docker.io" {

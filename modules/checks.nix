@@ -198,10 +198,13 @@ in
       (check
         (
           cfg.snapshots.interval != null || cfg.snapshots.retain != null || cfg.snapshots.prefix != null
-          -> cfg.snapshots.directory != null || bucket.name != null
+          ->
+            cfg.snapshots.directory != null
+            || bucket.name != null
+            || server.enable && cfg.backup.repository != null
         )
         "snapshots.directory"
-        "is missing, and so is services.floe.snapshots.bucket.name: set at least one destination"
+        "is missing, and so are services.floe.snapshots.bucket.name and services.floe.backup.repository: set at least one destination"
       )
       (check
         (

@@ -24,6 +24,7 @@ in
     images = {
       allowCaps = optional names "Capabilities that image tasks may have. Replaces the default list.";
       allowHostPaths = optional types.bool "Whether image tasks may mount host paths and devices.";
+      allowNetworkVolumes = optional types.bool "Whether named volumes may mount NFS and CIFS shares. Anyone who can submit jobs can then mount what this host may.";
       allowPrivileged = optional types.bool "Whether image tasks may be privileged. Anyone who can submit jobs then has root on this host.";
       allowRuntimes = optional names "With `nvidia`, tasks may use GPUs without reserving them.";
       allowUnconfined = optional types.bool "Whether `security_opt` may turn off seccomp and path masking. Follows `allowPrivileged` if null.";

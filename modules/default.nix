@@ -17,6 +17,7 @@
     ./user-data.nix
     ./floating-ip.nix
     ./notifications.nix
+    ./backup.nix
     ./gpu.nix
     ./hetzner-csi.nix
   ];

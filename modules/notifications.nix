@@ -3,7 +3,7 @@
 { config, lib, ... }:
 let
   inherit (lib) mkOption types;
-  inherit (import ./types.nix { inherit lib; }) runtimeFile duration quote;
+  inherit (import ./types.nix { inherit lib; }) runtimeFile duration;
   cfg = config.services.floe;
   inherit (cfg.notifications) webhook email heartbeat;
   maybe =
@@ -102,10 +102,6 @@ let
       ]
     ) (builtins.attrNames secretKeys)
   ) (builtins.attrNames receivers);
-  # A missing secret does not hold up the others.
-  copyScript = ''status=0; while [ $# -gt 0 ]; do install -m 0400 -o ${
-    if cfg.client.enable then "root" else "floe"
-  } "$1" "$2" || status=1; shift 2; done; exit $status'';
 
   check = assertion: option: text: {
     inherit assertion;
@@ -167,24 +163,9 @@ in
     ++ lib.mapAttrsToList (name: hasOneUrl ".webhook.${name}") webhook;
 
     systemd.services = lib.mkIf (cfg.server.enable && copies != [ ]) {
-      floe-notification-secrets = {
+      floe-notification-secrets = import ./secret-copies.nix { inherit config lib; } {
         description = "floe: notification secrets for the agent";
-        wantedBy = [ "multi-user.target" ];
-        stopIfChanged = false;
-        startLimitIntervalSec = 0;
-        serviceConfig = {
-          Type = "oneshot";
-          RemainAfterExit = true;
-          ExecStart = "/bin/sh -c ${quote copyScript} sh ${lib.concatMapStringsSep " " quote copies}";
-          Restart = "on-failure";
-          RestartSec = 10;
-          RuntimeDirectory = directory;
-          RuntimeDirectoryMode = "0711";
-          RuntimeDirectoryPreserve = "restart";
-          ProtectSystem = "strict";
-          PrivateNetwork = true;
-          NoNewPrivileges = true;
-        };
+        inherit directory copies;
       };
     };
   };

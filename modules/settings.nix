@@ -103,6 +103,7 @@ let
     allow_caps = client.allowCaps;
     images = {
       allow_caps = client.images.allowCaps;
+      allow_network_volumes = client.images.allowNetworkVolumes;
       allow_runtimes = client.images.allowRuntimes;
       allow_unconfined = client.images.allowUnconfined;
       auth_config = client.images.authConfigFile;
@@ -146,6 +147,7 @@ let
     tls.key_file = cfg.api.keyFile;
     acl.enabled = if cfg.acl.enable then null else false;
     log_level = cfg.logLevel;
+    backup = cfg.backupSettings;
     join_token_file = credential "join-token" cfg.joinTokenFile;
     host_secret_file = credential "host-secret" cfg.hostSecretFile;
   };

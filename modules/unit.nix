@@ -10,6 +10,8 @@ let
   cfg = config.services.floe;
   isClient = cfg.client.enable;
   hasNix = isClient && config.nix.enable;
+  # For backups from a file system snapshot. btrfs needs no program.
+  hasZfs = config.boot.supportedFilesystems.zfs or false;
   json = pkgs.formats.json { };
   written = json.generate "floe-agent.json" cfg.configuration;
   # The agent itself says what is wrong with a configuration, when the system is built and not when it starts.
@@ -63,7 +65,12 @@ let
       "AF_INET6"
       "AF_UNIX"
     ];
-    ReadWritePaths = lib.optional (cfg.snapshots.directory != null) cfg.snapshots.directory;
+    ReadWritePaths =
+      lib.optional (cfg.snapshots.directory != null) cfg.snapshots.directory
+      # With the dash, a share that is not mounted does not keep the agent from starting.
+      ++ lib.optional (
+        cfg.backup.repository != null && lib.hasPrefix "/" cfg.backup.repository
+      ) "-${cfg.backup.repository}";
     # The token by which the agent knows root. It stays while the agent restarts.
     RuntimeDirectory = "floe";
     RuntimeDirectoryMode = "0711";
@@ -150,6 +157,7 @@ in
         "network-online.target"
         "firewall.service"
         "nftables.service"
+        "floe-backup-secrets.service"
       ];
       # The file's name does not change, so a switch has to be told of what is in it.
       restartTriggers = [
@@ -159,13 +167,21 @@ in
       # Tasks of the driver nix have their packages by way of the machine's own nix; its daemon fetches and builds them, not the agent.
       # Git artifacts and git+https flakes need git, and ssh for SSH remotes.
       # A client asks systemctl whether the machine is shutting down.
+      # Backups need restic, and ssh for SFTP; they are always there, so that setting a repository restarts nothing. Volumes move with rsync.
       path =
         lib.optional hasNix config.nix.package
-        ++ lib.optionals isClient [
-          pkgs.gitMinimal
+        ++ [
+          pkgs.restic
           pkgs.openssh
-          config.systemd.package
-        ];
+        ]
+        ++ lib.optionals isClient (
+          [
+            pkgs.gitMinimal
+            pkgs.rsync
+            config.systemd.package
+          ]
+          ++ lib.optional hasZfs config.boot.zfs.package
+        );
       environment =
         builtins.mapAttrs (_: lib.mkDefault) config.networking.proxy.envVars
         // lib.optionalAttrs hasNix { NIX_REMOTE = "daemon"; };

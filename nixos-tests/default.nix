@@ -43,6 +43,7 @@ let
     "apply"
     "lifecycle"
     "rollback"
+    "total-loss"
     "upgrade"
   ];
 in
@@ -70,6 +71,7 @@ builtins.listToAttrs (
       "snapshot-restore"
       "stack"
       "switch-keeps-tasks"
+      "total-loss"
       "upgrade"
       "wireguard"
     ]

@@ -167,6 +167,16 @@ let
     ];
   };
 
+  backupOf =
+    host:
+    if cluster.backup == null then
+      {
+        options = { };
+        secrets = { };
+      }
+    else
+      cluster.backup.${if host.isServer then "server" else "client"};
+
   # What the inventory says about one host. The host's own modules may say otherwise.
   hostModule = host: {
     _file = inventoryName;
@@ -181,6 +191,7 @@ let
         tool = cluster.secrets;
         hasHcloudToken = cluster.hcloudTokenFile != null;
         notificationSecrets = builtins.attrNames cluster.notificationSecrets;
+        backupSecrets = builtins.attrNames (backupOf host).secrets;
         find = besideInventory "hosts.${host.name}.recipient (floe cluster secrets creates the encrypted files)";
       }
     );
@@ -207,6 +218,7 @@ let
           );
           server.enable = host.isServer;
           client.enable = host.isClient;
+          backup = builtins.mapAttrs (_: lib.mkDefault) (backupOf host).options;
         }
         (lib.mkIf (count > 1 || !host.isServer) { joinTokenFile = lib.mkDefault cluster.joinTokenFile; })
         (lib.mkIf host.isServer {

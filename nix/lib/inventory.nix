@@ -44,6 +44,7 @@ let
     hcloudTokenFile = null;
     floatingIp = null;
     notifications = { };
+    backup = null;
   };
   poolKeys = {
     min = 0;
@@ -223,6 +224,13 @@ let
     "bootstrap-secret"
     "keyring-key"
     "hcloud-token"
+  ]
+  # An inventory without backups may already use these names.
+  ++ builtins.filter (_: givenBackup != null) [
+    "backup-password"
+    "backup-ssh-key"
+    "backup-credentials"
+    "backup-client-credentials"
   ];
   isSecretName = value: isString value && isName value && !(elem value ownSecrets);
   secretRule =
@@ -369,12 +377,93 @@ let
       }) (filter isSecretName values)
     );
 
+  # A URL with a password would be in the world-readable store.
+  repositoryRule =
+    rule (value: matches "(/|sftp:|s3:|rest:).+" value && !(matches ".*//[^/@]*:[^/@]*@.*" value))
+      "a directory, or an sftp:, s3: or rest: location without a password, such as sftp://USER@HOST:23/floe";
+  backupRules = {
+    repository = repositoryRule;
+    clientRepository = repositoryRule;
+    clientCredentials = rule isBool "true or false";
+    hostKey = rule (matches "(ssh|ecdsa)-[a-z0-9-]+ [A-Za-z0-9+/=]+") "the SFTP server's public key: ${scanHostKey}";
+    caFile = rule (matches "/.*") "an absolute path on the hosts, as a string";
+  };
+  scanHostKey = "ssh-keyscan -t ed25519 -p PORT HOST | cut -d' ' -f2-";
+  givenBackup = givenCluster.backup or null;
+  # By the kind of agent. A host with the role `both` is a server.
+  repositories = {
+    server = givenBackup.repository or null;
+    client = givenBackup.clientRepository or repositories.server;
+  };
+  anyRepository = pattern: builtins.any (matches pattern) (builtins.attrValues repositories);
+  backupErrors =
+    if givenBackup == null then
+      [ ]
+    else if !(isAttrs givenBackup) then
+      [ "cluster.backup: must be a set, such as { repository = \"s3:https://HOST/BUCKET\"; }" ]
+    else
+      ruleErrors "cluster.backup" backupRules givenBackup
+      ++ when (!(givenBackup ? repository)) "cluster.backup.repository: is missing"
+      ++ when (
+        anyRepository "sftp:.*" && !(givenBackup ? hostKey)
+      ) "cluster.backup.hostKey: is missing; set the SFTP server's public key: ${scanHostKey}"
+      ++ when (
+        !(anyRepository "sftp:.*") && givenBackup ? hostKey
+      ) "cluster.backup.hostKey: is for an sftp: repository; remove it"
+      ++ when (
+        !(anyRepository "(s3|rest):.*") && givenBackup ? caFile
+      ) "cluster.backup.caFile: is for an s3: or rest: repository; remove it"
+      ++ when (
+        givenBackup.clientCredentials or false == true && !(matches "(s3|rest):.*" repositories.client)
+      ) "cluster.backup.clientCredentials: is for an s3: or rest: repository; remove it"
+      ++
+        when
+          (matches "/.*" repositories.server && builtins.any (name: hosts.${name}.role == "server") names)
+          "cluster.backup.repository: a server-only host runs as the user floe, and cannot read what clients write to a directory; use sftp:, s3: or rest:";
+  # The names of the secrets that an agent needs, by option of services.floe.backup.
+  backupSecretNames =
+    kind:
+    {
+      passwordFile = "backup-password";
+    }
+    // (
+      if matches "sftp:.*" repositories.${kind} then
+        { sshKeyFile = "backup-ssh-key"; }
+      else if matches "/.*" repositories.${kind} then
+        { }
+      else if kind == "client" && givenBackup.clientCredentials or false then
+        { environmentFile = "backup-client-credentials"; }
+      else
+        { environmentFile = "backup-credentials"; }
+    );
+  backupPath = name: "${if secretPrefix == null then secretPrefixes.files else secretPrefix}${name}";
+  # `options` is the value of services.floe.backup, and `secrets` has the path of each secret by name.
+  backupOf = kind: repository: {
+    options = builtins.mapAttrs (_: backupPath) (backupSecretNames kind) // {
+      inherit repository;
+      hostKey = if matches "sftp:.*" repository then givenBackup.hostKey else null;
+      caFile = if matches "(s3|rest):.*" repository then givenBackup.caFile or null else null;
+    };
+    secrets = builtins.listToAttrs (
+      map (name: {
+        inherit name;
+        value = backupPath name;
+      }) (builtins.attrValues (backupSecretNames kind))
+    );
+  };
+  backup = if givenBackup == null then null else builtins.mapAttrs backupOf repositories;
+
   cluster =
     clusterKeys
     // secretFiles
     // givenCluster
     // {
-      inherit hcloudTokenFile notifications notificationSecrets;
+      inherit
+        backup
+        hcloudTokenFile
+        notifications
+        notificationSecrets
+        ;
     };
   givenWireguard = if isAttrs cluster.wireguard then cluster.wireguard else { };
   wireguard = wireguardKeys // givenWireguard;
@@ -839,6 +928,7 @@ let
     ) "cluster.hcloudTokenFile: ${secrets} chooses this path; remove it"
     ++ floatingIpErrors
     ++ notificationErrors
+    ++ backupErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
     ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"

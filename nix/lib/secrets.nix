@@ -6,6 +6,8 @@
   hasHcloudToken ? false,
   # The names of the secrets in cluster.notifications.
   notificationSecrets ? [ ],
+  # The names of this host's secrets for cluster.backup.
+  backupSecrets ? [ ],
   # Finds a file beside the inventory.
   find,
 }:
@@ -14,6 +16,7 @@ let
   names = [
     "host-secret"
   ]
+  ++ backupSecrets
   ++ (
     if host.isServer then
       [
@@ -34,6 +37,15 @@ let
         value = secret (fileOf name);
       }) names
     );
+  # A changed secret keeps its path, so the unit would not copy it again.
+  copyAgain =
+    unit: copied:
+    if copied == [ ] then
+      { }
+    else
+      { ${unit}.restartTriggers = map (name: builtins.hashFile "sha256" (fileOf name)) copied; };
+  services =
+    copyAgain "floe-notification-secrets" notifyNames // copyAgain "floe-backup-secrets" backupSecrets;
 in
 (
   if tool == "agenix" then
@@ -50,14 +62,4 @@ in
       });
     }
 )
-// (
-  if notifyNames == [ ] then
-    { }
-  else
-    {
-      # A changed secret keeps its path, so the unit would not copy it again.
-      systemd.services.floe-notification-secrets.restartTriggers = map (
-        name: builtins.hashFile "sha256" (fileOf name)
-      ) notifyNames;
-    }
-)
+// (if services == { } then { } else { systemd = { inherit services; }; })

@@ -218,6 +218,8 @@ let
     "postgresql"
     "installShellFiles"
     "versionCheckHook"
+    "restic"
+    "rsync"
     "rust-analyzer"
     "rustc"
     "rustfmt"

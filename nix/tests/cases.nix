@@ -590,6 +590,21 @@ in
       module = both client { notifications.heartbeat.url = "https://monitor.example.com"; };
       says = "services.floe.notifications: is for servers";
     };
+    a-backup-password-without-a-repository = {
+      module = both client { backup.passwordFile = "/run/secrets/password"; };
+      says = "services.floe.backup.repository: is missing";
+    };
+    a-repository-without-a-password = {
+      module = both server { backup.repository = "/srv/backups"; };
+      says = "services.floe.backup.passwordFile: is missing";
+    };
+    sftp-without-keys = {
+      module = both server {
+        backup.repository = "sftp:me@box.example.com:floe";
+        backup.passwordFile = "/run/secrets/password";
+      };
+      says = "services.floe.backup.sshKeyFile: or hostKey is missing";
+    };
     a-webhook-without-a-url = {
       module = both server { notifications.webhook.chat = { }; };
       says = "services.floe.notifications.webhook.chat: set either url or";
@@ -677,7 +692,7 @@ in
     };
     snapshots-nowhere = {
       module = both server { snapshots.retain = 3; };
-      says = "services.floe.snapshots.directory: is missing, and so is services.floe.snapshots.bucket.name";
+      says = "services.floe.snapshots.directory: is missing, and so are services.floe.snapshots.bucket.name and services.floe.backup.repository";
     };
     a-bucket-without-region = {
       module = both server {

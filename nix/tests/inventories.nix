@@ -54,7 +54,8 @@ let
     ];
   pools = import ./pools.nix { inherit self lib; };
   notifications = import ./notifications.nix { inherit self lib; };
-  others = pools.expected // notifications.expected;
+  backup = import ./backup.nix { inherit self lib; };
+  others = pools.expected // notifications.expected // backup.expected;
   expected = others // {
     only-servers-get-the-shared-secrets = {
       found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
@@ -466,7 +467,7 @@ let
   };
 in
 {
-  machines = pools.machines // notifications.machines;
+  machines = pools.machines // notifications.machines // backup.machines;
   count =
     builtins.length (builtins.attrNames refused) + builtins.length (builtins.attrNames expected);
   problems =

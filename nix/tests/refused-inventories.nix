@@ -390,6 +390,22 @@ in
     };
     says = "hosts.a.hetzner.disks: must be two different paths under /dev/disk/by-id/";
   };
+  backup-as-a-string = {
+    inventory = with' { cluster.backup = "s3:https://s3.example.com/floe"; };
+    says = "cluster.backup: must be a set";
+  };
+  backup-with-a-password-in-the-url = {
+    inventory = with' { cluster.backup.repository = "rest:https://me:secret@backup.example.com/"; };
+    says = "cluster.backup.repository: must be a directory, or an sftp:, s3: or rest: location without a password";
+  };
+  backup-without-a-host-key = {
+    inventory = with' { cluster.backup.repository = "sftp://me@box.example.com:23/floe"; };
+    says = "cluster.backup.hostKey: is missing";
+  };
+  backup-without-a-repository = {
+    inventory = with' { cluster.backup = { }; };
+    says = "cluster.backup.repository: is missing";
+  };
   notifications-as-a-list = {
     inventory = with' { cluster.notifications = [ ]; };
     says = "cluster.notifications: must be a set";

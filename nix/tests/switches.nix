@@ -51,6 +51,10 @@ let
       before-it-goes-down.client.drainOnShutdown = "5m";
       logs.client.logForwarders.journal.type = "journald";
       a-receiver-with-a-secret.notifications.webhook.chat.urlFile = "/run/secrets/chat";
+      a-repository.backup = {
+        repository = "/srv/restic";
+        passwordFile = "/run/secrets/restic";
+      };
       the-cluster-name.server.clusterName = "production";
       another-kek.settings.keyring.age.recipients = [ "age1" ];
     };

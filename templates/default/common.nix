@@ -11,7 +11,7 @@
     KbdInteractiveAuthentication = false;
   };
 
-  # The leader saves snapshots to its own disk. Add `bucket` to keep copies outside the cluster.
+  # The leader saves snapshots to its own disk. Set `backup` in hosts.nix to keep copies outside the cluster.
   services.floe.snapshots = lib.mkIf config.services.floe.server.enable {
     directory = "/var/backups/floe";
     interval = "1h";

@@ -13,6 +13,13 @@
     bindWildcardDefaultHostNetwork = false;
     hostNetworks.public.defaultRoute = true;
 
+    # Where volumes and the cluster's state are backed up. `floe cluster secrets` then creates the password and the SSH key. See docs/guide/disaster-recovery.md in floe.
+    # backup = {
+    #   repository = "sftp://u123456@u123456.your-storagebox.de:23/floe";
+    #   # From: ssh-keyscan -t ed25519 -p 23 u123456.your-storagebox.de
+    #   hostKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIReplaceWithTheKeyOfYourStorageServer0000000";
+    # };
+
     # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/notifications.md in floe.
     # notifications = {
     #   webhook.chat = {

@@ -4,6 +4,7 @@
 //! [`Cluster`], and has already checked the submitter's permissions.
 #![forbid(unsafe_code)]
 
+mod backups;
 mod default_disk;
 mod dependencies;
 mod ingress;

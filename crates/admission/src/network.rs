@@ -2,7 +2,9 @@
 
 use crate::request::Cluster;
 use floe_model::{
-    Job, Node, TaskGroup, container_network,
+    Job, Node, TaskGroup,
+    container::network_volume::{NETWORK_VOLUMES_SINCE, network_mounts},
+    container_network,
     host_network::{self, EXPOSED_ADDRESS, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
     network::{NetworkMode, NetworkResource},
     service::ingress::{INGRESS_PORT, claimed_hostnames},
@@ -18,6 +20,13 @@ const MAX_NAMED_NODES: usize = 3;
 /// or individually bridged tasks. Until all are upgraded, the default is not applied and those features are rejected.
 pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
+    let mounts_share = job.task_groups.iter().flat_map(|group| &group.tasks).find(|task| network_mounts(task).next().is_some());
+    if let Some(task) = mounts_share.filter(|_| (1..NETWORK_VOLUMES_SINCE).contains(&cluster_version)) {
+        return Err(format!(
+            "task {:?}: a network volume needs cluster version {NETWORK_VOLUMES_SINCE}; upgrade all servers first",
+            task.name
+        ));
+    }
     if cluster_version == 0 || cluster_version >= HOST_NETWORKS_SINCE {
         return Ok(container_network::apply_default(job, stored));
     }
@@ -118,6 +127,14 @@ mod tests {
         let before: Job = floe_model::wire::from_value(json!({"TaskGroups": [group]})).unwrap().value;
         let mut job = before.clone();
         apply_and_check(&mut job, None, version).map(|warnings| (job != before, warnings.len()))
+    }
+
+    #[test]
+    fn network_volumes_wait_for_all_servers() {
+        let options = json!({"driver_config": {"options": {"type": "nfs", "device": "nas.test:/films"}}});
+        let group = json!({"Tasks": [{"Driver": "docker", "Config": {"mount": [{"source": "films", "volume_options": options}]}}]});
+        assert!(admit_at_version(&group, NETWORK_VOLUMES_SINCE - 1).unwrap_err().contains("upgrade all servers"));
+        assert!(admit_at_version(&group, NETWORK_VOLUMES_SINCE).is_ok());
     }
 
     #[test]

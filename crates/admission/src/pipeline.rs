@@ -1,7 +1,7 @@
 //! The stages of admission, in order, with the operations that each applies to.
 
 use crate::{
-    default_disk, dependencies, ingress, network,
+    backups, default_disk, dependencies, ingress, network,
     request::{
         Cluster,
         Operation::{self, Dispatch, Plan, Register, Revert, Scale, Validate},
@@ -37,6 +37,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
     (SUBMIT, Stage::Both(keep_disk_limits)),
     (SUBMIT, Stage::Both(check_signing)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.state.cluster_version(), cluster.now).map(|()| Vec::new())?))),
     // A plan may come before the upload.
     (&[Plan], Stage::Both(|job, cluster| Ok(uploads::pin(job, cluster.state)?))),
     (

@@ -5,6 +5,7 @@ mod api;
 mod artifacts;
 mod audit;
 mod autoscaler;
+mod backup;
 mod bootstrap;
 mod check;
 mod containers;
@@ -201,10 +202,11 @@ impl AgentConfig {
         bootstrap::check(&file.server)?;
         check::server(&file.server)?;
         check::autopilot(&file.autopilot, &timings(&file.server))?;
-        snapshot::check(&file.snapshot, server)?;
+        snapshot::check(&file.snapshot, server, &file.backup.repository)?;
         if !server && file.client.servers.is_empty() {
             bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
+        backup::repository(&file.backup, std::path::Path::new("/"))?;
         let data_dir = data_dir(args, &file)?;
         let bind = machine.address("bind address", &flag_or_file(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // The advertised address may be a host name, and may have a different port.
@@ -349,9 +351,15 @@ impl AgentConfig {
         }
     }
 
+    /// The restic repository, if one is configured. Its settings were validated when they were loaded.
+    pub(crate) fn backup_repository(&self, data_dir: &std::path::Path) -> Option<floe_restic::Repository> {
+        let data_dir = std::fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        backup::repository(&self.file.backup, &data_dir).ok().flatten()
+    }
+
     /// The schedule and targets of the leader's snapshots, if enabled.
     pub(crate) fn snapshots(&self) -> Option<SnapshotConfig> {
-        snapshot::config(&self.file.snapshot)
+        snapshot::config(&self.file.snapshot, &self.file.backup.repository)
     }
 
     /// Loads the key-encryption keys; `None` if there are no `keyring` blocks. The keys must be stored outside `data`. Development mode

@@ -22,6 +22,7 @@ mod waiting;
 
 pub use args::AgentArgs;
 pub use config::{AgentConfig, ShutdownMode};
+pub use floe_restic::{LAUNCH_COMMAND as RESTIC_LAUNCH_COMMAND, launch as launch_restic};
 pub use identity::{RecoveredIdentity, certificate_validity, reset};
 pub use logging::{LogLevel, start_logging};
 pub use reload::summary as reload_summary;

@@ -20,6 +20,7 @@ use tokio::{
 
 /// The options that apply without a restart, including everything nested in them. The NixOS modules have the same list.
 pub(super) const RELOADABLE: &[&str] = &[
+    "backup",
     "client.drain_on_shutdown",
     "client.host_volume",
     "client.log_forward",

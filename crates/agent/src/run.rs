@@ -172,6 +172,7 @@ impl Agent {
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             server.configure_notifications(config.notifications.clone());
+            server.configure_backups(config.backup_repository(&self.data_dir));
             server.start_uploads(self.data_dir.join("uploads"), peers.clone(), config.file.server.upload_gc_threshold);
             self.server = Some(server.clone());
             if let Some(identity) = &shared.identity {
@@ -205,6 +206,7 @@ impl Agent {
         self.listeners.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
         self.spawn_maintenance(shared, &peers, &servers);
         self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
+        self.server.iter().for_each(|server| server.start_volume_operations(agent.clone()));
         self.server.iter().for_each(|server| server.start_problem_monitor(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.start_autoscaler(agent.clone(), autoscaler.clone());
@@ -285,6 +287,7 @@ impl Agent {
                 let keks = tokio::task::spawn_blocking(move || config.open_keks(&data_dir)).await.context("load the keyring")??;
                 server.set_keks(keks.map(Arc::new));
             }
+            server.configure_backups(config.backup_repository(&self.data_dir));
             server.configure_snapshots(config.snapshots());
             server.configure_notifications(config.notifications.clone());
             server.declare_hosts(config.hosts.clone());
@@ -295,7 +298,7 @@ impl Agent {
             servers.configure(config.file.client.servers.clone());
         }
         if let Some(client) = &self.client {
-            client.reload(reloadable_config(config));
+            client.reload(reloadable_config(config, &self.data_dir));
         }
         self.drain_spec.send_replace(config.drain_on_shutdown());
         let (mut public_config, updated) =
@@ -501,19 +504,20 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
 }
 
 /// The node settings that can change while the client runs.
-fn reloadable_config(config: &AgentConfig) -> ReloadableConfig {
+fn reloadable_config(config: &AgentConfig, data_dir: &std::path::Path) -> ReloadableConfig {
     let client = &config.file.client;
     ReloadableConfig {
         node_class: client.node_class.clone(),
         meta: client.meta.clone(),
         host_volumes: config.host_volumes.clone(),
+        backup: config.backup_repository(data_dir),
         log_forwarders: config.log_forwarders.clone(),
     }
 }
 
 fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
     let config = shared.config;
-    let ReloadableConfig { node_class, meta, host_volumes, log_forwarders } = reloadable_config(config);
+    let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = reloadable_config(config, shared.data_dir.path());
     let client = &config.file.client;
     let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
     ClientConfig {
@@ -547,6 +551,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         trusts_nodes: client.nix.trust_nodes.unwrap_or(false),
         artifacts: config.artifacts.clone(),
         host_volumes,
+        backup,
         log_forwarders,
         stores: config.stores.clone(),
         vault_login: config.vault_login.clone(),

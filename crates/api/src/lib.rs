@@ -20,6 +20,7 @@ pub mod node;
 pub mod problems;
 pub mod query;
 pub mod reason;
+pub mod recovery;
 pub mod route;
 pub mod rpc;
 pub mod search;

@@ -301,6 +301,16 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Deletes a host volume. The directory is kept if the volume was registered rather than created. A missing volume is not an error.
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>>;
 
+    /// Starts a step of a backup, restore or move, or reports on it if it was started before.
+    fn run_volume_step(&self, _request: crate::rpc::StepRequest) -> BoxFuture<'static, crate::rpc::StepStatus> {
+        Box::pin(std::future::ready(crate::rpc::StepStatus::Failed("this node runs no volume operations".to_owned())))
+    }
+
+    /// Serves one session of a move from this node's volume, and returns its output stream.
+    fn read_volume(&self, _request: crate::rpc::ReadVolume, _input: ByteStream) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::Invalid("this node runs no volume operations".to_owned()))))
+    }
+
     /// Calls a CSI plugin that runs on the node.
     fn call_csi(&self, _call: crate::rpc::CsiCall) -> BoxFuture<'static, Result<crate::rpc::CsiReply, crate::rpc::CsiError>> {
         Box::pin(std::future::ready(Err(crate::rpc::CsiError::refused("this node runs no CSI plugins"))))

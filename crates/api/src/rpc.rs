@@ -22,6 +22,8 @@
 //! | [`BLOB_HERE`], from a server | [`ReadBlob`] | the same |
 //! | [`COPY_UPLOAD`], from a server | an upload | empty; 202 until it is copied |
 //! | [`VOLUME`], from a server | [`AskVolume`] | [`VolumeAnswer`] |
+//! | [`VOLUME_COPY`] + node, operation and [`VolumeRead`] | a stream of bytes | a stream of bytes |
+//! | [`VOLUME_COPY_HERE`] + [`ReadVolume`], from a server | a stream of bytes | a stream of bytes |
 //! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
@@ -45,6 +47,8 @@ mod identity;
 mod ingress;
 mod uploads;
 mod values;
+mod volume_copy;
+mod volume_steps;
 
 use crate::node::MadeHostVolume;
 use bytes::{Buf, Bytes, BytesMut};
@@ -60,6 +64,11 @@ use std::collections::BTreeMap;
 pub use uploads::{BLOB, BLOB_HERE, COPY_UPLOAD, FetchBlob, ReadBlob};
 pub use values::{
     AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
+};
+pub use volume_copy::{ReadVolume, VOLUME_COPY, VOLUME_COPY_HERE, VolumeRead};
+pub use volume_steps::{
+    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEP_WAIT_MS, STEPS_ATTRIBUTE, StepBackup, StepCommand, StepProgress, StepRequest,
+    StepResult, StepStatus, StepVolume, StepVolumeKind, VolumeStep,
 };
 
 /// A machine joins the cluster with a join token.
@@ -127,7 +136,7 @@ pub const DISK: &str = "/rpc/v1/node/disk";
 /// A server fetches an allocation's ephemeral disk from its node. The allocation ID is appended to the path.
 pub const DISK_HERE: &str = "/rpc/v1/node/disk-of/";
 
-/// A server asks a node to create or delete a host volume.
+/// A server asks a node to create, delete, back up or restore a volume.
 pub const VOLUME: &str = "/rpc/v1/node/volume";
 
 /// A volume request; see [`VOLUME`].
@@ -139,6 +148,8 @@ pub enum AskVolume {
     Remove(HostVolume),
     /// Call a CSI plugin.
     Csi(Box<CsiCall>),
+    /// Run a step of a backup, restore or move. Only nodes with [`STEPS_ATTRIBUTE`] know this request.
+    Step(Box<StepRequest>),
 }
 
 /// A volume response; see [`VOLUME`].
@@ -150,6 +161,8 @@ pub enum VolumeAnswer {
     Csi(Result<CsiReply, CsiError>),
     /// The node rejected the request.
     Refused(String),
+    /// The state of a step.
+    Step(StepStatus),
 }
 
 /// Interval between a server's keepalives on a stream, in milliseconds.

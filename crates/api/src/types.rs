@@ -12,6 +12,7 @@ mod operator;
 mod plan;
 mod rollout;
 mod scaling;
+mod volume_backups;
 mod volumes;
 
 pub use acl::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken};
@@ -31,6 +32,10 @@ pub use rollout::{
     EvalDeleteRequest, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest,
 };
 pub use scaling::{JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
+pub use volume_backups::{
+    BackupRepositoryStatus, VolumeBackup, VolumeBackupRequest, VolumeLocation, VolumeMoveRequest, VolumeOperationDetails, VolumeOverview,
+    VolumeProgress, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector,
+};
 pub use volumes::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub};
 
 use floe_model::{

@@ -28,6 +28,7 @@ pub(crate) mod tenancy;
 pub(crate) mod ui;
 mod var;
 mod volume;
+mod volume_data;
 
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
 pub(crate) use cluster::{
@@ -48,6 +49,10 @@ pub(crate) use scaling::{JobScaleArgs, ScalingCommand, ScalingEventsArgs, Scalin
 pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
 pub(crate) use var::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarLockArgs, VarPutArgs};
 pub(crate) use volume::{ClaimCommand, PluginCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs};
+pub(crate) use volume_data::{
+    VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs,
+    VolumeSelectArgs, VolumeWaitArgs,
+};
 
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -191,7 +196,7 @@ pub(crate) enum Command {
     Check(inspect::CheckArgs),
     /// Follow an agent's log
     Monitor(inspect::MonitorArgs),
-    /// Manage dynamic host volumes and CSI volumes
+    /// Manage volumes, and back up, restore and move their data
     Volume {
         #[command(subcommand)]
         command: VolumeCommand,
@@ -549,7 +554,7 @@ pub(crate) struct ResetArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// This server's data directory
-    #[arg(long, value_name = "DIR", required_unless_present = "from_snapshot", conflicts_with = "from_snapshot")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["from_snapshot", "from_repository"], conflicts_with = "from_snapshot")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Rebuild the first server from this snapshot when no server is left. The CA is kept, so clients reconnect by themselves. Needs
     /// keyring blocks that decrypt the snapshot's root keys, or the identity that `floe operator reset` moved aside
@@ -558,6 +563,19 @@ pub(crate) struct RecoverArgs {
     /// With -from-snapshot: this agent's configuration; may be repeated
     #[arg(long, value_name = "PATH", requires = "from_snapshot")]
     pub(crate) config: Vec<PathBuf>,
+    /// After the loss of every machine, on a new and running cluster: restore the state, the uploads and the volumes from the backup
+    /// repository. Run it again to continue
+    #[arg(long, conflicts_with_all = ["data_dir", "from_snapshot", "survivor", "rejoin"])]
+    pub(crate) from_repository: bool,
+    /// With -from-repository: the cluster snapshot to restore; the default is the newest
+    #[arg(long, value_name = "ID", conflicts_with_all = ["data_dir", "from_snapshot"])]
+    pub(crate) snapshot: Option<String>,
+    /// With -from-repository: replace the jobs and variables that this cluster already has
+    #[arg(long, conflicts_with_all = ["data_dir", "from_snapshot"])]
+    pub(crate) force: bool,
+    /// With -from-repository: restore nothing, and only take over the repository
+    #[arg(long, conflicts_with_all = ["data_dir", "from_snapshot", "snapshot", "force"])]
+    pub(crate) keep_state: bool,
     /// Name or ID of another surviving server, which may rejoin under its ID; may be repeated
     #[arg(long, value_name = "SERVER", conflicts_with = "rejoin")]
     pub(crate) survivor: Vec<String>,

@@ -1,8 +1,8 @@
 //! The floe binary: the agent, the CLI commands and `floe up`.
 //!
 //! It also has internal modes. `<floe> shim DIR` supervises one task; this is dispatched before any thread exists, as libcontainer
-//! requires. `<floe> fetch-artifacts` downloads a task's artifacts, in a separate container. A third mode runs the client's DNS standby
-//! process.
+//! requires. `<floe> fetch-artifacts` downloads a task's artifacts, in a separate container. `<floe> copy-volume` is one end of a volume
+//! move. Another mode runs the client's DNS standby process.
 //!
 //! The binary behaves the same when invoked under the name `nomad`, so existing scripts and habits keep working.
 #![forbid(unsafe_code)]
@@ -34,8 +34,14 @@ fn main() -> ExitCode {
     {
         return floe_runtime::shim::main(std::path::Path::new(dir));
     }
+    if raw.get(1).is_some_and(|a| a == agent::RESTIC_LAUNCH_COMMAND) {
+        return agent::launch_restic(raw.get(2..).unwrap_or_default());
+    }
     if raw.len() == 2 && raw.get(1).is_some_and(|a| a == "fetch-artifacts") {
         return floe_artifacts::main();
+    }
+    if raw.get(1).is_some_and(|a| a == floe_copy::COMMAND) {
+        return floe_copy::main(raw.get(2..).unwrap_or_default());
     }
     if let [_, command, dir] = raw.as_slice()
         && command == floe_client::DNS_STANDBY_COMMAND

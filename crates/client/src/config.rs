@@ -66,6 +66,8 @@ pub struct ClientConfig {
     pub host_volumes_dir: Option<PathBuf>,
     /// The directory of host volume plugins. Defaults to one that the agent manages.
     pub host_volume_plugin_dir: Option<PathBuf>,
+    /// The repository for backups of volumes.
+    pub backup: Option<floe_restic::Repository>,
     /// Container image settings.
     pub images: ImageSettings,
     /// Whether Nix packages from other nodes are accepted without a signature by a trusted key.
@@ -125,6 +127,8 @@ pub struct ReloadableConfig {
     pub meta: StringMap,
     /// See [`ClientConfig::host_volumes`].
     pub host_volumes: BTreeMap<String, HostVolume>,
+    /// See [`ClientConfig::backup`].
+    pub backup: Option<floe_restic::Repository>,
     /// See [`ClientConfig::log_forwarders`].
     pub log_forwarders: BTreeMap<String, LogForwarder>,
 }

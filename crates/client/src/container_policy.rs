@@ -16,6 +16,8 @@ pub struct ContainerPolicy {
     pub unconfined: bool,
     /// Whether `runtime = "nvidia"` may use GPUs without reserving them.
     pub nvidia_runtime: bool,
+    /// Whether a job may have the node mount an NFS or CIFS share.
+    pub network_volumes: bool,
 }
 
 impl ContainerPolicy {
@@ -24,6 +26,7 @@ impl ContainerPolicy {
             (requirements::EXTENDED_CONFIG, true),
             (requirements::UNCONFINED, self.unconfined),
             (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),
+            (requirements::NETWORK_VOLUMES, self.network_volumes),
             (requirements::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
         ];
         node.attributes.extend(flags.map(|(name, value)| (name.to_owned(), value.to_string())));

@@ -65,6 +65,7 @@ mod swap;
 mod task;
 mod task_api;
 mod usage;
+mod volume_commands;
 
 pub use cni::config::CniSettings;
 pub use config::{ArtifactSettings, ClientConfig, ImageSettings, ReloadableConfig, Reserve, ResourceOverrides};

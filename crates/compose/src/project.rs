@@ -7,6 +7,7 @@ use crate::{
     node::{Fields, Node, Text},
     service,
 };
+use floe_model::container::network_volume::NetworkVolume;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The length of a DNS label.
@@ -17,11 +18,26 @@ pub(crate) struct Project<'a> {
     pub(crate) input: &'a Input<'a>,
     pub(crate) name: String,
     pub(crate) environment: Environment,
-    /// The name in the cluster of each declared volume.
-    pub(crate) volumes: BTreeMap<String, String>,
+    pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) secrets: BTreeMap<String, Content>,
     pub(crate) configs: BTreeMap<String, Content>,
     pub(crate) services: BTreeMap<String, Outline>,
+}
+
+/// A declared volume.
+#[derive(Clone)]
+pub(crate) struct Volume {
+    /// Its name in the cluster.
+    pub(crate) name: String,
+    pub(crate) share: Option<Share>,
+}
+
+/// The `driver_opts` of an NFS or CIFS volume.
+#[derive(Clone)]
+pub(crate) struct Share {
+    pub(crate) fs_type: String,
+    pub(crate) device: String,
+    pub(crate) options: String,
 }
 
 /// Where a secret or config comes from.
@@ -148,7 +164,7 @@ fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out
     Ok(services)
 }
 
-fn volumes(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, String>, Error> {
+fn volumes(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, Volume>, Error> {
     let mut names = BTreeMap::new();
     for (key, node) in declared.into_entries() {
         let mut fields = node.fields()?;
@@ -161,13 +177,36 @@ fn volumes(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, St
             out.note(&fields.path, "an external volume is created empty, unless another job of the namespace has created it on the node");
         }
         let name = fields.string("name")?.or(external).unwrap_or_else(|| format!("{}_{key}", out.project));
-        if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
+        let share = if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
             out.skip(&driver.path, "the volume is a directory on the node; for other storage, use a CSI volume");
-        }
-        names.insert(key, name);
+            None
+        } else {
+            share(fields.map("driver_opts")?, out)?
+        };
+        names.insert(key, Volume { name, share });
         out.skip_rest(fields);
     }
     Ok(names)
+}
+
+fn share(mut fields: Fields, out: &mut Conversion) -> Result<Option<Share>, Error> {
+    let mut text = |key: &str| fields.string(key).map(Option::unwrap_or_default);
+    let (share, path) = (Share { fs_type: text("type")?, device: text("device")?, options: text("o")? }, fields.path.clone());
+    out.skip_rest(fields);
+    match NetworkVolume::parse(&share.fs_type, &share.device, &share.options) {
+        Ok(_) => {}
+        // A directory in its place would silently take the data that belongs on the server.
+        Err(reason) if ["nfs", "nfs4", "cifs"].contains(&share.fs_type.as_str()) => {
+            out.note(&path, format!("the job is refused until you change this: {reason}"));
+        }
+        Err(_) if [&share.fs_type, &share.device, &share.options].iter().all(|text| text.is_empty()) => return Ok(None),
+        Err(_) => {
+            out.skip(&path, "only NFS and CIFS shares are mounted, so the volume is a directory on the node");
+            return Ok(None);
+        }
+    }
+    out.note(&path, "the node needs client.images.allow_network_volumes, and client.host_namespaces to write to the share");
+    Ok(Some(share))
 }
 
 fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -> Result<BTreeMap<String, Content>, Error> {

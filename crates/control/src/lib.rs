@@ -25,6 +25,7 @@
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
 //! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to vote for, and when to bootstrap |
 //! | [`snapshots::Schedule`] | backup names, time | when the next backup is due, and which backups to prune |
+//! | [`volumes`] | volume operations, node responses, backups, time | the next step of each operation; due and expired backups |
 #![forbid(unsafe_code)]
 
 pub mod absence;
@@ -51,6 +52,7 @@ pub mod rolling;
 pub mod rotation;
 pub mod snapshots;
 pub mod stall;
+pub mod volumes;
 
 pub use autopilot::Autopilot;
 pub use autoscaler::Autoscaler;

@@ -71,12 +71,38 @@ pub struct Cluster {
     pub hcloud_token_file: Option<String>,
     /// The notification secrets of the servers: each one's name in the secrets directory, and its path on a server.
     pub notification_secrets: BTreeMap<String, String>,
+    /// What the hosts need for the backup repository; `None` without one.
+    pub backup: Option<Backup>,
     /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
     pub secrets: Option<SecretDelivery>,
     /// Path of the per-host secret; set together with `secrets`.
     pub host_secret_file: Option<String>,
     /// The public keys that may log in as root.
     pub ssh_keys: Vec<String>,
+}
+
+/// Access to the backup repository, by kind of host.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Backup {
+    /// For servers, including those that run tasks.
+    pub server: BackupAccess,
+    /// For client-only hosts.
+    pub client: BackupAccess,
+}
+
+/// What one kind of host needs for the backup repository.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct BackupAccess {
+    /// Each secret's name in the secrets directory, and its path on the host.
+    pub secrets: BTreeMap<String, String>,
+}
+
+impl Cluster {
+    /// The names and paths of the backup secrets of a host with this role.
+    pub fn backup_secrets(&self, role: Role) -> impl Iterator<Item = (&str, &str)> {
+        let access = self.backup.as_ref().map(|backup| if role.is_server() { &backup.server } else { &backup.client });
+        access.into_iter().flat_map(|access| &access.secrets).map(|(name, path)| (name.as_str(), path.as_str()))
+    }
 }
 
 /// How secrets reach the hosts.

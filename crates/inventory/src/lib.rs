@@ -21,7 +21,7 @@ pub mod plan;
 pub mod read;
 pub mod running;
 
-pub use declared::{Cluster, DeclaredCluster, Host, Role, SecretDelivery, Tunnel};
+pub use declared::{Backup, BackupAccess, Cluster, DeclaredCluster, Host, Role, SecretDelivery, Tunnel};
 pub use diff::{Difference, diff};
 pub use plan::{Plan, PlanError, Step, bootstrap_plan, plan};
 pub use read::{FileKind, ReadError, Validation, check_data, check_file, file_kind};

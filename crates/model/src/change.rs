@@ -83,6 +83,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         update: _,
         migrate: _,
         depends_on: _,
+        backup: _,
         shutdown_delay: _,
         max_run_duration: _,
         stop_after_client_disconnect: _,

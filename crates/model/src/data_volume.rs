@@ -5,7 +5,7 @@
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{blocks, config_strings, image_setting, is_valid_name, requirements::is_volume},
+    container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements::is_volume},
     host_volume::VolumeClaim,
     ids::alloc_index,
     validate::runs_images,
@@ -41,9 +41,11 @@ pub enum Mobility {
 impl DataVolume {
     /// The data volumes of the named allocation. A system job has none, because its allocations never change node.
     pub fn all(job: &Job, group: &TaskGroup, alloc_name: &str) -> Vec<Self> {
-        if job.job_type.is_system() {
-            return Vec::new();
-        }
+        if job.job_type.is_system() { Vec::new() } else { Self::of_group(group, alloc_name) }
+    }
+
+    /// The volumes that the named allocation writes or requests with `sticky`, whatever the job's type.
+    pub fn of_group(group: &TaskGroup, alloc_name: &str) -> Vec<Self> {
         let mut found: BTreeMap<(bool, String), bool> = BTreeMap::new();
         for (label, request) in group.volumes.iter().filter(|(_, request)| request.volume_type == HOST_VOLUME) {
             if request.sticky || is_written(group, label, request) {
@@ -89,14 +91,27 @@ fn is_written(group: &TaskGroup, label: &str, request: &VolumeRequest) -> bool {
     !request.read_only && (mounts.peek().is_none() || mounts.any(|mount| mount.read_only != Some(true)))
 }
 
+/// The named volumes that a task mounts, writable or not.
+pub fn mounted_named_volumes(task: &Task) -> Vec<String> {
+    named_volumes(task, |_| true)
+}
+
 fn written_named_volumes(task: &Task) -> Vec<String> {
+    named_volumes(task, |is_read_only| !is_read_only)
+}
+
+/// The task's named volumes. `accepts` is told whether a mount is read-only.
+fn named_volumes(task: &Task, accepts: fn(bool) -> bool) -> Vec<String> {
     if !runs_images(&task.driver) {
         return Vec::new();
     }
     let short_form = config_strings(task, "volumes").into_iter().filter(|_| image_setting(task, "volume_driver").is_some());
-    let short_form = short_form.filter_map(|text| BindMount::parse(text).ok()).filter(|mount| !mount.read_only).map(|mount| mount.source);
+    let short_form =
+        short_form.filter_map(|text| BindMount::parse(text).ok()).filter(|mount| accepts(mount.read_only)).map(|mount| mount.source);
     let long_form = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
-    let long_form = long_form.filter(|mount| is_volume(mount) && mount.get("readonly") != Some(&Value::Bool(true)));
+    let long_form = long_form.filter(|mount| is_volume(mount) && accepts(mount.get("readonly") == Some(&Value::Bool(true))));
+    // No job had a network volume before `NETWORK_VOLUMES_SINCE`, so leaving them out changes no earlier result.
+    let long_form = long_form.filter(|mount| !is_network_volume(mount));
     let long_form = long_form.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
     // Of the names with placeholders, keep only those that replacements share. Skip names that contain the allocation ID, which differs for
     // each replacement, and names that expand to paths.

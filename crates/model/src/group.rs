@@ -43,6 +43,8 @@ wire! {
         "PreventRescheduleOnLost" prevent_reschedule_on_lost: Option<bool>,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "DependsOn" depends_on: Vec<crate::dependency::Dependency>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Backup" backup: Option<crate::backup_policy::BackupPolicy>,
     }
 
     /// A placement condition on a node's attributes, or on where the job's other allocations run.

@@ -11,6 +11,7 @@
 //! | [`job`], [`group`], [`task`], [`network`], [`resources`], [`service`], [`consul`], [`volume`] | the job model |
 //! | [`node`], [`alloc`], [`eval`], [`deployment`] | the runtime objects that schedule and run jobs |
 //! | [`host_volume`] | dynamic host volumes and sticky volume claims |
+//! | [`backup_policy`], [`volume_operation`] | backups, restores and moves of volumes |
 //! | [`csi`] | CSI volumes, their attachments, and plugins |
 //! | [`keyring`] | stored root keys, and the data that they encrypt |
 //! | [`variable`] | variables, encrypted with root keys |
@@ -33,6 +34,7 @@ mod macros;
 pub mod acl;
 pub mod alloc;
 pub mod artifact;
+pub mod backup_policy;
 pub mod bind_mount;
 pub mod canonical;
 pub mod change;
@@ -80,6 +82,7 @@ pub mod upload;
 pub mod validate;
 pub mod variable;
 pub mod volume;
+pub mod volume_operation;
 pub mod wire;
 
 pub use alloc::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskEvent, TaskState};

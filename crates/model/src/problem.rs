@@ -10,7 +10,7 @@ string_enum! {
     pub enum Severity { Warning = "warning", Critical = "critical" }
     /// The type of object that has a problem.
     pub enum ObjectType {
-        Job = "job", Hostname = "hostname", Node = "node", Server = "server", Cluster = "cluster", Receiver = "receiver",
+        Job = "job", Hostname = "hostname", Node = "node", Server = "server", Cluster = "cluster", Receiver = "receiver", Volume = "volume",
     }
     /// What a notification announces.
     pub enum NotificationStatus { Firing = "firing", Resolved = "resolved", Test = "test" }

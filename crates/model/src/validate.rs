@@ -5,6 +5,7 @@
 //! Consul Connect blocks that `support` rejects, such as gateways, have no validation rules.
 
 mod artifact;
+mod backup;
 mod bounds;
 mod compose;
 mod constraint;

@@ -2,6 +2,7 @@
 
 mod desired;
 mod heartbeat;
+mod volume_copy;
 
 use bytes::Bytes;
 use floe_api::rpc::{self, AskValues, Deframer, KEEPALIVE_MS, Report, Want};

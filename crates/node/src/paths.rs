@@ -5,6 +5,7 @@
 //!   alloc/{data,logs,tmp}               shared by the tasks; NOMAD_ALLOC_DIR
 //!   <task>/{local,secrets,private,tmp}  per task; NOMAD_TASK_DIR is local
 //! <data>/alloc/.fetched/<allocation>.<task>.fetch    prefetched artifacts
+//! <data>/alloc/.shares/<allocation>.<digest>         mount points of NFS and CIFS shares
 //! <data>/alloc/<allocation>/<task>/image    the image's writable layer; removed at cleanup
 //! <data>/client/closures                    the store paths of uploaded closures
 //! <data>/client/collected/<allocation>      why the allocation's directory was garbage-collected
@@ -94,6 +95,10 @@ impl NodePaths {
     /// Prefetched artifacts. They are inside the allocations directory, which may be a mount, so that they can be moved by renaming.
     pub fn prefetched(&self) -> PathBuf {
         self.allocs.join(".fetched")
+    }
+    /// The mount points of network volumes. They are outside the allocations' own directories, which are measured and deleted.
+    pub fn shares(&self) -> PathBuf {
+        self.allocs.join(".shares")
     }
     /// The directory of shim records.
     pub fn shims(&self) -> &Path {

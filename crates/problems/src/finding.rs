@@ -66,6 +66,11 @@ kinds! {
     UploadMissing = "upload-missing" in "uploads",
     SnapshotFailed = "snapshot-failed" in "snapshots",
     SnapshotStale = "snapshot-stale" in "snapshots",
+    BackupFailed = "backup-failed" in "backup",
+    BackupOverdue = "backup-overdue" in "backup",
+    VolumeOperationStuck = "volume-operation-stuck" in "operation",
+    RepositoryCheckFailed = "repository-check-failed" in "check",
+    RepositoryPruneFailed = "repository-prune-failed" in "prune",
     NotificationFailed = "notification-failed" in "notifications",
     TooManyProblems = "too-many-problems" in "problems",
 }
@@ -86,6 +91,9 @@ impl Kind {
         Self::RunMissed,
         Self::CertificateMissing,
         Self::CertificateExpiring,
+        Self::BackupFailed,
+        Self::BackupOverdue,
+        Self::VolumeOperationStuck,
     ];
 }
 

@@ -145,11 +145,14 @@ impl Tracker {
 fn resolution(state: &State, observed: &Observations, problem: &Problem) -> &'static str {
     let id = problem.object_id.as_str();
     match problem.object_type {
-        ObjectType::Job | ObjectType::Hostname => match state.job(&JobKey::new(problem.namespace.clone(), problem.job_id.clone())) {
-            None => "The job was removed.",
-            Some(job) if job.stop => "The job was stopped.",
-            Some(_) => "",
-        },
+        ObjectType::Volume if problem.job_id.is_empty() => "",
+        ObjectType::Job | ObjectType::Hostname | ObjectType::Volume => {
+            match state.job(&JobKey::new(problem.namespace.clone(), problem.job_id.clone())) {
+                None => "The job was removed.",
+                Some(job) if job.stop => "The job was stopped.",
+                Some(_) => "",
+            }
+        }
         ObjectType::Node => match state.node(&id.into()) {
             Some(node) if !state.is_agent_revoked(id) && node.status.is_unreachable() => "The node is down or was replaced.",
             Some(_) if !state.is_agent_revoked(id) => "",

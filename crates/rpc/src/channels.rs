@@ -144,6 +144,12 @@ impl Channels {
         Self { dialer: Dialer::Config(config), slots: Arc::default() }
     }
 
+    /// Creates a pool with the same security that shares no connection with this one.
+    #[must_use]
+    pub fn separate(&self) -> Self {
+        Self { dialer: self.dialer.clone(), slots: Arc::default() }
+    }
+
     /// The URI scheme of requests.
     fn scheme(&self) -> &'static str {
         match self.dialer {

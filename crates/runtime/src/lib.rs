@@ -13,10 +13,11 @@
 //! | `exit.json` | shim | `ExitStatus` |
 //! | `driver.json` | shim | the external driver that may hold resources for the task |
 //!
-//! Invariants: only `shim::main` forks; no process is signalled by a bare PID; every mount lives in a mount namespace that is destroyed
-//! with the shim and its container, except the tmpfs directories that the agent requests; this crate knows nothing about jobs, servers or
+//! Invariants: only `shim::main` and a [`Jail`] fork; no process is signalled by a bare PID; every mount lives in a mount namespace that is destroyed
+//! with the shim and its container, except the tmpfs directories and shares that the agent requests; this crate knows nothing about jobs, servers or
 //! cluster time.
 
+mod btrfs;
 mod cgroup;
 mod command;
 mod devices;
@@ -24,6 +25,7 @@ mod enter;
 mod error;
 mod external;
 mod ids;
+mod jail;
 pub mod log_times;
 mod logs;
 mod mount;
@@ -37,6 +39,7 @@ mod quota;
 mod records;
 mod seccomp;
 mod secrets;
+mod shares;
 pub mod shim;
 mod signal;
 mod socket;
@@ -50,6 +53,7 @@ mod user;
 mod volumes;
 mod zygote;
 
+pub use btrfs::{create_btrfs_snapshot, delete_btrfs_snapshot};
 pub use cgroup::{Cgroup, Hierarchy, Layout, REQUIRED_CONTROLLERS, TaskStats};
 pub use devices::{DeviceEdits, DeviceMount, DeviceNode, Hook, NodeType};
 pub use enter::{
@@ -58,6 +62,7 @@ pub use enter::{
 };
 pub use error::{SystemError, chain};
 pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clean_up_external_tasks};
+pub use jail::{JAILED_VOLUME, Jail};
 pub use namespaces::HostNamespaces;
 pub use options::{ContainerOptions, JournalSpec};
 pub use orphans::{stop_gracefully, stop_orphans};
@@ -66,6 +71,7 @@ pub use process::{ProcessId, boot_id};
 pub use quota::Project;
 pub use records::{ExitStatus, Started, TaskHandle};
 pub use secrets::{make_private_mount, make_shared_mount, mount_secrets, remove_private_mount, unmount_secrets};
+pub use shares::{is_share_mounted, mount_share, unmount_share};
 pub use signal::{Signal, UnknownSignal};
 pub use socket::connect;
 pub use spec::{

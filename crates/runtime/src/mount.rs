@@ -76,6 +76,12 @@ impl DetachedTree {
             .context(|| format!("restrict the mount of {}", self.source.display()))
     }
 
+    /// Makes the kernel refuse to follow any symbolic link in the tree.
+    pub(crate) fn forbid_symlinks(&self) -> Result<(), SystemError> {
+        set_attributes(self.fd.as_fd(), libc::AT_RECURSIVE, libc::MOUNT_ATTR_NOSYMFOLLOW, None)
+            .context(|| "mount the volume with nosymfollow, which needs Linux 5.14")
+    }
+
     /// ID-maps the tree, so that on-disk ID N appears as ID N in the user namespace. Returns `false` if the file system does not support
     /// that.
     pub(crate) fn map_ids(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {

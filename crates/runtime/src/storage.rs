@@ -80,6 +80,11 @@ impl MountTable {
         found
     }
 
+    /// The mount points below a canonical path, outer ones first.
+    pub fn points_below(&self, path: &Path) -> Vec<std::path::PathBuf> {
+        self.below(path).into_iter().map(|mount| mount.point.clone()).collect()
+    }
+
     /// Whether an open volume holds data that only this node has. Returns `true` if in doubt.
     pub fn holds_local_data(&self, volume: OwnedFd) -> bool {
         let file = File::from(volume);

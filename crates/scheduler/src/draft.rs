@@ -52,8 +52,12 @@ impl Draft {
         sum.nodes_evaluated += metric.nodes_evaluated;
         sum.nodes_exhausted += metric.nodes_exhausted;
         sum.coalesced_failures += 1;
-        for (into, from) in [(&mut sum.dimension_exhausted, metric.dimension_exhausted), (&mut sum.class_exhausted, metric.class_exhausted)]
-        {
+        sum.nodes_filtered += metric.nodes_filtered;
+        for (into, from) in [
+            (&mut sum.dimension_exhausted, metric.dimension_exhausted),
+            (&mut sum.class_exhausted, metric.class_exhausted),
+            (&mut sum.constraint_filtered, metric.constraint_filtered),
+        ] {
             for (key, n) in from {
                 *into.entry(key).or_default() += n;
             }

@@ -53,6 +53,8 @@ pub(crate) struct Placer<'a> {
     /// Allocations that are about to stop, and are left out of spread and anti-affinity scores. See [`Placer::exclude_from_scoring`].
     unscored: BTreeSet<AllocId>,
     config: SchedulerConfig,
+    /// Capacity that is kept for the allocations of other jobs that a volume operation has stopped.
+    reserved: BTreeMap<NodeId, Amounts>,
     /// The last failed preemption attempt, so that it is not repeated: the group index, and the length and last entry of the freed-node
     /// list at that time.
     failed_preemption: Option<(usize, usize, Option<NodeId>)>,
@@ -138,6 +140,7 @@ impl<'a> Placer<'a> {
             rules,
             config: view.scheduler_config_for(job),
             unscored: BTreeSet::new(),
+            reserved: view.reserved_for_held(&job.key()),
             failed_preemption: None,
         };
         if placer.rules.iter().any(GroupRules::has_tallies) {
@@ -200,6 +203,7 @@ impl<'a> Placer<'a> {
         let requester = PendingAlloc { job: self.job, group: rules.spec, name: &alloc.name };
         let alloc_reason = || {
             volumes::per_alloc_filter_reason(rules.spec, &alloc.name, node)
+                .or_else(|| self.view.blocking_hold(requester, &node.id).map(|hold| volumes::hold_reason(hold)))
                 .or_else(|| self.view.host_volume_filter_reason(requester, node, others))
         };
         if let Some(reason) = group_reason.or_else(alloc_reason) {
@@ -260,6 +264,9 @@ impl<'a> Placer<'a> {
                 metric.score_meta_data = score_meta(&ranked, &[]);
                 self.commit(request, &ranked, metric);
                 Ok(())
+            }
+            None if stats.infeasible.is_empty() && self.waits_for_hold(request, node) => {
+                Err(Rejection::Exhausted(Box::new(self.metric(request.group, stats))))
             }
             None if stats.exhausted.is_empty() => {
                 let reason = self.metric(request.group, stats).constraint_filtered.into_keys().next();
@@ -333,6 +340,7 @@ impl<'a> Placer<'a> {
         let requester = PendingAlloc { job: self.job, group: rules.spec, name: &request.name };
         let volume = || {
             volumes::per_alloc_filter_reason(rules.spec, &request.name, node)
+                .or_else(|| self.view.blocking_hold(requester, &node.id).map(|hold| volumes::hold_reason(hold)))
                 .or_else(|| self.view.host_volume_filter_reason(requester, node, others))
                 .map(Cow::Owned)
         };
@@ -342,7 +350,8 @@ impl<'a> Placer<'a> {
             count_class(&mut stats.classes_filtered, node);
             return None;
         }
-        let used = load.usage.amounts().plus(rules.requested).plus(rules.requirements.cores.amounts(node));
+        let reserved = self.reserved.get(&node.id).copied().unwrap_or_default();
+        let used = load.usage.amounts().plus(reserved).plus(rules.requested).plus(rules.requirements.cores.amounts(node));
         let devices = || rules.requirements.devices.assign(node, load.usage).map_err(Cow::Owned);
         let cores = rules.requirements.cores.assign(node, load.usage).ok_or(Cow::Borrowed("cores"));
         let fit = cores.and_then(|cores| Ok((cores, check_fit(node, load, used, rules.spec.network(), &mut self.rng)?, devices()?)));
@@ -434,7 +443,7 @@ impl<'a> Placer<'a> {
 pub(crate) enum Rejection {
     /// The node is infeasible for this reason.
     Infeasible(String),
-    /// The node is feasible but full.
+    /// The node is feasible, but full or with a volume that is held for now.
     Exhausted(Box<AllocationMetric>),
 }
 

@@ -1,8 +1,10 @@
 //! Chooses the node for a new host volume.
 
 mod changes;
+mod target;
 
 pub use changes::data_left_behind;
+pub use target::check_target;
 
 use crate::feasible::{condition::Condition, pool_of};
 use floe_model::{

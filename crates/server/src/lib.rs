@@ -15,6 +15,7 @@
 //! | problem monitor ([`problems`]) | the state, server health, probes of the machines | on the leader: problems, notifications |
 //! | uploads ([`uploads`]) | the upload table, every minute | blobs copied from other servers or deleted; on the leader: garbage collection |
 //! | attacher ([`csi`]) | CSI volume attachments | on the leader: controller plugin calls and their results |
+//! | volume operations ([`volume_operations`]) | running operations, `backup` blocks, time | on the leader: steps on nodes, their results, repository maintenance |
 //! | keyring ([`keyring`]) | root keys in the state, every second | decrypted keys; on the leader: key maintenance |
 //! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
 //! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
@@ -48,6 +49,7 @@ mod server;
 mod signers;
 mod sso;
 mod uploads;
+mod volume_operations;
 mod worker;
 
 pub use audit::{AuditConfig, AuditLog};

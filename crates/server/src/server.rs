@@ -12,6 +12,7 @@ use crate::{
     reports::{self, Reports},
     rpc::JoinHandler,
     uploads::{self, Uploads},
+    volume_operations::{self, Backups},
     worker,
 };
 use floe_consensus::{Consensus, ProposeError, executor};
@@ -127,6 +128,7 @@ struct Inner {
     floating_ip_warning: Mutex<Option<String>>,
     notifications: watch::Sender<Arc<NotificationConfig>>,
     uploads: OnceLock<Arc<Uploads>>,
+    backups: Backups,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -164,6 +166,7 @@ impl Server {
             floating_ip_warning: Mutex::default(),
             notifications: watch::Sender::default(),
             uploads: OnceLock::new(),
+            backups: Backups::default(),
             stop,
             tasks,
         };
@@ -176,6 +179,10 @@ impl Server {
     /// Replaces the configuration of scheduled snapshots. `None` disables them.
     pub fn configure_snapshots(&self, config: Option<SnapshotConfig>) {
         self.inner.snapshots.reconfigure(self, &self.inner.tasks, config);
+    }
+
+    pub(crate) fn snapshot_agents(&self) -> &SnapshotAgents {
+        &self.inner.snapshots
     }
 
     /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
@@ -221,6 +228,20 @@ impl Server {
     /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn start_csi_attacher(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
+    }
+
+    /// Starts running volume backups, restores and moves whenever this server leads. It reaches nodes through `agent`.
+    pub fn start_volume_operations(&self, agent: crate::http::Agent) {
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(volume_operations::run(self.clone(), agent)));
+    }
+
+    /// Replaces the backup repository. Work that has begun finishes with the old one.
+    pub fn configure_backups(&self, repository: Option<floe_restic::Repository>) {
+        self.inner.backups.configure(repository);
+    }
+
+    pub(crate) fn backups(&self) -> &Backups {
+        &self.inner.backups
     }
 
     /// Replaces the key-encryption keys that wrap and unwrap root keys.

@@ -16,8 +16,8 @@ use crate::{
 };
 pub use floe_model::alloc::AllocUpdate;
 use floe_model::{
-    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId, deployment::DeploymentStatus,
-    job::JobSubmission,
+    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId,
+    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 /// | 11 | [`ACL`]; [`SCALING`] |
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads |
+/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads; volume backups |
 pub const CLUSTER_VERSION: u32 = 14;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
@@ -282,6 +282,8 @@ pub enum Command {
     },
     /// Records, removes or garbage-collects pushed images and closures.
     Uploads(Box<crate::uploads::UploadChange>),
+    /// Changes a backup, restore or move of a volume, or records results.
+    VolumeData(Box<crate::volume_operations::DataChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -305,6 +307,8 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::VolumeData(_) => VOLUME_BACKUPS_SINCE,
+            Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.backup.is_some()) => VOLUME_BACKUPS_SINCE,
             Command::Acl(change) if change.grants_service_proxy() => floe_model::service::proxy::SERVICE_PROXY_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
@@ -413,6 +417,7 @@ impl Command {
             Command::Lock(_) => "lock",
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
+            Command::VolumeData(_) => "volume-data",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
         }
@@ -489,7 +494,7 @@ pub enum Outcome {
     },
     /// Creation or update of this host volume has started.
     HostVolume(VolumeId),
-    /// The role, binding rule or silence with this ID was written.
+    /// The role, binding rule, silence or volume operation with this ID was written.
     Id(String),
     /// A backup was restored.
     Restored(Restored),
@@ -636,4 +641,7 @@ pub enum Refusal {
     /// A change to an upload was refused.
     #[error(transparent)]
     Upload(#[from] crate::uploads::UploadRefusal),
+    /// A volume operation or hold prevents the change.
+    #[error(transparent)]
+    VolumeData(#[from] crate::volume_operations::DataRefusal),
 }

@@ -28,6 +28,7 @@
 //! | [`keyring`] | root keys and encrypted CA keys |
 //! | [`variables`] | variables: small secrets stored by path |
 //! | [`host_volumes`] | dynamic host volumes and their placement rules |
+//! | [`volume_operations`], [`volume_holds`], [`known_volumes`] | backups, restores and moves of volumes |
 //! | [`csi`] | CSI volumes, their claims and attachments |
 //! | [`drain`] | node eligibility and drains |
 //! | [`disconnect`] | allocations of nodes that miss their heartbeats |
@@ -66,12 +67,14 @@ mod identity;
 pub mod ids;
 mod index;
 pub mod keyring;
+pub mod known_volumes;
 pub mod locks;
 pub mod machines;
 mod node_trust;
 mod pack;
 pub mod plan;
 pub mod problems;
+mod repository_writers;
 pub mod requests;
 pub mod restore;
 pub mod retained;
@@ -91,6 +94,8 @@ mod unpack;
 pub mod uploads;
 pub mod variables;
 pub mod volume_claims;
+pub mod volume_holds;
+pub mod volume_operations;
 
 pub use apply::{Applied, Change, Effects};
 pub use command::{Command, Entry, Outcome, Stamp};

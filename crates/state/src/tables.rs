@@ -20,6 +20,7 @@ use crate::{
     keyring::{EncryptedCa, WrappedKey, fingerprint},
     locks::Lock,
     node_trust::LegacyNodeTrust,
+    repository_writers::RepositoryWriters,
     requests::Request,
     restore::{Restored, Staging},
     state::ServiceKey,
@@ -39,6 +40,7 @@ use floe_model::{
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
     upload::Upload,
+    volume_operation::{DataOperation, RepositoryStatus, VolumeBackupStatus, VolumeHold, VolumeKey},
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -248,6 +250,36 @@ tables! {
         #[rows(Upload, key = Upload::key)]
         #[write(change = |row| Change::Upload(row.digest.clone()))]
         uploads: Rows<(Namespace, String), Arc<Upload>>,
+
+        /// A restore keeps the current operations, because nodes are still carrying them out.
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(DataOperations, DataOperation(String))]
+        #[rows(DataOperation, key = |row| row.id.clone())]
+        #[write(change = |row| Change::DataOperation(row.id.clone()), created = create_index)]
+        data_operations: Rows<String, Arc<DataOperation>>,
+
+        /// `apply::volume_restore` merges this table and the next.
+        #[table(since = 14, backup = Merged, redact = keep)]
+        #[topic(VolumeHolds, VolumeHold(VolumeKey))]
+        #[rows(VolumeHold, key = |row| row.volume.key())]
+        #[write(change = |row| Change::VolumeHold(row.volume.key()))]
+        volume_holds: Rows<VolumeKey, Arc<VolumeHold>>,
+
+        #[table(since = 14, backup = Merged, redact = clear)]
+        #[topic(VolumeStatuses, VolumeStatus(VolumeKey))]
+        #[rows(VolumeBackupStatus, key = |row| row.volume.key())]
+        #[write(change = |row| Change::VolumeStatus(row.volume.key()))]
+        volume_statuses: Rows<VolumeKey, Arc<VolumeBackupStatus>>,
+
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(RepositoryStatus, RepositoryStatus)]
+        #[rows(RepositoryStatus, key = |_| ())]
+        #[write(change = |_| Change::RepositoryStatus)]
+        repository_status: Option<Arc<RepositoryStatus>>,
+
+        #[table(since = 14, backup = Replaced, redact = keep)]
+        #[rows(RepositoryWriters, key = |_| ())]
+        repository_writers: Option<Arc<RepositoryWriters>>,
 
         // New tables go above this line.
     }

@@ -12,6 +12,7 @@ use floe_model::{
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
     ids::alloc_index,
+    volume_operation::HoldReason,
 };
 use std::sync::Arc;
 
@@ -66,7 +67,10 @@ impl State {
             Mobility::OnNodeLoss => self.node(node).is_some_and(|node| !node.status.is_unreachable()),
             Mobility::Free => false,
         };
-        Some(DataLocation { volume, claim, node, is_required: must_stay && own.is_some() && !claim.released })
+        // An allocation that could start elsewhere still waits out an operation, or each backup that stops it would cost it its data.
+        let waits_for_operation = self.node(node).is_some_and(|node| !node.status.is_unreachable())
+            && self.volume_hold(&self.claimed_volume(claim).key()).is_some_and(|hold| hold.reason == HoldReason::Operation);
+        Some(DataLocation { volume, claim, node, is_required: waits_for_operation || (must_stay && own.is_some() && !claim.released) })
     }
 
     /// Whether a claim keeps the replacement of `alloc` on its node.

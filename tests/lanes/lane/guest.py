@@ -37,6 +37,8 @@ DEBIAN_PACKAGES = {
     "gnused": ["sed"],
     "iproute2": ["iproute2"],
     "openssh": ["openssh-client"],
+    "restic": ["restic"],
+    "rsync": ["rsync"],
     "systemd": ["systemd", "systemd-sysv", "udev"],
     "wireguard-tools": ["wireguard-tools"],
 }

@@ -60,6 +60,7 @@ export const links = {
 export function problemLink({ ObjectType, ObjectID, JobID, Namespace }: Problem): string | undefined {
   if (JobID) return links.job(JobID, Namespace);
   if (ObjectType === "node") return links.node(ObjectID);
+  if (ObjectType === "volume") return "/ui/volumes";
   return ObjectType === "server" || ObjectType === "cluster" ? "/ui/servers" : undefined;
 }
 

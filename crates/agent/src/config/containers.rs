@@ -11,6 +11,7 @@ pub(super) fn policy(client: &ClientBlock) -> anyhow::Result<ContainerPolicy> {
         exec_caps: capabilities("client.allow_caps", client.allow_caps.as_deref())?,
         unconfined: client.images.allow_unconfined.or(client.images.privileged).unwrap_or(false),
         nvidia_runtime: client.images.allow_runtimes.iter().any(|name| name == "nvidia"),
+        network_volumes: client.images.allow_network_volumes.unwrap_or(false),
     })
 }
 

@@ -14,7 +14,7 @@ use std::{
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 
 /// Rejects settings with which no snapshot would be taken or retained.
-pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result<()> {
+pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool, repository: &str) -> anyhow::Result<()> {
     if *snapshot == SnapshotBlock::default() {
         return Ok(());
     }
@@ -22,8 +22,10 @@ pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result
         bail!("snapshot is for servers: enable the server (server {{ enabled = true }}), or remove it");
     }
     let path = &snapshot.local_storage.path;
-    if path.is_empty() && snapshot.aws_storage == AwsStorageBlock::default() {
-        bail!("snapshot.local_storage.path is missing: set a snapshot directory, or a bucket (snapshot.aws_storage.s3_bucket)");
+    if path.is_empty() && snapshot.aws_storage == AwsStorageBlock::default() && repository.is_empty() {
+        bail!(
+            "snapshot.local_storage.path is missing: set a snapshot directory, a bucket (snapshot.aws_storage.s3_bucket) or backup.repository"
+        );
     }
     if !path.is_empty() && !Path::new(path).is_absolute() {
         bail!("snapshot.local_storage.path {path:?} must be absolute: start it with /");
@@ -51,8 +53,8 @@ pub(super) fn inline_secret_error(unknown: &str) -> Option<String> {
     Some(format!("credentials are not allowed in the configuration: write the {name} to a file and set snapshot.aws_storage.{name}_file"))
 }
 
-/// Builds the snapshot settings from a validated block.
-pub(super) fn config(block: &SnapshotBlock) -> Option<SnapshotConfig> {
+/// Builds the snapshot settings from a validated block, and the location of the backup repository, which is empty if there is none.
+pub(super) fn config(block: &SnapshotBlock, repository: &str) -> Option<SnapshotConfig> {
     let default = Schedule::default();
     let schedule = Schedule {
         interval: block.interval.unwrap_or(default.interval),
@@ -62,7 +64,8 @@ pub(super) fn config(block: &SnapshotBlock) -> Option<SnapshotConfig> {
     let dir = Some(&block.local_storage.path).filter(|path| !path.is_empty()).map(|path| Target::Dir(PathBuf::from(path)));
     let bucket = bucket(&block.aws_storage).ok().flatten().map(|bucket| Target::Bucket(Box::new(bucket)));
     let targets: Vec<Target> = dir.into_iter().chain(bucket).collect();
-    (!targets.is_empty()).then_some(SnapshotConfig { targets, schedule })
+    let repository = (!repository.is_empty()).then(|| repository.to_owned());
+    (!targets.is_empty() || repository.is_some()).then_some(SnapshotConfig { targets, repository, schedule })
 }
 
 /// Builds the S3 settings, if a bucket is configured.

@@ -1,7 +1,11 @@
 //! Saving and restoring cluster snapshots.
 
 use super::{ApiClient, ApiError, Body, decode};
-use crate::types::SnapshotRestoreResponse;
+use crate::{
+    recovery::{RecoveryPlan, RecoveryRequest},
+    route::{Endpoint, endpoint},
+    types::SnapshotRestoreResponse,
+};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use reqwest::Method;
@@ -29,5 +33,15 @@ impl ApiClient {
         let body = Body { content_type: "application/octet-stream", bytes: bytes.into() };
         let response = self.send(Method::PUT, PATH, &[("force", force.to_string())], Some(body), Some(RESTORE_TIMEOUT)).await?;
         Ok(decode(PATH, response).await?.value)
+    }
+
+    /// Recovers a lost cluster from the backup repository. There is no deadline, because the server downloads all uploads.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn recover(&self, request: &RecoveryRequest) -> Result<RecoveryPlan, ApiError> {
+        let path = endpoint::Recover.path();
+        let response = self.send(Method::PUT, &path, &[], Some(Body::json(&path, request)?), None).await?;
+        Ok(decode(&path, response).await?.value)
     }
 }

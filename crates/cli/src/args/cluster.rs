@@ -119,6 +119,9 @@ pub(crate) struct ApplyArgs {
     /// Confirm erasing these hosts if they do not run NixOS
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     pub(crate) erase: Vec<String>,
+    /// Remove these hosts although jobs claim data on them
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    pub(crate) abandon_volumes: Vec<String>,
     /// Leave these hosts as they are, and do not contact them
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     pub(crate) skip: Vec<String>,

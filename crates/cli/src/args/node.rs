@@ -40,6 +40,9 @@ pub(crate) struct NodeDrainArgs {
     /// Leave system jobs running
     #[arg(long, requires = "enable")]
     pub(crate) ignore_system: bool,
+    /// Move the volumes that jobs claim on the drained node to this node
+    #[arg(long, value_name = "NODE", requires = "enable", conflicts_with_all = ["disable", "monitor"])]
+    pub(crate) move_volumes: Option<String>,
     /// With -disable: keep the node ineligible for scheduling
     #[arg(long, requires = "disable")]
     pub(crate) keep_ineligible: bool,

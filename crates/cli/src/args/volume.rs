@@ -1,5 +1,6 @@
 //! `floe volume ...`
 
+use super::{VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -22,16 +23,37 @@ pub(crate) enum VolumeCommand {
     Register(VolumeFileArgs),
     /// List volumes, or show the status of one
     Status(VolumeStatusArgs),
-    /// Delete a volume and its data; a registered volume's directory is kept
+    /// Delete a dynamic, named or CSI volume, or the old copy of a moved one, with its data; a registered volume's directory is kept
     Delete {
         /// Volume ID, ID prefix or name
         volume: String,
-        /// Volume type: host or csi; by default both are searched
+        /// Volume type: host, csi, static, dynamic or named; by default all are searched
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
+        /// The volume's node, if several have a volume of that name
+        #[arg(long, value_name = "NODE")]
+        node: Option<String>,
         /// Remove a host volume from the cluster state even if its node is gone or fails to delete it
         #[arg(long)]
         force: bool,
+    },
+    /// Back up a host volume or a named volume now
+    Backup(VolumeBackupArgs),
+    /// List the backups in the repository
+    Backups(VolumeBackupsArgs),
+    /// Restore a backup in place, or to a new volume
+    Restore(VolumeRestoreArgs),
+    /// Move volumes, and the allocations that use them, to another node
+    Move(VolumeMoveArgs),
+    /// Show and cancel backups, restores and moves
+    Operation {
+        #[command(subcommand)]
+        command: VolumeOperationCommand,
+    },
+    /// Show, verify and prune the backup repository
+    Repository {
+        #[command(subcommand)]
+        command: VolumeRepositoryCommand,
     },
     /// Remove a CSI volume from the cluster, and keep its data
     Deregister {
@@ -79,11 +101,11 @@ pub(crate) struct VolumeFileArgs {
 pub(crate) struct VolumeStatusArgs {
     /// Volume ID, ID prefix or name; omit to list all volumes
     pub(crate) volume: Option<String>,
-    /// Volume type: host or csi; by default both are searched
+    /// Volume type: host, csi, static, dynamic or named; by default all are searched
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) kind: Option<String>,
     /// Filter by node ID, ID prefix or name
-    #[arg(long, value_name = "NODE", conflicts_with = "volume")]
+    #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Filter by node pool
     #[arg(long, value_name = "POOL", conflicts_with = "volume")]
@@ -94,6 +116,9 @@ pub(crate) struct VolumeStatusArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// With -json: print static, dynamic and named volumes alike, with their size, backups and holds
+    #[arg(long, requires = "json")]
+    pub(crate) all: bool,
 }
 
 #[derive(Debug, Subcommand)]

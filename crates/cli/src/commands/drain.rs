@@ -1,19 +1,26 @@
 //! `floe node drain` and `floe node eligibility`.
 
+mod moves;
 mod pinned;
 
-use super::{node::local_node_id, resolve};
+pub(super) use pinned::pins;
+
+use super::{
+    node::local_node_id,
+    resolve,
+    volume::{EXIT_INTERRUPTED, Moves},
+};
 use crate::{
-    args::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector},
+    args::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector, VolumeWaitArgs},
     output,
 };
-use anyhow::bail;
+use anyhow::{Context, bail};
 use floe_api::{
     ApiClient,
     types::{DrainSpec, NodeDrainRequest, NodeEligibilityRequest, NodeUpdateResponse},
 };
 use floe_model::{
-    Nanos, Node, NodeId, StringMap,
+    Allocation, Nanos, Node, NodeId, StringMap,
     node::{DrainStatus, SchedulingEligibility},
 };
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
@@ -47,7 +54,7 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
             output::line(format!("Node {} ({}) is not draining", node.name, node.id));
             return Ok(ExitCode::SUCCESS);
         }
-        return watch(client, &node.id).await;
+        return watch(client, &node.id, &report_pinned(client, &node).await).await;
     }
     let deadline = match (args.force, args.no_deadline) {
         (true, _) => Nanos(-1),
@@ -57,6 +64,17 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
         }
         _ => args.deadline,
     };
+    let volumes = match &args.move_volumes {
+        Some(target) => {
+            resolve::node(client, target).await.context("-move-volumes")?;
+            moves::volumes(&moves::claims(client, &node).await.context("find the volumes to move")?, &node)
+        }
+        None => Vec::new(),
+    };
+    let planned = args.move_volumes.as_deref().map(|target| Moves { volumes: &volumes, target });
+    if let Some(planned) = &planned {
+        planned.check(client).await.context("the drain was not started")?;
+    }
     let spec = DrainSpec { deadline, ignore_system_jobs: args.ignore_system };
     let body = NodeDrainRequest {
         node_id: node.id.clone(),
@@ -71,11 +89,38 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
         return Ok(ExitCode::SUCCESS);
     }
     output::line(format!("Node {} ({}) is draining", node.name, node.id));
-    if !args.detach {
-        return watch(client, &node.id).await;
+    if let Some(planned) = planned {
+        return move_and_watch(client, &node, &planned, args).await;
     }
-    pinned::report(client, &node.id).await;
-    Ok(ExitCode::SUCCESS)
+    let pinned = report_pinned(client, &node).await;
+    if args.detach { Ok(ExitCode::SUCCESS) } else { watch(client, &node.id, &pinned).await }
+}
+
+/// Prints the allocations that cannot leave and how to move their data, and returns them.
+async fn report_pinned(client: &ApiClient, node: &Node) -> Vec<Allocation> {
+    let pinned = pinned::report(client, &node.id).await;
+    moves::offer(client, node).await;
+    pinned
+}
+
+async fn move_and_watch(client: &ApiClient, node: &Node, planned: &Moves<'_>, args: &NodeDrainArgs) -> anyhow::Result<ExitCode> {
+    if planned.volumes.is_empty() {
+        output::line("No job claims a volume on the node");
+    }
+    let moved = planned.run(client, VolumeWaitArgs { detach: args.detach, json: false }).await;
+    if !matches!(moved, Ok(code) if code == ExitCode::SUCCESS) {
+        output::note(&format!("Node {0} takes no allocations, so those that were stopped stay down. To start them there again, run `floe node drain -disable {0}`", node.name));
+        return moved;
+    }
+    moves::report_remaining(client, node).await;
+    if args.detach {
+        return moved;
+    }
+    // Following the moves has replaced the default action of Ctrl-C.
+    tokio::select! {
+        result = watch(client, &node.id, &[]) => result,
+        _ = tokio::signal::ctrl_c() => Ok(ExitCode::from(EXIT_INTERRUPTED)),
+    }
 }
 
 fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
@@ -89,10 +134,9 @@ fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
 }
 
 /// Prints allocations as they migrate, until the drain completes or is cancelled.
-async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
+async fn watch(client: &ApiClient, id: &NodeId, pinned: &[Allocation]) -> anyhow::Result<ExitCode> {
     let mut migrated = BTreeSet::new();
     let mut migrating = BTreeSet::new();
-    let pinned = pinned::report(client, id).await;
     loop {
         // Read the node before its allocations, so that the last migration is printed before the drain's completion.
         let node = client.node(id.as_str()).await?;
@@ -108,7 +152,7 @@ async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
             let is_complete = node.last_drain.as_ref().is_some_and(|last| last.status == DrainStatus::Complete);
             output::line(if is_complete { "The drain is complete" } else { "The drain was cancelled" });
             if is_complete {
-                pinned::report_stopped(client, &node, &pinned).await;
+                pinned::report_stopped(client, &node, pinned).await;
             }
             return Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }

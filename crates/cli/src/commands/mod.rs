@@ -191,6 +191,9 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
             block_on(inspect::autopilot_config(&client(global)?, output.json))
         }
         OperatorCommand::Reset(args) => operator::reset::command(&args),
+        OperatorCommand::Recover(args) if args.from_repository => {
+            block_on(operator::recover::from_repository::command(&client(global)?, &args))
+        }
         OperatorCommand::Recover(args) => block_on(operator::recover::command(&args)),
         OperatorCommand::Ca { command: CaCommand::Status { json } } => block_on(ca::status(&client(global)?, json)),
         OperatorCommand::Ca { command: CaCommand::Cert { browser } } => block_on(ca::certificates(&client(global)?, browser)),

@@ -14,6 +14,8 @@ use crate::{
 use anyhow::{Context, bail};
 use floe_api::{
     ApiClient, ApiError,
+    recovery::RecoveryStatus,
+    route::endpoint,
     types::{JobListStub, JobRegisterRequest},
 };
 use floe_model::{
@@ -36,6 +38,8 @@ const MAX_FILES: usize = 1000;
 const MAX_ATTEMPTS: usize = 3;
 /// Interval between polls of an agent that has no leader yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between checks for a pending recovery, each of which reads the backup repository.
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The outcome of reconciling one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,6 +141,9 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
     for file in &args.namespace_file {
         counts.record_sync(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
     }
+    if !args.dry_run && !namespaces.is_empty() {
+        wait_for_recovery(&client, args.wait).await?;
+    }
     // Also visit every namespace in which the owner has jobs: one whose last file was removed still has jobs to prune.
     let query = [("meta", "true".to_owned()), ("namespace", selected_namespace.unwrap_or("*").to_owned())];
     let existing: Vec<JobListStub> = client.get("/v1/jobs", &query).await?.value;
@@ -233,6 +240,36 @@ async fn wait_for_leader(client: &ApiClient, timeout: Nanos) -> anyhow::Result<(
             bail!("{reason} (waited for {timeout})");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether the cluster should be recovered before it gets jobs. Older servers, and tokens without operator access, cannot tell.
+pub(super) async fn recovery_status(client: &ApiClient) -> anyhow::Result<RecoveryStatus> {
+    match client.call(endpoint::RecoveryStatus, &[], &()).await {
+        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(RecoveryStatus::default()),
+        response => Ok(response.context("check whether the cluster must be recovered first")?.value),
+    }
+}
+
+/// The error of jobs that were held back, because they would start on empty volumes.
+pub(super) fn held_back(status: &RecoveryStatus) -> anyhow::Error {
+    anyhow::anyhow!("no job was submitted to this empty cluster: {}", status.reason)
+}
+
+async fn wait_for_recovery(client: &ApiClient, timeout: Nanos) -> anyhow::Result<()> {
+    let (started, mut reported) = (Instant::now(), String::new());
+    loop {
+        let (error, interval) = match recovery_status(client).await {
+            Ok(status) if !status.is_pending => return Ok(()),
+            Ok(status) => (held_back(&status), RECOVERY_POLL_INTERVAL),
+            Err(error) => (error, POLL_INTERVAL),
+        };
+        let Some(left) = timeout.to_std().checked_sub(started.elapsed()) else { return Err(error) };
+        if reported != error.to_string() {
+            reported = error.to_string();
+            output::note(&format!("waiting: {reported}"));
+        }
+        tokio::time::sleep(interval.min(left)).await;
     }
 }
 

@@ -109,6 +109,12 @@ pub(crate) fn dim(text: &str) -> String {
     format!("{DIM}{text}{DIM:#}")
 }
 
+/// Quotes a word for a POSIX shell, if it needs that.
+pub(crate) fn quote(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 /// Formats an ID: shortened, or in full if `verbose`.
 pub(crate) fn id(full: &str, verbose: bool) -> String {
     if verbose { full.to_owned() } else { ids::short(full).to_owned() }
@@ -168,6 +174,11 @@ pub(crate) fn json(value: &impl serde::Serialize) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_are_quoted_for_the_shell() {
+        assert_eq!(["db-1", "db[0]", "it's $HOME", ""].map(quote), ["db-1", "'db[0]'", r"'it'\''s $HOME'", "''"]);
+    }
 
     #[test]
     fn byte_counts_have_units() {

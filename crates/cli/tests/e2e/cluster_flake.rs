@@ -57,10 +57,17 @@ fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
             [&secrets, &secrets.join("keyring-key")].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777),
             [0o700, 0o600]
         );
-        let example =
-            read(world, "default/hosts.nix").replace("# notifications", "notifications").replace("#   ", "").replace("# };", "};");
+        let example = read(world, "default/hosts.nix").replace("# notifications", "notifications").replace("# backup =", "backup =");
+        let example = example.replace("#   ", "").replace("# };", "};");
         world.file("default/hosts.nix", &example);
         cluster(world, &["check", "default"]).ok();
+        assert!(cluster(world, &["secrets", "default"]).stderr.contains("backup-ssh-key.pub to the authorized keys"));
+        assert!(read(world, ".floe-secrets/default/backup-ssh-key.pub").starts_with("ssh-ed25519 "));
+        let password = read(world, ".floe-secrets/default/backup-password");
+        assert!(password.len() > 40 && cluster(world, &["secrets", "default"]).ok().contains("All secrets exist"));
+        let leak = world.file("default/notes", &password);
+        cluster(world, &["secrets", "default"]).fails(1, &["notes contains an unencrypted secret"]);
+        fs::remove_file(leak).unwrap();
         world.file("default/hosts.nix", example.replace("\"slack\"", "\"teams\""));
         cluster(world, &["check", "default"]).fails(1, &["cluster.notifications.webhook.chat.format: must be one of json, slack, ntfy"]);
         init(world, &["default"]).fails(1, &["flake.nix already exists"]);
@@ -133,6 +140,19 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         cluster(world, &["secrets", "site"]).ok();
         assert_eq!(decrypt("s", "s/notify-chat-url").ok(), "a-url");
         assert_eq!(file_names(&world.dir().join("site/secrets/w")), ["encrypted-for", "host-secret.age"]);
+
+        let backup = r#"backup = { repository = "rest:https://backup.example.com/"; clientCredentials = true; }; secrets ="#;
+        world.file("site/hosts.nix", read(world, "site/hosts.nix").replace("secrets =", backup));
+        cluster(world, &["secrets", "site"]).fails(1, &["backup-credentials, which does not exist: put NAME=value lines there"]);
+        world.file(".floe-secrets/site/backup-credentials", "of servers");
+        world.file(".floe-secrets/site/backup-client-credentials", "of clients");
+        cluster(world, &["secrets", "site"]).ok();
+        let of_client = ["backup-client-credentials.age", "backup-password.age", "encrypted-for", "host-secret.age"];
+        assert_eq!(file_names(&world.dir().join("site/secrets/w")), of_client);
+        assert_eq!(decrypt("s", "s/backup-credentials").ok(), "of servers");
+        assert_eq!(decrypt("w", "w/backup-password").ok(), read(world, ".floe-secrets/site/backup-password"));
+        fs::remove_file(world.dir().join(".floe-secrets/site/backup-password")).unwrap();
+        cluster(world, &["secrets", "site", "-renew", "w"]).fails(1, &["backup-password, which does not exist: restore it"]);
         fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();
         cluster(world, &["secrets", "site"]).fails(1, &["bootstrap-secret, which does not exist"]);
     });

@@ -5,7 +5,7 @@ mod catalog;
 mod events;
 mod login;
 mod operator;
-mod programs;
+pub(crate) mod programs;
 mod proxies;
 mod slow;
 mod templates;

@@ -13,11 +13,12 @@ use floe_api::{
         FilePiece, FileRead, HostStats, LogError, LogEvent, LogPiece, LogRequest, LogStart, MadeHostVolume, NodeError, NodeMetadata,
         PackageFile, Sample,
     },
+    rpc::{ReadVolume, StepRequest, StepStatus},
     types::PartHealth,
 };
 use floe_model::{AllocId, HostVolume, NodeId, service::proxy::ProxyTarget};
 use floe_node::clock;
-use floe_storage::{disk, volumes};
+use floe_storage::{disk, transfer, volumes};
 use futures::{
     future::{BoxFuture, ready},
     stream::BoxStream,
@@ -186,6 +187,18 @@ impl NodeApi for Client {
 
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
         Box::pin(volumes::remove(self.inner.provisioner.clone(), volume))
+    }
+
+    fn run_volume_step(&self, request: StepRequest) -> BoxFuture<'static, StepStatus> {
+        Box::pin(self.inner.volume_operations.clone().step(request))
+    }
+
+    fn read_volume(&self, request: ReadVolume, input: ByteStream) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
+        let (operations, exe) = (self.inner.volume_operations.clone(), self.inner.components.host.config.exe.clone());
+        Box::pin(async move {
+            let path = operations.path(&request.volume).await.map_err(NodeError::Invalid)?;
+            transfer::serve(exe, path, request.read, input).await.map_err(NodeError::Invalid)
+        })
     }
 
     fn call_csi(&self, call: floe_api::rpc::CsiCall) -> BoxFuture<'static, Result<floe_api::rpc::CsiReply, floe_api::rpc::CsiError>> {

@@ -16,7 +16,7 @@ use crate::{
     secrets, usage,
 };
 use floe_model::{AllocId, NodeId, Timestamp};
-use floe_storage::volumes::Provisioner;
+use floe_storage::{operations::VolumeOperations, volumes::Provisioner};
 use floe_store::LocalError;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -67,6 +67,7 @@ struct Inner {
     registry: Registry,
     collector: Arc<Collector>,
     provisioner: Arc<Provisioner>,
+    volume_operations: Arc<VolumeOperations>,
     metadata: Metadata,
     nvidia: Nvidia,
     registered: watch::Sender<bool>,
@@ -86,7 +87,8 @@ struct Inner {
 impl Client {
     /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn reload(&self, config: ReloadableConfig) {
-        let ReloadableConfig { node_class, meta, host_volumes, log_forwarders } = config;
+        let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = config;
+        self.inner.volume_operations.configure(backup);
         self.inner.collector.forwarders.configure(&log_forwarders);
         self.inner.metadata.configure(meta);
         self.inner.components.host.node.send_if_modified(|node| {

@@ -23,7 +23,7 @@ use crate::{
     registry::Registry,
     secrets,
     task::process::Processes,
-    usage,
+    usage, volume_commands,
 };
 use floe_images::Images;
 use floe_inputs::values::Values;
@@ -32,6 +32,7 @@ use floe_node::{clock, link::Link, paths::NodePaths, report::Reporter};
 use floe_services::Services;
 use floe_storage::{
     csi::Csi,
+    operations::{NodeContext, VolumeOperations},
     volumes::{self, Provisioner, VolumeDirs, VolumeSet},
 };
 use floe_store::{DataDir, LocalState};
@@ -113,12 +114,14 @@ impl Client {
         // Tasks with reserved cores may have exited since the previous agent stopped.
         tokio::task::spawn_blocking(move || processes.cores.rebalance());
 
+        let volume_operations = volume_operations(&components, &registry, provisioner.dirs.clone()).await;
         let (stop_tx, stop_requests) = mpsc::channel(1);
         let inner = Inner {
             collector: Arc::new(collector(&components, &registry)),
             components,
             registry,
             provisioner,
+            volume_operations,
             metadata,
             nvidia,
             registered: watch::Sender::new(false),
@@ -160,6 +163,7 @@ impl Inner {
             node.clone(),
             stop.clone(),
         ));
+        self.spawn(self.volume_operations.clone().monitor());
         let sources = (config.cdi_dirs.clone(), self.nvidia.clone());
         tasks.spawn(devices::monitor(sources, devices, devices::SCAN_INTERVAL, node.clone(), stop.clone()));
         self.spawn(disk_monitor::report_health(components.host.clone(), components.db.clone()));
@@ -232,6 +236,7 @@ async fn open_state(config: &ClientConfig, paths: &NodePaths, data_dir: &DataDir
     let saved = restore::load_state(&state, config.node_id.as_ref())?;
     let db = Db::start(state).map_err(|source| StartError::Io { operation: "start the client state thread".to_owned(), source })?;
     restore::reap_orphans(paths, &saved).await;
+    crate::steps::unmount_orphaned_shares(paths, saved.allocs.iter().filter(|a| !saved.is_terminal(a)).map(|a| a.id.clone()).collect()).await;
     recovery::stop_orphans(paths, &config.cgroup_parent, saved.live_tasks()).await;
     secrets::unmount_many(paths, saved.allocs.iter().filter(|a| saved.is_terminal(a)).map(|a| a.id.clone()).collect()).await;
     Ok((db, saved))
@@ -251,6 +256,20 @@ async fn open_volumes(
     volumes::fingerprint_plugins(&dirs, node).await;
     let fingerprint = volumes::initial_scan(&offered, &dirs, node).await;
     Ok((dirs, offered, fingerprint))
+}
+
+async fn volume_operations(components: &Components, registry: &Registry, dirs: VolumeDirs) -> Arc<VolumeOperations> {
+    let Components { host, link, host_volumes, .. } = components;
+    let (registry, exe) = (registry.clone(), host.config.exe.clone());
+    let context = NodeContext {
+        exe: exe.clone(),
+        dirs,
+        volumes: host_volumes.subscribe(),
+        node: host.node.clone(),
+        link: link.clone(),
+        run_command: Box::new(move |command| Box::pin(volume_commands::run(registry.clone(), exe.clone(), command))),
+    };
+    VolumeOperations::new(context, host.config.backup.clone()).await
 }
 
 fn collector(Components { host, dirs_lock, reporter, .. }: &Components, registry: &Registry) -> Collector {

@@ -16,6 +16,7 @@ mod gc_roots;
 mod host_volumes;
 mod images;
 mod network;
+mod network_volumes;
 mod packages;
 mod payload;
 mod secrets;
@@ -30,6 +31,7 @@ mod upstreams;
 mod volume_access;
 
 pub(crate) use images::remove_scratch;
+pub(crate) use network_volumes::unmount_orphaned_shares;
 pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
 
 use crate::components::Components;
@@ -57,6 +59,7 @@ impl Steps {
             Box::new(command::Command),
             Box::new(dns_files::DnsFiles { host: host.clone(), dns: services.dns.clone() }),
             Box::new(container::Container { host: host.clone() }),
+            Box::new(network_volumes::NetworkVolumes::new(host.clone())),
             Box::new(csi::CsiVolumes { csi: csi.clone() }),
             Box::new(secrets_marker::SecretsMarker),
             Box::new(devices::Devices { host: host.clone() }),

@@ -5,8 +5,9 @@ use crate::{
     Entry, Error,
     hcl::{Block, config_string, string},
     node::Node,
-    project::label,
+    project::{Share, Volume, label},
 };
+use floe_model::container::network_volume::split_options;
 
 /// A writable directory that is mounted below one of these holds configuration. Anywhere else it may hold data.
 const CONFIG_TARGETS: &[&str] = &["/etc/", "/docker-entrypoint", "/usr/local/etc/", "/usr/share/nginx/"];
@@ -123,7 +124,11 @@ impl Service<'_> {
 
     fn volume(&mut self, mount: &Mount) -> Result<(), Error> {
         let name = match self.project.volumes.get(&mount.source) {
-            Some(name) => name.clone(),
+            Some(Volume { name, share: Some(share) }) => {
+                self.share(mount, name, share);
+                return Ok(());
+            }
+            Some(volume) => volume.name.clone(),
             // Compose keeps an anonymous volume when it recreates the container, so this one gets a name.
             None if mount.source.is_empty() && self.count == 1 => format!("{}_{}_{}", self.project.name, self.name, label(&mount.target)),
             None if mount.source.is_empty() => {
@@ -135,6 +140,25 @@ impl Service<'_> {
         self.out.needs_node |= self.count > 1 && !name.is_empty();
         self.config.push(mount.block("volume", &name));
         Ok(())
+    }
+
+    /// Mounts an NFS or CIFS share. Its password moves into the service's variable.
+    fn share(&mut self, mount: &Mount, name: &str, share: &Share) {
+        let mut convert = |option: String| match option.split_once('=') {
+            Some((key @ ("password" | "pass"), value)) => {
+                format!("{key}={}", self.secret_reference(&format!("{name}_password"), value.to_owned()).trim_matches('"'))
+            }
+            _ => config_string(&option).strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or_default().to_owned(),
+        };
+        let list = split_options(&share.options).into_iter().map(&mut convert).collect::<Vec<_>>().join(",");
+        let options = Block::new("options").with("type", string(&share.fs_type)).with("device", config_string(&share.device));
+        let (mut driver, mut volume_options) = (Block::new("driver_config"), Block::new("volume_options"));
+        driver.push(options.with("o", format!("\"{list}\"")));
+        volume_options.push(driver);
+        // A share is never filled from the image, so `nocopy` needs no block.
+        let mut block = Mount { target: mount.target.clone(), is_read_only: mount.is_read_only, ..Mount::default() }.block("volume", name);
+        block.push(volume_options);
+        self.config.push(block);
     }
 
     fn host_path(&mut self, mount: &Mount) {

@@ -33,7 +33,8 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
         Kind::TextListMap => map(list(text("x"))),
         Kind::Untyped => map(int(7)),
         Kind::Enum(check) => {
-            let candidates = ["batch", "delay", "fibonacci", "task_states", "poststop", "signal", "exited", "stop_first", "complete"];
+            let candidates =
+                ["batch", "delay", "fibonacci", "task_states", "poststop", "signal", "exited", "stop_first", "complete", "snapshot"];
             text(candidates.into_iter().find(|w| check(w).is_ok()).unwrap())
         }
         Kind::Unsupported(_) => Value::Null,

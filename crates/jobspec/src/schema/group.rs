@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use super::{
-    COUNT, Child, EMPTY, INT, Kind, Schema, attr, by_label, many, named,
+    COUNT, Child, EMPTY, INT, Kind, Schema, U32, attr, by_label, check_enum, many, named,
     network::NETWORK,
     one,
     policy::{AFFINITY, CONSTRAINT, DEPENDS_ON, DISCONNECT, MIGRATE, RESCHEDULE, RESTART, SCALING, SPREAD, UPDATE},
@@ -12,6 +12,7 @@ use super::{
     volume::VOLUME,
 };
 use crate::convert::Output;
+use floe_model::backup_policy::Consistency;
 
 pub(super) static GROUP: Schema = Schema {
     attrs: &[
@@ -47,6 +48,7 @@ const CHILDREN: &[Child] = &[
     one("reschedule", "ReschedulePolicy", &RESCHEDULE),
     one("ephemeral_disk", "EphemeralDisk", &EPHEMERAL_DISK),
     many("depends_on", "DependsOn", &DEPENDS_ON),
+    one("backup", "Backup", &BACKUP),
     one("update", "Update", &UPDATE),
     one("migrate", "Migrate", &MIGRATE),
     many("network", "Networks", &NETWORK),
@@ -59,6 +61,27 @@ const CHILDREN: &[Child] = &[
 
 static EPHEMERAL_DISK: Schema =
     Schema { attrs: &[attr("sticky", "Sticky", Kind::Bool), attr("migrate", "Migrate", Kind::Bool), attr("size", "SizeMB", INT)], ..EMPTY };
+
+static BACKUP: Schema = Schema {
+    attrs: &[
+        attr("schedule", "Schedule", Kind::Text),
+        attr("time_zone", "TimeZone", Kind::Text),
+        attr("volumes", "Volumes", Kind::TextList),
+        attr("keep", "Keep", Kind::Text),
+        attr("keep_last", "KeepLast", U32),
+        attr("keep_hourly", "KeepHourly", U32),
+        attr("keep_daily", "KeepDaily", U32),
+        attr("keep_weekly", "KeepWeekly", U32),
+        attr("keep_monthly", "KeepMonthly", U32),
+        attr("keep_yearly", "KeepYearly", U32),
+        attr("consistency", "Consistency", Kind::Enum(check_enum::<Consistency>)),
+        attr("task", "Task", Kind::Text),
+        attr("before", "Before", Kind::TextList),
+        attr("after", "After", Kind::TextList),
+        attr("timeout", "Timeout", Kind::Duration),
+    ],
+    ..EMPTY
+};
 
 pub(super) static CONSUL: Schema = Schema {
     attrs: &[

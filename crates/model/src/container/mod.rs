@@ -3,6 +3,7 @@
 pub mod capabilities;
 pub(crate) mod legacy_network;
 pub mod logging;
+pub mod network_volume;
 pub mod requirements;
 
 use crate::{Task, Value, validate::runs_images};

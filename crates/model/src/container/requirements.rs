@@ -1,6 +1,13 @@
 //! The node attributes that container settings require, and the settings that older agents do not support.
 
-use super::{SecurityOption, blocks, capabilities::Request, config_strings, image_setting, logging::Logging, uses_unreserved_gpus};
+use super::{
+    SecurityOption, blocks,
+    capabilities::Request,
+    config_strings, image_setting,
+    logging::Logging,
+    network_volume::{is_writable, network_mounts},
+    uses_unreserved_gpus,
+};
 use crate::{
     Task, TaskGroup, Value,
     bind_mount::BindMount,
@@ -16,6 +23,8 @@ pub const EXTENDED_CONFIG: &str = "driver.docker.extended_config";
 pub const UNCONFINED: &str = "driver.docker.unconfined.enabled";
 /// Node attribute: whether `runtime = "nvidia"` may use GPUs without reserving them.
 pub const NVIDIA_RUNTIME: &str = "driver.docker.nvidia.enabled";
+/// Node attribute: whether tasks may mount NFS and CIFS shares.
+pub const NETWORK_VOLUMES: &str = "driver.docker.network_volumes.enabled";
 /// Node attribute: whether journald runs on the node.
 pub const JOURNALD: &str = "driver.docker.journald";
 
@@ -45,6 +54,13 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
         (is_confined && image_setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
         (uses_unreserved_gpus(task), NVIDIA_RUNTIME, "runtime \"nvidia\" for tasks without a device block (client.images.allow_runtimes)"),
         (matches!(Logging::of(task), Some(Logging::Journal(_))), JOURNALD, "journald for the task's logging block"),
+        (network_mounts(task).next().is_some(), NETWORK_VOLUMES, "permission to mount shares (client.images.allow_network_volumes)"),
+        // Shares cannot be ID-mapped.
+        (
+            is_confined && network_mounts(task).any(is_writable),
+            HOST_NAMESPACES,
+            "host user IDs for a writable share (client.host_namespaces)",
+        ),
     ];
     all.into_iter().filter(|(needed, ..)| *needed).map(|(_, attribute, description)| (attribute, description)).collect()
 }

@@ -24,6 +24,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         max_run_duration: _,
         scaling: _,
         depends_on: _,
+        backup: _,
         // Checked below.
         tasks,
         volumes,

@@ -4,7 +4,12 @@ use super::task::quoted_key;
 use crate::{
     Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{SecurityOption, blocks, is_valid_name, logging::Logging, requirements::propagation},
+    container::{
+        SecurityOption, blocks, is_valid_name,
+        logging::Logging,
+        network_volume::{NetworkVolume, is_network_volume},
+        requirements::propagation,
+    },
     container_network::cni_network_of,
     network::NetworkMode,
     report::{Report, quoted},
@@ -105,8 +110,17 @@ fn volume(r: &mut Report, block: &Value) {
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
         r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config"]));
         let mut driver = options.get("driver_config").into_iter().flat_map(blocks).filter_map(Value::as_object).flatten();
-        let is_local = driver.all(|(key, value)| value.is_null() || (key == "name" && value == "local"));
-        r.refuse_if(!is_local, "driver_config", "named volumes are local directories; use the group's volume and a volume_mount");
+        let is_local = driver.all(|(key, value)| {
+            value.is_null() || (key == "name" && value == "local") || (key == "options" && blocks(value).all(Value::is_object))
+        });
+        r.refuse_if(
+            !is_local,
+            "driver_config",
+            "only the driver \"local\" and its options are supported; for other storage, use a CSI volume",
+        );
+    }
+    if is_network_volume(block) {
+        r.within("driver_config", |r| NetworkVolume::of(block).err().iter().for_each(|error| r.refuse_if(true, "options", error)));
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         shutdown_delay,
         max_run_duration,
         scaling,
+        backup,
         // Checked in `rollout`.
         depends_on: _,
         // Moved into `disconnect`, unless they contradict it.
@@ -71,6 +72,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     for (i, (label, v)) in volumes.iter().enumerate() {
         report.within(labelled("volume", label, i), |r| volume(r, job_type, v));
     }
+    backup.iter().for_each(|policy| report.within("backup", |r| super::backup::policy(r, job, group, policy)));
     network::group_networks(report, group, networks);
     service::services(report, group, None, services);
     group_tasks(report, job_type, group, tasks);

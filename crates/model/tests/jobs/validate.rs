@@ -1,5 +1,6 @@
 //! Job validation.
 
+mod backup;
 mod bounds;
 mod constraints;
 mod job;

@@ -10,6 +10,7 @@ mod deployments;
 mod ingress;
 mod machines;
 mod placement;
+mod volumes;
 
 pub use cluster::no_leader;
 
@@ -33,13 +34,18 @@ fn in_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
     let crash_loop = crashes::check(state, job, job, now);
     let blocked = placement::check(state, job, job);
     let unavailable = availability::check(state, job, now, crash_loop.is_some() || blocked.is_some());
+    // A planned stop is listed, but is notified only if it outlasts its time.
+    let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
+    let [unavailable, blocked] =
+        [unavailable, blocked].map(|found| found.map(|found| if is_planned { volumes::planned(found) } else { found }));
     [unavailable, crash_loop, blocked, deployments::check(state, job, now)].into_iter().flatten().collect()
 }
 
-/// The problems of nodes, servers, ingress and the cluster.
+/// The problems of nodes, servers, ingress, volumes and the cluster.
 pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
     let mut found = machines::check(state, observed);
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));
+    found.extend(volumes::check(state, now));
     found
 }

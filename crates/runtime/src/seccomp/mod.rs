@@ -49,7 +49,8 @@ impl Filter {
         (!spec.is_privileged() && !spec.options.no_seccomp).then(|| Self::new(&spec.capabilities))
     }
 
-    fn new(capabilities: &[String]) -> Self {
+    /// The filter of a process with these capabilities.
+    pub(crate) fn new(capabilities: &[String]) -> Self {
         let mut builder = Builder::default();
         builder.load(OFFSET_ARCHITECTURE);
         builder.unless_equal(ARCHITECTURE, KILL);

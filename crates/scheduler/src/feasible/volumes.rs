@@ -6,6 +6,7 @@ use floe_model::{
     Node, TaskGroup,
     ids::alloc_index,
     volume::{HOST_VOLUME, VolumeRequest},
+    volume_operation::VolumeHold,
 };
 
 /// Why `node` cannot provide the volumes that all allocations of the group share.
@@ -16,6 +17,11 @@ pub(super) fn filter_reason(group: &TaskGroup, node: &Node) -> Option<String> {
 /// Why `node` cannot provide the `per_alloc` volumes of the allocation with this name.
 pub(crate) fn per_alloc_filter_reason(group: &TaskGroup, alloc: &str, node: &Node) -> Option<String> {
     group.volumes.values().filter(|v| v.per_alloc).find_map(|v| missing_volume(v, &v.source_of(alloc_index(alloc)), node))
+}
+
+/// The filter reason of a node on which `hold` blocks an allocation.
+pub(crate) fn hold_reason(hold: &VolumeHold) -> String {
+    format!("missing volume access ({hold})")
 }
 
 /// Whether a node that is infeasible for one allocation of the group may be feasible for another.

@@ -1,7 +1,7 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
-use floe_model::{Node, alloc::AllocationMetric, ids::short};
+use floe_model::{Node, alloc::AllocationMetric, ids::short, volume_operation::HoldReason};
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
 
 impl<'a> Placer<'a> {
@@ -9,6 +9,12 @@ impl<'a> Placer<'a> {
         let job = request.version.as_deref().unwrap_or(self.job);
         let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job, group: rules.spec, name: &request.name });
         requester.map(|requester| self.view.data_locations(requester)).unwrap_or_default()
+    }
+
+    /// Whether a hold keeps `request` off `node` for now. A moved source stays held, so nothing waits for it.
+    pub(super) fn waits_for_hold(&self, request: &PlacementRequest, node: &Node) -> bool {
+        let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job: self.job, group: rules.spec, name: &request.name });
+        requester.and_then(|requester| self.view.blocking_hold(requester, &node.id)).is_some_and(|hold| hold.reason != HoldReason::Moved)
     }
 
     /// Places `request` on the node that holds the data of `first`, or fails. `required` lists all data locations that the allocation is
@@ -60,6 +66,9 @@ impl<'a> Placer<'a> {
             Some(_) => "",
         };
         let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
+        if self.view.operation_on(&self.view.claimed_volume(data.claim).key()).is_some() {
+            return format!("missing {} of claim {claim} (the data is on node {name}{state})", data.volume);
+        }
         format!(
             "missing {} of claim {claim} (the data is on node {name}{state}; to start without it, run `floe volume claim delete {claim}`)",
             data.volume

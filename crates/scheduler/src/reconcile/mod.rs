@@ -226,10 +226,11 @@ fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
     waiting.iter().filter(is_older).map(|a| &a.id).collect()
 }
 
-/// Whether the allocation was lost, preempted or migrated away, so that it needs a successor although it did not fail.
+/// Whether the allocation was lost, preempted, migrated away or stopped by a hold, so that it needs a successor although it did not fail.
 fn is_displaced(alloc: &Allocation) -> bool {
     alloc.client_status == floe_model::AllocClientStatus::Lost
         || !alloc.preempted_by_allocation.is_empty()
+        || alloc.is_stopped_by_hold()
         || (alloc.is_server_terminal() && alloc.desired_description == crate::descriptions::MIGRATED)
 }
 

@@ -1,5 +1,7 @@
 //! Problems and notifications, with state from the real scheduler and time passing.
 
+mod volumes;
+
 use crate::support::{World, job, node, service, with_new_env};
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Nanos, NodeStatus, TaskState, Timestamp,

@@ -1,6 +1,7 @@
 //! Host volumes: allocations are placed on the nodes that have them, including `per_alloc` volumes, and missing volumes are explained.
 
 mod claims;
+pub(crate) mod operations;
 
 use crate::support::{World, job, node};
 use floe_model::{

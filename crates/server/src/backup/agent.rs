@@ -4,14 +4,17 @@
 //! The time of the last backup is read from the target, so the schedule survives a restart and, if the target is shared, a leader change.
 
 use super::{
-    SaveError, save,
+    SaveError, repository, save,
     target::{BackupScope, Target, TargetError},
 };
 use crate::Server;
 use bytes::Bytes;
 use floe_control::snapshots::{Backup, Schedule};
-use floe_model::{Nanos, Timestamp};
+use floe_model::{Nanos, Timestamp, volume_operation::VolumeKey};
+use floe_restic::Repository;
 use std::{
+    collections::BTreeSet,
+    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -19,6 +22,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum time between two listings of the target, so that backups deleted by an operator are noticed.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The same for the repository, whose listing reads every snapshot.
+const MAX_REPOSITORY_POLL_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// How often the state is compared with its [`Landmarks`].
+const LANDMARK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait after a failure, unless the interval is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -27,8 +34,61 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 pub struct SnapshotConfig {
     /// The targets; at most one of each kind.
     pub targets: Vec<Target>,
+    /// The location of the backup repository, which then is a target too. [`Server::configure_backups`] gives access to it.
+    pub repository: Option<String>,
     /// The interval and retention.
     pub schedule: Schedule,
+}
+
+/// Where one agent saves.
+enum Destination {
+    Files(Target),
+    /// With its location.
+    Repository(String),
+}
+
+impl Destination {
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Files(target) => target.label(),
+            Self::Repository(_) => "repository",
+        }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Files(target) => target.fmt(f),
+            Self::Repository(location) => f.write_str(location),
+        }
+    }
+}
+
+/// What the repository's newest snapshot must not be behind in. A recovery restores the volumes that it lists; a job that it lacks would
+/// start on an empty volume.
+struct Landmarks {
+    has_content: bool,
+    backed_up: BTreeSet<VolumeKey>,
+}
+
+impl Landmarks {
+    fn of(server: &Server) -> Self {
+        let state = server.view();
+        let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some()).map(|status| status.volume.key());
+        Self { has_content: !state.is_empty(), backed_up: backed_up.collect() }
+    }
+
+    fn is_ahead_of(&self, other: &Self) -> bool {
+        (self.has_content && !other.has_content) || !self.backed_up.is_subset(&other.backed_up)
+    }
+
+    /// Waits until the state is ahead of these.
+    async fn passed(&self, server: &Server) {
+        while !Self::of(server).is_ahead_of(self) {
+            tokio::time::sleep(LANDMARK_INTERVAL).await;
+        }
+    }
 }
 
 /// Backup statistics of one target.
@@ -86,7 +146,11 @@ enum AgentError {
 
 /// A server's snapshot agents, one per currently configured target.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotAgents(Mutex<Running>);
+pub(crate) struct SnapshotAgents {
+    running: Mutex<Running>,
+    /// Held during a recovery from the repository, which has one staging directory.
+    pub(super) recovery: tokio::sync::Mutex<()>,
+}
 
 #[derive(Debug, Default)]
 struct Running {
@@ -106,6 +170,10 @@ impl SnapshotAgents {
         self.lock().config.as_ref().map(|config| config.schedule.interval).unwrap_or_default()
     }
 
+    pub(super) fn schedule(&self) -> Option<Schedule> {
+        self.lock().config.as_ref().map(|config| config.schedule.clone())
+    }
+
     /// Restarts the agents with a new configuration. Does nothing if it is unchanged.
     pub(crate) fn reconfigure(&self, server: &Server, tasks: &TaskTracker, config: Option<SnapshotConfig>) {
         let mut running = self.lock();
@@ -114,8 +182,8 @@ impl SnapshotAgents {
         }
         running.stop.cancel();
         *running = Running { stop: server.stopping().child_token(), config: config.clone(), statuses: Vec::new() };
-        let Some(SnapshotConfig { targets, schedule }) = config else { return };
-        for target in targets {
+        let Some(SnapshotConfig { targets, repository, schedule }) = config else { return };
+        for target in targets.into_iter().map(Destination::Files).chain(repository.map(Destination::Repository)) {
             let status = SharedStatus::new(target.label());
             running.statuses.push(status.clone());
             tasks.spawn(run(server.clone(), target, schedule.clone(), status, running.stop.clone()));
@@ -123,63 +191,113 @@ impl SnapshotAgents {
     }
 
     fn lock(&self) -> MutexGuard<'_, Running> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Runs until `stop` is cancelled. A backup in progress is abandoned; the next one cleans up its partial data.
-async fn run(server: Server, target: Target, schedule: Schedule, status: SharedStatus, stop: CancellationToken) {
-    stop.run_until_cancelled(run_loop(&server, &target, &schedule, &status)).await;
+async fn run(server: Server, target: Destination, schedule: Schedule, status: SharedStatus, stop: CancellationToken) {
+    stop.run_until_cancelled(Agent { server, target, schedule, status, saved: None }.run()).await;
 }
 
-async fn run_loop(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) {
-    let mut leadership = server.consensus().leadership();
-    loop {
-        let is_leader = leadership.borrow_and_update().is_leader;
-        let delay = if is_leader { step(server, target, schedule, status).await } else { Duration::MAX };
-        if !is_leader {
-            status.update(|s| s.last = None);
-        }
-        tokio::select! {
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(delay.min(MAX_POLL_INTERVAL)), if is_leader => {}
-        }
-    }
+/// The snapshot agent of one target.
+struct Agent {
+    server: Server,
+    target: Destination,
+    schedule: Schedule,
+    status: SharedStatus,
+    /// The landmarks of the repository's newest snapshot, if this server has seen them in its current term.
+    saved: Option<Landmarks>,
 }
 
-/// Saves a backup if one is due. Returns how long to sleep.
-async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) -> Duration {
-    match try_step(server, target, schedule, status).await {
-        Ok(delay) => {
-            status.update(|s| s.error.clear());
-            delay
-        }
-        Err(error) => {
-            status.update(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
-            tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
-            RETRY_DELAY.min(schedule.interval.to_std())
+impl Agent {
+    async fn run(mut self) {
+        let mut leadership = self.server.consensus().leadership();
+        let is_repository = matches!(self.target, Destination::Repository(_));
+        let max_delay = if is_repository { MAX_REPOSITORY_POLL_INTERVAL } else { MAX_POLL_INTERVAL };
+        loop {
+            let (is_leader, landmarks) = (leadership.borrow_and_update().is_leader, Landmarks::of(&self.server));
+            let delay = if is_leader { self.step().await } else { Duration::MAX };
+            if !is_leader {
+                self.saved = None;
+                self.status.update(|s| s.last = None);
+            }
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(delay.min(max_delay)), if is_leader => {}
+                () = landmarks.passed(&self.server), if is_leader && is_repository => {}
+            }
         }
     }
-}
 
-async fn try_step(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) -> Result<Duration, AgentError> {
-    let cluster = server.consensus().cluster().ok_or(SaveError::NoCluster)?.to_string();
-    let scope = BackupScope { schedule: schedule.clone(), cluster };
-    let retained = target.list(&scope).await?;
-    status.record_listing(&retained);
-    let now = server.now();
-    let due = schedule.due(&retained, now);
-    if due > now {
-        return Ok(due.since(now).to_std());
+    /// Saves a backup if one is due. Returns how long to sleep.
+    async fn step(&mut self) -> Duration {
+        let result = self.try_step().await;
+        let target = &self.target;
+        match result {
+            Ok(delay) => {
+                self.status.update(|s| s.error.clear());
+                delay
+            }
+            Err(error) => {
+                self.status.update(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
+                tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
+                RETRY_DELAY.min(self.schedule.interval.to_std())
+            }
+        }
     }
-    let backup = save(server, false).await?;
-    let name = schedule.name(&scope.cluster, now, backup.index);
-    let size = backup.bytes.len() as u64;
-    target.store(&name, Bytes::from(backup.bytes)).await?;
-    status.update(|s| (s.saved, s.bytes) = (s.saved + 1, size));
-    let retained = target.prune(&scope, now).await?;
-    status.record_listing(&retained);
-    tracing::info!(%target, bytes = size, kept = retained.len(), "saved a snapshot");
-    let delay = schedule.due(&retained, server.now()).since(server.now());
-    Ok(delay.max(Nanos::ZERO).to_std())
+
+    async fn try_step(&mut self) -> Result<Duration, AgentError> {
+        let cluster = self.server.consensus().cluster().ok_or(SaveError::NoCluster)?.to_string();
+        let scope = BackupScope { schedule: self.schedule.clone(), cluster };
+        let retained = match (&self.target, self.server.backups().repository()) {
+            (Destination::Files(target), _) => self.save_file(target, &scope).await?,
+            (Destination::Repository(location), Some(repository)) if repository.location() == location && self.server.uploads().is_ok() => {
+                self.save_to_repository(&repository, &scope).await?
+            }
+            // The server is still starting, or reloading.
+            (Destination::Repository(_), _) => return Ok(LANDMARK_INTERVAL),
+        };
+        self.status.record_listing(&retained);
+        let now = self.server.now();
+        Ok(if retained.is_empty() { Duration::MAX } else { self.schedule.due(&retained, now).since(now).max(Nanos::ZERO).to_std() })
+    }
+
+    /// Saves a backup if one is due, and returns the retained ones.
+    async fn save_file(&self, target: &Target, scope: &BackupScope) -> Result<Vec<Backup>, AgentError> {
+        let retained = target.list(scope).await?;
+        self.status.record_listing(&retained);
+        let now = self.server.now();
+        if self.schedule.due(&retained, now) > now {
+            return Ok(retained);
+        }
+        let backup = save(&self.server, false).await?;
+        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.bytes.len());
+        target.store(&name, Bytes::from(backup.bytes)).await?;
+        self.record_saved(size);
+        Ok(target.prune(scope, now).await?)
+    }
+
+    /// Like [`Self::save_file`]. A cluster that has never had content saves nothing, and so leaves the repository free for another.
+    async fn save_to_repository(&mut self, repository: &Repository, scope: &BackupScope) -> Result<Vec<Backup>, AgentError> {
+        let mut retained = repository::list(&self.server, repository, scope).await?;
+        self.status.record_listing(&retained);
+        let (now, landmarks) = (self.server.now(), Landmarks::of(&self.server));
+        let is_due = self.schedule.due(&retained, now) <= now || self.saved.as_ref().is_some_and(|saved| landmarks.is_ahead_of(saved));
+        if is_due && (landmarks.has_content || !retained.is_empty()) {
+            let backup = save(&self.server, false).await?;
+            let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.bytes.len());
+            repository::store(&self.server, repository, scope, &name, backup).await?;
+            self.record_saved(size);
+            retained.extend(self.schedule.parse(&scope.cluster, &name));
+        }
+        self.saved = Some(landmarks);
+        Ok(retained)
+    }
+
+    fn record_saved(&self, bytes: usize) {
+        let target = &self.target;
+        self.status.update(|s| (s.saved, s.bytes) = (s.saved + 1, bytes as u64));
+        tracing::info!(%target, bytes, "saved a snapshot");
+    }
 }

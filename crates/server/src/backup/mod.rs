@@ -3,12 +3,16 @@
 mod agent;
 mod bucket;
 mod dir;
+mod recover;
+mod repository;
 mod restore;
 mod target;
 mod tokens;
 
 pub use agent::SnapshotConfig;
 pub(crate) use agent::{SnapshotAgents, SnapshotStatus};
+pub(crate) use recover::{RecoverError, recover, status as recovery_status};
+pub(crate) use repository::{check_owner, expired_snapshots};
 pub use restore::{RestoreError, restore, restore_in_chunks};
 pub use target::Target;
 pub use tokens::restored_tokens_warning;
@@ -45,6 +49,8 @@ pub(crate) struct Backup {
     pub(crate) sha256: [u8; 32],
     /// The Raft index of the last change included.
     pub(crate) index: u64,
+    /// The state that it holds.
+    pub(crate) state: State,
 }
 
 /// Takes a backup that includes every acknowledged write. With `is_stale`, uses the local state instead, which may lag but needs no leader.
@@ -66,5 +72,5 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
 
 fn encode(state: &State, origin: Origin) -> Result<Backup, ArchiveError> {
     let bytes = archive::encode(state, origin)?;
-    Ok(Backup { sha256: archive::sha256(&bytes), index: state.index(), bytes })
+    Ok(Backup { sha256: archive::sha256(&bytes), index: state.index(), bytes, state: state.clone() })
 }

@@ -6,7 +6,8 @@
 //! - deletes backups beyond the retention limit, but nothing with another name;
 //! - cleans up after a server that crashed while writing.
 
-use super::{bucket, dir};
+use super::{bucket, dir, repository::ForeignRepository};
+use crate::{server::ServerError, uploads::StoreError};
 use bytes::Bytes;
 use floe_control::snapshots::{Backup, Schedule};
 use floe_model::Timestamp;
@@ -28,6 +29,16 @@ pub(crate) enum TargetError {
     Dir(#[from] dir::DirError),
     #[error(transparent)]
     Bucket(#[from] floe_s3::S3Error),
+    #[error(transparent)]
+    Repository(#[from] floe_restic::Error),
+    #[error(transparent)]
+    Foreign(#[from] ForeignRepository),
+    #[error("record this cluster as the owner of the backup repository")]
+    Owner(#[from] Box<ServerError>),
+    #[error(transparent)]
+    Uploads(#[from] StoreError),
+    #[error("stage a snapshot in {}", .path.display())]
+    Staging { path: PathBuf, source: std::io::Error },
     /// The server is shutting down.
     #[error("save a snapshot: this server is stopping")]
     Stopping,
@@ -101,7 +112,7 @@ async fn open(config: floe_s3::Config) -> Result<floe_s3::Store, TargetError> {
 }
 
 /// Runs file I/O on a blocking thread.
-async fn run_blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, TargetError>
+pub(super) async fn run_blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, TargetError>
 where
     T: Send + 'static,
     E: Send + 'static,

@@ -68,6 +68,7 @@ mod uploads;
 mod usage;
 mod variables;
 mod viewer;
+mod volume_backups;
 pub(crate) mod volumes;
 mod waiting;
 mod workers;

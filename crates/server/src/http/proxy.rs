@@ -86,7 +86,7 @@ pub(super) fn alloc_node(agent: &Agent, id: &AllocId) -> Result<Option<std::sync
 }
 
 /// Sends a request with a streaming body to another node's agent. `timeout` covers only the start of the response.
-pub(super) async fn stream_to_node(
+pub(crate) async fn stream_to_node(
     agent: &Agent,
     node: &Node,
     (path, headers): (&str, &[(&str, &str)]),

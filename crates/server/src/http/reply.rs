@@ -171,6 +171,7 @@ fn reason(error: &ProposeError) -> Option<Reason> {
 }
 
 fn from_refusal(refusal: &Refusal) -> Failure {
+    use floe_state::volume_operations::DataRefusal;
     match refusal {
         Refusal::JobNotFound(_) => Failure::not_found("job"),
         Refusal::Launch(floe_state::children::LaunchRefusal::TooManyChildren(_)) => {
@@ -179,6 +180,10 @@ fn from_refusal(refusal: &Refusal) -> Failure {
         Refusal::Tenancy(floe_state::tenancy::TenancyRefusal::NotFound(object)) => Failure::not_found(object),
         Refusal::Upload(floe_state::uploads::UploadRefusal::NotFound(object)) => Failure::not_found(object),
         Refusal::Launch(_) | Refusal::Tenancy(_) | Refusal::Upload(_) => Failure::bad(refusal),
+        Refusal::VolumeData(DataRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
+        Refusal::VolumeData(DataRefusal::Forbidden(_)) => Failure::text(StatusCode::FORBIDDEN, refusal.to_string()),
+        Refusal::VolumeData(DataRefusal::Busy { .. } | DataRefusal::Stale(_)) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),
+        Refusal::VolumeData(DataRefusal::Ambiguous { .. } | DataRefusal::Invalid(_)) => Failure::bad(refusal),
         Refusal::NodeNotFound(_) => Failure::not_found("node"),
         Refusal::AllocNotFound(_) => Failure::not_found("alloc"),
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),

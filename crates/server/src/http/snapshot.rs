@@ -1,4 +1,4 @@
-//! Snapshot endpoints: save, restore and status.
+//! Snapshot endpoints: save, restore, status, and recovery from the backup repository.
 
 use super::{
     Ctx, proxy,
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     Server,
-    backup::{self, RestoreError, SaveError},
+    backup::{self, RecoverError, RestoreError, SaveError},
 };
 use axum::{
     body::Body,
@@ -14,7 +14,8 @@ use axum::{
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use floe_api::{DIGEST_HEADER, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
+use floe_api::{DIGEST_HEADER, recovery::RecoveryRequest, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
+use floe_state::State;
 use std::time::Duration;
 
 /// How long a restore response waits for the snapshot's root keys to be decrypted.
@@ -66,11 +67,42 @@ pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     // Ignore a failed read: without a leader, the restore below fails too and reports its own error.
     let before = server.consensus().linearizable().await.unwrap_or_else(|_| server.view());
     let restored = backup::restore(server.consensus(), ctx.body.clone(), force).await.map_err(restore_failure)?;
-    let tokens = backup::restored_tokens_warning(&before, &server.view(), server.now());
-    let keys = Some(undecryptable_keys_warning(server).await).filter(|warning| !warning.is_empty());
-    let warnings = keys.into_iter().chain(tokens).collect::<Vec<_>>().join("\n");
+    let warnings = warnings_after_restore(server, &before).await.join("\n");
     let response = SnapshotRestoreResponse { content_digest: restored.digest.to_string(), index: restored.index, warnings };
     Reply::written(&response, restored.index)
+}
+
+pub(super) async fn recovery_status(ctx: &Ctx) -> Result<Reply, Failure> {
+    Reply::plain(&backup::recovery_status(ctx.server()?).await.map_err(recovery_failure)?)
+}
+
+pub(super) async fn recover(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (server, request) = (ctx.server()?, ctx.decode::<RecoveryRequest>()?.value);
+    if request.keep_state && (request.force || !request.snapshot_id.is_empty()) {
+        return Err(Failure::bad("KeepState restores nothing, so it cannot be combined with Force or SnapshotID"));
+    }
+    let before = server.view();
+    let mut plan = backup::recover(server, &request).await.map_err(recovery_failure)?;
+    if plan.snapshot.is_some() && !request.dry_run {
+        let own = Some(plan.warnings).filter(|warning| !warning.is_empty());
+        plan.warnings = own.into_iter().chain(warnings_after_restore(server, &before).await).collect::<Vec<_>>().join("\n");
+    }
+    Reply::plain(&plan)
+}
+
+fn recovery_failure(error: RecoverError) -> Failure {
+    match error {
+        RecoverError::Refused(message) => Failure::bad(message),
+        RecoverError::Write(error) => (*error).into(),
+        RecoverError::Restore(error) => restore_failure(*error),
+        other => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, floe_errors::chain(&other)),
+    }
+}
+
+async fn warnings_after_restore(server: &Server, before: &State) -> Vec<String> {
+    let tokens = backup::restored_tokens_warning(before, &server.view(), server.now());
+    let keys = Some(undecryptable_keys_warning(server).await).filter(|warning| !warning.is_empty());
+    keys.into_iter().chain(tokens).collect()
 }
 
 /// Returns a warning about restored root keys that this server cannot decrypt; empty if there are none.

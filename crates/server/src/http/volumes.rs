@@ -163,7 +163,7 @@ pub(super) async fn run_detached<T: Send + 'static>(work: impl Future<Output = R
     tokio::spawn(work).await.unwrap_or_else(|error| Err(internal(error.to_string())))
 }
 
-fn internal(message: String) -> Failure {
+pub(super) fn internal(message: String) -> Failure {
     Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message)
 }
 
@@ -183,7 +183,6 @@ async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume)
             view.host_volume(&spec.id).filter(|existing| existing.namespace == spec.namespace).ok_or_else(|| Failure::not_found(OBJECT))?;
         spec.node_id = if spec.node_id.is_empty() { existing.node_id.clone() } else { spec.node_id };
     }
-    let is_new = spec.id.is_empty();
     view.require_namespace(&spec.namespace).map_err(Failure::bad)?;
     let namespace = view.namespace(&spec.namespace).unwrap_or_default();
     if spec.node_id.is_empty() && spec.node_pool.is_empty() && namespace.node_pools.is_some() {
@@ -193,6 +192,12 @@ async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume)
     if let Some(node) = view.node(&spec.node_id).filter(|node| !namespace.allows_pool(&node.node_pool)) {
         return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", spec.namespace, node.node_pool)));
     }
+    make(agent, spec).await
+}
+
+/// Creates or updates a volume on the node that `spec` names.
+pub(crate) async fn make(agent: &Agent, spec: HostVolume) -> Result<(u64, HostVolume), Failure> {
+    let (server, is_new) = (server_of(agent)?, spec.id.is_empty());
     let (_, outcome) = change(server, HostVolumeChange::Begin(Box::new(spec))).await?;
     let Outcome::HostVolume(id) = outcome else { return Err(internal(format!("unexpected outcome of creating a volume: {outcome:?}"))) };
     let view = server.view();
@@ -205,7 +210,7 @@ async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume)
             }
             return Err(internal(format!("node {} failed to create the volume: {reason}", node.name)));
         }
-        Ok(VolumeAnswer::Csi(_)) => return Err(internal(format!("node {} returned an invalid response", node.name))),
+        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => return Err(internal(format!("node {} returned an invalid response", node.name))),
         Err(failure) => {
             let advice = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
             return Err(internal(format!("{}: {advice} {id}", failure.into_message())));
@@ -236,7 +241,8 @@ async fn wait_until_ready(server: &Server, id: &VolumeId) -> Option<HostVolume> 
     view.host_volume(id).map(|row| HostVolume { state: view.effective_volume_state(row), ..(**row).clone() })
 }
 
-async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failure> {
+/// Deletes a volume from its node and from the state.
+pub(crate) async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failure> {
     let server = server_of(agent)?;
     let view = linearizable(server).await?;
     let volume = view.host_volume(id).ok_or_else(|| Failure::not_found(OBJECT))?;
@@ -250,7 +256,7 @@ async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failur
     if let Some(node) = node {
         let reason = match call_node(agent, node, AskVolume::Remove((**volume).clone())).await {
             Ok(VolumeAnswer::Done(_)) => None,
-            Ok(VolumeAnswer::Csi(_)) => Some("invalid response".to_owned()),
+            Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => Some("invalid response".to_owned()),
             Ok(VolumeAnswer::Refused(reason)) => Some(reason),
             Err(failure) => Some(failure.into_message()),
         };

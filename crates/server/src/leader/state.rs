@@ -142,7 +142,7 @@ impl LeaderState {
                     None => has_capacity = true,
                 },
                 // A volume may have become available, or been claimed by another allocation.
-                Change::HostVolume(_) | Change::VolumeClaim(_) | Change::CsiVolume(_) => has_capacity = true,
+                Change::HostVolume(_) | Change::VolumeClaim(_) | Change::VolumeHold(_) | Change::CsiVolume(_) => has_capacity = true,
                 _ => {}
             }
         }

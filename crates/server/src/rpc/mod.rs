@@ -19,6 +19,7 @@ mod raft;
 mod uploads;
 mod values;
 mod variables;
+mod volume_copy;
 pub(crate) mod volumes;
 mod withdrawal;
 
@@ -106,6 +107,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::CSI, post(csi::handle))
         .route(rpc::TURN, post(nodes::rolling_permit))
         .route(rpc::DISK, post(disks::fetch_previous).layer(Extension(agent.clone())))
+        .route(&format!("{}{{node}}/{{operation}}/{{read}}", rpc::VOLUME_COPY), post(volume_copy::relay).layer(Extension(agent.clone())))
         .route(rpc::BLOB, post(uploads::fetch))
         .route(rpc::RENEW, post(join::renew))
         .route(rpc::AUTHORITIES, post(ca::poll))
@@ -136,6 +138,7 @@ fn node_routes<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
     let routes = Router::new()
         .route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::serve_local))
         .route(&format!("{}{{alloc}}/{{network}}/{{address}}", rpc::PROXY), post(connect::accept_proxy))
+        .route(&format!("{}{{request}}", rpc::VOLUME_COPY_HERE), post(volume_copy::serve_local))
         .route(rpc::VOLUME, post(volumes::serve_local));
     routes.layer(Extension(agent.clone()))
 }
@@ -411,6 +414,7 @@ mod tests {
             ("GET", "/v1/job/a/b/action/"),
             ("GET", "/v1/proxy/a"),
             ("POST", "/rpc/v1/proxy/a/Alloc/192.0.2.1:80"),
+            ("POST", "/rpc/v1/node/volume-copy-of/a"),
             ("PUT", "/v1/acl/bootstrap"),
             ("POST", "/v1/acl/token"),
             ("GET", "/v1/acl/tokens"),

@@ -19,6 +19,7 @@ pub(super) async fn serve_local(Extension(agent): Extension<Agent>, body: Bytes)
 pub(crate) async fn execute(node: &dyn NodeApi, request: AskVolume) -> VolumeAnswer {
     let result = match request {
         AskVolume::Csi(call) => return VolumeAnswer::Csi(node.call_csi(*call).await),
+        AskVolume::Step(request) => return VolumeAnswer::Step(node.run_volume_step(*request).await),
         AskVolume::Make(volume) => node.make_volume(volume).await,
         AskVolume::Remove(volume) => node.remove_volume(volume).await.map(|()| MadeHostVolume::default()),
     };

@@ -46,7 +46,7 @@ pub(crate) async fn run(uploads: Arc<Uploads>) {
     tokio::select! { () = maintain => {}, () = collect => {} }
 }
 
-fn file_names(upload: &Upload) -> impl Iterator<Item = String> {
+pub(super) fn file_names(upload: &Upload) -> impl Iterator<Item = String> {
     upload.blobs.iter().filter_map(|blob| file_name(&upload.namespace, &blob.digest).ok())
 }
 

@@ -7,6 +7,7 @@
 //!
 //! A server that was away, or is new, copies what the rows list and it lacks ([`maintenance`]).
 
+mod backup;
 mod copy;
 mod files;
 mod maintenance;

@@ -102,6 +102,8 @@ const ACTIONS: &[(&str, &str, usize)] = &[
     ("PUT", "/v1/operator/join-token", 3),
     ("GET", "/v1/operator/snapshot", 3),
     ("PUT", "/v1/operator/snapshot", 3),
+    ("GET", "/v1/operator/recovery", 1),
+    ("PUT", "/v1/operator/recovery", 3),
     ("PUT", "/v1/operator/node/none/revoke", 2),
     ("GET", "/v1/operator/ca", 1),
     ("PUT", "/v1/operator/ca/rotate", 2),

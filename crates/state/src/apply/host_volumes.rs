@@ -21,19 +21,22 @@ impl Writer<'_> {
             }
             HostVolumeChange::Close { id } => {
                 let volume = self.unused_volume(id)?;
+                self.check_deletable(&volume)?;
                 self.put_host_volume(HostVolume { state: HostVolumeState::Pending, ..volume });
             }
             HostVolumeChange::Delete { id } => {
-                if self.unused_volume(id)?.state != HostVolumeState::Pending {
+                let volume = self.unused_volume(id)?;
+                if volume.state != HostVolumeState::Pending {
                     return Err(HostVolumeRefusal::NotClosed(id.clone()).into());
                 }
                 self.remove::<HostVolume>(id);
                 self.remove_claims(|claim| claim.volume_id == *id);
+                self.drop_deleted_volume(&volume);
             }
             HostVolumeChange::DeleteClaim { id } => {
-                if !self.state.volume_claims().any(|claim| claim.id == *id && !claim.released) {
-                    return Err(HostVolumeRefusal::ClaimNotFound(id.clone()).into());
-                }
+                let claim = self.state.volume_claims().find(|claim| claim.id == *id && !claim.released).cloned();
+                let claim = claim.ok_or_else(|| HostVolumeRefusal::ClaimNotFound(id.clone()))?;
+                self.give_up_data(&claim)?;
                 self.release_claims(|claim| claim.id == *id);
             }
         }

@@ -36,6 +36,9 @@ mod variables;
 mod versions;
 mod volume_adoption;
 mod volume_claims;
+mod volume_holds;
+mod volume_operations;
+mod volume_restore;
 mod writer;
 
 use crate::{
@@ -127,6 +130,7 @@ impl Writer<'_> {
             Command::Lock(change) => self.lock(change),
             Command::Problems(change) => Ok(self.change_problems(change)),
             Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),
+            Command::VolumeData(change) => Ok(self.change_volume_data(change)?),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

@@ -6,6 +6,7 @@ use crate::{
     fit::{EXCLUSIVE_DEVICES, has_assigned_devices},
     host_volumes::PendingAlloc,
     plan::{Plan, STALE_PLAN_REJECTION, Stop},
+    volume_claims::DataLocation,
 };
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, csi::CsiUse, deployment::DeploymentStatus,
@@ -98,11 +99,31 @@ impl Writer<'_> {
         if !job.is_none_or(|job| self.has_volumes(node, node_plan, job) && self.is_within_csi_limits(node, node_plan, job)) {
             return false;
         }
+        if node_plan.placements.iter().any(|placement| self.is_overtaken_by_hold(placement, job)) {
+            return false;
+        }
         let mut usage = self.state.usage_of_node(id).cloned().unwrap_or_default();
         let existing = node_plan.removed.iter().filter_map(|a| self.state.alloc(a));
         existing.filter(|a| a.node_id == *id && !a.is_terminal()).for_each(|a| usage.remove(a));
         node_plan.placements.iter().for_each(|p| usage.add(p));
         usage.check(node).is_ok()
+    }
+
+    /// Whether a placement mounts a held volume, misses data that was moved, or would undo the stop that a hold caused.
+    fn is_overtaken_by_hold(&self, placement: &Allocation, job: Option<&Job>) -> bool {
+        let job = self.pinned_version(placement).or(job);
+        let pending = job.and_then(|job| Some(PendingAlloc { job, group: job.group(&placement.task_group)?, name: &placement.name }));
+        let Some(pending) = pending else { return false };
+        let has_moved_away = |data: &DataLocation<'_>| {
+            data.is_required
+                && *data.node != placement.node_id
+                && self.state.volume_status(&self.state.claimed_volume(data.claim).key()).is_some_and(|status| status.took_over)
+        };
+        self.state.blocking_hold(pending, &placement.node_id).is_some()
+            || match self.state.alloc(&placement.id) {
+                Some(stored) => stored.is_stopped_by_hold(),
+                None => self.state.volume_statuses().next().is_some() && self.state.data_locations(pending).iter().any(has_moved_away),
+            }
     }
 
     /// Whether the host volumes of new allocations exist and can be shared with the allocations that stay on the node. Only dynamic host

@@ -44,10 +44,12 @@ impl Writer<'_> {
         restore::check_version(request.cluster_version, self.state)?;
         let backup = archive::decode(&staging.assemble()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
         restore::check(&backup.metadata, self.state, &request.cluster_id, request.force)?;
-        *self.state = self.state.with_content_of(backup.state, request)?;
+        let restored = self.state.with_content_of(backup.state, request)?;
+        let before = std::mem::replace(self.state, restored);
         self.state.keep_trusting_nodes_after_upgrade(backup.metadata.cluster_version, self.now);
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
+        self.keep_volume_locations(&before);
         Ok(Outcome::Restored(self.state.restored.clone()))
     }
 }

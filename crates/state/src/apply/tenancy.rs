@@ -62,7 +62,13 @@ impl Writer<'_> {
             })
             .or_else(|| state.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
             .or_else(|| state.csi_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.id)))
-            .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)));
+            .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)))
+            .or_else(|| {
+                state
+                    .running_data_operations()
+                    .find(|o| o.volume.namespace == *name)
+                    .map(|o| format!("a running {} of {}", o.kind, o.volume))
+            });
         if let Some(user) = user {
             return Err(TenancyRefusal::InUse(object, user));
         }
@@ -76,6 +82,7 @@ impl Writer<'_> {
         }
         let uploads: Vec<_> = self.state.uploads_in(name).map(|upload| upload.key()).collect();
         uploads.iter().for_each(|key| drop(self.remove::<floe_model::upload::Upload>(key)));
+        self.remove_volume_history(name);
         self.remove::<NamespaceSpec>(name);
         Ok(())
     }

@@ -67,7 +67,12 @@ impl Writer<'_> {
             // A replacement can be stopped in favour of the original allocation, which then takes the claims back.
             if let Some(kept) = self.state.alloc(&alloc.next_allocation).filter(|kept| !kept.is_terminal() && kept.name == alloc.name) {
                 self.claim_data(&kept.clone());
-            } else if claim.create_index == alloc.create_index && is_recent && never_ran(alloc) && !volume.is_sticky {
+            } else if claim.create_index == alloc.create_index
+                && is_recent
+                && never_ran(alloc)
+                && !volume.is_sticky
+                && !alloc.is_stopped_by_hold()
+            {
                 // Remove the claim: no data was written, and the node may be the cause of the failure.
                 self.remove::<VolumeClaim>(&key);
             }
@@ -77,11 +82,16 @@ impl Writer<'_> {
     /// Updates the claims on a node after it was upgraded or reset, or its storage changed.
     pub(super) fn refresh_claims(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).cloned().filter(|_| self.supports_data_claims()) else { return };
+        self.inherit_volume_records(&node);
         let is_inherited = |claim: &&Arc<VolumeClaim>| {
             claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_revoked(claim.node_id.as_str())
         };
         let inherited: Vec<_> = self.state.volume_claims().filter(is_inherited).cloned().collect();
-        inherited.iter().for_each(|claim| self.put_claim(VolumeClaim { node_id: node.id.clone(), ..(**claim).clone() }));
+        for claim in inherited {
+            let claim = VolumeClaim { node_id: node.id.clone(), ..(*claim).clone() };
+            self.await_inherited_data(&claim);
+            self.put_claim(claim);
+        }
 
         let is_shared = |claim: &&Arc<VolumeClaim>| {
             claim.node_id == node.id && !claim.named_volume && is_local(&node, &claim.volume_name) == Some(false) && !self.is_sticky(claim)

@@ -50,18 +50,18 @@ pub(super) fn measure(root: &Path, (logs, allowed): (&Path, u64), cutoff: u64) -
 }
 
 /// A directory entry visited by [`walk`].
-pub(super) struct WalkEntry<'a> {
+pub(crate) struct WalkEntry<'a> {
     /// The parent directory, relative to the root.
-    dir: &'a Path,
+    pub(crate) dir: &'a Path,
     /// The open parent directory.
-    pub(super) dir_fd: &'a OwnedFd,
-    pub(super) name: &'a OsStr,
+    pub(crate) dir_fd: &'a OwnedFd,
+    pub(crate) name: &'a OsStr,
     /// Metadata of the entry itself; symlinks are not followed.
-    pub(super) metadata: &'a fs::Metadata,
+    pub(crate) metadata: &'a fs::Metadata,
 }
 
 /// Calls `visit` for each entry under `root` until it breaks. Returns false if the directories are nested too deeply or are too numerous.
-pub(super) fn walk(root: &Path, mut visit: impl FnMut(WalkEntry<'_>) -> ControlFlow<()>) -> io::Result<bool> {
+pub(crate) fn walk(root: &Path, mut visit: impl FnMut(WalkEntry<'_>) -> ControlFlow<()>) -> io::Result<bool> {
     let root = nix::fcntl::open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty())?;
     let mut pending = vec![PathBuf::new()];
     while let Some(dir) = pending.pop() {

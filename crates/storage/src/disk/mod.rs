@@ -10,7 +10,7 @@
 //! | [`watch`] | usage, free space and time | when to measure again, and which allocations to stop |
 
 mod inherit;
-mod measure;
+pub(crate) mod measure;
 mod migrate;
 pub mod quota;
 mod space;

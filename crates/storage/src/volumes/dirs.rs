@@ -29,6 +29,11 @@ impl VolumeDirs {
         Self { volumes: or_default(volumes, "host_volumes"), plugins: or_default(plugins, "host_volume_plugins"), data }
     }
 
+    /// The agent's data directory, without symbolic links.
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.data
+    }
+
     /// Creates the volumes directory if it is inside the data directory. A directory elsewhere is not created: if it is missing, its disk
     /// may not be mounted yet.
     pub fn create_volumes_dir(&self) -> std::io::Result<()> {
@@ -47,7 +52,7 @@ impl VolumeDirs {
     }
 
     /// Opens a path, provided that it is allowed as a volume.
-    pub(super) fn open(&self, path: &Path, open: fn(&Path) -> Result<OwnedFd, VolumeError>) -> Result<OwnedFd, String> {
+    pub(crate) fn open(&self, path: &Path, open: fn(&Path) -> Result<OwnedFd, VolumeError>) -> Result<OwnedFd, String> {
         if self.overlaps_data_dir(path) {
             let (path, data) = (path.display(), self.data.display());
             return Err(format!("{path} overlaps the agent's data directory {data}: choose another path"));

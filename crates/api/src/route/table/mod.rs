@@ -40,6 +40,8 @@ mod variables;
 #[macro_use]
 mod volumes;
 #[macro_use]
+mod volume_backups;
+#[macro_use]
 mod uploads;
 #[macro_use]
 mod csi;
@@ -76,6 +78,7 @@ collect! {[
     problems
     variables
     volumes
+    volume_backups
     csi
     uploads
     children

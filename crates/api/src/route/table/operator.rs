@@ -34,4 +34,12 @@ routes! {
     /// Restore the snapshot in the body. `force` allows a redacted or foreign one. `Warnings` lists the ACL tokens that it brings back.
     RestoreSnapshot: Put "/v1/operator/snapshot", Management, Server,
         Raw => types::SnapshotRestoreResponse, [max_body(crate::MAX_SNAPSHOT_BODY_BYTES), query("force:bool")], snapshot::restore().await;
+
+    /// Read whether this is an empty cluster that should be recovered from its backup repository before it gets jobs.
+    RecoveryStatus: Get "/v1/operator/recovery", Area(Area::Operator, Level::Read), Server,
+        () => crate::recovery::RecoveryStatus, [slow], snapshot::recovery_status().await;
+
+    /// Restore a lost cluster's state and uploads from the backup repository, and list the volumes to restore. Nodes become ineligible.
+    Recover: Put "/v1/operator/recovery", Management, Server,
+        crate::recovery::RecoveryRequest => crate::recovery::RecoveryPlan, [slow], snapshot::recover().await;
 }

@@ -45,6 +45,12 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
         });
         return Ok(ExitCode::SUCCESS);
     }
+    // The operator who could run the recovery is waiting for `floe cluster apply`. Any other reason is left to the wait below.
+    if args.force
+        && let Some(status) = reconcile::recovery_status(&client).await.ok().filter(|status| status.is_foreign)
+    {
+        return Err(reconcile::held_back(&status));
+    }
     let code = reconcile::reconcile(client.clone(), jobs).await?;
     // Record the revision only on success: after a failure, the systemd unit retries and must not find it recorded. The exception is `floe
     // cluster apply` (-force), which does not retry and has already changed some jobs.

@@ -1,7 +1,7 @@
 //! Prints the commands that take a converted project to the cluster.
 
 use super::ProjectDir;
-use crate::output;
+use crate::output::{self, quote};
 use floe_compose::{Conversion, Item};
 use std::path::{Path, PathBuf};
 
@@ -48,10 +48,4 @@ pub(super) fn print(conversion: &Conversion, dir: &ProjectDir, (files, env_files
 fn path(path: &Path) -> String {
     let text = path.to_string_lossy();
     quote(&if text.starts_with('-') { format!("./{text}") } else { text.into_owned() })
-}
-
-/// Quotes a word for a shell, if it needs that.
-fn quote(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:@".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }

@@ -6,7 +6,17 @@ use floe_model::{
     Allocation, Node, NodeId,
     data_volume::{DataVolume, Mobility},
     disconnect::group_of,
+    host_volume::VolumeClaim,
 };
+
+/// Whether a claim keeps its allocation from other nodes. It is assumed to, unless its allocation is among `allocs` and is free to move.
+pub(in crate::commands) fn pins(claim: &VolumeClaim, allocs: &[Allocation]) -> bool {
+    let is_free = |alloc: &Allocation| {
+        let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { return false };
+        DataVolume::all(job, group, &alloc.name).iter().any(|volume| volume.matches(claim) && volume.mobility(group) == Mobility::Free)
+    };
+    !allocs.iter().any(|alloc| alloc.id == claim.alloc_id && is_free(alloc))
+}
 
 /// Prints the pinned allocations, and returns them.
 pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation> {

@@ -1,9 +1,10 @@
 //! `floe operator recover`: forms a new cluster from the surviving servers after a majority is permanently lost.
 //!
 //! On the server with the most recent log, it creates a single-server cluster. On every other survivor, it moves the log aside so that the
-//! server joins that cluster. If no server survives, it rebuilds an initial server from a snapshot ([`from_snapshot`]). Every mode is a dry
-//! run without `-confirm`. No mode touches the tasks on clients.
+//! server joins that cluster. If no server survives, it rebuilds an initial server from a snapshot ([`from_snapshot`]). None of that touches the
+//! tasks on clients. If those are lost too, see [`from_repository`]. Every mode is a dry run without `-confirm`.
 
+pub(in crate::commands) mod from_repository;
 mod from_snapshot;
 
 use crate::{

@@ -1,23 +1,31 @@
-//! `floe volume ...`: dynamic host volumes and CSI volumes.
+//! `floe volume ...`: host volumes, named volumes and CSI volumes.
 
+mod backup;
 mod csi;
+mod operation;
+mod overview;
+mod relocate;
+mod repository;
+mod text;
 
 pub(super) use csi::plugin_command;
+pub(super) use operation::EXIT_INTERRUPTED;
+pub(super) use relocate::Moves;
 
 use super::{
     resolve,
     source::{read_file, read_stdin_source},
 };
 use crate::{
-    args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatusArgs},
+    args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
     files::write_atomic,
-    output::{self, columns, pairs},
+    output::{self, columns, pairs, quote},
 };
 use anyhow::{anyhow, bail};
 use floe_api::{
     ApiClient, Rows,
     route::endpoint,
-    types::{HostVolumeDetails, HostVolumeStub},
+    types::{HostVolumeDetails, HostVolumeStub, VolumeOverview, VolumePurgeRequest, VolumeSelector},
 };
 use floe_jobspec::{Format, ParseInput, VolumeSpec, parse_any_volume, parse_volume};
 use floe_model::{
@@ -25,7 +33,9 @@ use floe_model::{
     csi::CSI,
     host_volume::{HostVolumeState, VolumeClaim},
     volume::HOST_VOLUME,
+    volume_operation::VolumeKind,
 };
+use overview::Query;
 use std::{path::Path, process::ExitCode};
 
 const HCL: &str = include_str!("example.hcl");
@@ -45,28 +55,16 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
             output::line(format!("Volume {id} is deregistered; its data is kept"));
         }
         VolumeCommand::Detach { volume, node } => csi::detach(client, volume, node).await?,
-        VolumeCommand::Snapshot { command } => csi::snapshot(client, command).await?,
-        VolumeCommand::Delete { volume, kind, force } if is_csi(client, kind.as_deref(), volume).await? => {
-            if *force {
-                bail!("-force is for host volumes: use floe volume deregister -force");
-            }
-            let id = csi::find(client, volume).await?;
-            client.call(endpoint::DeleteCsiVolume(id.clone()), &[], &()).await?;
-            output::line(format!("Volume {id} is deleted"));
+        VolumeCommand::Snapshot { command } => snapshot(client, command).await?,
+        VolumeCommand::Delete { volume, kind, node, force } => {
+            delete(client, Query { name: volume, node: node.as_deref(), kind: kind.as_deref() }, *force).await?;
         }
-        VolumeCommand::Delete { volume, kind: _, force } => {
-            let id = resolve::volume(client, volume).await?;
-            // The claims are only needed for a warning, so continue if the token may not read them.
-            let claims = match client.volume_claims(Rows::default(), &[]).await {
-                Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
-                claims => claims?,
-            };
-            client.delete_host_volume(&id, *force).await?;
-            output::line(format!("Volume {id} is deleted"));
-            for claim in claims.iter().filter(|claim| claim.volume_id.as_str() == id.as_str()) {
-                output::warning(&format!("it had the data of {}, which will start on any other volume of that name", claim.alloc_name));
-            }
-        }
+        VolumeCommand::Backup(args) => return backup::backup(client, args).await,
+        VolumeCommand::Backups(args) => backup::list(client, args).await?,
+        VolumeCommand::Restore(args) => return backup::restore(client, args).await,
+        VolumeCommand::Move(args) => return relocate::command(client, args).await,
+        VolumeCommand::Operation { command } => return operation::command(client, command).await,
+        VolumeCommand::Repository { command } => repository::command(client, command).await?,
         VolumeCommand::Claim { command: ClaimCommand::List { job, group, volume_name, verbose, json } } => {
             let filters = [("job_id", job), ("task_group", group), ("volume_name", volume_name)];
             let filters: Vec<(&str, &str)> = filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
@@ -90,11 +88,77 @@ fn check_type(kind: &str) -> anyhow::Result<()> {
     if [HOST_VOLUME, CSI].contains(&kind) { Ok(()) } else { bail!("unknown volume type {kind:?}: use \"host\" or \"csi\"") }
 }
 
-/// Whether `query` refers to a CSI volume. Without a type, a full ID or name takes precedence over a prefix.
-async fn is_csi(client: &ApiClient, kind: Option<&str>, query: &str) -> anyhow::Result<bool> {
-    if let Some(kind) = kind {
-        return check_type(kind).map(|()| kind == CSI);
+/// As [`check_type`], for commands that also find static and named volumes.
+fn check_filter(kind: Option<&str>) -> anyhow::Result<()> {
+    match kind.filter(|kind| check_type(kind).is_err() && VolumeKind::ALL.iter().all(|known| known.as_str() != *kind)) {
+        Some(kind) => bail!("unknown volume type {kind:?}: use \"host\" or \"csi\", or \"static\", \"dynamic\" or \"named\""),
+        None => Ok(()),
     }
+}
+
+async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<()> {
+    if let VolumeSnapshotCommand::Create { volume, .. } = command {
+        // Treat errors as "no match", and leave it to the CSI lookup to report them.
+        let is_csi = csi::list(client, &[("prefix", volume.clone())]).await.is_ok_and(|found| !found.is_empty());
+        let local = if is_csi { Vec::new() } else { overview::list(client).await.unwrap_or_default() };
+        if !(Query { name: volume, node: None, kind: None }).matches(&local).is_empty() {
+            bail!("{volume:?} is not a CSI volume, and only those have snapshots: use `floe volume backup {}`", quote(volume));
+        }
+    }
+    csi::snapshot(client, command).await
+}
+
+async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Result<()> {
+    let all = overview::list(client).await?;
+    if is_csi(client, query, &all).await? {
+        if force {
+            bail!("-force is for host volumes: use floe volume deregister -force");
+        }
+        let id = csi::find(client, query.name).await?;
+        client.call(endpoint::DeleteCsiVolume(id.clone()), &[], &()).await?;
+        output::line(format!("Volume {id} is deleted"));
+        return Ok(());
+    }
+    let id = match query.to_delete(&all)? {
+        Some(found) if !overview::is_dynamic(found) => return purge(client, found, force).await,
+        Some(found) => found.volume.volume_id.to_string(),
+        None => resolve::volume(client, query.name).await?,
+    };
+    // The claims are only needed for a warning, so continue if the token may not read them.
+    let claims = match client.volume_claims(Rows::default(), &[]).await {
+        Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
+        claims => claims?,
+    };
+    client.delete_host_volume(&id, force).await?;
+    output::line(format!("Volume {id} is deleted"));
+    for claim in claims.iter().filter(|claim| claim.volume_id.as_str() == id.as_str()) {
+        output::warning(&format!("it had the data of {}, which will start on any other volume of that name", claim.alloc_name));
+    }
+    Ok(())
+}
+
+/// Deletes a named volume, or empties the stale copy in a static one.
+async fn purge(client: &ApiClient, found: &VolumeOverview, force: bool) -> anyhow::Result<()> {
+    let volume = &found.volume;
+    client.narrow_namespace(found.namespace.as_str());
+    let selector = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
+    client.call(endpoint::PurgeVolume, &[("force", force.to_string())], &VolumePurgeRequest { volume: selector }).await?;
+    output::line(match (force, volume.kind == VolumeKind::Static.as_str()) {
+        (true, _) => format!("The record of {} is deleted, and its data too if the node was reachable", text::describe(volume)),
+        (false, true) => format!("The old data in {} is deleted; the node still offers the empty volume", text::describe(volume)),
+        (false, false) => format!("The {} is deleted", text::describe(volume)),
+    });
+    Ok(())
+}
+
+/// Whether `query` refers to a CSI volume. Without a type, a full ID or name takes precedence over a prefix.
+async fn is_csi(client: &ApiClient, query: Query<'_>, local: &[VolumeOverview]) -> anyhow::Result<bool> {
+    check_filter(query.kind)?;
+    anyhow::ensure!(query.kind != Some(CSI) || query.node.is_none(), "-node selects among host and named volumes, not CSI volumes");
+    if query.kind.is_some() || query.node.is_some() {
+        return Ok(query.kind == Some(CSI));
+    }
+    let query = query.name;
     // Treat errors as "no match": the token may allow only one volume type, and older servers do not support CSI.
     let found = csi::list(client, &[("prefix", query.to_owned())]).await.unwrap_or_default();
     if found.is_empty() {
@@ -105,6 +169,7 @@ async fn is_csi(client: &ApiClient, kind: Option<&str>, query: &str) -> anyhow::
     match (found.iter().any(|v| v.volume.id == query), is_host) {
         (false, true) => Ok(false),
         (true, false) => Ok(true),
+        (false, false) if local.iter().any(|found| found.volume.name == query) => Ok(false),
         (false, false) if hosts.iter().all(|v| !v.id.as_str().starts_with(query)) => Ok(true),
         _ => bail!("{query:?} matches a host volume and a CSI volume: choose with -type"),
     }
@@ -163,19 +228,59 @@ async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::R
     Ok(())
 }
 
+async fn status_of(client: &ApiClient, query: Query<'_>, args: &VolumeStatusArgs) -> anyhow::Result<()> {
+    let all = overview::list(client).await?;
+    if is_csi(client, query, &all).await? {
+        return csi::status(client, query.name, args).await;
+    }
+    let data = query.to_show(&all)?;
+    match data {
+        Some(found) if args.json && (args.all || !overview::is_dynamic(found)) => return output::json(found),
+        Some(found) if !overview::is_dynamic(found) => overview::print_identity(found),
+        _ => {
+            let id = match data {
+                Some(found) => found.volume.volume_id.to_string(),
+                None => resolve::volume(client, query.name).await?,
+            };
+            let found = client.host_volume(&id).await?;
+            if args.json {
+                return output::json(&found);
+            }
+            show_volume(&found, args.verbose);
+        }
+    }
+    if let Some(found) = data {
+        overview::print_data(found, args.verbose);
+    }
+    Ok(())
+}
+
+/// Lists the volumes with their size and backups, on the node with this ID if it is not empty.
+async fn overviews(client: &ApiClient, node: &str, args: &VolumeStatusArgs) -> anyhow::Result<Vec<VolumeOverview>> {
+    let mut all = overview::list(client).await?;
+    all.retain(|found| {
+        overview::has_kind(&found.volume, args.kind.as_deref()) && (node.is_empty() || found.volume.node_id.as_str() == node)
+    });
+    if let Some(pool) = &args.node_pool {
+        // A token without node access sees only the dynamic volumes, which record their pool.
+        let nodes = match client.nodes(Rows::default()).await {
+            Err(floe_api::ApiError::Refused { status: 403, .. }) if !args.all => Vec::new(),
+            nodes => nodes?,
+        };
+        all.retain(|found| match nodes.iter().find(|node| node.id == found.volume.node_id) {
+            Some(node) => node.node_pool == *pool,
+            None => !args.json && overview::is_dynamic(found),
+        });
+    }
+    Ok(all)
+}
+
 async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<()> {
     let kind = args.kind.as_deref();
-    kind.map(check_type).transpose()?;
-    if let Some(volume) = &args.volume {
-        if is_csi(client, kind, volume).await? {
-            return csi::status(client, volume, args).await;
-        }
-        let found = client.host_volume(&resolve::volume(client, volume).await?).await?;
-        if args.json {
-            return output::json(&found);
-        }
-        show_volume(&found, args.verbose);
-        return Ok(());
+    check_filter(kind)?;
+    anyhow::ensure!(!args.all || kind != Some(CSI), "-all is for host and named volumes");
+    if let Some(name) = &args.volume {
+        return status_of(client, Query { name, node: args.node.as_deref(), kind }, args).await;
     }
     let node = match &args.node {
         Some(node) => resolve::node(client, node).await?.id.to_string(),
@@ -195,6 +300,22 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
         }
         return Ok(());
     }
+    // Without -all, the JSON and the table of `-type host` are what scripts written for Nomad expect.
+    let has_dynamic = kind.is_none_or(|kind| kind == HOST_VOLUME || kind == VolumeKind::Dynamic.as_str());
+    let is_plain = has_dynamic && !args.all && (args.json || kind == Some(HOST_VOLUME));
+    let data = if is_plain { Vec::new() } else { overviews(client, &node, args).await? };
+    if args.json && !is_plain {
+        return output::json(&data);
+    }
+    let others: Vec<_> = data.iter().filter(|found| !overview::is_dynamic(found)).collect();
+    if !has_dynamic {
+        if others.is_empty() {
+            output::line("No volumes found")
+        } else {
+            overview::print_list(client, &others)
+        }
+        return Ok(());
+    }
     let filters = [("node_id", node.as_str()), ("node_pool", args.node_pool.as_deref().unwrap_or_default())];
     let found = client.host_volumes(Rows::default(), &filters).await?;
     if args.json {
@@ -203,11 +324,15 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
     let csi_volumes =
         if kind.is_none() && args.node_pool.is_none() { csi::list(client, &on_node).await.unwrap_or_default() } else { Vec::new() };
     if csi_volumes.is_empty() || !found.is_empty() {
-        list(client, &found, args.verbose);
+        list(client, &found, &data, args.verbose);
     }
     if !csi_volumes.is_empty() {
         output::title("CSI Volumes");
         csi::print_list(client, &csi_volumes);
+    }
+    if !others.is_empty() {
+        output::title("Static and Named Volumes");
+        overview::print_list(client, &others);
     }
     Ok(())
 }
@@ -216,14 +341,21 @@ fn state(state: HostVolumeState) -> String {
     output::status(state.as_str())
 }
 
-fn list(client: &ApiClient, found: &[HostVolumeStub], verbose: bool) {
+fn list(client: &ApiClient, found: &[HostVolumeStub], data: &[VolumeOverview], verbose: bool) {
     if found.is_empty() {
-        return output::line("No dynamic host volumes found; floe node status shows a node's static volumes");
+        return output::line("No dynamic host volumes found");
     }
     let mut rows = vec![["ID", "Name", "Plugin ID", "Node ID", "Node Pool", "State"].map(output::bold).to_vec()];
     for v in found {
         let (id, node) = (output::id(v.id.as_str(), verbose), output::id(v.node_id.as_str(), verbose));
         rows.push(vec![id, v.name.clone(), plugin(&v.plugin_id), node, v.node_pool.clone(), state(v.state)]);
+    }
+    if !data.is_empty() {
+        let cells = found.iter().map(|v| data.iter().find(|found| found.volume.volume_id == v.id).map(overview::cells));
+        let cells = cells.map(|cells| cells.unwrap_or_else(|| overview::COLUMNS.map(|_| "-".to_owned())));
+        for (row, cells) in rows.iter_mut().zip(std::iter::once(overview::COLUMNS.map(output::bold)).chain(cells)) {
+            row.extend(cells);
+        }
     }
     super::tenancy::add_namespace_column(client, &mut rows, found.iter().map(|volume| &volume.namespace));
     output::line(columns(&rows));

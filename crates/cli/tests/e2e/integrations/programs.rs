@@ -9,7 +9,7 @@ use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt, path::PathBuf, proce
 
 /// Runs `test` in a [`World`] whose only interface is `lo`, which also has the address [`HOST`]. The test directory contains `cert.pem`,
 /// self-signed for [`HOST`] and `service.test`, and its key `key.pem`.
-pub(super) fn isolated(test: impl FnOnce(&World) + Send) {
+pub(crate) fn isolated(test: impl FnOnce(&World) + Send) {
     world(|world| {
         shell(world, &format!("ip link del up0; ip addr add {HOST}/32 dev lo"));
         let names = format!("-subj /CN=test -addext subjectAltName=IP:{HOST},DNS:service.test");
@@ -30,24 +30,24 @@ fn command(world: &World, script: &str) -> Command {
 }
 
 /// Runs a script in the test directory and returns its output.
-pub(super) fn shell(world: &World, script: &str) -> String {
+pub(crate) fn shell(world: &World, script: &str) -> String {
     run(command(world, script)).ok()
 }
 
 /// Retries a script until it succeeds, for example while the server that it calls is starting.
-pub(super) fn retry(world: &World, script: &str) {
+pub(crate) fn retry(world: &World, script: &str) {
     shell(world, &format!("for _ in $(seq 240); do {script} && exit; sleep 0.5; done; exit 1"));
 }
 
 /// Starts a server, and waits until it listens on `port`.
-pub(super) fn serve(world: &World, port: u16, line: &str) -> Running {
+pub(crate) fn serve(world: &World, port: u16, line: &str) -> Running {
     shell(world, &format!("type {} >&2", line.split(' ').find(|word| !word.contains('=')).unwrap()));
     let server = Running::start(command(world, &format!("exec env {line} 2>&1")));
     eventually(line, || TcpStream::connect(("127.0.0.1", port)).ok());
     server
 }
 
-pub(super) fn secret(world: &World, name: &str, content: &str) -> PathBuf {
+pub(crate) fn secret(world: &World, name: &str, content: &str) -> PathBuf {
     let path = world.file(name, content);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path

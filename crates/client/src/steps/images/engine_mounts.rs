@@ -3,7 +3,7 @@
 use floe_model::{
     Task, Value,
     bind_mount::BindMount,
-    container::{blocks, config_strings, image_setting, is_valid_name, requirements},
+    container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements},
 };
 use floe_runtime::{Bind, TaskSpec};
 use floe_tasks::env::TaskEnv;
@@ -23,7 +23,8 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
     for block in ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks) {
         let text = |key: &str| env.interpolate(block.get(key).and_then(Value::as_str).unwrap_or_default());
         let is_on = |block: &Value, key: &str| block.get(key) == Some(&Value::Bool(true));
-        if requirements::is_volume(block) {
+        // A later step mounts network volumes.
+        if requirements::is_volume(block) && !is_network_volume(block) {
             let mount = BindMount {
                 source: text("source"),
                 destination: text("target"),

@@ -8,12 +8,13 @@ mod report;
 mod run;
 mod silence;
 mod tools;
+mod volumes;
 
 use super::{
     init::EXAMPLE_KEY,
     project::Project,
     remote::{Locks, Probe, Remote, RemoteApi, probe_all},
-    secrets::{self, SecretKind, SecretStore, Upload},
+    secrets::{self, SecretStore, Upload},
 };
 use crate::args::ApplyArgs;
 use anyhow::{Context, ensure};
@@ -78,6 +79,7 @@ fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
     let prepared = apply.prepare(&nix, &targets)?;
     let steps = &prepared.deployment.steps;
     report.plan(&prepared.machines, steps, prepared.is_first_start);
+    apply.check_volumes(steps)?;
     if args.dry_run || steps.is_empty() {
         return Ok(if steps.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::EXIT_DIFFERENT) });
     }
@@ -92,6 +94,9 @@ fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
 fn check_arguments(declared: &DeclaredCluster, args: &ApplyArgs) -> anyhow::Result<()> {
     super::check_host_names(declared, "-skip", &args.skip)?;
     super::check_host_names(declared, "-erase", &args.erase)?;
+    if let Some(host) = args.abandon_volumes.iter().find(|host| declared.hosts.contains_key(*host)) {
+        anyhow::bail!("-abandon-volumes {host}: the flag is for removed hosts, and this one is in the inventory");
+    }
     ensure!(args.timeout > args.min_healthy_time, "-timeout must be longer than -min-healthy-time, or every host would be rolled back");
     ensure!(args.drain_deadline > floe_model::Nanos::ZERO, "-drain-deadline must be above zero");
     let has_example = declared.cluster.ssh_keys.iter().any(|key| key.contains(EXAMPLE_KEY));
@@ -111,6 +116,8 @@ impl Apply<'_> {
         let is_new =
             probes.values().all(|probe| !probe.facts.has_joined && probe.digests.is_empty()) && !secrets::has_encrypted(self.project);
         let mut written = if is_new { self.store.create_shared()? } else { Vec::new() };
+        let is_on_a_host = |path: &str| probes.values().any(|probe| probe.digests.contains_key(path));
+        written.extend(self.store.create_for_backup(self.project, is_on_a_host)?);
         written.extend(self.store.update_encrypted(self.project)?);
         written.iter().for_each(|path| self.report.preparing("secrets", &format!("wrote {}", path.display())));
         Ok(())
@@ -171,7 +178,7 @@ impl Apply<'_> {
         for ((host, probe), target) in self.hosts.iter().zip(self.probe_after_rollback(targets)?.into_values()).zip(targets.values()) {
             let missing = self.store.missing_on(declared, host, &probe)?;
             members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));
-            let notifications = missing.iter().filter(|upload| matches!(upload.kind, SecretKind::Notification(_))).count();
+            let notifications = missing.iter().filter(|upload| upload.kind.needs_no_restart()).count();
             let facts =
                 Facts { lacks_secrets: missing.len() > notifications, lacks_notification_secrets: notifications > 0, ..probe.facts };
             machines.insert(host.name.clone(), Machine { facts, target: target.clone() });

@@ -57,6 +57,13 @@ impl Reporter {
         self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
     }
 
+    /// Emits the volumes of a host that is to be removed as a JSON event. Warnings on standard error name them in either mode.
+    pub(super) fn volumes(&self, host: &str, claimed: &[String], others: &[String]) {
+        if self.is_json && claimed.len() + others.len() > 0 {
+            self.print(&json!({ "Event": "volumes", "Host": host, "Claimed": claimed, "Others": others }), "");
+        }
+    }
+
     pub(super) fn start_step(&self, step: &Step, number: usize, total: usize) {
         self.print(&json!({ "Event": "started", "Step": step }), &format!("[{number}/{total}] {step}"));
         self.current.replace(Some((Progress::new(), String::new())));

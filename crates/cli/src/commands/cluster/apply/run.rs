@@ -52,6 +52,9 @@ impl StepRunner<'_> {
             Step::Join { host } => self.join(self.host(host)?.0),
             Step::Undrain { host, id } => self.undrain(self.host(host)?.0, id),
             Step::Remove { host, id, is_server, drain } => {
+                if let Some(refusal) = self.retry(self.timeout(), || self.apply.volume_refusal(host, id, *drain))? {
+                    bail!(refusal);
+                }
                 self.remove(id, *is_server, *drain).with_context(|| format!("{host}: remove it"))
             }
             Step::Jobs => self.submit_jobs(),

@@ -6,10 +6,10 @@ use crate::commands::cluster::query;
 use anyhow::{Context, anyhow, bail};
 use floe_api::{
     problems::SilenceRequest,
-    types::{AgentHealth, AgentSelf, AllocationListStub, JobListStub, NodeListStub, OperatorHealthReply},
+    types::{AgentHealth, AgentSelf, AllocationListStub, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply, VolumeOverview},
 };
 use floe_inventory::{Host, RunningCluster};
-use floe_model::{Node, problem::Silence};
+use floe_model::{Allocation, Node, host_volume::VolumeClaim, problem::Silence};
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
 
@@ -27,6 +27,11 @@ impl Response {
             (200, Err(error)) => Err(error).context("decode the agent's response"),
             _ => Err(self.error()),
         }
+    }
+
+    /// Decodes a list. It is empty if the server lacks the route or the object.
+    fn list<T: DeserializeOwned>(&self) -> anyhow::Result<Vec<T>> {
+        if query::UNKNOWN_ROUTE.contains(&self.status) { Ok(Vec::new()) } else { self.json() }
     }
 
     /// Whether the server lacks the route, or the cluster version is too low for the write. Only the message shows the latter here.
@@ -94,6 +99,15 @@ impl ClusterView {
     }
 }
 
+/// The volumes and claims of all namespaces, and the allocations of one node.
+pub(crate) struct NodeVolumes {
+    pub(crate) claims: Vec<VolumeClaim>,
+    pub(crate) dynamic: Vec<HostVolumeStub>,
+    /// Empty if the servers are too old.
+    pub(crate) overviews: Vec<VolumeOverview>,
+    pub(crate) allocs: Vec<Allocation>,
+}
+
 /// An API client that uses whichever declared server responds.
 pub(crate) struct RemoteApi<'a> {
     servers: Vec<&'a Host>,
@@ -136,6 +150,16 @@ impl<'a> RemoteApi<'a> {
 
     pub(crate) fn node(&self, id: &str) -> anyhow::Result<Node> {
         self.try_servers(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
+    }
+
+    /// Fetches what is needed to tell which data is on a node.
+    pub(crate) fn node_volumes(&self, id: &str) -> anyhow::Result<NodeVolumes> {
+        let allocs = format!("/v1/node/{id}/allocations");
+        let paths = ["/v1/volumes/claims?namespace=*", "/v1/volumes?namespace=*&type=host", "/v1/volumes/overview?namespace=*", &allocs];
+        self.try_servers(|host| {
+            let [claims, dynamic, overviews, allocs] = get(host, paths)?;
+            Ok(NodeVolumes { claims: claims.list()?, dynamic: dynamic.list()?, overviews: overviews.list()?, allocs: allocs.list()? })
+        })
     }
 
     /// Fetches a node, failing unless a server can reach it now. The status alone stays `ready` for a while after the node is disconnected.

@@ -114,8 +114,10 @@ put() {
     shift 2
   done
   sync
-  # The agent reads copies of the notification secrets. If this fails, the unit retries, and the activation reports it.
-  systemctl try-restart floe-notification-secrets.service 2>/dev/null || true
+  # The agent reads copies of these secrets. If this fails, the unit retries, and the activation reports it.
+  for kind in notification backup; do
+    systemctl try-restart floe-$kind-secrets.service 2>/dev/null || true
+  done
 }
 
 make_state() { (umask 022 && mkdir -p $state); }

@@ -4,7 +4,7 @@ mod api;
 mod lock;
 mod probe;
 
-pub(super) use api::{ClusterView, RemoteApi};
+pub(super) use api::{ClusterView, NodeVolumes, RemoteApi};
 pub(super) use lock::Locks;
 pub(super) use probe::{Probe, Trial, probe_all};
 

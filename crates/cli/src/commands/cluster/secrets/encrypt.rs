@@ -37,6 +37,11 @@ pub(super) fn exists(project: &Project, host: &Host) -> bool {
     encrypted_files(project, host).iter().any(|(_, path)| path.exists())
 }
 
+/// Whether the flake has this secret, encrypted for any host.
+pub(super) fn has(project: &Project, secret: SecretKind<'_>) -> bool {
+    project.declared.hosts.values().flat_map(|host| encrypted_files(project, host)).any(|(kind, path)| kind == secret && path.exists())
+}
+
 /// Whether a file is missing, or the host's key or role has changed.
 pub(super) fn is_outdated(project: &Project, host: &Host) -> bool {
     let (files, (path, text)) = (encrypted_files(project, host), stamp(project, host));

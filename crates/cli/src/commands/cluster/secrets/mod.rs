@@ -5,10 +5,12 @@
 //!                         keyring-key         servers
 //!                         hcloud-token        servers; created by the operator
 //!                         NAME                servers, if cluster.notifications names it; created by the operator
+//!                         backup-*            the hosts, with cluster.backup; see the `backup` module
 //!                         HOST.host-secret    that host
 //!                         HOST.wireguard-key  that host; created by the operator
 //! ```
 
+mod backup;
 mod encrypt;
 mod upload;
 
@@ -31,6 +33,8 @@ use std::{
 use zeroize::Zeroizing;
 
 const MAX_SECRET_BYTES: usize = 4096;
+/// The flake is not searched for a shorter secret, such as a password that is also an ordinary word.
+const MIN_SEARCHED_BYTES: usize = 16;
 
 /// A kind of secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub(crate) enum SecretKind<'a> {
     Hcloud,
     /// A receiver's URL, token or password, with the name that the inventory gives it.
     Notification(&'a str),
+    /// The backup repository's password, SSH key or credentials, by name.
+    Backup(&'a str),
 }
 
 impl<'a> SecretKind<'a> {
@@ -52,12 +58,17 @@ impl<'a> SecretKind<'a> {
             SecretKind::Keyring => "keyring-key",
             SecretKind::Wireguard => "wireguard-key",
             SecretKind::Hcloud => "hcloud-token",
-            SecretKind::Notification(name) => name,
+            SecretKind::Notification(name) | SecretKind::Backup(name) => name,
         }
+    }
+
+    /// Whether a running agent picks up a new or changed secret of this kind.
+    pub(crate) fn needs_no_restart(self) -> bool {
+        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_))
     }
 }
 
-/// Returns the secrets that a host receives, with their paths on that host. Only servers receive the cluster-wide secrets.
+/// Returns the secrets that a host receives, with their paths on that host. Of the cluster-wide secrets, clients receive only those for backups.
 pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(SecretKind<'a>, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
@@ -70,7 +81,8 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
     ];
     let notifications = cluster.notification_secrets.iter().filter(|_| is_server);
     let notifications = notifications.map(|(name, path)| (SecretKind::Notification(name), path.as_str()));
-    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).collect()
+    let backup = cluster.backup_secrets(host.role).map(|(name, path)| (SecretKind::Backup(name), path));
+    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).chain(backup).collect()
 }
 
 /// The secrets directory on the operator's machine.
@@ -98,16 +110,18 @@ impl SecretStore {
     /// Locates a project's store, and checks that its flake contains no secrets.
     pub(super) fn for_project(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
         let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
-        let key = store.read(SecretKind::Keyring, "")?;
-        let text = key.as_ref().and_then(|key| std::str::from_utf8(key).ok()).map(str::trim).filter(|text| !text.is_empty());
-        project.ensure_no_secrets(text.as_slice())?;
+        let keys = [store.read(SecretKind::Keyring, "")?, store.read(backup::PASSWORD, "")?, store.read(backup::SSH_KEY, "")?];
+        let texts = keys.iter().flatten().filter_map(|key| std::str::from_utf8(key).ok()).map(str::trim);
+        project.ensure_no_secrets(&texts.filter(|text| text.len() >= MIN_SEARCHED_BYTES).collect::<Vec<_>>())?;
         Ok(store)
     }
 
     pub(super) fn path(&self, kind: SecretKind<'_>, host: &str) -> PathBuf {
         match kind {
             SecretKind::Host | SecretKind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
-            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud | SecretKind::Notification(_) => self.dir.join(kind.name()),
+            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud | SecretKind::Notification(_) | SecretKind::Backup(_) => {
+                self.dir.join(kind.name())
+            }
         }
     }
 
@@ -122,6 +136,10 @@ impl SecretStore {
             SecretKind::Wireguard => "put the private key (wg genkey) there",
             SecretKind::Hcloud => "put a Hetzner Cloud API token with write access there",
             SecretKind::Notification(_) => "put the URL, token or password for cluster.notifications there",
+            backup::PASSWORD | backup::SSH_KEY => "restore it from your backup or from a host; floe cluster secrets creates a new one",
+            SecretKind::Backup(_) => {
+                "put NAME=value lines there: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD"
+            }
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))
@@ -199,6 +217,7 @@ pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
         declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
     super::check_host_names(declared, "-renew", &args.renew)?;
     let mut written = if has_encrypted(&project) { Vec::new() } else { store.create_shared()? };
+    written.extend(store.create_for_backup(&project, |_| false)?);
     for host in declared.hosts.values() {
         if store.issue_host_secret(host, args.renew.contains(&host.name))? {
             written.push(store.path(SecretKind::Host, &host.name));

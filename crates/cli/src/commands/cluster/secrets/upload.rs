@@ -1,9 +1,9 @@
 //! Secrets that are copied to hosts as files.
 
-use super::{SecretKind, SecretStore, host_secrets};
+use super::{SecretKind, SecretStore, backup, host_secrets};
 use crate::commands::cluster::remote::{Probe, Remote};
 use anyhow::{Context, bail, ensure};
-use floe_inventory::{DeclaredCluster, Host};
+use floe_inventory::{DeclaredCluster, Host, Role};
 use floe_pki::Fingerprint;
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use zeroize::Zeroizing;
@@ -24,11 +24,13 @@ fn file_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Itera
 /// Paths of the server-only secrets if the host is not a server; otherwise empty.
 fn forbidden_paths<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Iterator<Item = &'a str> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
+    let backup = cluster.backup_secrets(Role::Server).filter(|secret| cluster.backup_secrets(Role::Client).all(|own| own != *secret));
     [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
         .into_iter()
         .flatten()
         .chain(cluster.notification_secrets.values())
         .map(String::as_str)
+        .chain(backup.map(|(_, path)| path))
         .filter(move |_| !is_server)
 }
 
@@ -38,8 +40,8 @@ pub(crate) fn probe_paths(declared: &DeclaredCluster, host: &Host) -> Vec<String
 }
 
 impl SecretStore {
-    /// Returns the secrets that must be copied to a host. Fails if the host has a different keyring or WireGuard key: a key is never
-    /// replaced, because the data that it encrypts would be lost.
+    /// Returns the secrets that must be copied to a host. Fails if the host has a different keyring key, WireGuard key or backup
+    /// password: those are never replaced, because the data that it encrypts would be lost.
     pub(crate) fn missing_on<'a>(&self, declared: &'a DeclaredCluster, host: &'a Host, probe: &Probe) -> anyhow::Result<Vec<Upload<'a>>> {
         let held: Vec<&str> = forbidden_paths(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
         // Reject a client that holds server secrets. If the host is still a server in the cluster, let it pass: the planner refuses it with
@@ -56,13 +58,17 @@ impl SecretStore {
             let remote = probe.digests.get(path).filter(|_| probe.facts.is_installed);
             let is_missing = match (kind, local, remote) {
                 (SecretKind::Host, ..) => !probe.facts.has_joined,
-                (SecretKind::Keyring | SecretKind::Wireguard, Some(local), Some(remote)) if local != *remote => bail!(
+                (SecretKind::Keyring | SecretKind::Wireguard | backup::PASSWORD, Some(local), Some(remote)) if local != *remote => bail!(
                     "{}: its {path} differs from {}, and is not replaced. If the host's key is the right one, copy it over the local file, \
                      or set -secrets-dir",
                     host.name,
                     self.path(kind, &host.name).display()
                 ),
-                (SecretKind::Bootstrap | SecretKind::Hcloud | SecretKind::Notification(_), Some(local), Some(remote)) => local != *remote,
+                (
+                    SecretKind::Bootstrap | SecretKind::Hcloud | SecretKind::Notification(_) | SecretKind::Backup(_),
+                    Some(local),
+                    Some(remote),
+                ) => local != *remote,
                 // A joined server still needs the bootstrap secret only if the cluster uses host secrets.
                 (SecretKind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),

@@ -1,0 +1,53 @@
+//! Volume backups, restores and moves.
+
+routes! {
+    volume_backups "Volume backups and moves";
+
+    /// List static, dynamic and named volumes, with their size, last backup and hold. Parameters: `name`, `node_id`.
+    VolumeOverviews: Get "/v1/volumes/overview", Namespace(Cap::HostVolumeRead), Server,
+        () => Vec<types::VolumeOverview>, [blocking, query("name node_id")], volume_backups::overview().await;
+
+    /// Start a backup. Also needs `alloc-lifecycle` to stop tasks or run commands, and `mount-readwrite` for a static volume.
+    BackUpVolume: Put "/v1/volumes/backup", Namespace(Cap::HostVolumeCreate), Server,
+        types::VolumeBackupRequest => types::VolumeOperationDetails, [restricted, idempotent], volume_backups::start::backup().await;
+
+    /// Start a restore. Also needs `submit-job` and, for a host volume, `mount-readwrite`. Overwriting a volume needs `host-volume-delete`.
+    RestoreVolume: Put "/v1/volumes/restore", Namespace(Cap::HostVolumeCreate), Server,
+        types::VolumeRestoreRequest => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::restore::start().await;
+
+    /// Start a move. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
+    MoveVolume: Put "/v1/volumes/move", Namespace(Cap::HostVolumeCreate), Server,
+        types::VolumeMoveRequest => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::start::relocate().await;
+
+    /// Delete the old copy of a moved volume, or an unused named volume, with its data. `force` drops the record if the node is gone.
+    PurgeVolume: Put "/v1/volumes/purge", Namespace(Cap::HostVolumeDelete), Server,
+        types::VolumePurgeRequest => types::VolumeLocation, [restricted, slow, query("force:bool")], volume_backups::start::purge().await;
+
+    /// List running and recent operations, oldest first, without progress. Parameter: `name`.
+    VolumeOperations: Get "/v1/volumes/operations", Namespace(Cap::HostVolumeRead), Server,
+        () => Vec<types::VolumeOperationDetails>, [list, query("name")], volume_backups::operations().await;
+
+    /// Read an operation with its progress. Progress does not change the index, so poll for it.
+    VolumeOperation(id): Get "/v1/volumes/operation/{id}", Namespace(Cap::HostVolumeRead), Server,
+        () => types::VolumeOperationDetails, [blocking], volume_backups::operation(id).await;
+
+    /// Cancel an operation. It undoes its work, and then has the status `canceled`.
+    CancelVolumeOperation(id): Put "/v1/volumes/operation/{id}/cancel", Namespace(Cap::HostVolumeCreate), Server,
+        () => types::VolumeOperationDetails, [restricted], volume_backups::cancel(id).await;
+
+    /// List the backups in the repository, oldest first, including those of deleted volumes. Parameters: `name`, `kind`.
+    VolumeBackups: Get "/v1/volumes/backups", Namespace(Cap::HostVolumeRead), Server,
+        () => Vec<types::VolumeBackup>, [slow, query("name kind")], volume_backups::backups().await;
+
+    /// Read the status of the backup repository.
+    BackupRepository: Get "/v1/volumes/repository", Area(Area::Operator, Level::Read), Server,
+        () => types::BackupRepositoryStatus, [slow], volume_backups::repository().await;
+
+    /// Queue a check of the repository. It has ended when `Activity` is empty. `full` reads all data instead of a part.
+    CheckBackupRepository: Put "/v1/volumes/repository/check", Area(Area::Operator, Level::Write), Server,
+        () => types::BackupRepositoryStatus, [slow, query("full:bool")], volume_backups::check().await;
+
+    /// Queue the removal of expired backups. It has ended when `Activity` is empty.
+    PruneBackupRepository: Put "/v1/volumes/repository/prune", Area(Area::Operator, Level::Write), Server,
+        () => types::BackupRepositoryStatus, [slow], volume_backups::prune().await;
+}

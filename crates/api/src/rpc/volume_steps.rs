@@ -1,0 +1,153 @@
+//! The steps of a backup, restore or move that the leader asks a node to run.
+//!
+//! A node runs each step of an operation once, in the background, and remembers its result in memory. The leader repeats the request until
+//! the step has ended. After an agent restart the same request starts the step again, so every step is safe to repeat. A request for
+//! another step of the operation first cancels the one that is running.
+
+use floe_model::{AllocId, Namespace, Nanos, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The node attribute that is `true` on nodes that run volume steps.
+pub const STEPS_ATTRIBUTE: &str = "volumes.operations";
+/// The node attribute with the version of restic. It is set only if the node can back up and restore.
+pub const RESTIC_ATTRIBUTE: &str = "backup.restic.version";
+/// The node attribute that says why the node cannot back up and restore.
+pub const BACKUP_PROBLEM_ATTRIBUTE: &str = "unique.backup.unavailable";
+/// How long a node waits for a step to end before it responds with the progress, in milliseconds.
+pub const STEP_WAIT_MS: u64 = 1_000;
+
+/// A request to run a step, or to report on it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StepRequest {
+    /// The operation's ID: letters, digits and hyphens. It is ignored for [`VolumeStep::Measure`].
+    pub operation: String,
+    /// The volume on the called node.
+    pub volume: StepVolume,
+    /// What to do.
+    pub step: VolumeStep,
+}
+
+/// A volume on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepVolume {
+    /// The namespace of the volume, or of the job that uses a static one.
+    pub namespace: Namespace,
+    /// Its name on the node, without placeholders.
+    pub name: String,
+    /// How the node finds its path.
+    pub kind: StepVolumeKind,
+}
+
+/// The kinds of volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepVolumeKind {
+    /// A host volume in the node's configuration.
+    Static,
+    /// A host volume that was created or registered through the cluster.
+    Dynamic(VolumeId),
+    /// A container's named volume.
+    Named,
+}
+
+impl fmt::Display for StepVolume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} volume {:?}", if self.kind == StepVolumeKind::Named { "named" } else { "host" }, self.name)
+    }
+}
+
+/// One step of an operation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum VolumeStep {
+    /// Reports the disk usage and the number of files, which is 0 for an empty volume or a named one that does not exist. The result is
+    /// returned once, and the next request measures again.
+    Measure,
+    /// Runs a command in a task.
+    Command(StepCommand),
+    /// Takes a btrfs or ZFS snapshot, which a later `Backup` of the operation reads instead of the volume.
+    Snapshot,
+    /// Saves the volume in the repository.
+    Backup(StepBackup),
+    /// Downloads a backup into a staging directory. The volume does not change, and tasks may run.
+    Restore {
+        /// The ID of the restic snapshot.
+        snapshot: String,
+    },
+    /// Replaces the volume's content with the download, and keeps the old content. No task may use the volume. If the volume is a mount
+    /// point, the download happens here, because running tasks could reach its staging directory.
+    Swap,
+    /// Copies the source of a move to this node while its task runs.
+    CopyLive,
+    /// Copies the rest, verifies the copy and flushes it to disk.
+    CopyFinal,
+    /// Ends a failed or cancelled operation: puts back what `Swap` replaced, deletes a copy, and then does what `Finish` does. It must
+    /// succeed before the hold is lifted, and must never follow the commit.
+    Undo,
+    /// Ends a successful operation: deletes the old content, the file system snapshot and the journals.
+    Finish,
+    /// Deletes the volume's data. A named volume is removed, and a host volume is emptied.
+    Delete,
+}
+
+/// A command to run in a task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StepCommand {
+    /// `before` or `after`. It names the command in errors, and makes equal commands different steps.
+    pub name: String,
+    /// The task's allocation.
+    pub alloc: AllocId,
+    /// The task.
+    pub task: String,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// When the command is killed.
+    pub timeout: Nanos,
+}
+
+/// What the repository records about a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepBackup {
+    /// The job that uses the volume; empty if there is none.
+    pub job: String,
+    /// `live`, `stop` or `snapshot`. With `snapshot`, the step `Snapshot` must have succeeded.
+    pub consistency: String,
+    /// Whether this pass only makes the final one shorter. Its snapshot is not offered for restores.
+    pub is_preliminary: bool,
+}
+
+/// The state of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepStatus {
+    /// It has not ended yet.
+    Running(StepProgress),
+    /// It succeeded.
+    Done(StepResult),
+    /// It failed, for this reason. A failed `Undo`, `Finish` or `Delete` is reported once, and the next request tries again.
+    Failed(String),
+}
+
+/// How far a step is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepProgress {
+    /// The bytes processed so far.
+    pub bytes_done: u64,
+    /// The bytes to process; 0 if unknown.
+    pub bytes_total: u64,
+}
+
+/// What a step found. Fields that do not apply to it are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepResult {
+    /// The volume's size.
+    pub bytes: u64,
+    /// The number of its files and directories.
+    pub files: u64,
+    /// The full ID of the restic snapshot that `Backup` made.
+    pub snapshot: String,
+    /// The bytes that `Backup` added to the repository, before compression.
+    pub bytes_added: u64,
+    /// Something that the user should know although the step succeeded.
+    pub warning: String,
+}

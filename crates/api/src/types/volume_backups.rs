@@ -1,0 +1,174 @@
+//! Backups, restores and moves of volumes.
+//!
+//! A volume's kind is `static`, `dynamic` or `named`. A time that has not occurred is the zero time.
+
+use floe_model::{JobId, Namespace, NodeId, Timestamp, VolumeId, wire};
+
+wire! {
+    /// Selects one copy of a volume in the request's namespace. `Kind` and `Node` are needed only if the name is ambiguous.
+    pub struct VolumeSelector {
+        /// The volume's name, or the ID of a dynamic volume or a prefix of it.
+        "Name" name: String,
+        "Kind" kind: String,
+        /// A node's name, ID or ID prefix.
+        "Node" node: String,
+    }
+
+    /// One copy of a volume.
+    pub struct VolumeLocation {
+        "Kind" kind: String,
+        "Name" name: String,
+        /// Empty unless the volume is dynamic.
+        "VolumeID" volume_id: VolumeId,
+        "NodeID" node_id: NodeId,
+        "NodeName" node_name: String,
+    }
+
+    /// A volume with its size and backup status.
+    pub struct VolumeOverview {
+        /// A static volume that no job uses is listed in the requested namespace.
+        "Namespace" namespace: Namespace,
+        "Volume" volume: VolumeLocation,
+        /// The jobs that claim or mount the volume.
+        "Jobs" jobs: Vec<JobId>,
+        "SizeBytes" size_bytes: u64,
+        /// When the size was measured.
+        "SizeTime" size_time: Timestamp,
+        /// The cron expression of the `backup` block; empty without one.
+        "Schedule" schedule: String,
+        "NextBackupTime" next_backup_time: Timestamp,
+        /// The last successful backup.
+        "LastBackupTime" last_backup_time: Timestamp,
+        "LastBackupID" last_backup_id: String,
+        "LastConsistency" last_consistency: String,
+        /// The error of the last backup; empty if it succeeded.
+        "LastError" last_error: String,
+        /// Why no allocation may mount the volume; empty if there is no hold.
+        "Hold" hold: String,
+        /// Whether this is the old copy that a move or restore left behind.
+        "Moved" moved: bool,
+        /// The running operation, if any.
+        "OperationID" operation_id: String,
+    }
+
+    /// Starts a backup.
+    pub struct VolumeBackupRequest {
+        "Volume" volume: VolumeSelector,
+        /// `live`, `stop` or `snapshot`. The default is that of the job's `backup` block, or `live`.
+        "Consistency" consistency: String,
+    }
+
+    /// Starts a restore.
+    pub struct VolumeRestoreRequest {
+        /// The volume whose backup is restored. It need not exist.
+        "Volume" volume: VolumeSelector,
+        /// A snapshot ID or a prefix of it. The default is the volume's latest backup.
+        "SnapshotID" snapshot_id: String,
+        /// Replaces the existing volume: its content, or on another node its place. Any other target must be new or empty.
+        "InPlace" in_place: bool,
+        /// The target's name. The default is the name in the backup.
+        "TargetName" target_name: String,
+        /// The target's node. The default is the node of the existing volume, or else the only node that is suitable.
+        "TargetNode" target_node: String,
+        /// Validates the request and returns the operation, without an ID, instead of starting it.
+        "DryRun" dry_run: bool,
+    }
+
+    /// Starts a move.
+    pub struct VolumeMoveRequest {
+        "Volume" volume: VolumeSelector,
+        /// A node's name, ID or ID prefix.
+        "TargetNode" target_node: String,
+        /// Other volumes of the group that are moved to the same node now, each by its own request.
+        "Together" together: Vec<VolumeSelector>,
+        /// Validates the request and returns the operation, without an ID, instead of starting it.
+        "DryRun" dry_run: bool,
+    }
+
+    /// Deletes the old copy of a moved volume, or a named volume.
+    pub struct VolumePurgeRequest {
+        "Volume" volume: VolumeSelector,
+    }
+
+    /// A backup, restore or move.
+    pub struct VolumeOperationDetails {
+        "ID" id: String,
+        "Namespace" namespace: Namespace,
+        /// `backup`, `restore` or `move`.
+        "Type" operation_type: String,
+        /// The volume that is backed up or moved. For a restore, the volume that the target replaces, if any.
+        "Source" source: Option<VolumeLocation>,
+        /// The volume that a restore or move writes.
+        "Target" target: Option<VolumeLocation>,
+        "JobID" job_id: JobId,
+        /// `running`, `complete`, `failed` or `canceled`.
+        "Status" status: String,
+        "Phase" phase: String,
+        /// What the phase does or waits for, as text.
+        "Description" description: String,
+        /// The progress of the current phase, if the node reports any.
+        "Progress" progress: Option<VolumeProgress>,
+        /// The cause of a failure. It is set as soon as the operation starts to undo its work.
+        "Error" error: String,
+        "Warning" warning: String,
+        /// The snapshot that was written or is restored.
+        "SnapshotID" snapshot_id: String,
+        /// For a restore, when the snapshot was taken. Set only in the response that starts it.
+        "SnapshotTime" snapshot_time: Timestamp,
+        "Consistency" consistency: String,
+        "SizeBytes" size_bytes: u64,
+        /// The bytes that a backup added to the repository, or a move sent.
+        "TransferredBytes" transferred_bytes: u64,
+        /// Whether the target takes over the source's claims.
+        "TakesOver" takes_over: bool,
+        /// When the volume's users were told to stop.
+        "HoldTime" hold_time: Timestamp,
+        /// When they were allowed to start again.
+        "ReleaseTime" release_time: Timestamp,
+        "Scheduled" scheduled: bool,
+        "StartTime" start_time: Timestamp,
+        "EndTime" end_time: Timestamp,
+        "CreateIndex" create_index: u64,
+        "ModifyIndex" modify_index: u64,
+    }
+
+    /// The progress of a phase. A total of zero is unknown.
+    pub struct VolumeProgress {
+        "Bytes" bytes: u64,
+        "TotalBytes" total_bytes: u64,
+    }
+
+    /// A backup in the repository.
+    pub struct VolumeBackup {
+        /// restic's snapshot ID.
+        "ID" id: String,
+        "Time" time: Timestamp,
+        "Namespace" namespace: Namespace,
+        "Kind" kind: String,
+        "Name" name: String,
+        "JobID" job_id: JobId,
+        /// The node that made the backup.
+        "NodeName" node_name: String,
+        "Consistency" consistency: String,
+        /// Zero if unknown.
+        "SizeBytes" size_bytes: u64,
+    }
+
+    /// The status of the backup repository.
+    pub struct BackupRepositoryStatus {
+        /// The repository's location, without credentials; empty if none is configured.
+        "Repository" repository: String,
+        /// Why the repository cannot be read now; empty if it can.
+        "Error" error: String,
+        /// The number of snapshots.
+        "Snapshots" snapshots: u64,
+        /// `check` or `prune` while one is queued or running; otherwise empty.
+        "Activity" activity: String,
+        /// When the last check ended.
+        "LastCheckTime" last_check_time: Timestamp,
+        "CheckError" check_error: String,
+        /// When retention was last applied.
+        "LastPruneTime" last_prune_time: Timestamp,
+        "PruneError" prune_error: String,
+    }
+}

@@ -1,0 +1,140 @@
+//! The arguments of the `floe volume` commands that back up, restore and move data.
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeSelectArgs {
+    /// The volume's node, if several have a volume of that name
+    #[arg(long, value_name = "NODE")]
+    pub(crate) node: Option<String>,
+    /// The volume's type, if the name is ambiguous
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["static", "dynamic", "named"])]
+    pub(crate) kind: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct VolumeWaitArgs {
+    /// Return without waiting for the result
+    #[arg(long)]
+    pub(crate) detach: bool,
+    /// Print JSON, and no progress
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeBackupArgs {
+    /// Volume name, ID or ID prefix
+    pub(crate) volume: String,
+    #[command(flatten)]
+    pub(crate) select: VolumeSelectArgs,
+    /// Overrides the consistency of the job's backup block; without a block, the default is live
+    #[arg(long, value_name = "MODE", value_parser = ["live", "stop", "snapshot"])]
+    pub(crate) consistency: Option<String>,
+    #[command(flatten)]
+    pub(crate) wait: VolumeWaitArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeBackupsArgs {
+    /// Volume name or ID; omit to list the backups of all volumes
+    pub(crate) volume: Option<String>,
+    #[command(flatten)]
+    pub(crate) select: VolumeSelectArgs,
+    /// Show full IDs
+    #[arg(long)]
+    pub(crate) verbose: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeRestoreArgs {
+    /// Name or ID of the volume that was backed up; it need not exist any more
+    pub(crate) volume: String,
+    #[command(flatten)]
+    pub(crate) select: VolumeSelectArgs,
+    /// Backup ID or ID prefix; the default is the latest
+    #[arg(long, value_name = "ID")]
+    pub(crate) backup: Option<String>,
+    /// Restore to the volume of this name, which is created if it does not exist
+    #[arg(long, value_name = "NAME")]
+    pub(crate) to: Option<String>,
+    /// Restore on this node; without -to, the new volume takes the place of the original
+    #[arg(long, value_name = "NODE")]
+    pub(crate) to_node: Option<String>,
+    /// Do not ask before replacing a volume
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: VolumeWaitArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeMoveArgs {
+    /// Volume name, ID or ID prefix; name all volumes that a group writes
+    #[arg(value_name = "VOLUME", required = true)]
+    pub(crate) volumes: Vec<String>,
+    /// Name, ID or ID prefix of the node to move to
+    #[arg(value_name = "NODE")]
+    pub(crate) target: String,
+    #[command(flatten)]
+    pub(crate) select: VolumeSelectArgs,
+    #[command(flatten)]
+    pub(crate) wait: VolumeWaitArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeOperationCommand {
+    /// List running and recent operations
+    List {
+        /// Show full IDs
+        #[arg(long)]
+        verbose: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show an operation
+    Status {
+        /// Operation ID or ID prefix
+        operation: String,
+        /// Follow the operation to its end, and exit with 1 unless it completes
+        #[arg(long)]
+        monitor: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Stop an operation, and undo its work
+    Cancel {
+        /// Operation ID or ID prefix
+        operation: String,
+        #[command(flatten)]
+        wait: VolumeWaitArgs,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeRepositoryCommand {
+    /// Show the repository, and its last check and prune; exits with 1 if it cannot be read
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Verify the repository now
+    Check {
+        /// Read all data instead of a part
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        wait: VolumeWaitArgs,
+    },
+    /// Delete expired backups now
+    Prune {
+        #[command(flatten)]
+        wait: VolumeWaitArgs,
+    },
+}

@@ -1,0 +1,372 @@
+//! Following a backup, restore or move to its end, and `floe volume operation`.
+//!
+//! The leader runs operations. Leaving a command, or losing the connection, does not affect them.
+
+use super::text::{ago, describe, header, namespace_flag, node_name, selection, time_and_age};
+use crate::{
+    args::{VolumeOperationCommand, VolumeWaitArgs},
+    commands::{resolve, tenancy::add_namespace_column},
+    output::{self, Progress, columns, pairs},
+};
+use anyhow::Context;
+use floe_api::{
+    ApiClient, ApiError, Reason,
+    route::endpoint,
+    types::{VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress},
+};
+use floe_model::volume_operation::{OperationKind, OperationStatus};
+use std::{
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The status that shells report after SIGINT.
+pub(in crate::commands) const EXIT_INTERRUPTED: u8 = 130;
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long the cluster may be unavailable, as during an election or a restart, before a command stops waiting.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(5 * 60);
+/// Interval between progress lines without a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+fn has_status(operation: &Operation, status: OperationStatus) -> bool {
+    operation.status == status.as_str()
+}
+
+fn is_kind(operation: &Operation, kind: OperationKind) -> bool {
+    operation.operation_type == kind.as_str()
+}
+
+fn label(operation: &Operation) -> String {
+    format!("{} {}", operation.operation_type, output::id(&operation.id, false))
+}
+
+fn in_namespace(operation: &Operation) -> [(&'static str, String); 1] {
+    [("namespace", operation.namespace.to_string())]
+}
+
+/// Explains the failure of a request that starts an operation. The client has already retried it as far as that is safe.
+pub(super) fn start_error(error: ApiError) -> anyhow::Error {
+    let is_in_doubt = match &error {
+        ApiError::Unreachable { .. } => !error.is_nobody_there(),
+        ApiError::Refused { reason, .. } => *reason == Some(Reason::InDoubt),
+        ApiError::BadAnswer { .. } => true,
+    };
+    let error = anyhow::Error::from(error);
+    if is_in_doubt { error.context("the operation may have started; see floe volume operation list") } else { error }
+}
+
+/// Reports new operations, and follows them unless `wait.detach` is set.
+pub(super) async fn started(client: &ApiClient, operations: &[Operation], wait: VolumeWaitArgs) -> anyhow::Result<ExitCode> {
+    let announce = |operation: &Operation| output::line(format!("Started {}: {}", label(operation), subject(operation)));
+    match (wait.json, wait.detach) {
+        (true, true) => operations.iter().try_for_each(output::json)?,
+        (true, false) => {}
+        (false, _) => operations.iter().for_each(announce),
+    }
+    if !wait.detach {
+        return monitor(client, operations, wait.json).await;
+    }
+    operations.iter().for_each(|operation| output::note(&next_steps(client, operation)));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn next_steps(client: &ApiClient, operation: &Operation) -> String {
+    let id = namespace_flag(client, &operation.namespace) + &output::id(&operation.id, false);
+    format!("Follow it with `floe volume operation status -monitor {id}`, or stop it with `floe volume operation cancel {id}`")
+}
+
+/// Follows operations to their end, and reports each. Succeeds if all are complete.
+async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> anyhow::Result<ExitCode> {
+    let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
+    let mut code = ExitCode::SUCCESS;
+    for (done, operation) in operations.iter().enumerate() {
+        let ended = tokio::select! {
+            ended = follow(client, operation, json) => ended?,
+            _ = interrupt.recv() => {
+                for left in operations.iter().skip(done) {
+                    output::note(&format!("The {} continues. {}", label(left), next_steps(client, left)));
+                }
+                return Ok(ExitCode::from(EXIT_INTERRUPTED));
+            }
+        };
+        if json {
+            output::json(&ended)?;
+        }
+        if !ended.warning.is_empty() {
+            output::warning(&ended.warning);
+        }
+        if !has_status(&ended, OperationStatus::Complete) {
+            output::error(&anyhow::anyhow!(failure(&ended)));
+            code = ExitCode::FAILURE;
+        } else if !json {
+            output::line(result(client, &ended).await);
+        }
+    }
+    Ok(code)
+}
+
+/// Repeats a read while the cluster is unavailable. `on_outage` is called at its start.
+pub(super) async fn patiently<T>(read: impl AsyncFn() -> Result<T, ApiError>, on_outage: impl FnOnce(&ApiError)) -> Result<T, ApiError> {
+    let (started, mut on_outage) = (Instant::now(), Some(on_outage));
+    loop {
+        match read().await {
+            Err(error @ (ApiError::Unreachable { .. } | ApiError::Refused { status: 429 | 500 | 502.., .. }))
+                if started.elapsed() < OUTAGE_LIMIT =>
+            {
+                if let Some(report) = on_outage.take() {
+                    report(&error);
+                }
+            }
+            result => return result,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Polls an operation until it has ended, and shows its progress unless `is_quiet`.
+async fn follow(client: &ApiClient, operation: &Operation, is_quiet: bool) -> anyhow::Result<Operation> {
+    let (mut progress, mut shown, mut shown_at) = (Progress::new(), String::new(), Instant::now());
+    let query = in_namespace(operation);
+    loop {
+        let read = async || client.call(endpoint::VolumeOperation(operation.id.clone()), &query, &()).await;
+        let on_outage =
+            |error: &ApiError| output::note(&format!("Waiting for the cluster, which resumes the {}: {error}", label(operation)));
+        let lost = || format!("the {} may still be running. {}", label(operation), next_steps(client, operation));
+        let current = patiently(read, on_outage).await.with_context(lost)?.value;
+        if !has_status(&current, OperationStatus::Running) {
+            return Ok(current);
+        }
+        if !is_quiet {
+            let is_due = !output::is_terminal() && current.progress.is_some() && shown_at.elapsed() >= LOG_INTERVAL;
+            if current.description != shown || is_due {
+                progress.println(&format!("  {}", output::one_line(&activity(&current))));
+                (shown, shown_at) = (current.description.clone(), Instant::now());
+            }
+            progress.waiting(activity(&current));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What a running operation does, with its progress.
+fn activity(operation: &Operation) -> String {
+    match operation.progress.as_ref().filter(|progress| progress.bytes > 0 || progress.total_bytes > 0) {
+        Some(progress) => format!("{}: {}", operation.description, amount(progress)),
+        None => operation.description.clone(),
+    }
+}
+
+fn amount(progress: &VolumeProgress) -> String {
+    let done = output::bytes(progress.bytes);
+    match progress.bytes.saturating_mul(100).checked_div(progress.total_bytes) {
+        Some(percent) => format!("{done} of {} ({}%)", output::bytes(progress.total_bytes), percent.min(100)),
+        None => done,
+    }
+}
+
+fn place(volume: Option<&VolumeLocation>) -> String {
+    volume.map_or_else(|| "-".to_owned(), describe)
+}
+
+fn subject(operation: &Operation) -> String {
+    let (source, target) = (operation.source.as_ref(), operation.target.as_ref());
+    if is_kind(operation, OperationKind::Restore) {
+        format!("backup {} to {}", output::id(&operation.snapshot_id, false), place(target))
+    } else if let Some(target) = target {
+        format!("{} to node {}", place(source), node_name(target))
+    } else {
+        place(source)
+    }
+}
+
+/// The consistency, and what it means for the data.
+fn consistency(name: &str) -> String {
+    let meaning = match name.split(',').next().unwrap_or_default() {
+        "live" => " (no task was stopped)",
+        "stop" => " (the volume's users were stopped for the final pass)",
+        "snapshot" => " (read from a file system snapshot)",
+        _ => "",
+    };
+    format!("{name}{meaning}")
+}
+
+/// The consistency of the backup that an operation wrote or read. Only the records of the backup say whether commands ran.
+async fn recorded_consistency(client: &ApiClient, operation: &Operation) -> Option<String> {
+    let (query, id) = (in_namespace(operation), &operation.snapshot_id);
+    if is_kind(operation, OperationKind::Backup) {
+        let volumes = client.call(endpoint::VolumeOverviews, &query, &()).await.ok()?.value;
+        return Some(volumes.into_iter().find(|found| found.last_backup_id == *id)?.last_consistency);
+    }
+    let backups = client.call(endpoint::VolumeBackups, &query, &()).await.ok()?.value;
+    Some(backups.into_iter().find(|backup| backup.id.starts_with(id))?.consistency)
+}
+
+/// Whether a restore writes to the volume that it replaces.
+pub(super) fn is_in_place(operation: &Operation) -> bool {
+    operation
+        .source
+        .as_ref()
+        .zip(operation.target.as_ref())
+        .is_some_and(|(source, target)| (&source.node_id, &source.name) == (&target.node_id, &target.name))
+}
+
+/// The volume whose content or place a restore or move takes.
+pub(super) fn replaced(operation: &Operation) -> Option<&VolumeLocation> {
+    operation.source.as_ref().filter(|_| operation.takes_over || is_in_place(operation))
+}
+
+/// Why an operation did not complete, and where that leaves the data.
+fn failure(operation: &Operation) -> String {
+    let outcome = match has_status(operation, OperationStatus::Failed) {
+        true => format!("failed: {}", operation.error),
+        false => "was cancelled".to_owned(),
+    };
+    format!("{} {outcome}\n{}", label(operation), unchanged(operation))
+}
+
+fn unchanged(operation: &Operation) -> String {
+    match &operation.source {
+        Some(source) if is_kind(operation, OperationKind::Backup) => {
+            format!("The {} and its earlier backups are unchanged.", describe(source))
+        }
+        Some(source) if is_in_place(operation) && !operation.warning.is_empty() => {
+            format!("`floe volume status` shows whether {} is held. You can run the command again.", describe(source))
+        }
+        Some(source) => format!("The data is still in {}. You can run the command again.", describe(source)),
+        None => "No volume was replaced. You can run the command again.".to_owned(),
+    }
+}
+
+/// Where a complete operation has put the data, how consistent it is, and what is left to do.
+async fn result(client: &ApiClient, operation: &Operation) -> String {
+    let (source, target) = (place(operation.source.as_ref()), place(operation.target.as_ref()));
+    let (backup, size) = (output::id(&operation.snapshot_id, false), output::bytes(operation.size_bytes));
+    let used = match is_kind(operation, OperationKind::Move) {
+        true => "stop".to_owned(),
+        false => recorded_consistency(client, operation).await.unwrap_or_else(|| operation.consistency.clone()),
+    };
+    let used = if used.is_empty() { "see floe volume backups".to_owned() } else { consistency(&used) };
+    let pause = match operation.hold_time.is_never() || operation.release_time < operation.hold_time {
+        true => String::new(),
+        false => format!("\nUnavailable for: {:.1} s", operation.release_time.since(operation.hold_time).to_std().as_secs_f64()),
+    };
+    if is_kind(operation, OperationKind::Backup) {
+        let added = output::bytes(operation.transferred_bytes);
+        return format!("Backup {backup} of {source} is in the repository ({size}, {added} added).\nConsistency: {used}{pause}");
+    }
+    let data = if is_kind(operation, OperationKind::Move) { "The data".to_owned() } else { format!("The data of backup {backup}") };
+    let rest = match replaced(operation) {
+        None => "No other volume was changed, and jobs can now mount this one.".to_owned(),
+        Some(_) if is_in_place(operation) => "Its previous content is deleted, and its allocations start again.".to_owned(),
+        Some(old) if is_left_behind(client, operation, old).await => format!(
+            "Its allocations start there. The old copy stays on node {}, where nothing can mount it. When you no longer need it, run:\n  \
+             floe volume delete {}{}",
+            node_name(old),
+            namespace_flag(client, &operation.namespace),
+            selection(old)
+        ),
+        Some(_) => "Its allocations start there.".to_owned(),
+    };
+    format!("{data} is now in {target} ({size}).\nConsistency: {used}{pause}\n{rest}")
+}
+
+/// Whether `old` is still listed as a stale copy. It is not once it was deleted, or its node is gone. Assumed if the list is unavailable.
+async fn is_left_behind(client: &ApiClient, operation: &Operation, old: &VolumeLocation) -> bool {
+    let is_old = |found: &VolumeOverview| found.moved && (&found.volume.node_id, &found.volume.name) == (&old.node_id, &old.name);
+    client.call(endpoint::VolumeOverviews, &in_namespace(operation), &()).await.map_or(true, |all| all.value.iter().any(is_old))
+}
+
+pub(super) async fn command(client: &ApiClient, command: &VolumeOperationCommand) -> anyhow::Result<ExitCode> {
+    let all = client.call(endpoint::VolumeOperations, &[], &()).await?.value;
+    match command {
+        VolumeOperationCommand::List { json: true, .. } => output::json(&all)?,
+        VolumeOperationCommand::List { verbose, .. } => print_list(client, &all, *verbose),
+        VolumeOperationCommand::Status { operation, monitor: true, json } => {
+            return monitor(client, std::slice::from_ref(find(&all, operation)?), *json).await;
+        }
+        VolumeOperationCommand::Status { operation, json, .. } => {
+            let found = find(&all, operation)?;
+            let found = client.call(endpoint::VolumeOperation(found.id.clone()), &in_namespace(found), &()).await?.value;
+            if *json { output::json(&found)? } else { print_details(&found) }
+        }
+        VolumeOperationCommand::Cancel { operation, wait } => cancel(client, find(&all, operation)?, *wait).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn find<'a>(all: &'a [Operation], prefix: &str) -> anyhow::Result<&'a Operation> {
+    anyhow::ensure!(!prefix.is_empty(), "the operation ID is empty; floe volume operation list shows the IDs");
+    let ids = all.iter().map(|operation| operation.id.clone()).filter(|id| id.starts_with(prefix)).collect();
+    let id = resolve::unique_id("volume operation", prefix, ids)?;
+    all.iter().find(|operation| operation.id == id).context("invariant: the ID is from this list")
+}
+
+async fn cancel(client: &ApiClient, operation: &Operation, wait: VolumeWaitArgs) -> anyhow::Result<()> {
+    let mut current = client.call(endpoint::CancelVolumeOperation(operation.id.clone()), &in_namespace(operation), &()).await?.value;
+    if !wait.detach {
+        current = follow(client, &current, wait.json).await?;
+    }
+    if !current.warning.is_empty() {
+        output::warning(&current.warning);
+    }
+    if wait.json {
+        output::json(&current)?;
+    }
+    anyhow::ensure!(!has_status(&current, OperationStatus::Complete), "the {} completed before it could be cancelled", label(&current));
+    match (wait.json, has_status(&current, OperationStatus::Running)) {
+        (true, _) => {}
+        (false, true) => output::line(format!("The {} is undoing its work", label(&current))),
+        (false, false) => output::line(format!("The {}", failure(&current))),
+    }
+    Ok(())
+}
+
+fn print_list(client: &ApiClient, all: &[Operation], verbose: bool) {
+    if all.is_empty() {
+        return output::line("No volume operations found");
+    }
+    let mut rows = header(["ID", "Type", "Volume", "From", "To", "Status", "Phase", "Started"]);
+    for o in all {
+        let node = |volume: &Option<VolumeLocation>| volume.as_ref().map_or_else(|| "-".to_owned(), node_name);
+        let name = o.target.as_ref().or(o.source.as_ref()).map_or("-", |volume| &volume.name);
+        let from = if is_kind(o, OperationKind::Restore) { output::id(&o.snapshot_id, false) } else { node(&o.source) };
+        let (id, status) = (output::id(&o.id, verbose), output::status(&o.status));
+        rows.push(vec![id, o.operation_type.clone(), name.to_owned(), from, node(&o.target), status, o.phase.clone(), ago(o.start_time)]);
+    }
+    add_namespace_column(client, &mut rows, all.iter().map(|operation| &operation.namespace));
+    output::line(columns(&rows));
+}
+
+fn print_details(o: &Operation) {
+    let is_running = has_status(o, OperationStatus::Running);
+    let rows = [
+        ("ID", o.id.clone()),
+        ("Type", o.operation_type.clone() + if o.scheduled { " (scheduled)" } else { "" }),
+        ("Namespace", o.namespace.to_string()),
+        ("Job", o.job_id.to_string()),
+        ("Source", o.source.as_ref().map(describe).unwrap_or_default()),
+        ("Target", o.target.as_ref().map(describe).unwrap_or_default()),
+        ("Status", output::status(&o.status)),
+        ("Phase", if is_running { activity(o) } else { String::new() }),
+        ("Backup", output::id(&o.snapshot_id, false)),
+        ("Consistency", o.consistency.clone()),
+        ("Size", if o.size_bytes > 0 { output::bytes(o.size_bytes) } else { String::new() }),
+        ("Started", time_and_age(o.start_time)),
+        ("Ended", if is_running { String::new() } else { time_and_age(o.end_time) }),
+        ("Error", o.error.clone()),
+        ("Warning", o.warning.clone()),
+    ];
+    output::line(pairs(&rows.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_has_a_percentage_only_with_a_total() {
+        let text = |bytes, total_bytes| amount(&VolumeProgress { bytes, total_bytes, ..VolumeProgress::default() });
+        assert_eq!([text(512, 2048), text(512, 0), text(3, 2)], ["512 B of 2.0 KiB (25%)", "512 B", "3 B of 2 B (100%)"]);
+    }
+}

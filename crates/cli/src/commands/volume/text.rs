@@ -1,0 +1,43 @@
+//! Names of volumes and commands, as messages show them.
+
+use crate::output::{self, quote};
+use floe_api::{ApiClient, types::VolumeLocation};
+use floe_model::{Namespace, Timestamp, volume_operation::VolumeKind};
+
+pub(super) fn node_name(volume: &VolumeLocation) -> String {
+    if volume.node_name.is_empty() { output::id(volume.node_id.as_str(), false) } else { volume.node_name.clone() }
+}
+
+pub(super) fn describe(volume: &VolumeLocation) -> String {
+    let kind = if volume.kind == VolumeKind::Named.as_str() { "named" } else { "host" };
+    format!("{kind} volume {:?} on node {}", volume.name, node_name(volume))
+}
+
+/// The flag and a trailing space, for a suggested command. Empty if the user chose no namespace.
+pub(super) fn namespace_flag(client: &ApiClient, namespace: &Namespace) -> String {
+    let is_implied = namespace.is_empty() || client.namespace().is_none() && namespace.as_str() == floe_model::ids::DEFAULT_NAMESPACE;
+    if is_implied { String::new() } else { format!("-namespace {} ", quote(namespace.as_str())) }
+}
+
+/// The arguments that select exactly this copy of a volume.
+pub(super) fn selection(volume: &VolumeLocation) -> String {
+    let separator = if volume.name.starts_with('-') { "-- " } else { "" };
+    format!("-type {} -node {} {separator}{}", volume.kind, quote(&node_name(volume)), quote(&volume.name))
+}
+
+pub(super) fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-".to_owned() } else { text.to_owned() }
+}
+
+pub(super) fn ago(time: Timestamp) -> String {
+    output::ago(time.0, output::now_nanos())
+}
+
+/// A time and its age.
+pub(super) fn time_and_age(time: Timestamp) -> String {
+    if time.is_never() { "never".to_owned() } else { format!("{} ({})", output::timestamp(time.0), ago(time)) }
+}
+
+pub(super) fn header<const N: usize>(names: [&str; N]) -> Vec<Vec<String>> {
+    vec![names.map(output::bold).to_vec()]
+}

@@ -1,0 +1,342 @@
+//! The phases of a backup, restore or move.
+//!
+//! | operation | phases | after a failure or cancel |
+//! |---|---|---|
+//! | `live` backup | prepare, before, copy, after, cleanup | undo, after, cleanup |
+//! | `stop` backup | prepare, before, copy, stop, final-copy, after, cleanup | the same |
+//! | `snapshot` backup | prepare, before, snapshot, after, copy, cleanup | the same; `after` runs once |
+//! | restore | prepare, copy, stop, swap, (commit) cleanup | undo, cleanup |
+//! | move | prepare, copy, stop, final-copy, (commit) cleanup | undo, cleanup |
+//!
+//! A move whose [`Companion`] is not verified yet waits for it in the phase `commit`, and fails if it fails.
+//!
+//! Each phase is one action that is safe to repeat, so a new leader needs only the row. [`Run`] holds nothing but timers.
+
+use super::facts::{Companion, Facts, Presence, worked_on};
+use floe_model::{
+    AllocId, Nanos, Timestamp, VolumeId,
+    backup_policy::Consistency,
+    volume_operation::{DataOperation, OperationKind as Kind, OperationPhase as Phase},
+};
+use floe_state::volume_operations::{Advance, HoldAction};
+
+/// How long an operation waits for a node that does not respond.
+pub const NODE_TIMEOUT: Nanos = Nanos::from_mins(2);
+/// The same, while the operation keeps tasks stopped that could run.
+pub const NODE_TIMEOUT_WHILE_HELD: Nanos = Nanos::from_secs(30);
+/// The same, for putting back or deleting what a restore replaced.
+pub const NODE_TIMEOUT_AFTER_SWAP: Nanos = Nanos::from_mins(10);
+/// How long a task may take to start, or to stop beyond its `kill_timeout` and `shutdown_delay`.
+pub const TASK_TIMEOUT: Nanos = Nanos::from_mins(2);
+/// How long a move that has made its first copy waits for the move of a companion to be requested.
+pub const COMPANION_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How often a failing undo or cleanup is tried.
+pub const CLEANUP_ATTEMPTS: u32 = 3;
+const OTHER_VOLUMES: &str = "waiting for the job's other volumes";
+
+/// What the driver does next.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Keeps maintenance away from the repository and, for a backup, makes sure that it exists.
+    OpenRepository,
+    /// Creates the dynamic volume that is the target.
+    CreateTarget,
+    /// Deletes it, if it exists.
+    DeleteTarget,
+    /// Starts or polls a step on the node of [`worked_on`].
+    Call(Step),
+    /// Proposes this change.
+    Advance(Box<Advance>),
+    /// Waits briefly, for the reason given.
+    Wait(String),
+}
+
+/// A step on a node.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "floe-api's `VolumeStep` describes them")]
+pub enum Step {
+    Before(AllocId),
+    After(AllocId),
+    Snapshot,
+    Backup { is_preliminary: bool },
+    Restore,
+    Swap,
+    CopyLive,
+    CopyFinal,
+    Undo,
+    Finish,
+}
+
+/// The result of an action.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    /// It has not ended.
+    Running,
+    /// It succeeded.
+    Done(Results),
+    /// It failed, or the state machine refused the change.
+    Failed(String),
+    /// The node did not respond.
+    Unreachable(String),
+}
+
+/// What an action found. Fields that do not apply to it are empty.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Results {
+    /// The size of the data.
+    pub bytes: u64,
+    /// The bytes added to the repository, or sent.
+    pub bytes_added: u64,
+    /// The snapshot that a backup wrote.
+    pub snapshot: String,
+    /// The volume that was created.
+    pub volume: VolumeId,
+    /// Something that the user should know.
+    pub warning: String,
+}
+
+/// One leader's timers for one operation.
+#[derive(Debug, Default)]
+pub struct Run {
+    /// The current phase with the time of the hold, which is taken within a phase, and when this leader first saw both.
+    phase: Option<((Phase, Timestamp), Nanos)>,
+    silent_since: Option<Nanos>,
+    failures: u32,
+}
+
+impl Run {
+    /// Decides the next action, given the response to the previous one. `now` is monotonic.
+    pub fn step(&mut self, op: &DataOperation, facts: &Facts, response: Option<Response>, now: Nanos) -> Action {
+        let (since, response) = match self.phase {
+            Some((phase, since)) if phase == (op.phase, op.hold_time) => (since, response),
+            _ => {
+                (self.phase, self.failures) = (Some(((op.phase, op.hold_time), now)), 0);
+                (now, None)
+            }
+        };
+        if op.is_cancel_requested && !matches!(op.phase, Phase::Undo | Phase::After | Phase::Cleanup) {
+            return abort(op, None);
+        }
+        if let Some(error) = lost_node(op, facts).or_else(|| lost_companion(op, facts, Nanos(now.0 - since.0))) {
+            return fail(op, error);
+        }
+        if matches!(response, Some(Response::Running | Response::Done(_))) {
+            self.silent_since = None;
+        }
+        match response {
+            None | Some(Response::Running) => work(op, facts, Nanos(now.0 - since.0)),
+            Some(Response::Done(results)) => finish(op, facts, results),
+            Some(Response::Failed(error)) => {
+                self.failures += 1;
+                let retries = matches!(op.phase, Phase::Undo | Phase::Cleanup) && self.failures < CLEANUP_ATTEMPTS;
+                if retries { Action::Wait(format!("retrying: {error}")) } else { fail(op, error) }
+            }
+            Some(Response::Unreachable(error)) => {
+                let (node, timeout) = (&worked_on(op).node_name, node_timeout(op));
+                if now.0 - self.silent_since.get_or_insert(now).0 < timeout.0 {
+                    return Action::Wait(format!("waiting for node {node}: {error}"));
+                }
+                fail(op, format!("node {node} did not respond for {timeout}: {error}"))
+            }
+        }
+    }
+}
+
+fn is_aborted(op: &DataOperation) -> bool {
+    !op.is_committed && (op.is_cancel_requested || !op.error.is_empty())
+}
+
+fn is_holding(op: &DataOperation) -> bool {
+    !op.hold_time.is_never() && op.release_time.is_never()
+}
+
+/// Whether an in-place restore may have changed the volume.
+fn may_have_swapped(op: &DataOperation) -> bool {
+    op.is_in_place() && !op.hold_time.is_never()
+}
+
+fn node_timeout(op: &DataOperation) -> Nanos {
+    if op.is_committed || may_have_swapped(op) {
+        NODE_TIMEOUT_AFTER_SWAP
+    } else if is_holding(op) {
+        NODE_TIMEOUT_WHILE_HELD
+    } else {
+        NODE_TIMEOUT
+    }
+}
+
+/// The error if a node's absence ends the current phase at once.
+fn lost_node(op: &DataOperation, facts: &Facts) -> Option<String> {
+    if facts.worker == Presence::Gone {
+        return Some(format!("node {} was removed from the cluster", worked_on(op).node_name));
+    }
+    // The allocations of a node that is down count as ended, although their tasks may still write.
+    let needs_stopped_tasks = is_holding(op) && matches!(op.phase, Phase::Stop | Phase::FinalCopy | Phase::Swap | Phase::Commit);
+    let uses_source = op.kind != Kind::Restore || op.is_in_place();
+    (needs_stopped_tasks && uses_source && facts.source != Presence::Ready)
+        .then(|| format!("node {} went down, so its tasks may not have stopped", op.volume.node_name))
+}
+
+/// The error if a move would leave an allocation's volumes on two nodes.
+fn lost_companion(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Option<String> {
+    let is_overdue = is_holding(op) || (op.phase == Phase::Stop && elapsed >= COMPANION_TIMEOUT);
+    match &facts.companion {
+        _ if is_aborted(op) => None,
+        Companion::Failed(other) => Some(format!("{other} must move with it, but its move did not succeed")),
+        Companion::NotStarted(other) if is_overdue => Some(format!("{other} must move with it; move both volumes together")),
+        _ => None,
+    }
+}
+
+fn change(op: &DataOperation, to: Phase) -> Advance {
+    Advance { id: op.id.clone(), from: op.phase, to, ..Advance::default() }
+}
+
+fn propose(advance: Advance) -> Action {
+    Action::Advance(Box::new(advance))
+}
+
+/// The work of the current phase, which began `elapsed` ago.
+fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    let lacks_target = op.creates_target && worked_on(op).id.is_empty();
+    match (op.phase, op.kind) {
+        (Phase::Prepare, _) if facts.is_queued => Action::Wait(format!("waiting for other {}s", op.kind)),
+        (Phase::Prepare, _) if lacks_target => Action::CreateTarget,
+        (Phase::Prepare, Kind::Move) => propose(change(op, Phase::Copy)),
+        (Phase::Prepare, _) => Action::OpenRepository,
+        (Phase::Before | Phase::After, _) => command(op, facts, elapsed),
+        (Phase::Snapshot, _) => Action::Call(Step::Snapshot),
+        (Phase::Copy, Kind::Backup) => Action::Call(Step::Backup { is_preliminary: op.consistency == Consistency::Stop }),
+        (Phase::Copy, Kind::Restore) => Action::Call(Step::Restore),
+        (Phase::Copy, Kind::Move) => Action::Call(Step::CopyLive),
+        (Phase::Stop, _) => stop(op, facts, elapsed),
+        (Phase::FinalCopy, Kind::Backup) => Action::Call(Step::Backup { is_preliminary: false }),
+        (Phase::FinalCopy, _) => Action::Call(Step::CopyFinal),
+        (Phase::Swap, _) => Action::Call(Step::Swap),
+        (Phase::Commit, _) if facts.companion != Companion::Verified => Action::Wait(OTHER_VOLUMES.to_owned()),
+        (Phase::Commit, _) => propose(Advance { action: HoldAction::Commit, ..change(op, Phase::Cleanup) }),
+        (Phase::Undo, _) => Action::Call(Step::Undo),
+        (Phase::Cleanup, _) if op.creates_target && !op.is_committed => Action::DeleteTarget,
+        (Phase::Cleanup, _) => Action::Call(Step::Finish),
+        (phase, _) => abort(op, Some(format!("this server does not know the phase {phase}"))),
+    }
+}
+
+/// Runs `before` or `after`, once a task can take it.
+fn command(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    let is_before = op.phase == Phase::Before;
+    let policy = op.policy.as_ref().filter(|policy| if is_before { !policy.before.is_empty() } else { !policy.after.is_empty() });
+    let Some(policy) = policy else { return finish(op, facts, Results::default()) };
+    let was_stopped = !op.hold_time.is_never() && !op.alloc_id.is_empty();
+    match facts.command_alloc.clone() {
+        Some(alloc) => Action::Call(if is_before { Step::Before(alloc) } else { Step::After(alloc) }),
+        // Nothing writes to the volume, so it needs no command to be consistent.
+        None if facts.users.is_empty() && !was_stopped => {
+            let warning = format!("the {} command was skipped, because no allocation is running", op.phase);
+            finish(op, facts, Results { warning, ..Results::default() })
+        }
+        None if elapsed < TASK_TIMEOUT => Action::Wait(format!("waiting for task {:?} to run", policy.task)),
+        None => fail(op, format!("the {} command did not run: task {:?} did not start within {TASK_TIMEOUT}", op.phase, policy.task)),
+    }
+}
+
+/// Holds the volume and waits for its users to end.
+fn stop(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    if op.hold_time.is_never() {
+        let node = &op.volume.node_name;
+        return match facts.source {
+            _ if facts.awaits_sibling || facts.companion >= Companion::Copying => Action::Wait(OTHER_VOLUMES.to_owned()),
+            Presence::Down | Presence::Gone if op.kind != Kind::Restore || op.is_in_place() => {
+                if elapsed < NODE_TIMEOUT { Action::Wait(format!("waiting for node {node}")) } else { fail(op, format!("node {node} is down")) }
+            }
+            _ => propose(Advance { action: HoldAction::Hold, ..change(op, Phase::Stop) }),
+        };
+    }
+    if facts.users.is_empty() {
+        return propose(change(op, if op.kind == Kind::Restore { Phase::Swap } else { Phase::FinalCopy }));
+    }
+    let (users, timeout) = (facts.users.join(", "), facts.stop_duration.saturating_add(TASK_TIMEOUT));
+    if elapsed < timeout { Action::Wait(format!("waiting for {users} to stop")) } else { fail(op, format!("{users} did not stop within {timeout}")) }
+}
+
+/// The change that follows the success of the current phase.
+fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
+    let mut advance = Advance { warning: Some(results.warning).filter(|w| !w.is_empty()), ..change(op, next_phase(op)) };
+    match (op.phase, op.kind) {
+        (Phase::Prepare, _) if !results.volume.is_empty() => (advance.to, advance.target_id) = (Phase::Prepare, Some(results.volume)),
+        (Phase::Prepare, Kind::Backup) => advance.alloc_id.clone_from(&facts.command_alloc),
+        (Phase::Copy, Kind::Backup) if op.consistency == Consistency::Stop => advance.transferred_bytes = Some(results.bytes_added),
+        (Phase::Copy | Phase::FinalCopy, Kind::Backup) => {
+            advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
+            (advance.snapshot_id, advance.bytes) = (Some(results.snapshot), Some(results.bytes));
+        }
+        (Phase::Copy | Phase::FinalCopy | Phase::Swap, _) => {
+            advance.bytes = Some(results.bytes).filter(|bytes| *bytes > 0);
+            advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
+        }
+        _ => {}
+    }
+    if (op.phase, op.kind) == (Phase::FinalCopy, Kind::Move) && facts.companion != Companion::Verified {
+        return propose(Advance { to: Phase::Commit, ..advance });
+    }
+    advance.action = match (op.phase, op.kind) {
+        (Phase::FinalCopy, Kind::Move) | (Phase::Swap, _) => HoldAction::Commit,
+        (Phase::FinalCopy | Phase::Undo, _) if is_holding(op) => HoldAction::Lift,
+        _ => HoldAction::None,
+    };
+    propose(advance)
+}
+
+fn next_phase(op: &DataOperation) -> Phase {
+    let uses_snapshot = op.consistency == Consistency::Snapshot;
+    match (op.kind, op.phase) {
+        (Kind::Backup, Phase::Prepare) => Phase::Before,
+        (Kind::Backup, Phase::Before) if uses_snapshot => Phase::Snapshot,
+        (Kind::Backup, Phase::After) if uses_snapshot && !is_aborted(op) => Phase::Copy,
+        (Kind::Backup, Phase::Copy) if uses_snapshot => Phase::Cleanup,
+        (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Stop => Phase::Stop,
+        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::FinalCopy | Phase::Undo) => Phase::After,
+        (_, Phase::Prepare | Phase::Before) => Phase::Copy,
+        (_, Phase::Copy) if op.takes_over || op.is_in_place() => Phase::Stop,
+        (_, Phase::Copy) => Phase::Swap,
+        (_, Phase::Undo) if !op.creates_target => Phase::Done,
+        (_, Phase::Cleanup) => Phase::Done,
+        _ => Phase::Cleanup,
+    }
+}
+
+/// The change that follows the failure of the current phase.
+fn fail(op: &DataOperation, error: String) -> Action {
+    let warn = |to, action, warning| propose(Advance { action, warning: Some(warning), ..change(op, to) });
+    match (op.phase, op.kind) {
+        // A task that was restarted has no lock left that `after` could release.
+        (Phase::After, _) if is_aborted(op) || op.consistency == Consistency::Stop => warn(Phase::Cleanup, HoldAction::None, error),
+        (Phase::Undo, Kind::Backup) => {
+            let action = if is_holding(op) { HoldAction::Lift } else { HoldAction::None };
+            propose(Advance { action, ..change(op, Phase::After) })
+        }
+        (Phase::Undo, _) if op.creates_target => propose(change(op, Phase::Cleanup)),
+        (Phase::Undo | Phase::Cleanup, _) => {
+            let is_intact = op.kind == Kind::Backup || op.is_committed || (op.is_in_place() && !may_have_swapped(op));
+            match is_intact {
+                true => warn(Phase::Done, HoldAction::None, format!("temporary data may remain beside {}: {error}", worked_on(op))),
+                false => warn(Phase::Done, HoldAction::AbandonTarget, format!("{} is incomplete and stays held: {error}", worked_on(op))),
+            }
+        }
+        _ => abort(op, Some(error)),
+    }
+}
+
+/// Starts to undo the operation.
+fn abort(op: &DataOperation, error: Option<String>) -> Action {
+    let to = match (op.kind, op.phase) {
+        (_, Phase::Prepare) if op.creates_target => Phase::Cleanup,
+        (_, Phase::Prepare) => Phase::Done,
+        (Kind::Backup, Phase::After) => Phase::Cleanup,
+        (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Snapshot => Phase::Cleanup,
+        _ => Phase::Undo,
+    };
+    // A source that the undo does not touch is released first, so that its tasks do not wait for the target's node.
+    let action = if op.takes_over && !op.is_in_place() && is_holding(op) { HoldAction::Lift } else { HoldAction::None };
+    propose(Advance { action, error, ..change(op, to) })
+}

@@ -1,0 +1,215 @@
+//! Transcripts of operations: each line is an action, or a phase with its effect on holds.
+#![allow(clippy::unwrap_used)]
+
+use super::{
+    facts::{Companion, Facts, MAX_COPIES, Presence, is_queued},
+    operation::{Action, Response, Results, Run, Step},
+};
+use floe_model::{
+    Nanos, Timestamp,
+    backup_policy::{BackupPolicy, Consistency},
+    volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeRef},
+};
+use floe_state::volume_operations::{Advance, HoldAction};
+
+fn volume(node: &str) -> VolumeRef {
+    VolumeRef { name: "data".to_owned(), node_id: node.into(), node_name: node.to_owned(), ..VolumeRef::default() }
+}
+
+fn backup(consistency: Consistency) -> DataOperation {
+    let policy = BackupPolicy { before: vec!["lock".to_owned()], after: vec!["unlock".to_owned()], ..BackupPolicy::default() };
+    DataOperation { volume: volume("a"), policy: Some(policy), consistency, ..DataOperation::default() }
+}
+
+fn transfer(kind: OperationKind, to: &str) -> DataOperation {
+    DataOperation { kind, volume: volume("a"), target: Some(volume(to)), takes_over: to != "a", ..DataOperation::default() }
+}
+
+fn new_volume_move() -> DataOperation {
+    DataOperation { creates_target: true, ..transfer(OperationKind::Move, "b") }
+}
+
+fn apply(op: &mut DataOperation, advance: Advance) {
+    assert_eq!(advance.from, op.phase);
+    op.phase = advance.to;
+    match advance.action {
+        HoldAction::Hold => op.hold_time = Timestamp(1),
+        HoldAction::Lift => op.release_time = Timestamp(2),
+        HoldAction::Commit => (op.is_committed, op.release_time) = (true, Timestamp(2)),
+        HoldAction::None | HoldAction::AbandonTarget => {}
+    }
+    op.error += &advance.error.unwrap_or_default();
+    op.warning += &advance.warning.unwrap_or_default();
+    op.snapshot_id += &advance.snapshot_id.unwrap_or_default();
+    op.alloc_id = advance.alloc_id.unwrap_or(op.alloc_id.clone());
+    if let Some(id) = advance.target_id {
+        op.target.as_mut().unwrap().id = id;
+    }
+}
+
+/// Runs an operation to its end, a second per step. `inject` may change the row and the facts, or replace the next action's success.
+fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Facts) -> Option<Response>) -> (String, DataOperation) {
+    let (mut run, mut response, mut lines) = (Run::default(), None, Vec::new());
+    for second in 0..5_000 {
+        let is_stopped = !op.hold_time.is_never() && op.release_time.is_never();
+        let running = (!is_stopped).then_some("db");
+        let mut facts = Facts { users: running.map(str::to_owned).into_iter().collect(), command_alloc: running.map(Into::into), ..Facts::default() };
+        let injected = inject(&mut op, &mut facts);
+        let (line, results) = match run.step(&op, &facts, response.take(), Nanos::from_secs(second)) {
+            Action::Advance(advance) => {
+                lines.extend((advance.action != HoldAction::None).then(|| format!("[{:?}]", advance.action)));
+                apply(&mut op, *advance);
+                if op.phase == Phase::Done {
+                    lines.dedup();
+                    return (lines.join(" "), op);
+                }
+                continue;
+            }
+            Action::Wait(_) => continue,
+            Action::CreateTarget => ("create".to_owned(), Results { volume: "new".into(), ..Results::default() }),
+            Action::DeleteTarget => ("delete".to_owned(), Results::default()),
+            Action::OpenRepository => ("open".to_owned(), Results::default()),
+            Action::Call(Step::Backup { is_preliminary }) => {
+                let name = if is_preliminary { "preliminary" } else { "backup" };
+                (name.to_owned(), Results { snapshot: name.to_owned(), ..Results::default() })
+            }
+            Action::Call(step) => (format!("{step:?}").to_lowercase().replace("(\"db\")", ""), Results::default()),
+        };
+        lines.push(line);
+        response = Some(injected.unwrap_or(Response::Done(results)));
+    }
+    unreachable!("the operation did not end: {op:?}")
+}
+
+fn failing(op: DataOperation, phase: Phase) -> (String, DataOperation) {
+    run(op, |op, _| (op.phase == phase).then(|| Response::Failed("disk full".to_owned())))
+}
+
+fn silent_from(op: DataOperation, phase: Phase) -> (String, DataOperation) {
+    let mut is_silent = false;
+    run(op, |op, _| {
+        is_silent |= op.phase == phase;
+        is_silent.then(|| Response::Unreachable("connection refused".to_owned()))
+    })
+}
+
+#[test]
+fn successful_operations() {
+    let separate = DataOperation { takes_over: false, ..transfer(OperationKind::Restore, "b") };
+    for (op, expected) in [
+        (backup(Consistency::Live), "open before backup after finish"),
+        (backup(Consistency::Stop), "open before preliminary [Hold] backup [Lift] after finish"),
+        (backup(Consistency::Snapshot), "open before snapshot after backup finish"),
+        (transfer(OperationKind::Restore, "a"), "open restore [Hold] swap [Commit] finish"),
+        (separate, "open restore swap [Commit] finish"),
+        (new_volume_move(), "create copylive [Hold] copyfinal [Commit] finish"),
+    ] {
+        let (transcript, op) = run(op, |_, _| None);
+        assert_eq!((transcript.as_str(), op.error.as_str(), op.warning.as_str()), (expected, "", ""));
+        assert_eq!(op.snapshot_id, if op.kind == OperationKind::Backup { "backup" } else { "" });
+    }
+}
+
+#[test]
+fn a_failure_undoes_the_work_and_runs_after_once() {
+    for (op, phase, expected) in [
+        (backup(Consistency::Live), Phase::Prepare, "open"),
+        (backup(Consistency::Live), Phase::Before, "open before undo after finish"),
+        (backup(Consistency::Live), Phase::After, "open before backup after finish"),
+        (backup(Consistency::Stop), Phase::FinalCopy, "open before preliminary [Hold] backup undo [Lift] after finish"),
+        (backup(Consistency::Snapshot), Phase::Snapshot, "open before snapshot undo after finish"),
+        (backup(Consistency::Snapshot), Phase::Copy, "open before snapshot after backup finish"),
+        (transfer(OperationKind::Restore, "a"), Phase::Swap, "open restore [Hold] swap undo [Lift]"),
+        (new_volume_move(), Phase::Prepare, "create delete"),
+        (new_volume_move(), Phase::FinalCopy, "create copylive [Hold] copyfinal [Lift] undo delete"),
+    ] {
+        let (transcript, op) = failing(op, phase);
+        assert_eq!((transcript.as_str(), op.error.as_str()), (expected, "disk full"), "{phase}");
+    }
+}
+
+#[test]
+fn a_cancel_in_any_phase_lifts_the_hold_or_comes_too_late() {
+    let operations = [backup(Consistency::Stop), backup(Consistency::Snapshot), transfer(OperationKind::Restore, "a"), new_volume_move()];
+    for (op, phase) in operations.iter().flat_map(|op| Phase::ALL.iter().map(move |phase| (op, *phase))) {
+        let (transcript, op) = run(op.clone(), |op, _| {
+            op.is_cancel_requested |= op.phase == phase && !op.is_committed;
+            None
+        });
+        assert!(!(op.is_cancel_requested && op.is_committed), "{transcript}");
+        assert_eq!(op.hold_time.is_never(), op.release_time.is_never(), "{transcript}");
+        assert!(!transcript.contains("before") || transcript.matches("after").count() == 1, "{transcript}");
+        assert!(!(op.is_committed && transcript.contains("undo")), "{transcript}");
+    }
+}
+
+#[test]
+fn a_silent_node_leaves_one_writable_copy() {
+    let (transcript, op) = silent_from(transfer(OperationKind::Move, "b"), Phase::FinalCopy);
+    assert_eq!(transcript, "copylive [Hold] copyfinal [Lift] undo [AbandonTarget]");
+    assert_eq!(op.error, "node b did not respond for 30s: connection refused");
+    assert_eq!(silent_from(transfer(OperationKind::Restore, "a"), Phase::Copy).0, "open restore undo");
+    assert_eq!(silent_from(transfer(OperationKind::Restore, "a"), Phase::Swap).0, "open restore [Hold] swap undo [AbandonTarget]");
+    let (transcript, op) = silent_from(new_volume_move(), Phase::Cleanup);
+    assert!(transcript.ends_with("[Commit] finish") && op.error.is_empty() && op.warning.contains("may remain"), "{transcript} {op:?}");
+}
+
+#[test]
+fn a_move_does_not_commit_unless_its_tasks_have_stopped() {
+    let (transcript, op) = run(new_volume_move(), |_, facts| {
+        facts.users = vec!["db.g[0]".to_owned()];
+        None
+    });
+    assert_eq!((transcript.as_str(), op.error.as_str()), ("create copylive [Hold] [Lift] undo delete", "db.g[0] did not stop within 2m0s"));
+    let (transcript, op) = run(new_volume_move(), |op, facts| {
+        facts.source = if op.hold_time.is_never() { Presence::Ready } else { Presence::Down };
+        None
+    });
+    assert_eq!(transcript, "create copylive [Hold] [Lift] undo delete");
+    assert!(op.error.contains("node a went down"), "{op:?}");
+}
+
+#[test]
+fn a_move_commits_only_with_its_companions() {
+    let undone = "create copylive [Hold] copyfinal [Lift] undo delete";
+    for (last, expected, error) in [
+        (Companion::Verified, "create copylive [Hold] copyfinal [Commit] finish", ""),
+        (Companion::Failed("wal".to_owned()), undone, "wal must move with it, but its move did not succeed"),
+    ] {
+        let mut waits = 0;
+        let (transcript, op) = run(new_volume_move(), |op, facts| {
+            waits += u32::from(op.phase == Phase::Commit);
+            facts.companion = if waits < 5 { Companion::Finishing } else { last.clone() };
+            None
+        });
+        assert_eq!((transcript.as_str(), op.error.as_str(), waits), (expected, error, 5));
+    }
+    let (transcript, op) = run(new_volume_move(), |_, facts| {
+        facts.companion = Companion::NotStarted("wal".to_owned());
+        None
+    });
+    assert_eq!((transcript.as_str(), op.error.as_str()), ("create copylive undo delete", "wal must move with it; move both volumes together"));
+}
+
+#[test]
+fn commands_are_skipped_while_nothing_runs() {
+    let (transcript, op) = run(backup(Consistency::Live), |_, facts| {
+        *facts = Facts::default();
+        None
+    });
+    assert_eq!(transcript, "open backup finish");
+    assert!(op.warning.contains("the before command was skipped"), "{op:?}");
+}
+
+#[test]
+fn slots_are_limited_per_node_kind_and_cluster() {
+    let queued = |nodes: Vec<String>| {
+        let numbered = (0..).zip(nodes);
+        let mut all: Vec<_> =
+            numbered.map(|(n, node)| DataOperation { id: n.to_string(), create_index: n, volume: volume(&node), ..DataOperation::default() }).collect();
+        all.push(DataOperation { id: "restore".to_owned(), create_index: 99, ..transfer(OperationKind::Restore, "a") });
+        all.iter().filter(|op| is_queued(op, all.iter())).map(|op| op.id.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(queued(["a", "a", "a", "b"].map(str::to_owned).into()), ["2"]);
+    assert_eq!(queued((0..=MAX_COPIES).map(|n| n.to_string()).collect()), [MAX_COPIES.to_string()]);
+}

@@ -1,0 +1,98 @@
+//! When backups and the repository's maintenance are due.
+
+use crate::cron::Schedule;
+use floe_model::{
+    Nanos, Timestamp,
+    volume_operation::{RepositoryStatus, VolumeBackupStatus},
+};
+
+/// The delay before the first retry of a backup. It doubles with each failure.
+pub const FIRST_RETRY: Nanos = Nanos::from_mins(1);
+/// The longest delay between retries of a backup, and the delay after failed maintenance.
+pub const LAST_RETRY: Nanos = Nanos::from_hours(1);
+/// The time between removals of expired backups.
+pub const PRUNE_INTERVAL: Nanos = Nanos::from_hours(24);
+/// The time between checks of the repository.
+pub const CHECK_INTERVAL: Nanos = Nanos::from_hours(7 * 24);
+/// The part of the data that a scheduled check reads, in percent.
+pub const CHECK_PERCENT: u8 = 10;
+/// The start of the error of a check that found damage.
+pub const DAMAGED: &str = "damage found: ";
+
+/// The scheduled time for which a backup should start now. Missed times yield one backup. Times before `submitted` count only for a volume
+/// that has had a scheduled backup.
+pub fn due_backup(schedule: &Schedule, submitted: Timestamp, status: Option<&VolumeBackupStatus>, now: Timestamp) -> Option<Timestamp> {
+    let latest = schedule.latest_until(now)?;
+    let Some(status) = status.filter(|status| !status.last_scheduled.is_never()) else { return (latest >= submitted).then_some(latest) };
+    if latest > status.last_scheduled {
+        return Some(latest);
+    }
+    let delay = Nanos(FIRST_RETRY.0 << status.failures.checked_sub(1)?.min(8)).min(LAST_RETRY);
+    (now >= status.last_attempt.plus(delay)).then_some(status.last_scheduled)
+}
+
+/// Work on the repository that excludes backups and restores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maintenance {
+    /// Forgets expired backups and deletes their data.
+    Prune,
+    /// Verifies the structure, and this percentage of the data.
+    Check(u8),
+}
+
+/// The check to run next. After damage it reads everything, because another sample could miss the damage and clear the error.
+pub fn next_check(status: &RepositoryStatus) -> Maintenance {
+    Maintenance::Check(if status.check_error.starts_with(DAMAGED) { 100 } else { CHECK_PERCENT })
+}
+
+/// The maintenance that is due. Work that never ran is due [`LAST_RETRY`] after `started`.
+pub fn due_maintenance(status: &RepositoryStatus, started: Timestamp, now: Timestamp) -> Option<Maintenance> {
+    let is_due = |last: Timestamp, error: &str, interval: Nanos| match error {
+        _ if last.is_never() => now >= started.plus(LAST_RETRY),
+        "" => now >= last.plus(interval),
+        _ => now >= last.plus(if error.starts_with(DAMAGED) { PRUNE_INTERVAL } else { LAST_RETRY }),
+    };
+    if is_due(status.check_time, &status.check_error, CHECK_INTERVAL) {
+        return Some(next_check(status));
+    }
+    // Pruning a damaged repository could delete what a repair needs.
+    (!status.check_error.starts_with(DAMAGED) && is_due(status.prune_time, &status.prune_error, PRUNE_INTERVAL)).then_some(Maintenance::Prune)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use floe_model::job::PeriodicConfig;
+
+    /// A time on a day in 2024, or later.
+    fn at(hours: i64, minutes: i64) -> Timestamp {
+        Timestamp(Nanos::from_hours(20_000 * 24 + hours).0 + Nanos::from_mins(minutes).0)
+    }
+
+    #[test]
+    fn a_backup_starts_once_catches_up_once_and_is_retried() {
+        let daily = Schedule::parse(&PeriodicConfig { spec: "@daily".to_owned(), ..PeriodicConfig::default() }).unwrap();
+        let due = |status: Option<&VolumeBackupStatus>, now| due_backup(&daily, at(5, 0), status, now);
+        assert_eq!([due(None, at(6, 0)), due(None, at(24, 0))], [None, Some(at(24, 0))]);
+        let mut status = VolumeBackupStatus { last_scheduled: at(24, 0), last_attempt: at(24, 10), ..VolumeBackupStatus::default() };
+        assert_eq!([due(Some(&status), at(47, 59)), due(Some(&status), at(100, 0))], [None, Some(at(96, 0))]);
+        for (failures, minutes) in [(1, 1), (3, 4), (50, 60)] {
+            status.failures = failures;
+            assert_eq!([due(Some(&status), at(24, 9 + minutes)), due(Some(&status), at(24, 10 + minutes))], [None, Some(at(24, 0))]);
+        }
+    }
+
+    #[test]
+    fn damage_stops_pruning_until_a_full_check_passes() {
+        let due = |status: &RepositoryStatus, hours| due_maintenance(status, at(0, 0), at(hours, 0));
+        let mut status = RepositoryStatus::default();
+        assert_eq!([due(&status, 0), due(&status, 1)], [None, Some(Maintenance::Check(CHECK_PERCENT))]);
+        (status.check_time, status.prune_time) = (at(10, 0), at(1, 0));
+        assert_eq!([due(&status, 24), due(&status, 25)], [None, Some(Maintenance::Prune)]);
+        status.check_error = format!("{DAMAGED}a pack is missing");
+        assert_eq!([due(&status, 25), due(&status, 34)], [None, Some(Maintenance::Check(100))]);
+        status.check_error = "unreachable".to_owned();
+        assert_eq!(due(&status, 11), Some(Maintenance::Check(CHECK_PERCENT)));
+    }
+}

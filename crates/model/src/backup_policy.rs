@@ -1,0 +1,117 @@
+//! A group's `backup` block: which volumes are backed up, when, how consistently, and for how long the backups are kept.
+
+use crate::{Nanos, TaskGroup, data_volume::DataVolume, ids::alloc_index, job::PeriodicConfig, report::quoted, volume::HOST_VOLUME};
+
+/// The cluster version that introduces `backup` blocks, volume operations and holds.
+pub const VOLUME_BACKUPS_SINCE: u32 = 14;
+/// The schedule of a block that sets none.
+pub const DEFAULT_SCHEDULE: &str = "@daily";
+/// The schedule that starts no backups.
+pub const MANUAL_SCHEDULE: &str = "manual";
+/// The retention of a block that sets none.
+pub const DEFAULT_KEEP: &str = "30d";
+/// The default time limit of the `before` and `after` commands.
+pub const DEFAULT_COMMAND_TIMEOUT: Nanos = Nanos::from_hours(1);
+/// The units of `keep`, in hours. `m` is missing because it means minutes in jobs and months in restic.
+const KEEP_UNITS: [(char, i64); 4] = [('h', 1), ('d', 24), ('w', 7 * 24), ('y', 365 * 24)];
+/// The maximum of `keep`, in hours: 100 years.
+const MAX_KEEP_HOURS: i64 = 100 * 365 * 24;
+
+string_enum! {
+    /// How a backup is made consistent: not at all, by stopping the volume's users for the final pass, or with a file system snapshot.
+    pub enum Consistency { Live = "live", Stop = "stop", Snapshot = "snapshot" }
+}
+
+wire! {
+    /// floe extension: a group's `backup` block.
+    pub struct BackupPolicy {
+        /// A cron expression, or `manual`.
+        "Schedule" schedule: String,
+        "TimeZone" time_zone: String,
+        /// Labels of `volume` blocks and names of named volumes. Empty means all that the group writes.
+        "Volumes" volumes: Vec<String>,
+        /// Keeps all backups of this age or less, such as `30d`.
+        "Keep" keep: String,
+        "KeepLast" keep_last: u32,
+        "KeepHourly" keep_hourly: u32,
+        "KeepDaily" keep_daily: u32,
+        "KeepWeekly" keep_weekly: u32,
+        "KeepMonthly" keep_monthly: u32,
+        "KeepYearly" keep_yearly: u32,
+        "Consistency" consistency: Consistency,
+        /// The task in which the commands run.
+        "Task" task: String,
+        /// A command with its arguments.
+        "Before" before: Vec<String>,
+        /// A command with its arguments. It also runs after a failure.
+        "After" after: Vec<String>,
+        /// The time limit of each command.
+        "Timeout" timeout: Option<Nanos>,
+    }
+}
+
+impl BackupPolicy {
+    /// The schedule in the form that `floe_control::cron::Schedule` parses; `None` if backups are manual.
+    pub fn periodic(&self) -> Option<PeriodicConfig> {
+        let config = || PeriodicConfig { spec: self.schedule.clone(), time_zone: self.time_zone.clone(), ..PeriodicConfig::default() };
+        (!["", MANUAL_SCHEDULE].contains(&self.schedule.as_str())).then(config)
+    }
+
+    /// The age up to which all backups are kept; `None` if `keep` is unset or invalid.
+    pub fn keep_within(&self) -> Option<Nanos> {
+        parse_keep(&self.keep).ok()
+    }
+
+    /// Whether the block has a `before` or `after` command.
+    pub fn has_commands(&self) -> bool {
+        !self.before.is_empty() || !self.after.is_empty()
+    }
+
+    /// The time limit of each command.
+    pub fn command_timeout(&self) -> Nanos {
+        self.timeout.unwrap_or(DEFAULT_COMMAND_TIMEOUT)
+    }
+
+    /// The volumes of the named allocation that the block covers.
+    pub fn covered(&self, group: &TaskGroup, alloc_name: &str) -> Vec<DataVolume> {
+        let mut volumes = DataVolume::of_group(group, alloc_name);
+        volumes.retain(|volume| self.volumes.is_empty() || self.volumes.iter().any(|entry| selects(entry, group, alloc_name, volume)));
+        volumes
+    }
+
+    /// Fills in the defaults. Idempotent.
+    pub(crate) fn canonicalize(&mut self, main_tasks: &[&str]) {
+        if self.schedule.is_empty() {
+            DEFAULT_SCHEDULE.clone_into(&mut self.schedule);
+        }
+        let counts = [self.keep_last, self.keep_hourly, self.keep_daily, self.keep_weekly, self.keep_monthly, self.keep_yearly];
+        if self.keep.is_empty() && counts == [0; 6] {
+            DEFAULT_KEEP.clone_into(&mut self.keep);
+        }
+        if self.has_commands() {
+            self.timeout.get_or_insert(DEFAULT_COMMAND_TIMEOUT);
+            if let ([only], "") = (main_tasks, self.task.as_str()) {
+                (*only).clone_into(&mut self.task);
+            }
+        }
+    }
+}
+
+/// Whether an entry of `volumes` refers to `volume`.
+pub(crate) fn selects(entry: &str, group: &TaskGroup, alloc_name: &str, volume: &DataVolume) -> bool {
+    if volume.is_named {
+        return entry == volume.name;
+    }
+    group.volumes.get(entry).is_some_and(|v| v.volume_type == HOST_VOLUME && v.source_of(alloc_index(alloc_name)) == volume.name)
+}
+
+/// Parses `keep`: a whole number and a unit.
+pub(crate) fn parse_keep(text: &str) -> Result<Nanos, String> {
+    let hours = KEEP_UNITS.iter().find_map(|(unit, hours)| Some(i64::from(text.strip_suffix(*unit)?.parse::<u32>().ok()?) * hours));
+    hours.filter(|hours| (1..=MAX_KEEP_HOURS).contains(hours)).map(Nanos::from_hours).ok_or_else(|| {
+        format!(
+            "keep {} is not a time from 1h to 100y; write hours, days, weeks or years, such as \"48h\", \"30d\", \"8w\" or \"1y\"",
+            quoted(text)
+        )
+    })
+}

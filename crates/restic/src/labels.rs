@@ -1,0 +1,167 @@
+//! The tags of a volume's snapshots. They are a stored format: the list of backups is read from them, also after the cluster is lost.
+
+use crate::repository::Snapshot;
+use floe_model::Timestamp;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use std::path::PathBuf;
+
+const VOLUME_TAG: &str = "floe-volume";
+pub(crate) const PRELIMINARY_TAG: &str = "preliminary";
+/// The key of a tag that marks another snapshot as incomplete. A client of an append-only store cannot change or delete that one.
+pub(crate) const INCOMPLETE_KEY: &str = "incomplete";
+/// The length of restic's short IDs.
+const MIN_ID_LENGTH: usize = 8;
+/// restic splits tags at commas, and interprets quotes.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'[').remove(b']');
+
+/// What a snapshot records about its volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VolumeLabels {
+    /// The namespace of the volume or its job.
+    pub namespace: String,
+    /// Whether it is a container's named volume rather than a host volume.
+    pub is_named: bool,
+    /// Whether it is a dynamic host volume.
+    pub is_dynamic: bool,
+    /// The volume's name.
+    pub name: String,
+    /// The name of its node, which is the snapshot's host.
+    pub node_name: String,
+    /// The ID of its node.
+    pub node_id: String,
+    /// The job that used it; empty if none did.
+    pub job: String,
+    /// `live`, `stop` or `snapshot`.
+    pub consistency: String,
+    /// The ID of the operation that made the backup.
+    pub operation: String,
+    /// The volume's disk usage.
+    pub bytes: u64,
+}
+
+/// Whether a backup can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// It has the whole volume.
+    Complete,
+    /// It is the first pass of a backup that stops the task.
+    Preliminary,
+    /// It lacks files that could not be read, or it is the marker that says so.
+    Incomplete,
+}
+
+/// A snapshot of a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeBackup {
+    /// The snapshot's ID.
+    pub id: String,
+    /// When it began.
+    pub time: Timestamp,
+    /// Whether it can be restored.
+    pub state: BackupState,
+    /// Its volume.
+    pub labels: VolumeLabels,
+}
+
+fn encode(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+fn value(snapshot: &Snapshot, key: &str) -> Option<String> {
+    let value = snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))?;
+    Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
+}
+
+impl VolumeLabels {
+    fn kind(&self) -> &'static str {
+        match (self.is_named, self.is_dynamic) {
+            (true, _) => "named",
+            (false, true) => "dynamic",
+            (false, false) => "static",
+        }
+    }
+
+    pub(crate) fn tags(&self) -> Vec<String> {
+        let bytes = self.bytes.to_string();
+        let pairs = [
+            ("namespace", self.namespace.as_str()),
+            ("kind", self.kind()),
+            ("volume", self.name.as_str()),
+            ("node", self.node_id.as_str()),
+            ("job", self.job.as_str()),
+            ("consistency", self.consistency.as_str()),
+            ("operation", self.operation.as_str()),
+            ("bytes", bytes.as_str()),
+        ];
+        let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={}", encode(value)));
+        std::iter::once(VOLUME_TAG.to_owned()).chain(pairs).collect()
+    }
+
+    /// A relative path that identifies the volume on its node. restic reads a path as a pattern, so it has no brackets.
+    pub(crate) fn directory(&self) -> PathBuf {
+        const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+        [self.namespace.as_str(), self.kind(), self.name.as_str()].iter().map(|part| utf8_percent_encode(part, IN_PATH).to_string()).collect()
+    }
+
+    /// The labels of a snapshot; `None` if it is not a volume's.
+    pub fn of(snapshot: &Snapshot) -> Option<Self> {
+        let kind = value(snapshot, "kind").filter(|_| snapshot.tags.iter().any(|tag| tag == VOLUME_TAG))?;
+        let optional = |key: &str| value(snapshot, key).unwrap_or_default();
+        Some(Self {
+            namespace: value(snapshot, "namespace")?,
+            is_named: kind == "named",
+            is_dynamic: kind == "dynamic",
+            name: value(snapshot, "volume")?,
+            node_name: snapshot.hostname.clone(),
+            node_id: optional("node"),
+            job: optional("job"),
+            consistency: optional("consistency"),
+            operation: optional("operation"),
+            bytes: optional("bytes").parse().unwrap_or(0),
+        })
+    }
+}
+
+/// The snapshots of volumes among all snapshots of a repository, in the same order.
+pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
+    let marked: Vec<String> = snapshots.iter().filter_map(|s| value(s, INCOMPLETE_KEY)).filter(|id| id.len() >= MIN_ID_LENGTH).collect();
+    let backup = |snapshot: &Snapshot| {
+        let state = if value(snapshot, INCOMPLETE_KEY).is_some() || marked.iter().any(|id| snapshot.id.starts_with(id.as_str())) {
+            BackupState::Incomplete
+        } else if snapshot.tags.iter().any(|tag| tag == PRELIMINARY_TAG) {
+            BackupState::Preliminary
+        } else {
+            BackupState::Complete
+        };
+        Some(VolumeBackup { id: snapshot.id.clone(), time: snapshot.time, state, labels: VolumeLabels::of(snapshot)? })
+    };
+    snapshots.iter().filter_map(backup).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_keep_their_format_and_give_the_state() {
+        let labels = VolumeLabels {
+            namespace: "default".to_owned(),
+            name: "db[0]".to_owned(),
+            node_name: "n1".to_owned(),
+            job: "a,namespace=b".to_owned(),
+            bytes: 7,
+            ..VolumeLabels::default()
+        };
+        assert_eq!(labels.tags().join(" "), "floe-volume namespace=default kind=static volume=db[0] job=a%2Cnamespace%3Db bytes=7");
+        let snapshot = |id: &str, tag: &str| {
+            let tags = [labels.tags(), vec![tag.to_owned()]].concat();
+            Snapshot { id: id.repeat(64), time: Timestamp(1), hostname: "n1".to_owned(), tags }
+        };
+        let foreign = Snapshot { tags: vec!["kind=static".to_owned()], ..snapshot("e", "") };
+        let all = [snapshot("a", ""), snapshot("b", "preliminary"), snapshot("c", ""), snapshot("d", "incomplete=cccccccc"), foreign];
+        let backups = volume_backups(&all);
+        let states: Vec<_> = backups.iter().map(|backup| backup.state).collect();
+        assert_eq!(states, [BackupState::Complete, BackupState::Preliminary, BackupState::Incomplete, BackupState::Incomplete]);
+        assert!(backups.iter().all(|backup| backup.labels == labels));
+    }
+}

@@ -1,0 +1,186 @@
+//! Endpoints for volume backups, restores and moves. Starting one only writes its row; the leader does the work.
+
+pub(super) mod restore;
+mod select;
+pub(super) mod start;
+mod views;
+
+use super::{
+    Ctx,
+    page::{Key, Order, Row},
+    proxy,
+    reply::{Failure, Reply},
+};
+use crate::volume_operations::repository::{configured, initialize, snapshots};
+use axum::http::{Method, StatusCode};
+use floe_api::{
+    route::{Endpoint, endpoint},
+    types::BackupRepositoryStatus,
+};
+use floe_control::volumes::schedule::{Maintenance, next_check};
+use floe_model::{Namespace, backup_policy::VOLUME_BACKUPS_SINCE, volume_operation::DataOperation};
+use floe_restic::{BackupState, VolumeBackup, volume_backups};
+use floe_state::{Change, Command, State, Table, Topic, known_volumes::KnownVolume, volume_operations::DataChange};
+use std::sync::Arc;
+
+const OPERATION: &str = "volume operation";
+/// The tables that the overview is derived from.
+const OVERVIEW_TABLES: [Table; 8] = [
+    Table::VolumeStatuses,
+    Table::VolumeHolds,
+    Table::DataOperations,
+    Table::HostVolumes,
+    Table::VolumeClaims,
+    Table::Nodes,
+    Table::Jobs,
+    Table::Allocs,
+];
+
+impl Row for Arc<DataOperation> {
+    fn key(&self) -> Key<'_> {
+        Key { created: self.create_index, namespace: "", id: &self.id }
+    }
+}
+
+/// Whether the query parameter `name` is absent or equals `value`.
+fn selects(ctx: &Ctx, name: &str, value: &str) -> bool {
+    ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value)
+}
+
+fn require_version(state: &State) -> Result<(), Failure> {
+    if state.cluster_version() >= VOLUME_BACKUPS_SINCE {
+        return Ok(());
+    }
+    Err(Failure::bad(format!(
+        "volume backups, restores and moves need cluster version {VOLUME_BACKUPS_SINCE}, and the cluster has {}: upgrade all servers first",
+        state.cluster_version()
+    )))
+}
+
+fn repository_failure(message: String) -> Failure {
+    Failure::text(StatusCode::FAILED_DEPENDENCY, message)
+}
+
+pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
+    let index = |state: &State| OVERVIEW_TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
+    let (state, meta) = ctx.state_after(OVERVIEW_TABLES.map(Topic::Table).into(), index).await?;
+    let now = ctx.server()?.now();
+    let unowned = Some(ctx.query.namespace()).filter(|namespace| namespace != "*").unwrap_or_default();
+    let row = |known: &KnownVolume| {
+        let mut namespaces = known.owners.iter().chain(known.users.iter().map(|user| &user.job.namespace));
+        let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
+        Some(views::overview(known, namespace, now, |namespace| ctx.may_see(namespace)))
+    };
+    let is_selected = |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
+    Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta)
+}
+
+pub(super) async fn operations(ctx: &Ctx) -> Result<Reply, Failure> {
+    let is_selected = |op: &&Arc<DataOperation>| {
+        let has_name = std::iter::once(&op.volume).chain(&op.target).any(|volume| selects(ctx, "name", &volume.name));
+        has_name && ctx.selects_namespace(&op.volume.namespace) && ctx.matches_prefix(&op.id)
+    };
+    let rows = |state: &State| Ok(state.data_operations().filter(is_selected).cloned().collect());
+    ctx.list(&[Table::DataOperations], Order::Oldest, rows, |_, op: &Arc<DataOperation>| views::details(op, None)).await
+}
+
+pub(super) async fn operation(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let (server, state) = (ctx.server()?, ctx.current_state().await?);
+    let found = state.data_operation(&id);
+    found.map_or(Ok(()), |op| ctx.check_namespace(&op.volume.namespace))?;
+    // Only the leader knows the progress. Without it, the row is still worth returning.
+    if found.is_some_and(|op| op.is_running())
+        && ctx.query.get("index").is_none()
+        && let Ok(Some(reply)) = from_leader(ctx, Method::GET, &endpoint::VolumeOperation(id.clone()).path()).await
+    {
+        return Ok(reply);
+    }
+    ctx.read(Change::DataOperation(id.clone()), OPERATION, |state| {
+        let op = state.data_operation(&id).filter(|op| ctx.may_see(&op.volume.namespace))?;
+        Some((op.modify_index, views::details(op, server.backups().activity(&id))))
+    })
+    .await
+}
+
+pub(super) async fn cancel(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
+    let state = ctx.current_state().await?;
+    ctx.check_namespace(&state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?.volume.namespace)?;
+    let (index, _) = ctx.write(Command::VolumeData(Box::new(DataChange::Cancel { id: id.clone() }))).await?;
+    let state = ctx.server()?.view();
+    Reply::written(&views::details(state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?, None), index)
+}
+
+/// The backups that can be restored, in the namespaces that the request selects and the caller may see. Oldest first.
+async fn visible_backups(ctx: &Ctx) -> Result<Vec<VolumeBackup>, Failure> {
+    let server = ctx.server()?;
+    let all = snapshots(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
+    let mut backups = volume_backups(&all);
+    backups.retain(|backup| backup.state == BackupState::Complete && ctx.selects_namespace(&Namespace::new(&backup.labels.namespace)));
+    Ok(backups)
+}
+
+pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
+    let all = visible_backups(ctx).await?;
+    let rows = all.iter().map(views::backup).filter(|b| selects(ctx, "name", &b.name) && select::is_kind(ctx.query.get("kind").unwrap_or_default(), &b.kind));
+    Reply::plain(&rows.collect::<Vec<_>>())
+}
+
+/// The leader's response to this request; `None` on the leader.
+async fn from_leader(ctx: &Ctx, method: Method, path: &str) -> Result<Option<Reply>, Failure> {
+    if ctx.server()?.is_leader() {
+        return Ok(None);
+    }
+    Ok(Some(Reply::Raw(proxy::to_leader(ctx, method, path).await?)))
+}
+
+pub(super) async fn repository(ctx: &Ctx) -> Result<Reply, Failure> {
+    match from_leader(ctx, Method::GET, &endpoint::BackupRepository.path()).await? {
+        Some(reply) => Ok(reply),
+        None => repository_status(ctx).await,
+    }
+}
+
+pub(super) async fn check(ctx: &Ctx) -> Result<Reply, Failure> {
+    if let Some(reply) = from_leader(ctx, Method::PUT, &endpoint::CheckBackupRepository.path()).await? {
+        return Ok(reply);
+    }
+    let (server, is_full) = (ctx.server()?, ctx.query.flag("full").map_err(Failure::bad)?);
+    require_version(&server.view())?;
+    initialize(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
+    let status = server.view().repository_status().cloned().unwrap_or_default();
+    server.backups().request(if is_full { Maintenance::Check(100) } else { next_check(&status) });
+    repository_status(ctx).await
+}
+
+pub(super) async fn prune(ctx: &Ctx) -> Result<Reply, Failure> {
+    if let Some(reply) = from_leader(ctx, Method::PUT, &endpoint::PruneBackupRepository.path()).await? {
+        return Ok(reply);
+    }
+    let server = ctx.server()?;
+    require_version(&server.view())?;
+    configured(server).map_err(Failure::bad)?;
+    server.backups().request(Maintenance::Prune);
+    repository_status(ctx).await
+}
+
+async fn repository_status(ctx: &Ctx) -> Result<Reply, Failure> {
+    let server = ctx.server()?;
+    let repository = configured(server);
+    let listed = match &repository {
+        Ok(repository) => snapshots(server, repository).await,
+        Err(error) => Err(error.clone()),
+    };
+    // Read the activity first: it ends only after its result is in the state.
+    let activity = server.backups().maintenance().map_or("", |work| if work == Maintenance::Prune { "prune" } else { "check" });
+    let status = server.view().repository_status().map(|status| (**status).clone()).unwrap_or_default();
+    Reply::plain(&BackupRepositoryStatus {
+        repository: repository.map(|repository| repository.location().to_owned()).unwrap_or_default(),
+        snapshots: listed.as_ref().map_or(0, |all| all.len() as u64),
+        error: listed.err().unwrap_or_default(),
+        activity: activity.to_owned(),
+        last_check_time: status.check_time,
+        check_error: status.check_error,
+        last_prune_time: status.prune_time,
+        prune_error: status.prune_error,
+    })
+}

@@ -1,0 +1,207 @@
+//! Starts backups and moves, and deletes the copies that moves leave behind.
+
+use super::{require_version, select, views};
+use crate::{
+    ServerError,
+    http::{
+        Agent, Ctx,
+        blocking::linearizable,
+        reply::{Failure, Reply},
+        volumes::{self, internal, run_detached},
+    },
+    volume_operations::{
+        driver::specification,
+        propose, repository,
+        schedule::backup_of,
+        steps::{capable_node, run_once},
+    },
+};
+use floe_api::{
+    rpc::VolumeStep,
+    types::{VolumeBackupRequest, VolumeMoveRequest, VolumeOperationDetails, VolumePurgeRequest},
+};
+use floe_model::{
+    Namespace, Timestamp,
+    acl::Capability,
+    backup_policy::{BackupPolicy, Consistency},
+    volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
+};
+use floe_scheduler::volumes::{check_target, choose_node};
+use floe_state::{
+    Command, Entry, Outcome, Stamp, State,
+    known_volumes::KnownVolume,
+    volume_operations::{DataChange, DataRefusal},
+};
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// How long a request waits for a node to delete a volume's data.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Decodes the body, and returns it with the request's namespace and the current state.
+pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx) -> Result<(T, Namespace, State), Failure> {
+    let (decoded, namespace) = (ctx.decode::<T>()?, select::namespace(ctx)?);
+    if let Some(field) = decoded.unknown.first() {
+        return Err(Failure::bad(format!("unknown field {field}")));
+    }
+    let state = linearizable(ctx.server()?).await?;
+    require_version(&state)?;
+    Ok((decoded.value, namespace, state))
+}
+
+fn command(ctx: &Ctx, operation: DataOperation) -> Command {
+    Command::VolumeData(Box::new(DataChange::Start { operation: Box::new(operation), is_privileged: ctx.principal.is_operator() }))
+}
+
+/// Applies the start to a copy of the state, to learn whether it would be refused.
+pub(super) fn rehearse(ctx: &Ctx, state: &State, operation: &DataOperation) -> Result<(), Failure> {
+    let entry = Entry { stamp: Stamp { now: ctx.server()?.now(), ..Stamp::default() }, command: command(ctx, operation.clone()) };
+    match state.clone().apply(state.index() + 1, &entry).outcome {
+        Outcome::Refused(refusal) => Err(ServerError::Refused(refusal).into()),
+        _ => Ok(()),
+    }
+}
+
+/// Starts the operation. For a repeated idempotency token, it returns the earlier one and ignores `operation`.
+pub(super) async fn submit(ctx: &Ctx, operation: DataOperation, snapshot_time: Timestamp) -> Result<Reply, Failure> {
+    let (index, outcome) = ctx.write(command(ctx, operation)).await?;
+    let Outcome::Id(id) = outcome else { return Err(internal(format!("unexpected outcome of starting an operation: {outcome:?}"))) };
+    let state = ctx.server()?.view();
+    let operation = state.data_operation(&id).ok_or_else(|| Failure::not_found(super::OPERATION))?;
+    Reply::written(&VolumeOperationDetails { snapshot_time, ..views::details(operation, None) }, index)
+}
+
+pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (request, namespace, state) = begin::<VolumeBackupRequest>(ctx).await?;
+    if ctx.is_retry(&state) {
+        return submit(ctx, DataOperation::default(), Timestamp::NEVER).await;
+    }
+    let known = select::volume(&state, &namespace, &request.volume, false)?;
+    // Another namespace's block would run commands in that namespace's task.
+    let mut operation = backup_of(&known.volume, known.policy.as_ref().filter(|policy| policy.job.namespace == namespace));
+    if operation.job_id.is_empty() {
+        operation.job_id = job_of(&known);
+    }
+    if !request.consistency.is_empty() {
+        operation.consistency = request.consistency.parse().map_err(|error| Failure::bad(format!("Consistency: {error}")))?;
+    }
+    if operation.consistency == Consistency::Stop || operation.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
+        ctx.check_capability(&namespace, Capability::AllocLifecycle)?;
+    }
+    if known.volume.kind == VolumeKind::Static {
+        select::check_mount(ctx, &known.volume, false)?;
+    }
+    repository::configured(ctx.server()?).map_err(Failure::bad)?;
+    capable_node(&state, &known.volume, true).map_err(Failure::bad)?;
+    submit(ctx, operation, Timestamp::NEVER).await
+}
+
+/// A job that uses the volume in its namespace, preferably one that writes it.
+pub(super) fn job_of(known: &KnownVolume) -> floe_model::JobId {
+    let users = known.users.iter().filter(|user| user.job.namespace == known.volume.namespace);
+    users.max_by_key(|user| user.writes).map(|user| user.job.id.clone()).unwrap_or_default()
+}
+
+pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (request, namespace, state) = begin::<VolumeMoveRequest>(ctx).await?;
+    if ctx.is_retry(&state) {
+        return submit(ctx, DataOperation::default(), Timestamp::NEVER).await;
+    }
+    let known = select::volume(&state, &namespace, &request.volume, false)?;
+    ctx.check_capability(&namespace, Capability::SubmitJob)?;
+    select::check_mount(ctx, &known.volume, false)?;
+    let node = select::node(&state, &request.target_node)?;
+    let (source, target) = (&known.volume, select::counterpart(&state, &known.volume, node)?);
+    let creates_target = select::is_new(&target);
+    if creates_target && source.kind == VolumeKind::Static {
+        return Err(Failure::bad(format!(
+            "node {} has no host volume {:?}: add it to the node's configuration, or create it with `floe volume create`",
+            node.name, source.name
+        )));
+    }
+    let operation = DataOperation {
+        kind: OperationKind::Move,
+        volume: source.clone(),
+        target: Some(target.clone()),
+        takes_over: true,
+        creates_target,
+        job_id: job_of(&known),
+        ..DataOperation::default()
+    };
+    rehearse(ctx, &state, &operation)?;
+    for volume in [source, &target] {
+        capable_node(&state, volume, false).map_err(Failure::bad)?;
+    }
+    select::check_pool(&state, &namespace, node)?;
+    if creates_target {
+        choose_node(&state, &specification(&state, source, &target)).map_err(|error| Failure::bad(format!("node {}: {error}", node.name)))?;
+    }
+    let together = request.together.iter().map(|other| Ok(select::volume(&state, &namespace, other, false)?.volume.key()));
+    check_target(&state, source, &target, &together.collect::<Result<Vec<_>, Failure>>()?).map_err(Failure::bad)?;
+    let has_remains = !creates_target && select::is_incomplete(&state, &target) && !is_in_use(&state, &target);
+    if !has_remains && !select::is_empty(ctx, &state, &target).await? {
+        return Err(Failure::bad(format!("{target} is not empty, and a move overwrites nothing: empty it, or choose another node")));
+    }
+    if request.dry_run {
+        return Reply::plain(&views::details(&operation, None));
+    }
+    if has_remains {
+        delete_data(&ctx.agent, &state, &target).await?;
+    }
+    submit(ctx, operation, Timestamp::NEVER).await
+}
+
+pub(super) fn is_in_use(state: &State, volume: &VolumeRef) -> bool {
+    state.known_volume(&volume.key()).is_some_and(|known| !known.users.is_empty())
+}
+
+async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result<(), Failure> {
+    let node = capable_node(state, volume, false).map_err(Failure::bad)?;
+    let deleted = run_once(agent, node, volume, VolumeStep::Delete, DELETE_TIMEOUT).await;
+    let deleted = deleted.map_err(|error| internal(format!("delete the data of {volume}: {error}")))?;
+    deleted.map(drop).ok_or_else(|| internal(format!("the data of {volume} is still being deleted: repeat the request later")))
+}
+
+pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
+    let force = ctx.query.flag("force").map_err(Failure::bad)?;
+    let known = select::volume(&state, &namespace, &request.volume, true)?;
+    let volume = known.volume.clone();
+    if let Some(operation) = &known.operation {
+        let operation = format!("{} {}", operation.kind, floe_model::ids::short(&operation.id));
+        return Err(select::refused(DataRefusal::Busy { volume: volume.to_string(), operation }));
+    }
+    if volume.kind == VolumeKind::Static {
+        select::check_mount(ctx, &volume, false)?;
+        if known.is_shared_beyond(&namespace) && !ctx.principal.is_operator() {
+            return Err(ctx.principal.denied("a management token, because another namespace uses the volume"));
+        }
+    }
+    if !known.is_stale() && !volume.is_named() {
+        return Err(Failure::bad(format!("{volume} is not the old copy of a moved volume, so its data is not deleted")));
+    }
+    if let Some(user) = known.users.first() {
+        return Err(Failure::bad(format!(
+            "{volume} is used by {}: purge the job, or stop it and delete its claim with `floe volume claim delete`",
+            user.alloc_name
+        )));
+    }
+    let (agent, server, location) = (ctx.agent.clone(), ctx.server()?.clone(), views::location(&volume));
+    let index = run_detached(async move {
+        if state.host_volume(&volume.id).is_some() {
+            return volumes::remove(&agent, &volume.id, force).await;
+        }
+        match state.node(&volume.node_id) {
+            Some(node) if !node.status.is_unreachable() && volume.kind != VolumeKind::Dynamic => delete_data(&agent, &state, &volume).await?,
+            // Without its hold, the old data could be started when the node returns.
+            Some(node) if node.status.is_unreachable() && !(force && volume.is_named() && !known.is_stale()) => {
+                let advice = "wait for it, or remove the node with `floe node purge` if it is gone for good";
+                return Err(Failure::bad(format!("node {} is {}, and only it can delete the data: {advice}", node.name, node.status)));
+            }
+            None if !force => return Err(Failure::bad(format!("the node of {volume} is gone: use force to drop the record"))),
+            _ => {}
+        }
+        Ok(propose(&server, DataChange::Deleted(volume)).await?.0)
+    });
+    Reply::written(&location, index.await?)
+}

@@ -1,0 +1,123 @@
+//! The API's views of volumes, operations and backups.
+
+use crate::volume_operations::Activity;
+use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview};
+use floe_control::cron::Schedule;
+use floe_model::{
+    Namespace, Timestamp,
+    backup_policy::Consistency,
+    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VolumeKind, VolumeRef},
+};
+use floe_restic::VolumeLabels;
+use floe_state::known_volumes::KnownVolume;
+use std::collections::BTreeSet;
+
+pub(super) fn location(volume: &VolumeRef) -> VolumeLocation {
+    let VolumeRef { namespace: _, kind, name, node_id, node_name, id } = volume.clone();
+    VolumeLocation { kind: kind.to_string(), name, volume_id: id, node_id, node_name }
+}
+
+/// `may_see` hides the jobs of other namespaces that share a static volume.
+pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestamp, may_see: impl Fn(&Namespace) -> bool) -> VolumeOverview {
+    let jobs: BTreeSet<_> = known.users.iter().filter(|user| user.job.namespace == *namespace).map(|user| user.job.id.clone()).collect();
+    let policy = known.policy.as_ref().filter(|policy| may_see(&policy.job.namespace));
+    let schedule = policy.filter(|policy| policy.is_scheduled()).and_then(|policy| Schedule::parse(&policy.policy.periodic()?).ok());
+    let status = known.status.as_deref().cloned().unwrap_or_default();
+    let last = status.last_backup.as_ref();
+    VolumeOverview {
+        namespace: namespace.clone(),
+        volume: location(&known.volume),
+        jobs: jobs.into_iter().collect(),
+        size_bytes: status.size_bytes,
+        size_time: status.size_time,
+        schedule: policy.map(|policy| policy.policy.schedule.clone()).unwrap_or_default(),
+        next_backup_time: schedule.and_then(|schedule| schedule.next_after(now)).unwrap_or_default(),
+        last_backup_time: last.map(|backup| backup.end_time).unwrap_or_default(),
+        last_backup_id: last.map(|backup| backup.snapshot_id.clone()).unwrap_or_default(),
+        last_consistency: last.map(|backup| consistency(backup.consistency, backup.has_commands)).unwrap_or_default(),
+        last_error: status.error,
+        hold: known.hold.as_ref().map(ToString::to_string).unwrap_or_default(),
+        moved: known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved),
+        operation_id: known.operation.as_ref().map(|operation| operation.id.clone()).unwrap_or_default(),
+    }
+}
+
+fn consistency(consistency: Consistency, has_commands: bool) -> String {
+    format!("{consistency}{}", if has_commands { ", with commands" } else { "" })
+}
+
+pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeOperationDetails {
+    let Activity { waiting, progress } = activity.filter(|_| op.is_running()).unwrap_or_default();
+    let is_backup = op.kind == OperationKind::Backup;
+    VolumeOperationDetails {
+        id: op.id.clone(),
+        namespace: op.volume.namespace.clone(),
+        operation_type: op.kind.to_string(),
+        source: (is_backup || op.takes_over || op.is_in_place()).then(|| location(&op.volume)),
+        target: op.target.as_ref().map(location),
+        job_id: op.job_id.clone(),
+        status: op.status.to_string(),
+        phase: op.phase.to_string(),
+        description: if waiting.is_empty() { describe(op).to_owned() } else { waiting },
+        progress,
+        error: op.error.clone(),
+        warning: op.warning.clone(),
+        snapshot_id: op.snapshot_id.clone(),
+        snapshot_time: Timestamp::NEVER,
+        consistency: if is_backup { op.consistency.to_string() } else { String::new() },
+        size_bytes: op.bytes,
+        transferred_bytes: op.transferred_bytes,
+        takes_over: op.takes_over,
+        hold_time: op.hold_time,
+        release_time: op.release_time,
+        scheduled: !op.scheduled_for.is_never(),
+        start_time: op.start_time,
+        end_time: op.end_time,
+        create_index: op.create_index,
+        modify_index: op.modify_index,
+    }
+}
+
+fn describe(op: &DataOperation) -> &'static str {
+    let has = |command: fn(&floe_model::backup_policy::BackupPolicy) -> bool| op.policy.as_ref().is_some_and(command);
+    match (op.phase, op.kind) {
+        (OperationPhase::Before, _) if has(|policy| !policy.before.is_empty()) => "running the before command",
+        (OperationPhase::After, _) if has(|policy| !policy.after.is_empty()) => "running the after command",
+        (OperationPhase::Prepare | OperationPhase::Before, _) => "preparing",
+        (OperationPhase::Snapshot, _) => "taking a file system snapshot",
+        (OperationPhase::Copy, OperationKind::Backup) => "saving the volume",
+        (OperationPhase::Copy, OperationKind::Restore) => "downloading the backup",
+        (OperationPhase::Copy, OperationKind::Move) => "copying the volume while it is in use",
+        (OperationPhase::Stop, _) => "stopping the volume's allocations",
+        (OperationPhase::FinalCopy, OperationKind::Backup) => "saving the last changes",
+        (OperationPhase::FinalCopy, _) => "copying the last changes and verifying the copy",
+        (OperationPhase::Swap, _) => "putting the restored files in place",
+        (OperationPhase::Commit, _) => "waiting for the job's other volumes",
+        (OperationPhase::Undo, _) => "undoing the work",
+        (OperationPhase::Done, _) => "",
+        _ => "cleaning up",
+    }
+}
+
+pub(super) fn kind_of(labels: &VolumeLabels) -> VolumeKind {
+    match (labels.is_named, labels.is_dynamic) {
+        (true, _) => VolumeKind::Named,
+        (false, true) => VolumeKind::Dynamic,
+        (false, false) => VolumeKind::Static,
+    }
+}
+
+pub(super) fn backup(backup: &floe_restic::VolumeBackup) -> VolumeBackup {
+    let labels = backup.labels.clone();
+    VolumeBackup {
+        id: backup.id.clone(),
+        time: backup.time,
+        kind: kind_of(&labels).to_string(),
+        namespace: labels.namespace.into(),
+        name: labels.name,
+        job_id: labels.job.into(),
+        node_name: labels.node_name,
+        consistency: labels.consistency,
+        size_bytes: labels.bytes,
+    }
+}

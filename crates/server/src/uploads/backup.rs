@@ -1,0 +1,52 @@
+//! Moves blobs to and from a directory that is saved in the backup repository. It must be on the file system of the uploads.
+
+use super::{Uploads, maintenance::file_names};
+use floe_state::State;
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+fn listed(state: &State) -> BTreeSet<String> {
+    state.uploads().flat_map(|upload| file_names(upload)).collect()
+}
+
+/// Calls `transfer` with each of the state's blob names. Returns how many blobs it did not find.
+fn transfer_all(state: &State, transfer: impl Fn(&str) -> io::Result<()>) -> io::Result<usize> {
+    listed(state).iter().try_fold(0, |missing, name| match transfer(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(missing + 1),
+        result => result.map(|()| missing),
+    })
+}
+
+impl Uploads {
+    /// The path of `name` beside the directory of the uploads.
+    pub(crate) fn sibling(&self, name: &str) -> PathBuf {
+        self.files.dir.with_file_name(name)
+    }
+
+    /// Creates `dir` with hard links to the blobs of `state`, which garbage collection then cannot take away. Returns how many blobs this
+    /// server lacks. Blocks.
+    pub(crate) fn link_into(&self, state: &State, dir: &Path) -> io::Result<usize> {
+        fs::DirBuilder::new().mode(0o700).create(dir)?;
+        transfer_all(state, |name| fs::hard_link(self.files.dir.join(name), dir.join(name)))
+    }
+
+    /// Moves the blobs of `state` from `dir` into the store. Returns how many were not there. Blocks.
+    pub(crate) fn take_from(&self, state: &State, dir: &Path) -> io::Result<usize> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.files.dir)?;
+        let missing = transfer_all(state, |name| {
+            let path = dir.join(name);
+            // A link would let the repository's writer publish any file of this server.
+            if !fs::symlink_metadata(&path)?.is_file() {
+                return Err(io::ErrorKind::NotFound.into());
+            }
+            File::open(&path)?.sync_all()?;
+            fs::rename(path, self.files.dir.join(name))
+        })?;
+        File::open(&self.files.dir)?.sync_all().map(|()| missing)
+    }
+}

@@ -1,0 +1,217 @@
+//! Performs the actions that `floe_control::volumes::operation` chooses, for all running operations at once.
+
+use super::{Activity, lock, propose, repository, steps};
+use crate::{
+    Server, ServerError,
+    http::{Agent, volumes},
+};
+use floe_api::{
+    rpc::{StepBackup, StepCommand, StepStatus, VolumeStep},
+    types::VolumeProgress,
+};
+use floe_control::volumes::{
+    facts::{Facts, worked_on},
+    operation::{Action, Response, Results, Run, Step},
+};
+use floe_model::{
+    HostVolume, Nanos,
+    host_volume::VolumeOperation,
+    volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeRef},
+};
+use floe_state::{
+    State, Table, Topic,
+    command::Refusal,
+    volume_operations::{Advance, DataChange, DataRefusal},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::{sync::RwLockReadGuard, time::Instant};
+
+/// The pause before an action is repeated.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The same while an operation waits for tasks to stop or for its commit, which counts towards their downtime.
+const SHORT_PAUSE: Duration = Duration::from_millis(25);
+
+/// Returns when the server stops.
+pub(super) async fn run(server: &Server, agent: &Agent) {
+    let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::DataOperations)]);
+    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+    loop {
+        for operation in server.view().running_data_operations().filter(|operation| busy.insert(operation.id.clone())) {
+            running.push(Driver { server, agent, access: None }.drive(operation.id.clone()));
+        }
+        tokio::select! {
+            Some(id) = running.next() => {
+                lock(&server.backups().activities).remove(&id);
+                busy.remove(&id);
+            }
+            changed = changes.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Drives one operation.
+struct Driver<'a> {
+    server: &'a Server,
+    agent: &'a Agent,
+    access: Option<RwLockReadGuard<'a, ()>>,
+}
+
+impl Driver<'_> {
+    async fn drive(mut self, id: String) -> String {
+        let (mut run, mut response, started) = (Run::default(), None, Instant::now());
+        loop {
+            // Use a linearizable read, so that a deposed leader cannot repeat a step that its successor has left behind.
+            let Ok(state) = self.server.consensus().linearizable().await else {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            };
+            let Some(op) = state.data_operation(&id).filter(|op| op.is_running()) else { return id };
+            let action = run.step(op, &Facts::of(&state, op), response.take(), Nanos::from_std(started.elapsed()));
+            response = self.perform(&state, op, action).await;
+        }
+    }
+
+    async fn perform(&mut self, state: &State, op: &DataOperation, action: Action) -> Option<Response> {
+        match action {
+            Action::Wait(reason) => {
+                self.report(op, Activity { waiting: reason, progress: None });
+                let is_urgent = matches!(op.phase, OperationPhase::Stop | OperationPhase::Commit) && !op.hold_time.is_never();
+                tokio::time::sleep(if is_urgent { SHORT_PAUSE } else { PAUSE }).await;
+                None
+            }
+            Action::Advance(advance) => self.advance(op, *advance).await,
+            Action::Call(step) => Some(self.call(state, op, step).await),
+            Action::OpenRepository => {
+                let server = self.server;
+                tokio::select! {
+                    response = self.open(op) => Some(response),
+                    () = canceled(server, &op.id) => None,
+                }
+            }
+            Action::CreateTarget => Some(self.create_target(state, op).await),
+            Action::DeleteTarget => {
+                let Some(row) = dynamic_row(state, worked_on(op)) else { return Some(Response::Done(Results::default())) };
+                let removed = volumes::remove(self.agent, &row.id, false).await;
+                Some(removed.map_or_else(|failure| Response::Unreachable(failure.into_message()), |_| Response::Done(Results::default())))
+            }
+        }
+    }
+
+    fn report(&self, op: &DataOperation, activity: Activity) {
+        lock(&self.server.backups().activities).insert(op.id.clone(), activity);
+    }
+
+    async fn advance(&self, op: &DataOperation, advance: Advance) -> Option<Response> {
+        let (operation, volume, phase) = (op.id.as_str(), worked_on(op), advance.to);
+        if let Some(error) = &advance.error {
+            tracing::warn!(operation, %volume, error, "{} failed", op.kind);
+            self.server.backups().distrust();
+        }
+        self.report(op, Activity::default());
+        let error = match propose(self.server, DataChange::Advance(advance)).await {
+            Ok(_) => {
+                tracing::info!(operation, %volume, %phase, "{} advanced", op.kind);
+                return None;
+            }
+            Err(error) => error,
+        };
+        tracing::warn!(operation, %error, "failed to advance a {}", op.kind);
+        tokio::time::sleep(PAUSE).await;
+        match error {
+            // The row tells whether the change was applied.
+            ServerError::Propose(_) | ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_))) => None,
+            ServerError::Refused(refusal) => Some(Response::Failed(refusal.to_string())),
+        }
+    }
+
+    async fn open(&mut self, op: &DataOperation) -> Response {
+        if self.access.is_none() {
+            self.report(op, Activity { waiting: "waiting for the repository's maintenance".to_owned(), progress: None });
+            self.access = Some(self.server.backups().shared().await);
+            self.report(op, Activity::default());
+        }
+        let opened = if op.kind == OperationKind::Backup { repository::prepare_for_backup(self.server).await } else { Ok(()) };
+        opened.map_or_else(Response::Failed, |()| Response::Done(Results::default()))
+    }
+
+    async fn call(&self, state: &State, op: &DataOperation, step: Step) -> Response {
+        let volume = worked_on(op);
+        let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
+        match steps::poll(self.agent, node, &op.id, volume, node_step(op, step)).await {
+            Ok(StepStatus::Running(p)) => {
+                let progress = (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
+                self.report(op, Activity { waiting: String::new(), progress });
+                Response::Running
+            }
+            Ok(StepStatus::Done(r)) => {
+                Response::Done(Results { bytes: r.bytes, bytes_added: r.bytes_added, snapshot: r.snapshot, warning: r.warning, ..Results::default() })
+            }
+            Ok(StepStatus::Failed(error)) => Response::Failed(format!("node {}: {error}", node.name)),
+            Err(error) => Response::Unreachable(error),
+        }
+    }
+
+    async fn create_target(&self, state: &State, op: &DataOperation) -> Response {
+        let target = worked_on(op);
+        // An earlier leader may have begun to create it.
+        let id = dynamic_row(state, target).map(|row| row.id.clone()).unwrap_or_default();
+        match volumes::make(self.agent, HostVolume { id, ..specification(state, &op.volume, target) }).await {
+            Ok((_, volume)) => Response::Done(Results { volume: volume.id, ..Results::default() }),
+            Err(failure) => Response::Failed(failure.into_message()),
+        }
+    }
+}
+
+/// Returns when the operation has been cancelled, or has ended.
+async fn canceled(server: &Server, id: &str) {
+    while server.view().data_operation(id).is_some_and(|op| op.is_running() && !op.is_cancel_requested) {
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The dynamic volume that has the node, namespace and name of `volume`.
+fn dynamic_row<'s>(state: &'s State, volume: &VolumeRef) -> Option<&'s Arc<HostVolume>> {
+    state.host_volumes().find(|row| (&row.node_id, &row.namespace, &row.name) == (&volume.node_id, &volume.namespace, &volume.name))
+}
+
+/// The specification of a new dynamic `target`: that of `source` if it is a dynamic volume, or else a plain directory.
+pub(crate) fn specification(state: &State, source: &VolumeRef, target: &VolumeRef) -> HostVolume {
+    let template = dynamic_row(state, source).map(|row| (**row).clone()).unwrap_or_default();
+    let mut spec = HostVolume {
+        namespace: target.namespace.clone(),
+        name: target.name.clone(),
+        node_id: target.node_id.clone(),
+        plugin_id: template.plugin_id,
+        constraints: template.constraints,
+        min_bytes: template.min_bytes,
+        max_bytes: template.max_bytes,
+        capabilities: template.capabilities,
+        parameters: template.parameters,
+        ..HostVolume::default()
+    };
+    spec.canonicalize(VolumeOperation::Create);
+    spec
+}
+
+fn node_step(op: &DataOperation, step: Step) -> VolumeStep {
+    let policy = op.policy.clone().unwrap_or_default();
+    let command = |name: &str, alloc, command: &[String]| {
+        let (task, timeout) = (policy.task.clone(), policy.command_timeout());
+        VolumeStep::Command(StepCommand { name: name.to_owned(), alloc, task, command: command.to_vec(), timeout })
+    };
+    match step {
+        Step::Before(alloc) => command("before", alloc, &policy.before),
+        Step::After(alloc) => command("after", alloc, &policy.after),
+        Step::Snapshot => VolumeStep::Snapshot,
+        Step::Backup { is_preliminary } => {
+            VolumeStep::Backup(StepBackup { job: op.job_id.to_string(), consistency: op.consistency.to_string(), is_preliminary })
+        }
+        Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
+        Step::Swap => VolumeStep::Swap,
+        Step::CopyLive => VolumeStep::CopyLive,
+        Step::CopyFinal => VolumeStep::CopyFinal,
+        Step::Undo => VolumeStep::Undo,
+        Step::Finish => VolumeStep::Finish,
+    }
+}

@@ -1,0 +1,107 @@
+//! On the leader, runs volume backups, restores and moves, and maintains the repository. `floe_control::volumes` makes the decisions.
+
+pub(crate) mod driver;
+pub(crate) mod repository;
+pub(crate) mod schedule;
+mod sizes;
+pub(crate) mod steps;
+
+use crate::{Server, ServerError, http::Agent};
+use floe_api::types::VolumeProgress;
+use floe_control::volumes::schedule::Maintenance;
+use floe_model::backup_policy::VOLUME_BACKUPS_SINCE;
+use floe_restic::Repository;
+use floe_state::{Command, Outcome, volume_operations::DataChange};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    sync::{RwLock, RwLockReadGuard},
+    time::Instant,
+};
+
+/// How often a leader looks whether all servers have been upgraded.
+const UPGRADE_POLL: Duration = Duration::from_secs(1);
+
+/// A server's repository, and what only the leader knows about running work.
+#[derive(Default)]
+pub(crate) struct Backups {
+    repository: Mutex<Option<Repository>>,
+    /// Maintenance holds it exclusively.
+    access: RwLock<()>,
+    /// Held while the repository may be created, so that it is created once.
+    initializing: tokio::sync::Mutex<()>,
+    /// When the repository was last found ready for backups.
+    verified: tokio::sync::Mutex<Option<(Repository, Instant)>>,
+    /// The maintenance that was requested or is due. The first is running.
+    queue: Mutex<VecDeque<Maintenance>>,
+    activities: Mutex<BTreeMap<String, Activity>>,
+}
+
+/// What a running operation is doing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity {
+    /// What it waits for; empty if it works.
+    pub(crate) waiting: String,
+    pub(crate) progress: Option<VolumeProgress>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Backups {
+    pub(crate) fn configure(&self, repository: Option<Repository>) {
+        *lock(&self.repository) = repository;
+    }
+
+    pub(crate) fn repository(&self) -> Option<Repository> {
+        lock(&self.repository).clone()
+    }
+
+    /// Keeps maintenance away from the repository until the guard is dropped.
+    pub(crate) async fn shared(&self) -> RwLockReadGuard<'_, ()> {
+        self.access.read().await
+    }
+
+    pub(crate) fn activity(&self, operation: &str) -> Option<Activity> {
+        lock(&self.activities).get(operation).cloned()
+    }
+
+    /// Queues maintenance, unless the same is already queued.
+    pub(crate) fn request(&self, work: Maintenance) {
+        let mut queue = lock(&self.queue);
+        if !queue.contains(&work) {
+            queue.push_back(work);
+        }
+    }
+
+    /// The maintenance that is running or next.
+    pub(crate) fn maintenance(&self) -> Option<Maintenance> {
+        lock(&self.queue).front().copied()
+    }
+}
+
+pub(crate) async fn run(server: Server, agent: Agent) {
+    let mut leadership = server.consensus().leadership();
+    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+        let lead = async {
+            while server.view().cluster_version() < VOLUME_BACKUPS_SINCE {
+                tokio::time::sleep(UPGRADE_POLL).await;
+            }
+            tokio::join!(driver::run(&server, &agent), schedule::run(&server), repository::maintain(&server), sizes::run(&server, &agent))
+        };
+        tokio::select! {
+            _ = lead => return,
+            _ = leadership.wait_for(|now| !now.is_leader) => {}
+        }
+        lock(&server.backups().activities).clear();
+        lock(&server.backups().queue).clear();
+    }
+}
+
+pub(crate) async fn propose(server: &Server, change: DataChange) -> Result<(u64, Outcome), ServerError> {
+    server.propose(Command::VolumeData(Box::new(change))).await
+}

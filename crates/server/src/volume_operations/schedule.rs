@@ -1,0 +1,70 @@
+//! Starts scheduled backups.
+
+use super::{propose, repository, steps};
+use crate::{Server, ServerError};
+use floe_control::{cron::Schedule, volumes::schedule::due_backup};
+use floe_model::{
+    Timestamp,
+    volume_operation::{DataOperation, OperationKind, VolumeRef},
+};
+use floe_state::{
+    State,
+    command::Refusal,
+    known_volumes::VolumePolicy,
+    volume_operations::{DataChange, DataRefusal, MAX_RUNNING_OPERATIONS},
+};
+use std::time::Duration;
+
+/// How often the leader looks for backups that are due.
+const TICK: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(server: &Server) {
+    loop {
+        tokio::time::sleep(TICK).await;
+        for (volume, policy, scheduled_for) in due(&server.view(), server.now()) {
+            if let Err(error) = start(server, &volume, &policy, scheduled_for).await {
+                tracing::warn!(%volume, %error, "failed to start a scheduled backup; retrying");
+            }
+        }
+    }
+}
+
+/// The backups to start now, the longest overdue first. Half of the running operations are left for users.
+fn due(state: &State, now: Timestamp) -> Vec<(VolumeRef, VolumePolicy, Timestamp)> {
+    let select = |(volume, policy): (VolumeRef, VolumePolicy)| {
+        let (key, schedule) = (volume.key(), Schedule::parse(&policy.policy.periodic().filter(|_| policy.is_scheduled())?).ok()?);
+        let time = due_backup(&schedule, Timestamp(policy.job.submit_time), state.volume_status(&key).map(|status| &**status), now)?;
+        (state.operation_on(&key).is_none() && state.volume_hold(&key).is_none()).then_some((volume, policy, time))
+    };
+    let mut due: Vec<_> = state.volume_policies().into_iter().filter_map(select).collect();
+    due.sort_by_cached_key(|(volume, ..)| state.volume_status(&volume.key()).map(|status| status.last_attempt));
+    due.truncate((MAX_RUNNING_OPERATIONS / 2).saturating_sub(state.running_data_operations().count()));
+    due
+}
+
+/// A backup of `volume` that follows `policy`.
+pub(crate) fn backup_of(volume: &VolumeRef, policy: Option<&VolumePolicy>) -> DataOperation {
+    let mut operation = DataOperation { kind: OperationKind::Backup, volume: volume.clone(), ..DataOperation::default() };
+    if let Some(VolumePolicy { job, group, policy, .. }) = policy {
+        (operation.job_id, operation.task_group) = (job.id.clone(), group.clone());
+        (operation.consistency, operation.policy) = (policy.consistency, Some(policy.clone()));
+    }
+    operation
+}
+
+/// Starts a backup, or records why it cannot start, which makes it a problem and delays the next attempt.
+async fn start(server: &Server, volume: &VolumeRef, policy: &VolumePolicy, scheduled_for: Timestamp) -> Result<(), ServerError> {
+    let possible = repository::configured(server).and_then(|_| steps::capable_node(&server.view(), volume, true).map(drop));
+    let error = if let Err(error) = possible {
+        error
+    } else {
+        let operation = Box::new(DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) });
+        match propose(server, DataChange::Start { operation, is_privileged: false }).await {
+            Ok(_) | Err(ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_) | DataRefusal::Busy { .. }))) => return Ok(()),
+            Err(ServerError::Refused(refusal)) => refusal.to_string(),
+            Err(error) => return Err(error),
+        }
+    };
+    tracing::warn!(%volume, error, "a scheduled backup cannot start");
+    propose(server, DataChange::RecordFailure { volume: volume.clone(), scheduled_for, error }).await.map(drop)
+}

@@ -1,0 +1,305 @@
+//! Applies the start, phases and end of backups, restores and moves, and records their results.
+
+use super::writer::Writer;
+use crate::{
+    command::Outcome,
+    volume_operations::{
+        Advance, DataChange, DataRefusal, HoldAction, MAX_FINISHED_OPERATIONS, MAX_MESSAGE_BYTES, MAX_VOLUME_STATUSES, RepositoryTask,
+    },
+};
+use floe_model::{
+    AllocClientStatus, Namespace, Timestamp,
+    backup_policy::BackupPolicy,
+    ids::short,
+    volume_operation::{
+        BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VolumeBackupStatus, VolumeKind, VolumeRef,
+    },
+};
+use std::collections::BTreeMap;
+
+fn truncated(text: &str) -> String {
+    text.char_indices().take_while(|(at, c)| at + c.len_utf8() <= MAX_MESSAGE_BYTES).map(|(_, c)| c).collect()
+}
+
+impl Writer<'_> {
+    pub(super) fn change_volume_data(&mut self, change: &DataChange) -> Result<Outcome, DataRefusal> {
+        match change {
+            DataChange::Start { operation, is_privileged } => return self.start_operation(operation, *is_privileged).map(Outcome::Id),
+            DataChange::Advance(advance) => self.advance_operation(advance)?,
+            DataChange::Cancel { id } => {
+                let operation = self.running_operation(id)?;
+                if operation.is_committed {
+                    return Err(DataRefusal::Stale(format!("{} {} has already taken effect", operation.kind, short(id))));
+                }
+                self.put(DataOperation { is_cancel_requested: true, ..operation });
+            }
+            DataChange::RecordFailure { volume, scheduled_for, error } => {
+                self.state.check_schedule(volume, *scheduled_for)?;
+                self.record_attempt(volume, *scheduled_for);
+                self.record_failure(volume, error, None);
+            }
+            DataChange::SetSizes(sizes) => self.set_sizes(sizes),
+            DataChange::Release(volume) => self.release_volume(volume)?,
+            DataChange::Deleted(volume) => self.drop_deleted_copy(volume)?,
+            DataChange::AddWriters(clusters) => self.state.add_repository_writers(clusters),
+            DataChange::Repository { task, error } => self.record_repository_task(*task, error),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn running_operation(&self, id: &str) -> Result<DataOperation, DataRefusal> {
+        let operation = self.state.data_operation(id).ok_or_else(|| DataRefusal::NotFound("volume operation".to_owned()))?;
+        if !operation.is_running() {
+            return Err(DataRefusal::Stale(format!("{} {} has already ended", operation.kind, short(id))));
+        }
+        Ok(DataOperation::clone(operation))
+    }
+
+    fn start_operation(&mut self, request: &DataOperation, is_privileged: bool) -> Result<String, DataRefusal> {
+        let has_predecessor = request.target.is_some() && !request.is_in_place() && !request.volume.node_id.is_empty();
+        let mut operation = DataOperation {
+            takes_over: request.kind == OperationKind::Move || (request.takes_over && has_predecessor),
+            status: OperationStatus::Running,
+            is_committed: false,
+            warning: truncated(&request.warning),
+            start_time: self.now,
+            phase_time: self.now,
+            ..request.clone()
+        };
+        self.state.check_start(&operation, is_privileged)?;
+        operation.id = self.ids.next_uuid();
+        match &operation.target {
+            None => self.record_attempt(&operation.volume, operation.scheduled_for),
+            Some(target) if !operation.is_in_place() || operation.creates_target => self.hold_for(&operation, target),
+            Some(_) => {}
+        }
+        let id = operation.id.clone();
+        self.put(operation);
+        Ok(id)
+    }
+
+    fn advance_operation(&mut self, advance: &Advance) -> Result<(), DataRefusal> {
+        let mut operation = self.running_operation(&advance.id)?;
+        if operation.phase != advance.from {
+            return Err(DataRefusal::Stale(format!("{} {} is in phase {}", operation.kind, short(&advance.id), operation.phase)));
+        }
+        merge_results(&mut operation, advance);
+        let affects_source = operation.involves(&operation.volume.key()) && !operation.is_committed;
+        match advance.action {
+            HoldAction::Hold if affects_source => {
+                self.state.check_restartable(&operation)?;
+                self.hold_for(&operation, &operation.volume);
+                (operation.hold_time, operation.release_time) = (self.now, Timestamp::NEVER);
+            }
+            HoldAction::Lift if affects_source => {
+                self.lift_hold_of(&operation, &operation.volume);
+                self.record_release(&mut operation);
+            }
+            HoldAction::Commit if !operation.is_committed => self.commit_operation(&mut operation)?,
+            HoldAction::AbandonTarget if !operation.is_committed => {
+                operation.target.iter().for_each(|target| self.put_hold(target, HoldReason::Incomplete, Some(&operation)));
+            }
+            _ => {}
+        }
+        if advance.to != operation.phase {
+            (operation.phase, operation.phase_time) = (advance.to, self.now);
+        }
+        if operation.phase == OperationPhase::Done {
+            self.finish_operation(operation);
+        } else {
+            self.put(operation);
+        }
+        Ok(())
+    }
+
+    fn record_release(&self, operation: &mut DataOperation) {
+        if !operation.hold_time.is_never() && operation.release_time.is_never() {
+            operation.release_time = self.now;
+        }
+    }
+
+    fn check_commit(&self, operation: &DataOperation, target: &VolumeRef) -> Result<(), String> {
+        if !operation.error.is_empty() || operation.is_cancel_requested {
+            return Err("it has failed or is being cancelled".to_owned());
+        }
+        if target.kind == VolumeKind::Dynamic && self.state.host_volume(&target.id).is_none_or(|row| row.node_id != target.node_id) {
+            return Err(format!("{target} does not exist"));
+        }
+        for volume in operation.volumes() {
+            if self.state.volume_hold(&volume.key()).is_none() {
+                return Err(format!("{volume} is not held"));
+            }
+            if let Some(user) = self.state.running_users(&volume.key()).next() {
+                return Err(format!("allocation {} still uses {volume}", user.id.short()));
+            }
+        }
+        // A lost allocation was never seen to stop, so it may have written after the final copy.
+        let source = &operation.volume;
+        let mut users = self.state.allocs_mounting(&source.key());
+        let is_unconfirmed = self.state.node(&source.node_id).is_none_or(|node| node.status.is_unreachable())
+            || users.any(|user| user.client_status == AllocClientStatus::Lost && user.modify_time >= operation.hold_time.0);
+        if operation.kind == OperationKind::Move && is_unconfirmed {
+            return Err(format!("contact with the node of {source} was lost, so its tasks may have written after the final copy"));
+        }
+        Ok(())
+    }
+
+    fn commit_operation(&mut self, operation: &mut DataOperation) -> Result<(), DataRefusal> {
+        let target = operation.target.clone().ok_or_else(|| DataRefusal::Invalid("a backup has no commit".to_owned()))?;
+        self.check_commit(operation, &target)
+            .map_err(|reason| DataRefusal::Invalid(format!("{} {} cannot take effect: {reason}", operation.kind, short(&operation.id))))?;
+        let (source, now, bytes) = (operation.volume.clone(), self.now, operation.bytes);
+        if operation.takes_over {
+            self.put_hold(&source, HoldReason::Moved, Some(operation));
+            self.state.claims_on(&source.key()).iter().for_each(|claim| self.retarget_claim(claim, &target));
+            // The backup history follows the data, and the stale copy keeps its size.
+            if let Some(old) = self.state.volume_status(&source.key()).cloned() {
+                self.edit_status(&target, |status| *status = VolumeBackupStatus::clone(&old));
+                let (size_bytes, size_time) = (old.size_bytes, old.size_time);
+                self.put(VolumeBackupStatus { volume: source.clone(), size_bytes, size_time, ..VolumeBackupStatus::default() });
+            }
+            if self.state.node(&source.node_id).is_none() {
+                self.drop_lost_source(&source);
+            }
+        }
+        self.edit_status(&target, |status| {
+            status.took_over |= operation.takes_over;
+            if bytes > 0 {
+                (status.size_bytes, status.size_time) = (bytes, now);
+            }
+        });
+        self.remove_hold(&target.key());
+        operation.is_committed = true;
+        self.record_release(operation);
+        Ok(())
+    }
+
+    fn finish_operation(&mut self, mut operation: DataOperation) {
+        operation.volumes().for_each(|volume| self.lift_hold_of(&operation, volume));
+        self.record_release(&mut operation);
+        let is_backup = operation.kind == OperationKind::Backup;
+        operation.end_time = self.now;
+        operation.status = if operation.is_committed || (is_backup && operation.error.is_empty() && !operation.snapshot_id.is_empty()) {
+            OperationStatus::Complete
+        } else if operation.is_cancel_requested {
+            OperationStatus::Canceled
+        } else {
+            OperationStatus::Failed
+        };
+        if operation.status == OperationStatus::Failed && operation.error.is_empty() {
+            operation.error = format!("the {} ended without a result", operation.kind);
+        }
+        match operation.status {
+            OperationStatus::Complete if is_backup => self.record_backup(&operation),
+            OperationStatus::Failed if is_backup => self.record_failure(&operation.volume, &operation.error, operation.failed_phase),
+            _ => {}
+        }
+        self.put(operation);
+        let finished = self.state.data_operations().filter(|operation| !operation.is_running());
+        let mut finished: Vec<_> = finished.map(|operation| (operation.modify_index, operation.id.clone())).collect();
+        finished.sort();
+        finished.iter().rev().skip(MAX_FINISHED_OPERATIONS).for_each(|(_, id)| drop(self.remove::<DataOperation>(id)));
+    }
+
+    /// Changes a volume's status row, which is created if necessary.
+    pub(super) fn edit_status(&mut self, volume: &VolumeRef, edit: impl FnOnce(&mut VolumeBackupStatus)) {
+        let old = self.state.volume_status(&volume.key()).map(|status| VolumeBackupStatus::clone(status));
+        if old.is_none() && self.state.volume_statuses.len() >= MAX_VOLUME_STATUSES {
+            let oldest = self.state.volume_statuses().min_by_key(|status| status.modify_index).map(|status| status.volume.key());
+            oldest.iter().for_each(|key| drop(self.remove::<VolumeBackupStatus>(key)));
+        }
+        let mut status = old.unwrap_or_default();
+        edit(&mut status);
+        self.put(VolumeBackupStatus { volume: volume.clone(), ..status });
+    }
+
+    fn record_attempt(&mut self, volume: &VolumeRef, scheduled_for: Timestamp) {
+        let now = self.now;
+        self.edit_status(volume, |status| (status.last_attempt, status.last_scheduled) = (now, status.last_scheduled.max(scheduled_for)));
+    }
+
+    fn record_failure(&mut self, volume: &VolumeRef, error: &str, phase: Option<OperationPhase>) {
+        let now = self.now;
+        self.edit_status(volume, |status| {
+            (status.last_attempt, status.failures, status.error) = (now, status.failures.saturating_add(1), truncated(error));
+            status.failed_phase = phase;
+        });
+    }
+
+    fn record_backup(&mut self, operation: &DataOperation) {
+        let record = BackupRecord {
+            snapshot_id: operation.snapshot_id.clone(),
+            start_time: operation.start_time,
+            end_time: operation.end_time,
+            bytes: operation.bytes,
+            consistency: operation.consistency,
+            has_commands: operation.policy.as_ref().is_some_and(BackupPolicy::has_commands),
+            warning: operation.warning.clone(),
+        };
+        self.edit_status(&operation.volume, |status| {
+            (status.size_bytes, status.size_time, status.last_attempt) = (record.bytes, record.end_time, record.end_time);
+            (status.last_backup, status.failures, status.error, status.failed_phase) = (Some(record), 0, String::new(), None);
+        });
+    }
+
+    /// Ignores volumes that were deleted while they were being measured.
+    fn set_sizes(&mut self, sizes: &[(VolumeRef, u64)]) {
+        let (now, mut by_node) = (self.now, BTreeMap::new());
+        for (volume, bytes) in sizes {
+            let on_node = by_node.entry(&volume.node_id).or_insert_with(|| self.state.volumes_on(Some(&volume.node_id)));
+            if let Some(known) = on_node.get(&volume.key()) {
+                self.edit_status(&known.volume, |status| (status.size_bytes, status.size_time) = (*bytes, now));
+            }
+        }
+    }
+
+    fn record_repository_task(&mut self, task: RepositoryTask, error: &str) {
+        let mut status = self.state.repository_status.as_deref().cloned().unwrap_or_default();
+        let result = (self.now, truncated(error));
+        match task {
+            RepositoryTask::Prune => (status.prune_time, status.prune_error) = result,
+            RepositoryTask::Check => {
+                (status.check_time, status.check_error) = result;
+                status.checks = status.checks.saturating_add(u64::from(error.is_empty()));
+            }
+        }
+        self.put(status);
+    }
+
+    /// Removes the operations and statuses of a deleted namespace. Its holds stay, because the stale copies are still on their nodes.
+    pub(super) fn remove_volume_history(&mut self, namespace: &Namespace) {
+        let operations = self.state.data_operations().filter(|operation| operation.volume.namespace == *namespace);
+        let ids: Vec<_> = operations.map(|operation| operation.id.clone()).collect();
+        ids.iter().for_each(|id| drop(self.remove::<DataOperation>(id)));
+        let statuses = self.state.volume_statuses().filter(|status| status.volume.namespace == *namespace);
+        let keys: Vec<_> = statuses.map(|status| status.volume.key()).collect();
+        keys.iter().for_each(|key| drop(self.remove::<VolumeBackupStatus>(key)));
+    }
+}
+
+fn merge_results(operation: &mut DataOperation, advance: &Advance) {
+    let Advance { id: _, from, to: _, action: _, snapshot_id, bytes, transferred_bytes, consistency, alloc_id, target_id, error, warning } =
+        advance.clone();
+    operation.bytes = bytes.unwrap_or(operation.bytes);
+    operation.transferred_bytes = transferred_bytes.unwrap_or(operation.transferred_bytes);
+    operation.consistency = consistency.unwrap_or(operation.consistency);
+    if let Some(id) = snapshot_id {
+        operation.snapshot_id = truncated(&id);
+    }
+    if let Some(id) = alloc_id {
+        operation.alloc_id = id;
+    }
+    if let Some((target, id)) = operation.target.as_mut().filter(|_| !operation.is_committed).zip(target_id) {
+        target.id = id;
+    }
+    let (error, late_error) = if operation.is_committed { (None, error) } else { (error, None) };
+    if let Some(error) = error.filter(|error| !error.is_empty() && operation.error.is_empty()) {
+        (operation.error, operation.failed_phase) = (truncated(&error), Some(from));
+    }
+    for warning in [warning, late_error].into_iter().flatten() {
+        if !operation.warning.contains(&warning) {
+            let separator = if operation.warning.is_empty() { "" } else { "; " };
+            operation.warning = truncated(&format!("{}{separator}{warning}", operation.warning));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! A node's steps of backups, restores and moves. The leader decides their order, and keeps tasks away where a step needs that.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`runner`] | runs each step once, and remembers its result |
+//! | [`place`] | finds a volume's path, and refuses volumes that cannot be changed safely |
+//! | [`backup`], [`fs_snapshot`] | save a volume, or a btrfs or ZFS snapshot of it |
+//! | [`restore`], [`swap`] | download a backup, and exchange it for the volume's content |
+//! | [`journal`] | records what has to be undone or deleted after a crash |
+
+mod backup;
+mod files;
+mod fs_snapshot;
+mod journal;
+mod place;
+mod restore;
+mod runner;
+mod swap;
+
+use crate::{
+    transfer::VolumeCopy,
+    volumes::{VolumeDirs, VolumeSet},
+};
+use floe_api::rpc::{
+    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepCommand, StepRequest, StepResult, StepStatus, StepVolume, VolumeStep,
+};
+use floe_model::Node;
+use floe_node::{link::Link, paths::NodePaths};
+use floe_restic::Repository;
+use futures::future::BoxFuture;
+use journal::Journal;
+use place::Place;
+use runner::{Control, Runner};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use tokio::sync::watch;
+
+/// How often a node that cannot back up looks for restic again.
+const SCAN_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_OPERATION_ID_BYTES: usize = 64;
+const NO_REPOSITORY: &str = "no backup repository is configured: add a backup block to this agent's configuration";
+
+/// Runs a command in a task. The error has the end of its output.
+pub type RunCommand = Box<dyn Fn(StepCommand) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// What the steps need from the node.
+pub struct NodeContext {
+    /// The floe executable.
+    pub exe: PathBuf,
+    /// The data directory, and the rules for the paths of volumes.
+    pub dirs: VolumeDirs,
+    /// The host volumes.
+    pub volumes: watch::Receiver<Arc<VolumeSet>>,
+    /// The node, whose attributes say whether it can back up.
+    pub node: watch::Sender<Arc<Node>>,
+    /// The connection to the servers.
+    pub link: Link,
+    /// Runs `before` and `after` commands.
+    pub run_command: RunCommand,
+}
+
+/// Runs the steps that the leader requests.
+pub struct VolumeOperations {
+    context: NodeContext,
+    repository: watch::Sender<Option<Repository>>,
+    runner: Runner,
+}
+
+impl VolumeOperations {
+    /// Creates the runner, and writes what it can do into the node's attributes.
+    pub async fn new(context: NodeContext, repository: Option<Repository>) -> Arc<Self> {
+        let this = Self { context, repository: watch::Sender::new(repository), runner: Runner::default() };
+        this.fingerprint().await;
+        Arc::new(this)
+    }
+
+    /// Sets the repository for the steps that start from now on.
+    pub fn configure(&self, repository: Option<Repository>) {
+        self.repository.send_replace(repository);
+    }
+
+    /// Keeps the node's attributes current. Never returns.
+    pub async fn monitor(self: Arc<Self>) {
+        let mut changes = self.repository.subscribe();
+        loop {
+            let is_missing_restic = changes.borrow().is_some() && !self.context.node.borrow().attributes.contains_key(RESTIC_ATTRIBUTE);
+            let _ = tokio::time::timeout(if is_missing_restic { SCAN_INTERVAL } else { Duration::MAX }, changes.changed()).await;
+            self.fingerprint().await;
+        }
+    }
+
+    async fn fingerprint(&self) {
+        let found = match self.repository() {
+            Ok(_) => floe_restic::version().await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason),
+        };
+        let (name, value) = found.map_or_else(|reason| (BACKUP_PROBLEM_ATTRIBUTE, reason), |version| (RESTIC_ATTRIBUTE, version.to_string()));
+        self.context.node.send_if_modified(|node| {
+            let is_changed = node.attributes.get(name) != Some(&value);
+            if is_changed {
+                let attributes = &mut Arc::make_mut(node).attributes;
+                attributes.retain(|name, _| name != RESTIC_ATTRIBUTE && name != BACKUP_PROBLEM_ATTRIBUTE);
+                attributes.extend([(name.to_owned(), value), (STEPS_ATTRIBUTE.to_owned(), "true".to_owned())]);
+            }
+            is_changed
+        });
+    }
+
+    /// Starts a step unless it was started before, waits briefly for its end, and returns its state.
+    pub async fn step(self: Arc<Self>, request: StepRequest) -> StepStatus {
+        let id = &request.operation;
+        let is_file_name = (1..=MAX_OPERATION_ID_BYTES).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        if !is_file_name && request.step != VolumeStep::Measure {
+            return StepStatus::Failed(format!("{id:?} is not an operation ID"));
+        }
+        let this = self.clone();
+        self.runner.poll(request, move |request, control| Box::pin(async move { this.run(&request, &control).await })).await
+    }
+
+    /// The path of a volume, which is checked to be allowed as one. Only a named volume may be missing.
+    ///
+    /// # Errors
+    /// If this node has no such volume, or its path is unavailable.
+    pub async fn path(&self, volume: &StepVolume) -> Result<PathBuf, String> {
+        Ok(self.place(volume).await?.path)
+    }
+
+    async fn run(&self, StepRequest { operation, volume, step }: &StepRequest, control: &Control) -> Result<StepResult, String> {
+        let journal = Journal::new(self.context.dirs.data_dir(), operation);
+        let nothing = |()| StepResult::default();
+        match step {
+            VolumeStep::Measure => {
+                let place = self.place(volume).await?;
+                let usage = blocking(move || place.usage()).await?;
+                Ok(StepResult { bytes: usage.bytes, files: usage.files, ..StepResult::default() })
+            }
+            VolumeStep::Command(command) => control.cancellable((self.context.run_command)(command.clone())).await.map(nothing),
+            VolumeStep::Snapshot => fs_snapshot::create(self.place(volume).await?, journal).await.map(nothing),
+            VolumeStep::Backup(step) => {
+                let (repository, node) = (self.repository()?, self.context.node.borrow().clone());
+                let labels = backup::labels(operation, volume, step, &node);
+                control.cancellable(backup::run(&repository, self.place(volume).await?, journal, (labels, step), control)).await
+            }
+            VolumeStep::Restore { snapshot } => {
+                restore::prepare(&self.repository()?, self.changeable_place(volume).await?, &journal, snapshot, control).await
+            }
+            VolumeStep::Swap => restore::swap_in(self.repository(), self.changeable_place(volume).await?, journal, control).await,
+            VolumeStep::CopyLive | VolumeStep::CopyFinal => {
+                let (copy, progress) = (self.copy(operation, self.changeable_place(volume).await?.path), control.progress());
+                let pass = async { if *step == VolumeStep::CopyLive { copy.live(&progress).await } else { copy.finish(&progress).await } };
+                let copied = control.cancellable(pass).await?;
+                Ok(StepResult { bytes: copied.bytes, files: copied.files, bytes_added: copied.received_bytes, ..StepResult::default() })
+            }
+            VolumeStep::Undo | VolumeStep::Finish => self.end(operation, volume, journal, step).await.map(nothing),
+            VolumeStep::Delete => {
+                let place = self.changeable_place(volume).await?;
+                blocking(move || place.delete_data()).await.map(nothing)
+            }
+        }
+    }
+
+    /// Runs `Undo` or `Finish`. The journals have the paths, so this succeeds if the operation failed because the volume is missing.
+    async fn end(&self, operation: &str, volume: &StepVolume, journal: Journal, step: &VolumeStep) -> Result<(), String> {
+        let is_undo = *step == VolumeStep::Undo;
+        fs_snapshot::delete(&journal).await?;
+        blocking(move || if is_undo { swap::undo(&journal) } else { swap::finish(&journal) }).await?;
+        let volumes = self.context.volumes.borrow().clone();
+        let Ok(place) = Place::find(volume, &volumes, &NodePaths::new(self.context.dirs.data_dir())) else { return Ok(()) };
+        let copy = self.copy(operation, place.path);
+        if is_undo { copy.discard().await } else { copy.keep().await }
+    }
+
+    fn copy(&self, operation: &str, target: PathBuf) -> VolumeCopy {
+        let NodeContext { link, exe, dirs, .. } = &self.context;
+        VolumeCopy { link: link.clone(), exe: exe.clone(), journals: dirs.data_dir().join("volume_moves"), operation: operation.to_owned(), target }
+    }
+
+    fn repository(&self) -> Result<Repository, String> {
+        self.repository.borrow().clone().ok_or_else(|| NO_REPOSITORY.to_owned())
+    }
+
+    async fn place(&self, volume: &StepVolume) -> Result<Place, String> {
+        let (volumes, dirs) = (self.context.volumes.borrow().clone(), self.context.dirs.clone());
+        let place = Place::find(volume, &volumes, &NodePaths::new(dirs.data_dir()))?;
+        blocking(move || place.check(&dirs).map(|()| place)).await
+    }
+
+    async fn changeable_place(&self, volume: &StepVolume) -> Result<Place, String> {
+        let (place, volumes) = (self.place(volume).await?, self.context.volumes.borrow().clone());
+        let repository = self.repository().ok().map(|repository| PathBuf::from(repository.location()));
+        blocking(move || place.check_changeable(&volumes, repository.as_deref()).map(|()| place)).await
+    }
+}
+
+/// Does disk work on a blocking thread.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}

@@ -1,0 +1,64 @@
+//! Durable records of what an operation has created on this node: `<data>/volume_operations/<operation>.<kind>`, in JSON.
+
+use super::files::{self, failed};
+use floe_restic::STAGING_PREFIX;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{
+    fs::{self, DirBuilder},
+    io::ErrorKind,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+/// A kind of record. Agents of later versions must be able to read it.
+pub(super) trait Record: Serialize + DeserializeOwned {
+    const KIND: &'static str;
+}
+
+/// The records of one operation.
+#[derive(Clone, Debug)]
+pub(super) struct Journal {
+    directory: PathBuf,
+    operation: String,
+}
+
+impl Journal {
+    pub(super) fn new(data_dir: &Path, operation: &str) -> Self {
+        Self { directory: data_dir.join("volume_operations"), operation: operation.to_owned() }
+    }
+
+    /// The name of what the operation creates beside or in a volume.
+    pub(super) fn staging_name(&self) -> String {
+        format!("{STAGING_PREFIX}{}", self.operation)
+    }
+
+    fn path<R: Record>(&self, suffix: &str) -> PathBuf {
+        self.directory.join(format!("{}.{}{suffix}", self.operation, R::KIND))
+    }
+
+    pub(super) fn load<R: Record>(&self) -> Result<Option<R>, String> {
+        let path = self.path::<R>("");
+        match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(failed("read", &path)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed("read", &path)(error)),
+        }
+    }
+
+    pub(super) fn save<R: Record>(&self, record: &R) -> Result<(), String> {
+        let (path, temporary) = (self.path::<R>(""), self.path::<R>(".new"));
+        if !self.directory.exists() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).map_err(failed("create", &self.directory))?;
+            self.directory.parent().map_or(Ok(()), files::sync)?;
+        }
+        let bytes = serde_json::to_vec(record).map_err(failed("write", &path))?;
+        fs::write(&temporary, bytes).map_err(failed("write", &path))?;
+        files::sync(&temporary)?;
+        fs::rename(&temporary, &path).map_err(failed("write", &path))?;
+        files::sync(&self.directory)
+    }
+
+    pub(super) fn remove<R: Record>(&self) -> Result<(), String> {
+        files::remove(&self.path::<R>(".new")).and_then(|()| files::remove(&self.path::<R>("")))
+    }
+}

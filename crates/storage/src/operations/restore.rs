@@ -1,0 +1,138 @@
+//! The `Restore` and `Swap` steps: download a backup into a staging directory on the volume's file system.
+
+use super::{
+    blocking,
+    files::{self, failed},
+    journal::Journal,
+    place::Place,
+    runner::Control,
+    swap::{self, Phase, Restore},
+};
+use floe_api::rpc::StepResult;
+use floe_restic::{Repository, VolumeLabels};
+use std::{
+    fs::{DirBuilder, File},
+    os::unix::fs::{DirBuilderExt, MetadataExt},
+    path::Path,
+};
+
+const MIB: u64 = 1 << 20;
+
+/// Records the restore, and downloads the backup unless running tasks could reach it.
+pub(super) async fn prepare(
+    repository: &Repository,
+    place: Place,
+    journal: &Journal,
+    snapshot: &str,
+    control: &Control,
+) -> Result<StepResult, String> {
+    let loaded = journal.clone();
+    let restore = match blocking(move || loaded.load::<Restore>()).await? {
+        Some(restore) => restore,
+        None => {
+            let found = control.cancellable(async { repository.snapshot(snapshot).await.map_err(|error| error.to_string()) }).await?;
+            let labels = VolumeLabels::of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;
+            let (place, journal) = (place.clone(), journal.clone());
+            blocking(move || begin(&place, &journal, found.id, labels.bytes)).await?
+        }
+    };
+    let bytes = restore.bytes;
+    if !restore.is_staged_inside() {
+        download(repository, restore, journal, control).await?;
+    }
+    Ok(StepResult { bytes, ..StepResult::default() })
+}
+
+/// Downloads the backup if that was put off, and exchanges it for the volume's content.
+pub(super) async fn swap_in(
+    repository: Result<Repository, String>,
+    place: Place,
+    journal: Journal,
+    control: &Control,
+) -> Result<StepResult, String> {
+    let loaded = journal.clone();
+    let restore = blocking(move || loaded.load::<Restore>()).await?.filter(|restore| restore.volume == place.path);
+    let mut restore = restore.ok_or_else(|| format!("no restore is prepared for {} at {}", place.volume, place.path.display()))?;
+    if restore.phase == Phase::Prepared {
+        restore = download(&repository?, restore, &journal, control).await?;
+    }
+    let bytes = restore.bytes;
+    blocking(move || swap::swap(restore, &journal)).await?;
+    Ok(StepResult { bytes, ..StepResult::default() })
+}
+
+fn begin(place: &Place, journal: &Journal, snapshot: String, bytes: u64) -> Result<Restore, String> {
+    if place.is_named() {
+        DirBuilder::new().recursive(true).mode(0o700).create(place.parent()).map_err(failed("create", place.parent()))?;
+    }
+    // Files cannot be renamed into another mount, or into another btrfs subvolume.
+    let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).map_err(failed("inspect", path));
+    let is_inside = place.path.is_dir() && (place.is_mount_point()? || device(&place.path)? != device(place.parent())?);
+    let directory = if is_inside { place.path.as_path() } else { place.parent() };
+    check_space(directory, bytes)?;
+    let restore = Restore::new(snapshot, bytes, place.path.clone(), directory.join(journal.staging_name()));
+    journal.save(&restore)?;
+    Ok(restore)
+}
+
+fn check_space(directory: &Path, bytes: u64) -> Result<(), String> {
+    let stats = nix::sys::statvfs::statvfs(directory).map_err(failed("inspect", directory))?;
+    let free = stats.blocks_available().saturating_mul(stats.fragment_size());
+    // Some network file systems report no size.
+    if bytes <= free || stats.blocks() == 0 {
+        return Ok(());
+    }
+    Err(format!(
+        "the target disk is full: the backup needs {} MiB of free space beside the volume's current content, and {} has {} MiB",
+        bytes.div_ceil(MIB),
+        directory.display(),
+        free / MIB
+    ))
+}
+
+async fn download(repository: &Repository, mut restore: Restore, journal: &Journal, control: &Control) -> Result<Restore, String> {
+    if restore.phase != Phase::Prepared {
+        return Ok(restore);
+    }
+    let fresh = restore.clone();
+    blocking(move || {
+        files::remove(&fresh.staging)?;
+        files::create_private_dir(&fresh.staging)?;
+        files::create_private_dir(&fresh.download_dir())?;
+        check_space(&fresh.staging, fresh.bytes)
+    })
+    .await?;
+    let fetch = async {
+        repository.restore_volume(&restore.snapshot, &restore.download_dir(), &control.progress()).await?;
+        floe_restic::version().await
+    };
+    let fetched = control.cancellable(async { fetch.await.map_err(|error| error.to_string()) }).await;
+    let journal = journal.clone();
+    blocking(move || {
+        if let Err(error) = fetched.and_then(|version| complete(&restore, version)) {
+            // Other tasks may share a disk that is now full. If this fails, `Undo` reports it.
+            drop(files::remove(&restore.staging));
+            return Err(error);
+        }
+        floe_node::crash::point("restore: downloaded");
+        restore.phase = Phase::Staged;
+        journal.save(&restore).map(|()| restore)
+    })
+    .await
+}
+
+/// Checks the download, and flushes it to disk.
+fn complete(restore: &Restore, version: floe_restic::Version) -> Result<(), String> {
+    let (content, directory) = (restore.new_content(), restore.download_dir());
+    let found = content.symlink_metadata().ok().filter(|found| found.is_dir() || found.is_file());
+    let found = found.ok_or_else(|| format!("snapshot {} has no volume", restore.snapshot))?;
+    if found.is_file() != restore.volume.is_file() {
+        let (backup, volume) = if found.is_file() { ("file", "directory") } else { ("directory", "file") };
+        return Err(format!("the backup is of a {backup}, but the volume is a {volume}: restore it to another volume"));
+    }
+    if !version.restores_sparse_files() && files::measure(&content)?.bytes > restore.bytes {
+        files::punch_holes(&directory)?;
+    }
+    let opened = File::open(&directory).map_err(failed("open", &directory))?;
+    nix::unistd::syncfs(&opened).map_err(failed("flush", &directory))
+}
