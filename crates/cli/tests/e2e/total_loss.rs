@@ -144,6 +144,7 @@ mod slow {
             let node = api.get("/v1/nodes");
             assert_eq!((node.as_array().unwrap().len(), &node[0]["SchedulingEligibility"]), (1, &json!("ineligible")));
             assert_eq!(api.get(&format!("/v1/node/{}/allocations", id(&node[0]))), json!([]));
+            assert_eq!(api.get("/v1/volumes?type=host").as_array().unwrap().len(), 1, "the old volume's record is gone");
             // Restoring the state once more keeps the volume that is already back.
             let again = [&recover[..], &["-force", "-snapshot", saved.last().unwrap()]].concat();
             floe(world, &new, &again).fails(1, &["not empty", "1 of the volumes could not be restored"]);
@@ -159,7 +160,6 @@ mod slow {
             assert_contains(&floe(world, &new, &["job", "reconcile", "-owner", "site", "jobs"]).ok(), &["1 unchanged"]);
             api.run_one(&service("later", "sleep 10000"));
             assert!(api.allocs(&unsaved).iter().all(|alloc| alloc["ClientStatus"] == "lost"));
-            assert_eq!(api.get("/v1/volumes?type=host").as_array().unwrap().len(), 1, "the old volume's record is gone");
 
             // Retention applies to the new cluster's snapshots alone.
             let own = || snapshot_ids(world, &repository, "floe-cluster").len() - saved.len();
@@ -182,7 +182,8 @@ mod slow {
             };
             let saves = |agent: &Agent| wait_for_snapshots(agent, "it saves", |status| status["Error"] == "" && status["Retained"] != 0);
             let refuses = |agent: &Agent| wait_for_snapshots(agent, "it refuses", |status| text(&status["Error"]).contains(FOREIGN));
-            let recover = |agent: &Agent, flags: &[&str]| floe(world, agent, &[&["operator", "recover", "-from-repository"], flags].concat());
+            let recover =
+                |agent: &Agent, flags: &[&str]| floe(world, agent, &[&["operator", "recover", "-from-repository"], flags].concat());
 
             let first = start("first");
             saves(&first);
