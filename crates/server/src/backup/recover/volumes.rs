@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The volumes that have a claim or a backup, and whose node is gone. Left out are stale copies, volumes whose claims were all deleted,
 /// and those that the node's successor already has.
 pub(super) fn lost(state: &State, backups: &[VolumeBackup]) -> Vec<LostVolume> {
-    let claims = |released: bool| state.volume_claims().filter(move |claim| claim.released == released).map(|claim| state.claimed_volume(claim));
+    let claims =
+        |released: bool| state.volume_claims().filter(move |claim| claim.released == released).map(|claim| state.claimed_volume(claim));
     let given_up: BTreeSet<VolumeKey> = claims(true).map(|volume| volume.key()).collect();
     let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some() || status.took_over);
     let unclaimed = backed_up.map(|status| status.volume.clone()).filter(|volume| !given_up.contains(&volume.key()));
