@@ -58,33 +58,14 @@ impl NodeCache {
             self.feasibility = self.feasibility.cleared();
         }
         let mut candidates = Candidates {
+            partitions: &self.partitions,
             segments: Vec::new(),
             len: 0,
             unhealthy: 0,
             metric: AllocationMetric::default(),
             feasibility: &mut self.feasibility,
         };
-        candidates.metric.node_pool.clone_from(&job.node_pool);
-        for ((datacenter, pool), partition) in &self.partitions {
-            if !feasible::covers_pool(job, pool) {
-                continue;
-            }
-            candidates.metric.nodes_in_pool += partition.total;
-            if !feasible::covers_datacenter(job, datacenter) {
-                continue;
-            }
-            candidates.unhealthy += partition.unhealthy;
-            *candidates.metric.nodes_available.entry(datacenter.clone()).or_default() += partition.schedulable.len() as u64;
-            if !partition.schedulable.is_empty() {
-                candidates.segments.push(Segment {
-                    start: candidates.len,
-                    first_index: partition.first_index,
-                    nodes: &partition.schedulable,
-                });
-                candidates.len += partition.schedulable.len();
-            }
-        }
-        candidates.report_missing_datacenters(job);
+        candidates.select(job);
         candidates
     }
 }
@@ -92,6 +73,7 @@ impl NodeCache {
 /// The nodes that a job may use.
 #[derive(Debug)]
 pub(crate) struct Candidates<'a> {
+    partitions: &'a BTreeMap<(String, String), Partition>,
     segments: Vec<Segment<'a>>,
     /// Number of candidates.
     pub(crate) len: usize,
@@ -114,6 +96,29 @@ struct Segment<'a> {
 }
 
 impl<'a> Candidates<'a> {
+    /// Replaces the candidates with the nodes in `job`'s datacenters and pool.
+    pub(crate) fn select(&mut self, job: &Job) {
+        self.segments.clear();
+        (self.len, self.unhealthy, self.metric) = (0, 0, AllocationMetric::default());
+        self.metric.node_pool.clone_from(&job.node_pool);
+        for ((datacenter, pool), partition) in self.partitions {
+            if !feasible::covers_pool(job, pool) {
+                continue;
+            }
+            self.metric.nodes_in_pool += partition.total;
+            if !feasible::covers_datacenter(job, datacenter) {
+                continue;
+            }
+            self.unhealthy += partition.unhealthy;
+            *self.metric.nodes_available.entry(datacenter.clone()).or_default() += partition.schedulable.len() as u64;
+            if !partition.schedulable.is_empty() {
+                self.segments.push(Segment { start: self.len, first_index: partition.first_index, nodes: &partition.schedulable });
+                self.len += partition.schedulable.len();
+            }
+        }
+        self.report_missing_datacenters(job);
+    }
+
     /// The node at `i`.
     pub(crate) fn get(&self, i: usize) -> Option<&'a Arc<Node>> {
         let segment = self.segment(i)?;

@@ -219,6 +219,13 @@ impl<'a> Placer<'a> {
     /// # Errors
     /// The search metrics, if no node fits.
     pub(crate) fn place(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
+        match &request.version {
+            Some(version) => self.with_candidates_of(version, |placer| placer.place_on_best(request)),
+            None => self.place_on_best(request),
+        }
+    }
+
+    fn place_on_best(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
         let location = self.data_locations(request);
         let binding_locations: Vec<_> = location.iter().filter(|location| location.is_required).collect();
         if let Some(first) = binding_locations.first() {

@@ -320,3 +320,34 @@ fn a_system_update_continues_when_the_node_of_its_batch_goes_down() {
     w.process_due_evals();
     assert!(updated(&w).is_some_and(|next| next != first));
 }
+
+#[test]
+fn the_version_before_a_failed_update_is_replaced_in_its_own_datacenters() {
+    let spec = JobParams {
+        count: 2,
+        version: 0,
+        cpu: 300,
+        max_parallel: 1,
+        port: false,
+        distinct: false,
+        linux: false,
+        spread: false,
+        dc1: true,
+        gpus: 0,
+    };
+    let mut w = World::with_nodes(1).upgraded();
+    w.add_node(floe_model::Node { datacenter: "dc2".to_owned(), ..node(5) });
+    w.register(&spec.job(JobType::Service));
+    w.process_due_evals();
+    w.report_running("web", Some(true));
+    w.register(&Job { datacenters: vec!["dc2".to_owned()], ..JobParams { version: 1, ..spec }.job(JobType::Service) });
+    w.process_due_evals();
+    apply_event(&mut w, JobType::Service, &Event::FailDeployment);
+    w.process_due_evals();
+    let old = |w: &World| w.live_allocs("web").into_iter().filter(|a| a.job.as_ref().unwrap().version == 0).collect::<Vec<_>>();
+    let stopped = old(&w)[0].id.clone();
+    w.run(Command::StopAlloc { id: stopped.clone(), no_shutdown_delay: false });
+    w.process_due_evals();
+    let replacement = old(&w).into_iter().find(|a| a.previous_allocation == stopped).unwrap();
+    assert_eq!(w.state.node(&replacement.node_id).unwrap().datacenter, "dc1");
+}
