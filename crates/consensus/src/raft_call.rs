@@ -49,7 +49,7 @@ mod tests {
             let (done, is_done) = oneshot::channel();
             let request = async move {
                 tokio::task::yield_now().await;
-                done.send(()).unwrap();
+                assert!(done.send(()).is_ok());
             };
             assert!(complete_if(request.boxed(), || has_stopped).now_or_never().is_none());
             assert_eq!(is_done.await.is_ok(), has_stopped);

@@ -109,11 +109,15 @@ impl Error {
             ErrorKind::Denied => {
                 format!("access to {repository} is denied: check the credentials, their permissions and the store's identity")
             }
-            ErrorKind::NotInitialized => format!("{repository} does not exist: check that this machine reaches the same store as the servers"),
+            ErrorKind::NotInitialized => {
+                format!("{repository} does not exist: check that this machine reaches the same store as the servers")
+            }
             ErrorKind::Full if command == "restore" => "the target disk is full: no space is left for the restore".to_owned(),
             ErrorKind::Full => format!("{repository} is full: add space, or keep fewer backups"),
             ErrorKind::WrongPassword => format!("wrong password for {repository}: check backup.password_file"),
-            ErrorKind::Locked => format!("{repository} is locked: try again when the other restic has ended, or its lock is 30 minutes old"),
+            ErrorKind::Locked => {
+                format!("{repository} is locked: try again when the other restic has ended, or its lock is 30 minutes old")
+            }
             ErrorKind::NoSuchSnapshot => format!("{repository} has no such backup"),
             ErrorKind::Damaged => format!("{repository} is damaged: run `restic check` on it for the details"),
             _ => format!("restic {command} failed on {repository}"),

@@ -100,7 +100,10 @@ impl VolumeLabels {
     /// A relative path that identifies the volume on its node. restic reads a path as a pattern, so it has no brackets.
     pub(crate) fn directory(&self) -> PathBuf {
         const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-        [self.namespace.as_str(), self.kind(), self.name.as_str()].iter().map(|part| utf8_percent_encode(part, IN_PATH).to_string()).collect()
+        [self.namespace.as_str(), self.kind(), self.name.as_str()]
+            .iter()
+            .map(|part| utf8_percent_encode(part, IN_PATH).to_string())
+            .collect()
     }
 
     /// The labels of a snapshot; `None` if it is not a volume's.

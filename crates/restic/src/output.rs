@@ -2,7 +2,10 @@
 
 use crate::{Progress, error::ErrorKind, repository::Summary};
 use serde_json::Value;
-use std::{collections::VecDeque, time::{Duration, Instant}};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 /// How many of the last error lines are kept, and how much of each.
 const MAX_LINES: usize = 8;

@@ -31,7 +31,8 @@ const INHERITED: &[&str] =
 /// Finds a program on the agent's `PATH`.
 pub fn find_program(name: &str) -> Result<PathBuf, Error> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_program = |file: &PathBuf| file.is_absolute() && file.metadata().is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
+    let is_program =
+        |file: &PathBuf| file.is_absolute() && file.metadata().is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
     let found = std::env::split_paths(&path).map(|dir| dir.join(name)).find(is_program);
     found.ok_or_else(|| Error::new(ErrorKind::MissingProgram, format!("{name} is not on the agent's PATH: install it")))
 }
@@ -65,9 +66,10 @@ impl Process {
             let _ = released.recv();
         })?;
         let mut process = result.await.map_err(io::Error::other)??;
-        let pipes = process.0.as_mut().and_then(|(child, _)| {
-            Some(Pipes { stdin: child.stdin.take(), stdout: child.stdout.take()?, stderr: child.stderr.take()? })
-        });
+        let pipes = process
+            .0
+            .as_mut()
+            .and_then(|(child, _)| Some(Pipes { stdin: child.stdin.take(), stdout: child.stdout.take()?, stderr: child.stderr.take()? }));
         Ok((process, pipes.ok_or(io::ErrorKind::BrokenPipe)?))
     }
 

@@ -44,7 +44,8 @@ impl Environment {
             }
         }
         let Some(path) = &settings.environment_file else { return Ok(Self::new(settings, BTreeMap::new())) };
-        let variables = parse(&read_secret("environment_file", path)?, store).map_err(|reason| invalid("environment_file", path, reason))?;
+        let variables =
+            parse(&read_secret("environment_file", path)?, store).map_err(|reason| invalid("environment_file", path, reason))?;
         Ok(Self::new(settings, variables))
     }
 
@@ -87,7 +88,8 @@ fn parse(text: &str, store: &Store) -> Result<BTreeMap<String, String>, String> 
             continue;
         }
         let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=').filter(|(name, value)| is_name(name) && !value.contains('\0'));
+        let pair =
+            line.strip_prefix("export ").unwrap_or(line).split_once('=').filter(|(name, value)| is_name(name) && !value.contains('\0'));
         let (name, value) = pair.ok_or_else(|| format!("line {number} is not NAME=value"))?;
         if RESERVED.contains(&name) {
             return Err(format!("line {number} sets {name}, which floe sets itself: remove the line"));

@@ -93,7 +93,8 @@ impl VolumeOperations {
             Ok(_) => floe_restic::version().await.map_err(|error| error.to_string()),
             Err(reason) => Err(reason),
         };
-        let (name, value) = found.map_or_else(|reason| (BACKUP_PROBLEM_ATTRIBUTE, reason), |version| (RESTIC_ATTRIBUTE, version.to_string()));
+        let (name, value) =
+            found.map_or_else(|reason| (BACKUP_PROBLEM_ATTRIBUTE, reason), |version| (RESTIC_ATTRIBUTE, version.to_string()));
         self.context.node.send_if_modified(|node| {
             let is_changed = node.attributes.get(name) != Some(&value);
             if is_changed {
@@ -171,7 +172,13 @@ impl VolumeOperations {
 
     fn copy(&self, operation: &str, target: PathBuf) -> VolumeCopy {
         let NodeContext { link, exe, dirs, .. } = &self.context;
-        VolumeCopy { link: link.clone(), exe: exe.clone(), journals: dirs.data_dir().join("volume_moves"), operation: operation.to_owned(), target }
+        VolumeCopy {
+            link: link.clone(),
+            exe: exe.clone(),
+            journals: dirs.data_dir().join("volume_moves"),
+            operation: operation.to_owned(),
+            target,
+        }
     }
 
     fn repository(&self) -> Result<Repository, String> {

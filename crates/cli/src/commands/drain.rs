@@ -109,7 +109,10 @@ async fn move_and_watch(client: &ApiClient, node: &Node, planned: &Moves<'_>, ar
     }
     let moved = planned.run(client, VolumeWaitArgs { detach: args.detach, json: false }).await;
     if !matches!(moved, Ok(code) if code == ExitCode::SUCCESS) {
-        output::note(&format!("Node {0} takes no allocations, so those that were stopped stay down. To start them there again, run `floe node drain -disable {0}`", node.name));
+        output::note(&format!(
+            "Node {0} takes no allocations, so those that were stopped stay down. To start them there again, run `floe node drain -disable {0}`",
+            node.name
+        ));
         return moved;
     }
     moves::report_remaining(client, node).await;

@@ -54,7 +54,8 @@ fn a_token_reaches_only_the_backups_of_its_namespace() {
             }
         };
         let mounts = "host_volume \"*\" { policy = \"write\" }\n";
-        let other = holder("other", &format!("{mounts}namespace \"other\" {{\n policy = \"write\"\n capabilities = [\"host-volume-delete\"]\n}}"));
+        let other =
+            holder("other", &format!("{mounts}namespace \"other\" {{\n policy = \"write\"\n capabilities = [\"host-volume-delete\"]\n}}"));
         for list in ["backups", "operations", "overview"] {
             assert_eq!(api.get(&format!("/v1/volumes/{list}")).as_array().unwrap().len(), 1, "{list}");
             assert_eq!(other("GET", &format!("{list}?namespace=*"), &Value::Null).json(), json!([]), "{list}");
@@ -174,7 +175,8 @@ mod slow {
             let mut restic = world.program("restic", &["--no-cache", "backup", "--stdin"]);
             restic.env("RESTIC_REPOSITORY", &repository.path).env("RESTIC_PASSWORD_FILE", &repository.password_file);
             let mut restic = restic.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-            let locks = || fs::read_dir(repository.path.join("locks")).unwrap().filter(|l| l.as_ref().unwrap().file_name().len() == 64).count();
+            let locks =
+                || fs::read_dir(repository.path.join("locks")).unwrap().filter(|l| l.as_ref().unwrap().file_name().len() == 64).count();
             eventually("restic has a lock", || (locks() > 0).then_some(()));
             assert_contains(text(&maintain(&api, "prune")["PruneError"]), &["is locked"]);
             restic.kill().unwrap();

@@ -187,17 +187,27 @@ mod slow {
     fn a_failed_move_names_the_cause_and_leaves_the_target_as_it_was() {
         world(|world| {
             let from = world.dir().join("n1.volume");
-            let server = world.agent("n1").static_volume("data", &from).start();
+            let share = world.dir().join("share");
+            fs::create_dir(&share).unwrap();
+            let shared =
+                |c: &mut serde_json::Value| c["client"]["host_volume"]["share"] = serde_json::json!({ "path": share, "shared": true });
+            let server = world.agent("n1").static_volume("data", &from).set(shared).start();
             // It fits on the target until the task stops.
             let job = writer_with_stop("data", "head -c 9M /dev/urandom >/data/large");
             let first = run_writer(&server, &job);
             let (to, programs) = (world.dir().join("n2.volume"), world.dir().join("programs"));
             shell(world, world.dir(), "mkdir programs n2.volume; mount -t tmpfs -o size=4m none n2.volume");
-            let target =
-                world.agent("n2").client_of(&server).static_volume("data", &to).env(&[("PATH", programs.display().to_string())]).start();
+            let target = world
+                .agent("n2")
+                .client_of(&server)
+                .static_volume("data", &to)
+                .set(shared)
+                .env(&[("PATH", programs.display().to_string())])
+                .start();
             let fails = |expected: &[&str]| drop(world.floe(&["volume", "move", "data", "n2"]).fails(1, expected));
             let original = to.metadata().unwrap().mode();
 
+            world.floe(&["volume", "move", "-node", "n1", "share", "n2"]).fails(1, &["is shared storage, also on node n2"]);
             fs::write(to.join("precious"), "").unwrap();
             fails(&["not empty"]);
             fs::remove_file(to.join("precious")).unwrap();

@@ -236,7 +236,8 @@ async fn open_state(config: &ClientConfig, paths: &NodePaths, data_dir: &DataDir
     let saved = restore::load_state(&state, config.node_id.as_ref())?;
     let db = Db::start(state).map_err(|source| StartError::Io { operation: "start the client state thread".to_owned(), source })?;
     restore::reap_orphans(paths, &saved).await;
-    crate::steps::unmount_orphaned_shares(paths, saved.allocs.iter().filter(|a| !saved.is_terminal(a)).map(|a| a.id.clone()).collect()).await;
+    crate::steps::unmount_orphaned_shares(paths, saved.allocs.iter().filter(|a| !saved.is_terminal(a)).map(|a| a.id.clone()).collect())
+        .await;
     recovery::stop_orphans(paths, &config.cgroup_parent, saved.live_tasks()).await;
     secrets::unmount_many(paths, saved.allocs.iter().filter(|a| saved.is_terminal(a)).map(|a| a.id.clone()).collect()).await;
     Ok((db, saved))

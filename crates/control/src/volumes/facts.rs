@@ -143,7 +143,8 @@ pub fn presence(state: &State, node: &NodeId) -> Presence {
 /// for the night's backups.
 pub(super) fn is_queued<'a>(operation: &DataOperation, running: impl Iterator<Item = &'a DataOperation>) -> bool {
     // A move in `Stop` may be waiting for a queued sibling, so it gives up its slot.
-    let competes = |other: &&DataOperation| other.kind == operation.kind && (other.kind, other.phase) != (OperationKind::Move, OperationPhase::Stop);
+    let competes =
+        |other: &&DataOperation| other.kind == operation.kind && (other.kind, other.phase) != (OperationKind::Move, OperationPhase::Stop);
     let mut others: Vec<&DataOperation> = running.filter(competes).collect();
     others.sort_by_key(|other| (other.phase == OperationPhase::Prepare, other.create_index));
     let (mut per_node, mut total) = (BTreeMap::<&NodeId, usize>::new(), 0);

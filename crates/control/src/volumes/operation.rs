@@ -247,7 +247,11 @@ fn stop(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         return match facts.source {
             _ if facts.awaits_sibling || facts.companion >= Companion::Copying => Action::Wait(OTHER_VOLUMES.to_owned()),
             Presence::Down | Presence::Gone if op.kind != Kind::Restore || op.is_in_place() => {
-                if elapsed < NODE_TIMEOUT { Action::Wait(format!("waiting for node {node}")) } else { fail(op, format!("node {node} is down")) }
+                if elapsed < NODE_TIMEOUT {
+                    Action::Wait(format!("waiting for node {node}"))
+                } else {
+                    fail(op, format!("node {node} is down"))
+                }
             }
             _ => propose(Advance { action: HoldAction::Hold, ..change(op, Phase::Stop) }),
         };
@@ -256,7 +260,11 @@ fn stop(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         return propose(change(op, if op.kind == Kind::Restore { Phase::Swap } else { Phase::FinalCopy }));
     }
     let (users, timeout) = (facts.users.join(", "), facts.stop_duration.saturating_add(TASK_TIMEOUT));
-    if elapsed < timeout { Action::Wait(format!("waiting for {users} to stop")) } else { fail(op, format!("{users} did not stop within {timeout}")) }
+    if elapsed < timeout {
+        Action::Wait(format!("waiting for {users} to stop"))
+    } else {
+        fail(op, format!("{users} did not stop within {timeout}"))
+    }
 }
 
 /// The change that follows the success of the current phase.

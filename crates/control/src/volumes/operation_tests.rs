@@ -53,7 +53,8 @@ fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Fa
     for second in 0..5_000 {
         let is_stopped = !op.hold_time.is_never() && op.release_time.is_never();
         let running = (!is_stopped).then_some("db");
-        let mut facts = Facts { users: running.map(str::to_owned).into_iter().collect(), command_alloc: running.map(Into::into), ..Facts::default() };
+        let mut facts =
+            Facts { users: running.map(str::to_owned).into_iter().collect(), command_alloc: running.map(Into::into), ..Facts::default() };
         let injected = inject(&mut op, &mut facts);
         let (line, results) = match run.step(&op, &facts, response.take(), Nanos::from_secs(second)) {
             Action::Advance(advance) => {
@@ -188,7 +189,10 @@ fn a_move_commits_only_with_its_companions() {
         facts.companion = Companion::NotStarted("wal".to_owned());
         None
     });
-    assert_eq!((transcript.as_str(), op.error.as_str()), ("create copylive undo delete", "wal must move with it; move both volumes together"));
+    assert_eq!(
+        (transcript.as_str(), op.error.as_str()),
+        ("create copylive undo delete", "wal must move with it; move both volumes together")
+    );
 }
 
 #[test]
@@ -205,8 +209,9 @@ fn commands_are_skipped_while_nothing_runs() {
 fn slots_are_limited_per_node_kind_and_cluster() {
     let queued = |nodes: Vec<String>| {
         let numbered = (0..).zip(nodes);
-        let mut all: Vec<_> =
-            numbered.map(|(n, node)| DataOperation { id: n.to_string(), create_index: n, volume: volume(&node), ..DataOperation::default() }).collect();
+        let mut all: Vec<_> = numbered
+            .map(|(n, node)| DataOperation { id: n.to_string(), create_index: n, volume: volume(&node), ..DataOperation::default() })
+            .collect();
         all.push(DataOperation { id: "restore".to_owned(), create_index: 99, ..transfer(OperationKind::Restore, "a") });
         all.iter().filter(|op| is_queued(op, all.iter())).map(|op| op.id.clone()).collect::<Vec<_>>()
     };

@@ -56,7 +56,8 @@ pub fn due_maintenance(status: &RepositoryStatus, started: Timestamp, now: Times
         return Some(next_check(status));
     }
     // Pruning a damaged repository could delete what a repair needs.
-    (!status.check_error.starts_with(DAMAGED) && is_due(status.prune_time, &status.prune_error, PRUNE_INTERVAL)).then_some(Maintenance::Prune)
+    (!status.check_error.starts_with(DAMAGED) && is_due(status.prune_time, &status.prune_error, PRUNE_INTERVAL))
+        .then_some(Maintenance::Prune)
 }
 
 #[cfg(test)]

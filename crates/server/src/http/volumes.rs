@@ -210,7 +210,9 @@ pub(crate) async fn make(agent: &Agent, spec: HostVolume) -> Result<(u64, HostVo
             }
             return Err(internal(format!("node {} failed to create the volume: {reason}", node.name)));
         }
-        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => return Err(internal(format!("node {} returned an invalid response", node.name))),
+        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => {
+            return Err(internal(format!("node {} returned an invalid response", node.name)));
+        }
         Err(failure) => {
             let advice = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
             return Err(internal(format!("{}: {advice} {id}", failure.into_message())));

@@ -140,13 +140,18 @@ impl Driver<'_> {
         let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
         match steps::poll(self.agent, node, &op.id, volume, node_step(op, step)).await {
             Ok(StepStatus::Running(p)) => {
-                let progress = (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
+                let progress =
+                    (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
                 self.report(op, Activity { waiting: String::new(), progress });
                 Response::Running
             }
-            Ok(StepStatus::Done(r)) => {
-                Response::Done(Results { bytes: r.bytes, bytes_added: r.bytes_added, snapshot: r.snapshot, warning: r.warning, ..Results::default() })
-            }
+            Ok(StepStatus::Done(r)) => Response::Done(Results {
+                bytes: r.bytes,
+                bytes_added: r.bytes_added,
+                snapshot: r.snapshot,
+                warning: r.warning,
+                ..Results::default()
+            }),
             Ok(StepStatus::Failed(error)) => Response::Failed(format!("node {}: {error}", node.name)),
             Err(error) => Response::Unreachable(error),
         }

@@ -168,9 +168,11 @@ async fn perform(server: &Server, repository: &Repository, work: Maintenance) ->
 /// is kept whole.
 fn to_forget(state: &State, backups: &[VolumeBackup], now: Timestamp) -> Vec<String> {
     let policies = state.volume_policies();
-    let prefixes: Vec<&str> = state.volume_statuses().filter_map(|status| Some(status.last_backup.as_ref()?.snapshot_id.as_str())).collect();
+    let prefixes: Vec<&str> =
+        state.volume_statuses().filter_map(|status| Some(status.last_backup.as_ref()?.snapshot_id.as_str())).collect();
     // restic 0.14 reports only the first eight digits of a new snapshot's ID.
-    let recorded: Vec<&str> = backups.iter().map(|b| b.id.as_str()).filter(|id| prefixes.iter().any(|prefix| id.starts_with(prefix))).collect();
+    let recorded: Vec<&str> =
+        backups.iter().map(|b| b.id.as_str()).filter(|id| prefixes.iter().any(|prefix| id.starts_with(prefix))).collect();
     let mut histories = BTreeMap::<_, Vec<&VolumeBackup>>::new();
     for backup in backups {
         let l = &backup.labels;
@@ -189,7 +191,9 @@ fn to_forget(state: &State, backups: &[VolumeBackup], now: Timestamp) -> Vec<Str
         let Some((_, policy)) = candidates.max_by_key(|(volume, _)| volume.node_name == node) else { continue };
         let removed = expired(&policy.policy, &complete, &recorded, now);
         let oldest_kept = complete.iter().filter(|(id, time)| !removed.contains(id) && *time <= now).map(|(_, time)| *time).min();
-        ids.extend(in_state(BackupState::Incomplete).filter(|(_, time)| oldest_kept.is_some_and(|oldest| *time < oldest)).map(|(id, _)| id));
+        ids.extend(
+            in_state(BackupState::Incomplete).filter(|(_, time)| oldest_kept.is_some_and(|oldest| *time < oldest)).map(|(id, _)| id),
+        );
         ids.extend(removed);
     }
     ids.into_iter().filter(|id| !recorded.contains(id)).map(str::to_owned).collect()

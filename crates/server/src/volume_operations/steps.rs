@@ -2,8 +2,8 @@
 
 use crate::http::{Agent, volumes::call_node};
 use floe_api::rpc::{
-    AskVolume, BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepRequest, StepResult, StepStatus, StepVolume, StepVolumeKind,
-    VolumeAnswer, VolumeStep,
+    AskVolume, BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepRequest, StepResult, StepStatus, StepVolume,
+    StepVolumeKind, VolumeAnswer, VolumeStep,
 };
 use floe_model::{
     Node,

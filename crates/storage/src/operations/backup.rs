@@ -38,7 +38,8 @@ pub(super) async fn run(
     control: &Control,
 ) -> Result<StepResult, String> {
     let (inspected, uses_snapshot) = (place.clone(), step.consistency == "snapshot");
-    let Content { path, usage, may_be_unmounted, warning } = blocking(move || inspect(&inspected, uses_snapshot.then_some(&journal))).await?;
+    let Content { path, usage, may_be_unmounted, warning } =
+        blocking(move || inspect(&inspected, uses_snapshot.then_some(&journal))).await?;
     // A dynamic volume is empty until its task writes, so only the loss of its files is suspicious.
     if may_be_unmounted && (!labels.is_dynamic || had_data(repository, &labels).await?) {
         return Err(format!("{} is empty, so nothing was saved: check that its disk is mounted at {}", place.volume, place.path.display()));

@@ -79,7 +79,8 @@ pub(super) fn measure(path: &Path) -> Result<Usage, String> {
 pub(super) fn remove(path: &Path) -> Result<(), String> {
     let mut attempts = 0;
     loop {
-        let removed = path.symlink_metadata().and_then(|found| if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) });
+        let removed =
+            path.symlink_metadata().and_then(|found| if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) });
         attempts += 1;
         match removed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -125,7 +126,8 @@ pub(super) struct Attributes {
 
 fn xattr_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
     let mut list = vec![0_u8; MAX_XATTR_BYTES];
-    let length = rustix::fs::flistxattr(file, list.as_mut_slice()).or_else(|errno| if errno == Errno::NOTSUP { Ok(0) } else { Err(errno) })?;
+    let length =
+        rustix::fs::flistxattr(file, list.as_mut_slice()).or_else(|errno| if errno == Errno::NOTSUP { Ok(0) } else { Err(errno) })?;
     list.truncate(length);
     // The label belongs to the machine's policy, and cannot be removed.
     Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != b"security.selinux").map(<[u8]>::to_vec).collect())

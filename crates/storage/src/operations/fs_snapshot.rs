@@ -104,7 +104,8 @@ fn create_on_btrfs(place: &Place, journal: &Journal) -> Result<(), String> {
     let name = journal.staging_name();
     let content = directory.join(&name).iter().chain(&relative).collect();
     journal.save(&FsSnapshot { content, kind: Kind::Btrfs(directory.to_owned()) })?;
-    create_btrfs_snapshot(&open_directory(&subvolume)?, &open_directory(directory)?, &name).map_err(failed("take a snapshot of", &subvolume))
+    create_btrfs_snapshot(&open_directory(&subvolume)?, &open_directory(directory)?, &name)
+        .map_err(failed("take a snapshot of", &subvolume))
 }
 
 /// Deletes the operation's snapshot, if it has one.

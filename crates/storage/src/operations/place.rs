@@ -71,7 +71,9 @@ impl Place {
         let dynamic = volumes.dynamic.values().filter(|other| volume.kind != StepVolumeKind::Dynamic(other.id.clone()));
         let mut others = configured.map(|(name, other)| (name, &other.path)).chain(dynamic.map(|other| (&other.name, &other.path)));
         if let Some((name, _)) = others.find(|(_, other)| path.starts_with(other) || other.starts_with(path)) {
-            return Err(format!("{volume} overlaps the writable host volume {name:?}, whose tasks would keep running: separate their paths"));
+            return Err(format!(
+                "{volume} overlaps the writable host volume {name:?}, whose tasks would keep running: separate their paths"
+            ));
         }
         if repository.is_some_and(|repository| repository.starts_with(path)) {
             return Err(format!("{volume} contains the backup repository: move the repository"));

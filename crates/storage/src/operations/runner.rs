@@ -21,7 +21,9 @@ pub(super) struct Control {
 
 impl Control {
     pub(super) fn progress(&self) -> impl Fn(u64, u64) + Send + Sync + '_ {
-        move |bytes_done, bytes_total| self.status.send_modify(|status| *status = StepStatus::Running(StepProgress { bytes_done, bytes_total }))
+        move |bytes_done, bytes_total| {
+            self.status.send_modify(|status| *status = StepStatus::Running(StepProgress { bytes_done, bytes_total }))
+        }
     }
 
     /// Runs work that may be dropped at any point. The rest of a step always runs to its end before the next step starts.
@@ -72,7 +74,8 @@ impl Runner {
         let Some(mut status) = self.find_or_start(&request, work) else { return StepStatus::Failed("the operation has ended".to_owned()) };
         let ended = async { status.wait_for(|status| !is_running(status)).await.is_ok() };
         let has_panicked = tokio::time::timeout(Duration::from_millis(STEP_WAIT_MS), ended).await == Ok(false);
-        let current = if has_panicked { StepStatus::Failed("the step panicked: see the agent's log".to_owned()) } else { status.borrow().clone() };
+        let current =
+            if has_panicked { StepStatus::Failed("the step panicked: see the agent's log".to_owned()) } else { status.borrow().clone() };
         let is_forgotten = match (&request.step, &current) {
             (VolumeStep::Measure, status) => !is_running(status),
             (VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Delete, StepStatus::Failed(_)) => true,

@@ -185,7 +185,8 @@ mod tests {
     /// The mode of the top directory, and its entries with their content.
     fn describe(volume: &Path) -> String {
         let entries = fs::read_dir(volume).unwrap().map(|entry| entry.unwrap().path());
-        let mut files: Vec<_> = entries.map(|path| format!("{}={}", path.file_name().unwrap().display(), fs::read_to_string(&path).unwrap())).collect();
+        let mut files: Vec<_> =
+            entries.map(|path| format!("{}={}", path.file_name().unwrap().display(), fs::read_to_string(&path).unwrap())).collect();
         files.sort();
         format!("{:o} {}", volume.metadata().unwrap().permissions().mode() & 0o777, files.join(" "))
     }
@@ -211,7 +212,9 @@ mod tests {
         swap(restore, &journal).unwrap();
         let mut restore: Restore = journal.load().unwrap().unwrap();
         let (volume, old, new) = (restore.volume.clone(), restore.old_content(), restore.new_content());
-        for (from, to, name) in [(&volume, &old, "a"), (&volume, &old, "b"), (&new, &volume, "b"), (&new, &volume, "c")].iter().skip(renames).rev() {
+        for (from, to, name) in
+            [(&volume, &old, "a"), (&volume, &old, "b"), (&new, &volume, "b"), (&new, &volume, "c")].iter().skip(renames).rev()
+        {
             fs::rename(to.join(name), from.join(name)).unwrap();
         }
         restore.advance(if renames <= 2 { Phase::Emptying } else { Phase::Filling }, &journal).unwrap();

@@ -78,10 +78,14 @@ pub(super) async fn report_remaining(client: &ApiClient, node: &Node) {
     // A static volume that no job has written is part of the node's configuration.
     volumes.retain(|v| v.volume.kind != VolumeKind::Static.as_str() || !v.jobs.is_empty() || v.size_bytes > 0);
     volumes.retain(|v| v.volume.node_id == node.id && !v.moved && v.operation_id.is_empty());
-    let names: Vec<_> = volumes.iter().map(|v| format!("{} volume {:?} in namespace {}", v.volume.kind, v.volume.name, v.namespace)).collect();
+    let names: Vec<_> =
+        volumes.iter().map(|v| format!("{} volume {:?} in namespace {}", v.volume.kind, v.volume.name, v.namespace)).collect();
     if !names.is_empty() {
         let list = names.join("\n  ");
-        output::warning(&format!("no job depends on these volumes, so they stay on node {}; `floe volume move` moves them:\n  {list}", node.name));
+        output::warning(&format!(
+            "no job depends on these volumes, so they stay on node {}; `floe volume move` moves them:\n  {list}",
+            node.name
+        ));
     }
 }
 

@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn progress_has_a_percentage_only_with_a_total() {
-        let text = |bytes, total_bytes| amount(&VolumeProgress { bytes, total_bytes, ..VolumeProgress::default() });
+        let text = |bytes, total_bytes| amount(&VolumeProgress { bytes, total_bytes });
         assert_eq!([text(512, 2048), text(512, 0), text(3, 2)], ["512 B of 2.0 KiB (25%)", "512 B", "3 B of 2 B (100%)"]);
     }
 }

@@ -49,7 +49,9 @@ impl Moves<'_> {
                 Ok(response) => started.push(response.value),
                 Err(error) => {
                     if !started.is_empty() {
-                        output::warning("only some of the moves have started; those that would separate the volumes of an allocation will fail");
+                        output::warning(
+                            "only some of the moves have started; those that would separate the volumes of an allocation will fail",
+                        );
                         operation::started(client, &started, VolumeWaitArgs { detach: true, ..wait }).await?;
                     }
                     return Err(start_error(error).context(format!("move volume {:?}", request.volume.name)));

@@ -172,7 +172,8 @@ fn named_volume_is_restored_in_place_and_on_another_node_when_its_own_is_lost() 
     world(|world| {
         let (registry, repository) = (Registry::start(), Repository::new(world));
         let server = world.agent("s").server_only().backs_up_to(&repository);
-        let server = server.set(|c| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("2s"), json!("5s"))).start();
+        let server =
+            server.set(|c| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("2s"), json!("5s"))).start();
         let first = world.agent("a").client_of(&server).backs_up_to(&repository).start();
         let script = "trap 'exit 0' TERM INT; echo start >>/data/starts; echo start $(busybox wc -l </data/starts).; sleep 10000 & wait";
         let job = docker(world, &registry, "db", json!({}), script).kind("service");

@@ -192,6 +192,9 @@ fn file_is_restored_and_a_missing_or_empty_directory_is_not_backed_up() {
         assert_no_staging(world, &agent);
         fs::remove_dir(&data).unwrap();
         world.floe(&["volume", "backup", "data"]).fails(1, &["\"data\""]);
-        assert_eq!(repository.restic(world, &["snapshots", "--json", "--no-lock", "--tag", "floe-volume"]).json().as_array().unwrap().len(), 1);
+        assert_eq!(
+            repository.restic(world, &["snapshots", "--json", "--no-lock", "--tag", "floe-volume"]).json().as_array().unwrap().len(),
+            1
+        );
     });
 }

@@ -71,7 +71,8 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
         Some(views::overview(known, namespace, now, |namespace| ctx.may_see(namespace)))
     };
-    let is_selected = |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
+    let is_selected =
+        |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
     Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta)
 }
 
@@ -121,7 +122,10 @@ async fn visible_backups(ctx: &Ctx) -> Result<Vec<VolumeBackup>, Failure> {
 
 pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
     let all = visible_backups(ctx).await?;
-    let rows = all.iter().map(views::backup).filter(|b| selects(ctx, "name", &b.name) && select::is_kind(ctx.query.get("kind").unwrap_or_default(), &b.kind));
+    let rows = all
+        .iter()
+        .map(views::backup)
+        .filter(|b| selects(ctx, "name", &b.name) && select::is_kind(ctx.query.get("kind").unwrap_or_default(), &b.kind));
     Reply::plain(&rows.collect::<Vec<_>>())
 }
 

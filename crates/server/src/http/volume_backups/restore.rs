@@ -120,7 +120,8 @@ fn choose_backup(
     backups.retain(|b| if id.is_empty() { b.time <= now.plus(CLOCK_TOLERANCE) } else { b.id.starts_with(id) });
     let has_several_copies = backups.last().is_some_and(|newest| copies(state, &origin(newest)).len() > 1);
     let is_from = |b: &VolumeBackup, node: &str| {
-        select::is_node(node, &b.labels.node_name, &b.labels.node_id) || select::node(state, node).is_ok_and(|n| n.name == b.labels.node_name)
+        select::is_node(node, &b.labels.node_name, &b.labels.node_id)
+            || select::node(state, node).is_ok_and(|n| n.name == b.labels.node_name)
     };
     // A volume that has been moved finds the backups from before, but never those of another copy.
     let follows_move = !has_several_copies && existing.as_ref().is_some_and(|v| state.volume_status(&v.key()).is_some_and(|s| s.took_over));
@@ -132,7 +133,9 @@ fn choose_backup(
     let wanted = if id.is_empty() { format!("backup of volume {name:?}") } else { format!("backup {id:?} of volume {name:?}") };
     match backups.pop() {
         None => Err(Failure::text(StatusCode::NOT_FOUND, format!("no {wanted} in namespace {namespace:?}: see `floe volume backups`"))),
-        Some(_) if !id.is_empty() && !backups.is_empty() => Err(Failure::bad(format!("{id:?} matches several backups: give more of the ID"))),
+        Some(_) if !id.is_empty() && !backups.is_empty() => {
+            Err(Failure::bad(format!("{id:?} matches several backups: give more of the ID")))
+        }
         Some(_) if has_several_sorts => Err(Failure::bad(format!("a host volume and a named volume are called {name:?}: give the type"))),
         Some(_) if sources.len() > 1 && !follows_move => {
             let nodes: Vec<&str> = sources.iter().map(|(_, node)| node.as_str()).collect();
@@ -170,7 +173,8 @@ fn target_node<'s>(state: &'s State, request: &VolumeRestoreRequest, volume: &Vo
     if !request.target_node.is_empty() {
         return select::node(state, &request.target_node);
     }
-    let capable: Vec<_> = state.nodes().filter(|node| !node.status.is_unreachable() && node.attributes.contains_key(RESTIC_ATTRIBUTE)).collect();
+    let capable: Vec<_> =
+        state.nodes().filter(|node| !node.status.is_unreachable() && node.attributes.contains_key(RESTIC_ATTRIBUTE)).collect();
     let own = state.node(&volume.node_id);
     let namesake = || capable.iter().copied().find(|node| node.name == volume.node_name);
     match (own.filter(|node| !node.status.is_unreachable()).or_else(namesake), capable.as_slice()) {
@@ -182,7 +186,12 @@ fn target_node<'s>(state: &'s State, request: &VolumeRestoreRequest, volume: &Vo
 
 /// The operation and its target. The target replaces the current volume if it has its name, and the request is in place or that volume's
 /// node is not there. Otherwise it is a separate copy.
-fn plan(state: &State, namespace: &Namespace, request: &VolumeRestoreRequest, backup: &VolumeBackup) -> Result<(DataOperation, VolumeRef), Failure> {
+fn plan(
+    state: &State,
+    namespace: &Namespace,
+    request: &VolumeRestoreRequest,
+    backup: &VolumeBackup,
+) -> Result<(DataOperation, VolumeRef), Failure> {
     let origin = VolumeRef { namespace: namespace.clone(), ..origin(backup) };
     let current = current_volume(state, request, &origin)?;
     let source = current.as_ref().map_or(&origin, |known| &known.volume);

@@ -24,6 +24,7 @@ use floe_model::{
     Namespace, Timestamp,
     acl::Capability,
     backup_policy::{BackupPolicy, Consistency},
+    data_volume::is_local,
     volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
 use floe_scheduler::volumes::{check_target, choose_node};
@@ -119,6 +120,11 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
             node.name, source.name
         )));
     }
+    // Both may be one directory, in which case deleting the old copy would delete the live data.
+    let is_shared = |volume: &VolumeRef| state.node(&volume.node_id).is_some_and(|node| is_local(node, &volume.name) == Some(false));
+    if source.kind == VolumeKind::Static && is_shared(source) && is_shared(&target) {
+        return Err(Failure::bad(format!("{source} is shared storage, also on node {}: its jobs change nodes without a move", node.name)));
+    }
     let operation = DataOperation {
         kind: OperationKind::Move,
         volume: source.clone(),
@@ -134,7 +140,8 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     select::check_pool(&state, &namespace, node)?;
     if creates_target {
-        choose_node(&state, &specification(&state, source, &target)).map_err(|error| Failure::bad(format!("node {}: {error}", node.name)))?;
+        choose_node(&state, &specification(&state, source, &target))
+            .map_err(|error| Failure::bad(format!("node {}: {error}", node.name)))?;
     }
     let together = request.together.iter().map(|other| Ok(select::volume(&state, &namespace, other, false)?.volume.key()));
     check_target(&state, source, &target, &together.collect::<Result<Vec<_>, Failure>>()?).map_err(Failure::bad)?;
@@ -192,7 +199,9 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
             return volumes::remove(&agent, &volume.id, force).await;
         }
         match state.node(&volume.node_id) {
-            Some(node) if !node.status.is_unreachable() && volume.kind != VolumeKind::Dynamic => delete_data(&agent, &state, &volume).await?,
+            Some(node) if !node.status.is_unreachable() && volume.kind != VolumeKind::Dynamic => {
+                delete_data(&agent, &state, &volume).await?
+            }
             // Without its hold, the old data could be started when the node returns.
             Some(node) if node.status.is_unreachable() && !(force && volume.is_named() && !known.is_stale()) => {
                 let advice = "wait for it, or remove the node with `floe node purge` if it is gone for good";
