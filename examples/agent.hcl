@@ -173,9 +173,9 @@ server {
 #   password_file    = "/run/keys/restic-password"
 #   ssh_key_file     = "/run/keys/restic-ssh-key"
 #   known_hosts_file = "/etc/floe/backup-known-hosts"
-#   # For S3 and rest-server, instead of the two SSH files:
-#   # environment_file = "/run/keys/restic-credentials"
-#   # ca_file          = "/etc/floe/store-ca.pem"
+#   # For S3 and rest-server, these replace the two SSH files:
+#   #   environment_file has the credentials, and
+#   #   ca_file a private CA.
 # }
 
 # Messages about problems, from the leader (docs/guide/notifications.md).

@@ -34,8 +34,9 @@ pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> R
         let deletions: String =
             alloc_claims.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
         let data = if deletions.is_empty() { "" } else { " without its data" };
+        let restore = if deletions.is_empty() { "" } else { ". If its volume has a backup, use `floe volume restore -to-node` instead" };
         output::warning(&format!(
-            "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop {}`",
+            "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop {}`{restore}",
             alloc.name,
             alloc.node_name,
             output::id(alloc.id.as_str(), false)

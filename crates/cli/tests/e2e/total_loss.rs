@@ -171,6 +171,38 @@ mod slow {
     }
 
     #[test]
+    fn a_purged_job_gets_its_data_back_and_other_backups_are_named() {
+        world(|world| {
+            let (repository, key) = (Repository::new(world), kek(world, "keyring-key"));
+            let old = machine(world, "old", &repository, &key);
+            let job = writer("db", "files");
+            old.api().submit(&job);
+            wait_for_start(&old, &job, 1);
+            floe(world, &old, &["job", "stop", "-purge", "db"]).ok();
+            back_up(world, &old, "files");
+            let earlier = snapshot_ids(world, &repository, "floe-cluster").pop().unwrap();
+            world.file("old.scratch/late", "");
+            back_up(world, &old, "scratch");
+
+            // A check never creates a repository in place of one that has vanished.
+            let away = world.dir().join("unmounted");
+            fs::rename(&repository.path, &away).unwrap();
+            floe(world, &old, &["volume", "repository", "check"]).fails(1, &["there is no repository", "restic init"]);
+            fs::rename(&away, &repository.path).unwrap();
+            assert!(old.terminate().success());
+
+            let new = machine(world, "new", &repository, &key);
+            let recovered = floe(world, &new, &["operator", "recover", "-from-repository", "-snapshot", &earlier, "-confirm"]);
+            assert_contains(&recovered.stderr, &["is the newest of volume \"scratch\"", "is not restored"]);
+            assert!(!recovered.stderr.contains("\"files\""), "{}", recovered.stderr);
+            assert_contains(&recovered.ok(), &["Restored host volume \"files\""]);
+            assert!(!floe(world, &new, &["operator", "recover", "-from-repository", "-confirm"]).ok().contains("Restored"));
+            new.api().submit(&job);
+            wait_for_start(&new, &job, 2);
+        });
+    }
+
+    #[test]
     fn a_cluster_with_jobs_must_choose_and_the_previous_one_then_stops_writing() {
         world(|world| {
             let repository = Repository::new(world);

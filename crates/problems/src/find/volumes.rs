@@ -7,7 +7,7 @@ use crate::{
 };
 use floe_control::cron::Schedule;
 use floe_model::{
-    Job, JobId, Nanos, Timestamp,
+    AllocClientStatus, Job, JobId, Nanos, Timestamp,
     ids::{DEFAULT_NAMESPACE, short},
     problem::{ObjectType, Severity},
     volume_operation::{DataOperation, HoldReason, OperationPhase, VolumeBackupStatus, VolumeRef},
@@ -53,7 +53,11 @@ pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool 
         false => now.since(operation.release_time) < RESTART_TIME,
     };
     let key = job.key();
-    let mut volumes = state.allocs_of_job(&key).filter(|alloc| alloc.is_stopped_by_hold()).flat_map(|alloc| mounted_by(alloc));
+    // The stop does not explain a replacement that has failed or lost its node.
+    let is_returning =
+        |id| state.alloc(id).is_none_or(|next| matches!(next.client_status, AllocClientStatus::Pending | AllocClientStatus::Running));
+    let stopped = state.allocs_of_job(&key).filter(|alloc| alloc.is_stopped_by_hold() && is_returning(&alloc.next_allocation));
+    let mut volumes = stopped.flat_map(|alloc| mounted_by(alloc));
     volumes.any(|volume| state.data_operations().any(|operation| is_recent(operation) && operation.involves(&volume)))
 }
 

@@ -66,11 +66,15 @@ impl<'a> Placer<'a> {
             Some(_) => "",
         };
         let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
-        if self.view.operation_on(&self.view.claimed_volume(data.claim).key()).is_some() {
+        let key = self.view.claimed_volume(data.claim).key();
+        if self.view.operation_on(&key).is_some() {
             return format!("missing {} of claim {claim} (the data is on node {name}{state})", data.volume);
         }
+        let is_lost = node.is_none_or(|node| node.status.is_unreachable());
+        let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
+        let restore = if is_lost && has_backup { "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`" } else { "" };
         format!(
-            "missing {} of claim {claim} (the data is on node {name}{state}; to start without it, run `floe volume claim delete {claim}`)",
+            "missing {} of claim {claim} (the data is on node {name}{state}{restore}; to start without it, run `floe volume claim delete {claim}`)",
             data.volume
         )
     }

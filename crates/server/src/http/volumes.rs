@@ -154,6 +154,10 @@ pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (agent, id) = (ctx.agent.clone(), VolumeId::from(id));
     check_volume_namespace(ctx, &id).await?;
+    let view = ctx.server()?.view();
+    if let Some(row) = view.host_volume(&id) {
+        super::volume_backups::start::check_live_copy(&view, &view.dynamic_volume(row), force)?;
+    }
     let index = run_detached(async move { remove(&agent, &id, force).await }).await?;
     Reply::written(&serde_json::json!({}), index)
 }

@@ -56,7 +56,7 @@ fn refuse_if_vanished(server: &Server, repository: &Repository) -> Result<(), St
     }
     Err(format!(
         "there is no repository at {}, although volumes were backed up: mount its disk or correct the location; to start a new one \
-         there, run `floe volume repository check`",
+         there, run `restic init`",
         repository.location()
     ))
 }
@@ -71,16 +71,6 @@ pub(crate) async fn ensure_initialized(server: &Server, repository: &Repository)
             repository.init().await.map(|()| Vec::new())
         }
         listed => listed,
-    }
-    .map_err(|error| error.to_string())
-}
-
-/// Creates the repository at an operator's request, if the store responds that there is none.
-pub(crate) async fn initialize(server: &Server, repository: &Repository) -> Result<(), String> {
-    let _initializing = server.backups().initializing.lock().await;
-    match repository.snapshots().await {
-        Err(error) if error.kind == ErrorKind::NotInitialized => repository.init().await,
-        listed => listed.map(drop),
     }
     .map_err(|error| error.to_string())
 }

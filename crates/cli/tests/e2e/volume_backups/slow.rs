@@ -197,6 +197,10 @@ fn named_volume_is_restored_in_place_and_on_another_node_when_its_own_is_lost() 
         first.kill();
         api.wait("the node is down", "/v1/nodes", |nodes| nodes.as_array()?.iter().any(|node| node["Status"] == "down").then_some(()));
         world.floe(&["volume", "restore", "-yes", "state"]).fails(1, &["is down or gone"]);
+        let status = world.floe(&["job", "status", "db"]);
+        assert_contains(&format!("{}{}", status.stdout, status.stderr), &["floe volume restore -to-node"]);
+        let problems = eventually("the job is down", || Some(api.get("/v1/problems").to_string()).filter(|text| text.contains("job-down")));
+        assert!(!problems.contains("were stopped for a backup"), "{problems}");
         world.floe(&["volume", "restore", "-to-node", "b", "state"]).fails(1, &["nothing was restored"]);
         world.floe(&["volume", "restore", "-yes", "-to-node", "b", "state"]).ok();
         assert_eq!(wait_for_start(&server, &job, 2)["NodeName"], "b");
@@ -207,6 +211,16 @@ fn named_volume_is_restored_in_place_and_on_another_node_when_its_own_is_lost() 
         let is_stale = || world.floe(&["volume", "status", "-node", "a", "-json", "state"]).json()["Moved"] == true;
         assert!(is_stale() && table(&first).exists());
         world.floe(&["volume", "delete", "-node", "b", "state"]).fails(1, &["is used by"]);
+        let status_of_b = |wanted: &'static str| {
+            api.wait(wanted, "/v1/nodes", |nodes| {
+                nodes.as_array()?.iter().any(|n| n["Name"] == "b" && n["Status"] == wanted).then_some(())
+            });
+        };
+        second.kill();
+        status_of_b("down");
+        world.floe(&["volume", "delete", "-node", "a", "state"]).fails(1, &["may be newer than any backup", "-force"]);
+        second.start();
+        status_of_b("ready");
         eventually("the old copy is deleted", || (world.floe(&["volume", "delete", "-node", "a", "state"]).code == Some(0)).then_some(()));
         assert_eq!([&first, &second].map(|agent| table(agent).exists()), [false, true]);
         assert_eq!(wait_for_start(&server, &job, 2)["NodeName"], "b");

@@ -116,6 +116,7 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Resul
         let restored = server.consensus().linearizable().await?;
         remaining(&restored, &all)
     };
+    let warnings = format!("{warnings}\n{}", plan.warnings).trim().to_owned();
     Ok(RecoveryPlan { snapshot: Some(snapshot), snapshots, warnings, ..plan })
 }
 
@@ -180,5 +181,8 @@ fn remaining(state: &State, all: &[Snapshot]) -> RecoveryPlan {
         node.scheduling_eligibility == SchedulingEligibility::Ineligible && !node.drain && state.allocs_of_node(&node.id).next().is_none()
     };
     let nodes = state.nodes().filter(is_waiting).map(|node| WaitingNode { id: node.id.clone(), name: node.name.clone() }).collect();
-    RecoveryPlan { volumes: volumes::lost(state, &floe_restic::volume_backups(all)), nodes, ..RecoveryPlan::default() }
+    let backups = floe_restic::volume_backups(all);
+    let lost = volumes::lost(state, &backups);
+    let warnings = volumes::passed_over(state, &lost, &backups).join("\n");
+    RecoveryPlan { volumes: lost, nodes, warnings, ..RecoveryPlan::default() }
 }

@@ -1,22 +1,26 @@
 //! Finds the volumes whose nodes are gone, and the backup to restore each from.
 
 use floe_api::recovery::LostVolume;
-use floe_model::volume_operation::{HoldReason, VolumeKey, VolumeRef};
+use floe_model::{
+    ids::short,
+    volume_operation::{HoldReason, VolumeKey, VolumeRef},
+};
 use floe_restic::{BackupState, VolumeBackup};
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The volumes that have a claim or a backup, and whose node is gone. Left out are stale copies, volumes whose claims were all deleted,
-/// and those that the node's successor already has.
+/// The volumes that have a claim or a backup, and whose node is gone. Left out are stale copies, volumes whose claims the user has
+/// deleted, and those that the node's successor already has.
 pub(super) fn lost(state: &State, backups: &[VolumeBackup]) -> Vec<LostVolume> {
-    let claims =
-        |released: bool| state.volume_claims().filter(move |claim| claim.released == released).map(|claim| state.claimed_volume(claim));
-    let given_up: BTreeSet<VolumeKey> = claims(true).map(|volume| volume.key()).collect();
+    let claimed = state.volume_claims().filter(|claim| !claim.released).map(|claim| state.claimed_volume(claim));
+    // Purging a job releases its claims too, but leaves the data for its next run.
+    let deleted = state.volume_claims().filter(|claim| claim.released && state.job(&claim.job_key()).is_some());
+    let given_up: BTreeSet<VolumeKey> = deleted.map(|claim| state.claimed_volume(claim).key()).collect();
     let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some() || status.took_over);
     let unclaimed = backed_up.map(|status| status.volume.clone()).filter(|volume| !given_up.contains(&volume.key()));
     let is_stale = |volume: &VolumeRef| state.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::Moved);
     let (gone, present): (Vec<_>, Vec<_>) =
-        unclaimed.chain(claims(false)).filter(|volume| !is_stale(volume)).partition(|volume| state.node(&volume.node_id).is_none());
+        unclaimed.chain(claimed).filter(|volume| !is_stale(volume)).partition(|volume| state.node(&volume.node_id).is_none());
     // By node name, which a new machine inherits. Of two entries, the later one is the claim.
     let place = |volume: &VolumeRef| (volume.node_name.clone(), volume.key().named_in, volume.name.clone());
     let mut volumes = BTreeMap::<_, LostVolume>::new();
@@ -35,11 +39,11 @@ fn describe(state: &State, volume: VolumeRef, backups: &[VolumeBackup]) -> LostV
     // After a move, the last backup is one that the previous node made.
     let recorded = state.volume_status(&volume.key()).and_then(|status| status.last_backup.as_ref()).map(|last| last.snapshot_id.as_str());
     let is_of_volume = |backup: &&VolumeBackup| {
-        let labels = &backup.labels;
-        let is_same = labels.namespace == volume.namespace.as_str() && labels.is_named == volume.is_named() && labels.name == volume.name;
         // restic 0.14 reports short IDs.
         let is_recorded = recorded.is_some_and(|id| backup.id.starts_with(id));
-        backup.state == BackupState::Complete && is_same && (labels.node_name == volume.node_name || is_recorded)
+        backup.state == BackupState::Complete
+            && has_name_of(backup, &volume)
+            && (backup.labels.node_name == volume.node_name || is_recorded)
     };
     let newest = backups.iter().filter(is_of_volume).max_by_key(|backup| backup.time);
     let target = state.nodes().find(|node| node.name == volume.node_name && !node.status.is_unreachable());
@@ -51,4 +55,32 @@ fn describe(state: &State, volume: VolumeRef, backups: &[VolumeBackup]) -> LostV
         operation_id: running.map(|operation| operation.id.clone()).unwrap_or_default(),
         volume,
     }
+}
+
+fn has_name_of(backup: &VolumeBackup, volume: &VolumeRef) -> bool {
+    let labels = &backup.labels;
+    labels.namespace == volume.namespace.as_str() && labels.is_named == volume.is_named() && labels.name == volume.name
+}
+
+/// A warning for each volume whose newest backup is not among those to restore, because the state does not say where it belongs.
+pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[VolumeBackup]) -> Vec<String> {
+    // The backups are in the order of time, so the newest of each volume remains.
+    let complete = backups.iter().filter(|backup| backup.state == BackupState::Complete);
+    let newest: BTreeMap<_, _> = complete.map(|b| ((&b.labels.namespace, b.labels.is_named, &b.labels.name), b)).collect();
+    let is_covered = |backup: &VolumeBackup| {
+        let is_planned = lost.iter().any(|lost| lost.snapshot_id == backup.id);
+        let is_back = |volume: &VolumeRef| has_name_of(backup, volume) && state.node(&volume.node_id).is_some();
+        is_planned || state.volume_statuses().any(|status| is_back(&status.volume))
+    };
+    let describe = |VolumeBackup { id, labels, .. }: &VolumeBackup| {
+        format!(
+            "backup {} from node {} is the newest of volume {:?} in namespace {:?}, and is not restored: the volume was deleted or given up, \
+             or was created or moved after the cluster's snapshot. If you need it, use `floe volume restore -backup ID` before its job runs",
+            short(id),
+            labels.node_name,
+            labels.name,
+            labels.namespace
+        )
+    };
+    newest.into_values().filter(|backup| !is_covered(backup)).map(describe).collect()
 }

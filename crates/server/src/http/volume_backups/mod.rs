@@ -11,7 +11,7 @@ use super::{
     proxy,
     reply::{Failure, Reply},
 };
-use crate::volume_operations::repository::{configured, initialize, snapshots};
+use crate::volume_operations::repository::{configured, ensure_initialized, snapshots};
 use axum::http::{Method, StatusCode};
 use floe_api::{
     route::{Endpoint, endpoint},
@@ -150,7 +150,7 @@ pub(super) async fn check(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     let (server, is_full) = (ctx.server()?, ctx.query.flag("full").map_err(Failure::bad)?);
     require_version(&server.view())?;
-    initialize(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
+    ensure_initialized(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
     let status = server.view().repository_status().cloned().unwrap_or_default();
     server.backups().request(if is_full { Maintenance::Check(100) } else { next_check(&status) });
     repository_status(ctx).await

@@ -169,6 +169,23 @@ async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result
     deleted.map(drop).ok_or_else(|| internal(format!("the data of {volume} is still being deleted: repeat the request later")))
 }
 
+/// Refuses to delete the old copy of a moved volume while no reachable node has the live one.
+pub(in crate::http) fn check_live_copy(state: &State, volume: &VolumeRef, force: bool) -> Result<(), Failure> {
+    let Some(target) = state.volume_hold(&volume.key()).and_then(|hold| hold.moved_to.as_ref()).filter(|_| !force) else { return Ok(()) };
+    let is_reachable = |copy: &VolumeRef| state.node(&copy.node_id).is_some_and(|node| !node.status.is_unreachable());
+    // The data may have moved on since.
+    let successors = state.volume_statuses().filter(|status| status.took_over).map(|status| &status.volume);
+    let mut copies = successors.filter(|copy| (&copy.namespace, &copy.name) == (&target.namespace, &target.name)).chain([target]);
+    if copies.any(is_reachable) {
+        return Ok(());
+    }
+    Err(Failure::bad(format!(
+        "the live data is on node {}, which is down or gone, so {volume} may be newer than any backup: save its files, and then delete it \
+         with -force",
+        target.node_name
+    )))
+}
+
 pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
@@ -193,6 +210,7 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
             user.alloc_name
         )));
     }
+    check_live_copy(&state, &volume, force)?;
     let (agent, server, location) = (ctx.agent.clone(), ctx.server()?.clone(), views::location(&volume));
     let index = run_detached(async move {
         if state.host_volume(&volume.id).is_some() {

@@ -72,7 +72,7 @@ fn obstacle(lost: &LostVolume) -> Option<String> {
         Some("it has no backup; to start without its data, run `floe volume claim delete`".to_owned())
     } else if lost.target_node_id.is_empty() {
         Some(format!(
-            "no node has that name; run `floe volume restore -namespace {} -from-node {} -node NODE {}`",
+            "no node has that name; run `floe volume restore -namespace {} -node {} -to-node NODE {}`",
             volume.namespace, volume.node_name, volume.name
         ))
     } else {
@@ -113,9 +113,7 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
         let names: Vec<&str> = plan.nodes.iter().map(|node| node.name.as_str()).collect();
         output::line(format!("These nodes become eligible once the volumes are restored: {}\n", names.join(", ")));
     }
-    if !plan.warnings.is_empty() {
-        output::warning(&plan.warnings);
-    }
+    plan.warnings.lines().for_each(output::warning);
 }
 
 /// Returns whether the volume was restored.
