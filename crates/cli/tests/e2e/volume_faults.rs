@@ -177,7 +177,8 @@ mod slow {
             let mut restic = restic.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
             let locks =
                 || fs::read_dir(repository.path.join("locks")).unwrap().filter(|l| l.as_ref().unwrap().file_name().len() == 64).count();
-            eventually("restic has a lock", || (locks() > 0).then_some(()));
+            // restic reads its input only once it has a lock. A lock file alone may be that of the cluster's snapshot.
+            std::io::Write::write_all(restic.stdin.as_mut().unwrap(), &vec![0; 1 << 20]).unwrap();
             assert_contains(text(&maintain(&api, "prune")["PruneError"]), &["is locked"]);
             restic.kill().unwrap();
             restic.wait().unwrap();
