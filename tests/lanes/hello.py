@@ -205,7 +205,7 @@ def held():
     return machine_state() | set(
         machine.succeed(
             f"find {DATA}/client/shims {DATA}/client/images/users {DATA}/alloc -mindepth 1 -maxdepth 1;"
-            " find /sys/fs/cgroup -path '*/floe.slice/*' -type d; nft list ruleset | grep -o '[0-9]* [.] 8080 comment [^ ]*' || true"
+            " find /sys/fs/cgroup -path '*/floe.slice/*' -type d; nft list ruleset | grep -o '[a-z0-9]* [.] 8080 comment [^ ]*' || true"
         ).splitlines()
     )
 
