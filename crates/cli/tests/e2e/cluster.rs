@@ -259,6 +259,7 @@ fn a_server_that_lost_its_disk_joins_as_a_new_one() {
         world.file("s3.token", text(&token["Token"]));
         lost.start();
         // The old member is removed automatically, because the new one replaces it.
+        eventually("the old member is removed", || members(&servers[0]).filter(|all| all.iter().all(|m| m["ID"] != old["ID"])));
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
         let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         assert_ne!(new["ID"], old["ID"]);
