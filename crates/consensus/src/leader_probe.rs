@@ -7,16 +7,19 @@
 //!
 //! A follower that finds the leader absent asks the other voters whether they agree and would vote for it. With a majority it starts an
 //! election that ignores leases, as in a leadership transfer. A single follower that cannot reach the leader therefore cannot depose it.
-//! Followers try in ID order, half a heartbeat apart, so that two rarely campaign at once.
+//! Followers try in ID order, half a heartbeat apart, so that two rarely campaign at once. If they do, [`Candidacies`] lets
+//! only one start.
 
 use crate::{
-    Consensus, Rpc, Server,
+    Consensus, Rpc, Server, ServerId,
+    candidacies::Candidacies,
     leadership::server_of,
     network::{peers::CallError, wire::Candidacy},
     raft_call,
     raft_types::{TransferRequest, Vote, WatchReceiver, log_id, position},
 };
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use tokio::time::sleep;
 
 /// Time without a heartbeat after which the leader is probed, in half heartbeat intervals.
@@ -58,7 +61,10 @@ async fn monitor(server: &Consensus) {
         }
         sleep(interval).await;
         let previous = absent.take();
-        let Some(suspect) = suspected_leader(server) else { continue };
+        let Some(suspect) = suspected_leader(server) else {
+            *server.candidacies() = Candidacies::default();
+            continue;
+        };
         if !is_absent(server, &suspect).await {
             continue;
         }
@@ -76,9 +82,11 @@ async fn campaign(server: &Consensus, suspect: &SuspectedLeader) {
     let request = Candidacy { absent: suspect.vote.clone(), last: server.last_log_position().map(log_id) };
     let calls = suspect.others.iter().map(|other| server.peers().call(other, Rpc::Candidacy, &request, server.timings().heartbeat));
     let responses: Vec<Result<bool, CallError>> = join_all(calls).await;
-    let agree = 1 + responses.iter().filter(|response| matches!(response, Ok(true))).count();
+    let answers = suspect.others.iter().zip(&responses);
+    let supporters: BTreeSet<&ServerId> = answers.filter(|(_, answer)| matches!(answer, Ok(true))).map(|(other, _)| &other.id).collect();
+    let agree = 1 + supporters.len();
     let voters = suspect.voters;
-    if agree <= voters / 2 {
+    if agree <= voters / 2 || !server.candidacies().start(server.id(), &supporters) {
         return;
     }
     tracing::info!(leader = %suspect.leader.id, agree, voters, "the leader's process has exited; starting an election");
@@ -87,11 +95,12 @@ async fn campaign(server: &Consensus, suspect: &SuspectedLeader) {
     let _stopped = raft_call::call(server.raft(), |raft| async move { raft.handle_transfer_leader(request).await }).await;
 }
 
-/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is at least as up to date as
-/// its own.
-pub(crate) async fn handle_candidacy(server: &Consensus, request: &Candidacy) -> bool {
+/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent, has not started an election, and the caller's log
+/// is at least as up to date as its own.
+pub(crate) async fn handle_candidacy(server: &Consensus, candidate: &ServerId, request: &Candidacy) -> bool {
     let Some(suspect) = suspected_leader(server).filter(|current| current.vote == request.absent) else { return false };
-    request.last.as_ref().map(position) >= server.last_log_position() && is_absent(server, &suspect).await
+    let agrees = request.last.as_ref().map(position) >= server.last_log_position() && is_absent(server, &suspect).await;
+    agrees && server.candidacies().support(candidate)
 }
 
 /// Returns the current leader if this server is a voter that follows it and has not received its heartbeat in time.

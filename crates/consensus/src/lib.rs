@@ -19,6 +19,7 @@
 //! | [`publish`] | views and events for watchers |
 //! | [`leadership`] | leadership tracking |
 //! | `leader_probe` | early detection of an exited leader process |
+//! | `candidacies` | which of two simultaneous candidates starts that election |
 //! | [`status`] | data for `/v1/status` and metrics |
 //! | [`network`] | [`Transport`] and the RPCs between servers |
 //! | [`recover`](mod@recover) | recovery from permanent loss of quorum |
@@ -49,6 +50,7 @@
 //! - Every wait is bounded by a deadline or by server shutdown.
 #![forbid(unsafe_code)]
 
+mod candidacies;
 pub mod cluster_id;
 mod coalesce;
 mod codec;

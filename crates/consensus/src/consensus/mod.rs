@@ -11,6 +11,7 @@ pub(crate) use startup::restore;
 
 use crate::{
     ClusterId, Config, Events, Leadership, OpenError, ReadError, Rpc, ServerAddress, ServerId, Status, StopReason, Timings, TooOld,
+    candidacies::Candidacies,
     coalesce::Coalescer,
     config::{PROPOSALS_IN_FLIGHT, TRANSFER_TIMEOUT},
     divergence::DigestCheck,
@@ -30,7 +31,7 @@ use floe_model::Timestamp;
 use floe_state::{State, command::DigestReport};
 use floe_store::{DataDir, LogStore, Position, SnapshotId, SnapshotStore};
 use propose::SeenProposals;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, watch};
 
 /// A Raft server. Clones share the same instance.
@@ -52,6 +53,7 @@ struct Inner {
     /// Coalesces read index requests sent to the leader.
     forwarded_reads: Coalescer<ReadIndexResponse>,
     seen_proposals: Mutex<SeenProposals>,
+    candidacies: Mutex<Candidacies>,
     timings: Timings,
     address: ServerAddress,
     /// This server's latest state digest, until it has been reported through the log.
@@ -135,6 +137,7 @@ impl Consensus {
             local_reads: Coalescer::default(),
             forwarded_reads: Coalescer::default(),
             seen_proposals: Mutex::default(),
+            candidacies: Mutex::default(),
             timings: config.timings.clone(),
             address: ServerAddress { version: config.supported_version, ..config.address.clone() },
             pending_report,
@@ -324,6 +327,10 @@ impl Consensus {
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.inner.raft
+    }
+
+    pub(crate) fn candidacies(&self) -> MutexGuard<'_, Candidacies> {
+        self.inner.candidacies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn peers(&self) -> &Peers {

@@ -54,7 +54,7 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
         }
         Rpc::Candidacy => {
             let call: IncomingCall<Candidacy> = decode_and_validate(server, rpc, body).await?;
-            encode_response(rpc, Response::Done(leader_probe::handle_candidacy(server, &call.request).await))
+            encode_response(rpc, Response::Done(leader_probe::handle_candidacy(server, &call.from, &call.request).await))
         }
         Rpc::Leads => {
             let _call: IncomingCall<()> = decode_and_validate(server, rpc, body).await?;
