@@ -30,7 +30,7 @@ pub(crate) struct Sshd<'a> {
     world: &'a World,
     alias: String,
     port: u16,
-    _process: Running,
+    process: Running,
 }
 
 impl<'a> Sshd<'a> {
@@ -56,7 +56,7 @@ impl<'a> Sshd<'a> {
         let log = format!("{path}/{alias}.log");
         let process = Running::start(world.program("/usr/sbin/sshd", &["-D", "-f", config.to_str().unwrap(), "-E", &log]));
         eventually("sshd listens", || TcpStream::connect((HOST, port)).ok());
-        let sshd = Self { world, alias: alias.to_owned(), port, _process: process };
+        let sshd = Self { world, alias: alias.to_owned(), port, process };
         sshd.configure_client(&format!("Host {alias}\n  HostName {HOST}\n  Port {port}\n"));
         sshd
     }
@@ -118,6 +118,8 @@ impl<'a> Sshd<'a> {
 
 impl Drop for Sshd<'_> {
     fn drop(&mut self) {
+        // Otherwise a client could reconnect before the listener is killed.
+        self.process.signal(Signal::SIGSTOP);
         self.cut_connections();
     }
 }

@@ -26,6 +26,8 @@ const TIMEOUT_OPTIONS: &str = "-o ConnectTimeout=10 -o ServerAliveInterval=5 -o 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a pending login shows ssh's messages, which may ask the user to touch a key.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long to wait for ssh's message about a failed forwarding, which another thread reads.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of ssh's last messages that are kept, and the maximum length of any line.
 const MAX_MESSAGES: usize = 3;
 const MAX_LINE_BYTES: u64 = 4_096;
@@ -129,7 +131,9 @@ impl Session {
     /// Explains why the API does not respond through this connection. `cause` is the HTTP client's view.
     pub(super) fn diagnose(&self, cause: &str) -> String {
         let report = self.ask("\n", POLL_INTERVAL);
-        let log = lock(&self.log.0);
+        let (log, changed) = &*self.log;
+        let waited = changed.wait_timeout_while(lock(log), MESSAGE_TIMEOUT, |log| log.messages.is_empty() && !log.has_ended);
+        let log = waited.unwrap_or_else(PoisonError::into_inner).0;
         let cause = log.messages.back().map_or(cause, String::as_str);
         match report {
             _ if log.has_ended => format!("the SSH connection was lost ({}); try again", log.text()),
@@ -210,6 +214,7 @@ fn collect_log(name: &str, stderr: impl Read, shared: &SharedLog) {
         if log.messages.len() > MAX_MESSAGES {
             log.messages.pop_front();
         }
+        shared.1.notify_all();
     }
     let mut log = lock(&shared.0);
     if log.is_in_use {
