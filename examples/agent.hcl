@@ -274,6 +274,7 @@ client {
   # cdi_spec_dirs = ["/etc/cdi", "/var/run/cdi"] # CDI device specifications; later directories win
   # raw_exec   = false # allow tasks without a container, with the agent's privileges
   # allow_caps = ["chown", "kill"] # what exec, java and nix tasks may add; default: Nomad's list
+  # allow_32_bit = false # let containers run 32-bit x86 programs
   # host_namespaces = false # tasks that see this node's processes, or have its users (pid_mode, ipc_mode, uts_mode, userns = "host")
 
   # meta {
@@ -398,6 +399,16 @@ client {
   #   consul_address = "" # where unknown .consul names go; 127.0.0.1:8600 with a consul block
   # }
 
+  # The catalog on Consul's port, for this machine and its tasks: docs/guide/consul.md.
+  # consul_api {
+  #   enabled        = false
+  #   port           = 8500
+  #   all_namespaces = false
+  # }
+
+  # allow_drivers = [] # if not empty, the node offers only these drivers
+  # deny_drivers  = []
+
   # service_subnet = "" # for service addresses; 240.0.0.0/12 with the default bridge subnet
 
   # HTTPS for services with hostnames, through a Caddy on this node: docs/guide/ingress.md.
@@ -426,6 +437,8 @@ client {
   #   allow_runtimes   = []    # "nvidia" lets tasks use GPUs without reserving them
   #   allow_unconfined = false # allow seccomp=unconfined in security_opt
   #   allow_network_volumes = false # let jobs mount NFS and CIFS shares
+  #   allow_low_ports  = false # let images in the node's network bind undeclared ports below 1024
+  #   allow_setuid     = false # let sudo and other setuid programs work in images
   #   auth_config      = ""    # a Docker config.json with credentials or helpers
   #   auth_helper      = ""    # a credential helper for all other registries
   #   registry "docker.io" {

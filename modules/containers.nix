@@ -20,13 +20,16 @@ let
 in
 {
   options.services.floe.client = {
+    allow32Bit = optional types.bool "Whether containers may run 32-bit x86 programs, which exposes the kernel's 32-bit system calls to them.";
     allowCaps = optional names "Capabilities that `exec`, `java` and `nix` tasks may add. Replaces the default list.";
     images = {
       allowCaps = optional names "Capabilities that image tasks may have. Replaces the default list.";
       allowHostPaths = optional types.bool "Whether image tasks may mount host paths and devices.";
+      allowLowPorts = optional types.bool "Whether image tasks in the host's network may bind ports below 1024 that their group does not declare.";
       allowNetworkVolumes = optional types.bool "Whether named volumes may mount NFS and CIFS shares. Anyone who can submit jobs can then mount what this host may.";
       allowPrivileged = optional types.bool "Whether image tasks may be privileged. Anyone who can submit jobs then has root on this host.";
       allowRuntimes = optional names "With `nvidia`, tasks may use GPUs without reserving them.";
+      allowSetuid = optional types.bool "Whether setuid programs such as `sudo` work in image tasks. They gain root only in the container.";
       allowUnconfined = optional types.bool "Whether `security_opt` may turn off seccomp and path masking. Follows `allowPrivileged` if null.";
       authConfigFile = optional types.str "Path of a Docker `config.json` with registry credentials, outside the Nix store.";
       authHelper = optional types.str "Path of a Docker credential helper.";

@@ -5,6 +5,7 @@
     ./options.nix
     ./containers.nix
     ./dns.nix
+    ./consul-api.nix
     ./ingress.nix
     ./settings.nix
     ./unit.nix

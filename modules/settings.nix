@@ -100,11 +100,14 @@ let
       reserved_ports = network.reservedPorts;
     }) client.hostNetworks;
     raw_exec = client.rawExec;
+    allow_32_bit = client.allow32Bit;
     allow_caps = client.allowCaps;
     images = {
       allow_caps = client.images.allowCaps;
+      allow_low_ports = client.images.allowLowPorts;
       allow_network_volumes = client.images.allowNetworkVolumes;
       allow_runtimes = client.images.allowRuntimes;
+      allow_setuid = client.images.allowSetuid;
       allow_unconfined = client.images.allowUnconfined;
       auth_config = client.images.authConfigFile;
       auth_helper = client.images.authHelper;
@@ -120,6 +123,10 @@ let
       enabled = if client.dns.enable then null else false;
       upstreams = given client.dns.upstreams;
       host_address = if client.dns.enable && client.dns.configureHost then "127.0.0.153" else null;
+    };
+    consul_api = {
+      enabled = if client.consulApi.enable then true else null;
+      all_namespaces = if client.consulApi.allNamespaces then true else null;
     };
     drain_on_shutdown.deadline = client.drainOnShutdown;
     max_kill_timeout = client.maxKillTimeout;

@@ -230,6 +230,23 @@ in
         warnsAbout = [ "services.floe.client.bindWildcardDefaultHostNetwork" ];
       };
     };
+    consul-api-opens-only-the-bridge = {
+      module = {
+        imports = [ client ];
+        services.floe.client = {
+          dns.enable = false;
+          consulApi.enable = true;
+          consulApi.allNamespaces = true;
+        };
+      };
+      gives = {
+        networking.firewall.interfaces.floe.allowedTCPPorts = [ 8500 ];
+        services.floe.configuration.client.consul_api = {
+          enabled = true;
+          all_namespaces = true;
+        };
+      };
+    };
     resolved-delegates-service-names = {
       module = {
         imports = [ client ];

@@ -9,11 +9,17 @@
     };
     container-permissions-and-dual-stack = {
       module = onClient {
+        client.allow32Bit = true;
         client.images.allowCaps = [ "net_admin" ];
+        client.images.allowLowPorts = true;
+        client.images.allowSetuid = true;
         client.bridge.subnetIPv6 = "fd00:f10e::/64";
       };
       gives.configuration.client = {
+        allow_32_bit = true;
         images.allow_caps = [ "net_admin" ];
+        images.allow_low_ports = true;
+        images.allow_setuid = true;
         bridge_network_subnet_ipv6 = "fd00:f10e::/64";
       };
     };

@@ -189,6 +189,7 @@ pub(crate) const LIBRARY_OWNERS: &[(&str, &str)] = &[
     ("x509-parser", "pki"),
     ("rustls-webpki", "pki"),
     ("x25519-dalek", "keyring"),
+    ("rsa", "keyring"),
     ("bech32", "keyring"),
     ("hyper-rustls", "https"),
     ("rustls-native-certs", "https"),

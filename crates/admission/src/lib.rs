@@ -5,12 +5,18 @@
 #![forbid(unsafe_code)]
 
 mod backups;
+mod cron;
 mod default_disk;
 mod dependencies;
+mod docker_engine;
+mod group_defaults;
 mod ingress;
+mod keys;
 mod network;
+mod node_features;
 mod pipeline;
 mod preserve;
+mod propagation;
 mod request;
 mod scope;
 mod spec;

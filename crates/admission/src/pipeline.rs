@@ -1,7 +1,7 @@
 //! The stages of admission, in order, with the operations that each applies to.
 
 use crate::{
-    backups, default_disk, dependencies, ingress, network,
+    backups, default_disk, dependencies, docker_engine, ingress, network, node_features, propagation,
     request::{
         Cluster,
         Operation::{self, Dispatch, Plan, Register, Revert, Scale, Validate},
@@ -29,13 +29,21 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     // Defaults that depend on the cluster or the stored job. They must see which fields the submitter left unset.
     (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
     (SUBMIT, Stage::Both(keep_service_names)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::group_defaults::mark(job, cluster.stored(job), cluster.state.cluster_version())))),
+    (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::assume_new(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::apply_and_check(job, cluster.stored(job), cluster.state.cluster_version())?))),
     (&[Validate], Stage::Job(|job, _| Ok(container_network::apply_default(job, None)))),
     (SUBMIT, Stage::Both(add_vault_identities)),
     (SUBMIT, Stage::Both(restore_default_disks)),
+    (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(propagation::keep_read_only(job)))),
     // The job is canonical after this stage.
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::cron::normalize(job, cluster.stored(job), cluster.state.cluster_version())))),
+    (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::clear(job)))),
+    (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(floe_model::support::ignored(job)))),
+    (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(docker_engine::warnings(job)))),
     (SUBMIT, Stage::Both(keep_disk_limits)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::keys::choose_source(job, cluster)))),
     (SUBMIT, Stage::Both(check_signing)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.state.cluster_version(), cluster.now).map(|()| Vec::new())?))),
     // A plan may come before the upload.
@@ -46,6 +54,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     ),
     (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(node_features::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
     // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(scope::check(job, cluster.state, cluster.now)?))),
@@ -82,6 +91,7 @@ pub fn needs_current_state(job: &Job) -> bool {
     job.namespace != DEFAULT_NAMESPACE
         || container_network::relies_on_default(job)
         || service_name::relies_on_default(job)
+        || crate::cron::depends_on_stored(job)
         || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()
         || floe_model::upload::references(job).next().is_some()

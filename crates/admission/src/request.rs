@@ -3,6 +3,9 @@
 use floe_model::{Job, JobKey, Namespace, Timestamp, identity::Issuer, ids::DEFAULT_NAMESPACE};
 use floe_state::State;
 
+/// Maximum number of warnings that one stage adds about the groups and tasks of a job.
+pub(crate) const MAX_WARNINGS: usize = 100;
+
 /// The job operation to admit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {

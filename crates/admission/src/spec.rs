@@ -45,6 +45,8 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                     Err(error) => problems.push(format_template_error(&group.name, &task.name, &template.dest_path, &error)),
                 }
             }
+            // Whether keys come from Consul depends on the cluster; see `keys`.
+            stores.remove(&Store::Consul);
             stores.into_iter().for_each(|store| require_attribute(task, &store_attribute(store.block())));
             // Exclude older clients, which would run the Wasm component as a command.
             if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
@@ -126,7 +128,7 @@ mod tests {
             j.task_groups[0].tasks[0].constraints.iter().map(|c| format!("{} {} {}", c.l_target, c.operand, c.r_target)).collect::<Vec<_>>()
         };
         assert_eq!(reads("{{ with secret \"a\" }}{{ end }}"), ["${attr.vault.configured} = true"]);
-        assert_eq!(reads("{{ key \"a\" }}{{ ls \"b\" }}"), ["${attr.consul.configured} = true"]);
+        assert_eq!(reads("{{ key \"a\" }}{{ ls \"b\" }}"), Vec::<String>::new());
         assert_eq!(reads("secret {{ env \"key\" }}"), Vec::<String>::new());
         let block = json!({"Env": false, "DisableFile": true});
         let mut j = job(|v| v["TaskGroups"][0]["Tasks"][0]["Vault"] = block);

@@ -8,6 +8,7 @@ mod autoscaler;
 mod backup;
 mod bootstrap;
 mod check;
+mod consul_api;
 mod containers;
 mod decode;
 mod dev_key;
@@ -26,7 +27,6 @@ mod nomad;
 mod notifications;
 mod pool_scaling;
 mod snapshot;
-mod sockaddr;
 mod stores;
 mod volumes;
 mod workload_identity;
@@ -175,7 +175,7 @@ impl AgentConfig {
     fn read(args: &AgentArgs, machine: &Machine) -> anyhow::Result<Self> {
         let (file, mut findings) = decode::decode(document::read(&args.config)?);
         let Some(file) = file else { return Err(diagnostics::error(findings.problems)) };
-        match Self::resolve(args, file.clone(), machine) {
+        match Self::resolve(args, file.clone(), machine).and_then(consul_api::check) {
             Ok(mut config) if findings.problems.is_empty() => {
                 config.warnings = findings.warnings.into_iter().chain(diagnostics::warnings(&config)).collect();
                 Ok(config)

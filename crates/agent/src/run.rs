@@ -168,7 +168,8 @@ impl Agent {
             let secret = || config.bootstrap_secret.clone();
             let join_handler =
                 shared.identity.as_ref().and_then(|i| Some(JoinHandler::new(i.signers.clone()?, i.credentials.clone(), secret())));
-            let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, join_handler);
+            let server =
+                Server::start(ServerConfig { keks, http_port: shared.http.port(), ..server_config(config) }, consensus, join_handler);
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             server.configure_notifications(config.notifications.clone());
@@ -215,9 +216,7 @@ impl Agent {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(floe_server::floating_ip::run(server, floating_ip)));
         }
         if config.client {
-            let client = Client::start(client_config(shared, servers, self.serve_tasks(agent.clone())), shared.data_dir).await?;
-            self.client = Some(client.clone());
-            let _ = agent.node.set(Arc::new(client));
+            self.start_client(shared, servers, &agent).await?;
         }
         let advertised = shared.rpc.parse::<SocketAddr>().ok().map(|advertised| advertised.ip());
         let acceptor = api::acceptor(config.api.as_ref(), self.server.as_ref(), advertised)?;
@@ -231,6 +230,25 @@ impl Agent {
                 shutdown_drain.run(spec, |status| supervisor.ready(status.unwrap_or(&idle_status))).await;
             };
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(watch_shutdown));
+        }
+        Ok(())
+    }
+
+    /// Starts the client, and its Consul API if that is enabled.
+    async fn start_client(&mut self, shared: &Shared<'_>, servers: Servers, agent: &http::Agent) -> anyhow::Result<()> {
+        // Bind first, so that the connections of resumed tasks wait instead of being refused.
+        let mut consul_api = None;
+        if let Some(api) = shared.config.consul_api() {
+            let listener = tokio::net::TcpListener::bind((std::net::Ipv4Addr::UNSPECIFIED, api.port)).await;
+            let context = || format!("listen on port {} for client.consul_api (stop Consul, or set client.consul_api.port)", api.port);
+            consul_api = Some((listener.with_context(context)?, api));
+        }
+        let client = Client::start(client_config(shared, servers, self.serve_tasks(agent.clone())), shared.data_dir).await?;
+        self.client = Some(client.clone());
+        let _ = agent.node.set(Arc::new(client.clone()));
+        if let Some((listener, api)) = consul_api {
+            let serving = api.serve(listener, agent.clone(), move |address| client.namespace_at(address));
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
         }
         Ok(())
     }
@@ -520,6 +538,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
     let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = reloadable_config(config, shared.data_dir.path());
     let client = &config.file.client;
     let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
+    let remote_api = config.api.as_ref().filter(|_| config.server);
     ClientConfig {
         name: config.name.clone(),
         region: config.region.clone(),
@@ -529,6 +548,8 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         meta,
         version: VERSION,
         http_addr: shared.http.to_string(),
+        // Nomad's clients try this address before the servers, and give up if it refuses them. A client agent refuses exec and file access.
+        remote_api: remote_api.map(|api| (SocketAddr::new(api.bind, shared.http.port()), api.tls != ApiTls::Off)),
         rpc_addr: shared.rpc.clone(),
         node_id: shared.identity.as_ref().map(|i| i.credentials.me().id.to_string().into()),
         servers,
@@ -543,6 +564,8 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         ingress: config.ingress.clone(),
         security: shared.security.clone(),
         external_drivers: config.external_drivers.clone(),
+        driver_filter: floe_client::DriverFilter { allow: client.allow_drivers.clone(), deny: client.deny_drivers.clone() },
+        consul_api_port: config.consul_api().map(|api| api.port),
         cdi_dirs: match &client.cdi_spec_dirs {
             Some(dirs) => dirs.iter().map(PathBuf::from).collect(),
             None => floe_client::DEFAULT_CDI_DIRS.iter().map(PathBuf::from).collect(),

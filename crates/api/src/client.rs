@@ -107,6 +107,7 @@ pub struct ApiClient {
     region: Option<String>,
     token: Option<String>,
     is_stale: bool,
+    user_agent: Option<&'static str>,
     connector: Arc<dyn Connector>,
 }
 
@@ -158,13 +159,20 @@ impl ApiClient {
 
     /// Creates a client that gets its connections from `connector`. Messages call its agents `address`.
     pub fn with_connector(address: String, (namespace, token): (Option<String>, Option<String>), connector: Arc<dyn Connector>) -> Self {
-        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, connector }
+        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, user_agent: None, connector }
     }
 
     /// Enables stale reads, which the contacted server serves from its local state. They also work without a leader.
     #[must_use]
     pub fn stale(self, is_stale: bool) -> Self {
         Self { is_stale, ..self }
+    }
+
+    /// Sends a `User-Agent`. This is only for [`ApiClient::raw`]: responses then have `null` in [some fields](crate::route::NULL_ON_SUCCESS),
+    /// which typed calls refuse.
+    #[must_use]
+    pub fn with_user_agent(self, user_agent: &'static str) -> Self {
+        Self { user_agent: Some(user_agent), ..self }
     }
 
     /// The agent's address, or the addresses of all agents that the connector may use.
@@ -256,7 +264,11 @@ impl ApiClient {
         if self.is_stale && method == Method::GET {
             query.push(("stale", "true".to_owned()));
         }
-        connection.http.request(method, format!("{}{path}", connection.base_url)).query(&query)
+        let request = connection.http.request(method, format!("{}{path}", connection.base_url)).query(&query);
+        match self.user_agent {
+            Some(user_agent) => request.header("user-agent", user_agent),
+            None => request,
+        }
     }
 
     /// Sends a write with a new idempotency token and retries if the response is lost. The write is applied at most once.

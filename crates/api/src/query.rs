@@ -1,12 +1,15 @@
 //! Query parameters shared by all routes, parsed the way Nomad clients write them.
 
 use floe_model::{Namespace, Nanos, ids::DEFAULT_NAMESPACE};
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 /// Maximum wait time of a blocking query: 300 s, as the protocol specifies.
 pub const MAX_WAIT: Nanos = Nanos::from_mins(5);
 /// Maximum query string length in bytes.
 pub const MAX_QUERY_BYTES: usize = 8 * 1024;
+
+/// Flags that clients set by sending an empty value.
+const SET_WHEN_EMPTY: &[&str] = &["passing", "pretty", "stale"];
 
 /// A parsed query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +17,8 @@ pub struct Query {
     params: BTreeMap<String, String>,
     /// The second and later values of repeated parameters.
     repeated: Vec<(String, String)>,
+    /// The parameters that have no `=`.
+    bare: BTreeSet<String>,
 }
 
 /// An invalid query parameter.
@@ -33,17 +38,18 @@ impl Query {
         if text.len() > MAX_QUERY_BYTES {
             return Err(QueryError { name: "*".to_owned(), reason: format!("the query is longer than {MAX_QUERY_BYTES} bytes") });
         }
-        let (mut params, mut repeated) = (BTreeMap::new(), Vec::new());
+        let (mut params, mut repeated, mut bare) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         for pair in text.split('&').filter(|p| !p.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decode = |s: &str| percent_encoding::percent_decode_str(&s.replace('+', " ")).decode_utf8_lossy().into_owned();
             if let Entry::Vacant(first) = params.entry(decode(key)) {
+                bare.extend((!pair.contains('=')).then(|| first.key().clone()));
                 first.insert(decode(value));
             } else {
                 repeated.push((decode(key), decode(value)));
             }
         }
-        Ok(Query { params, repeated })
+        Ok(Query { params, repeated, bare })
     }
 
     /// All parameters, sorted by name.
@@ -54,7 +60,10 @@ impl Query {
     /// Encodes the query for a URI, including the leading `?`. Empty if there are no parameters.
     pub fn to_uri(&self) -> String {
         let encode = |text: &str| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
-        let pairs: Vec<String> = self.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
+        let pair = |(name, value): (&str, &str)| {
+            if self.bare.contains(name) { encode(name) } else { format!("{}={}", encode(name), encode(value)) }
+        };
+        let pairs: Vec<String> = self.iter().map(pair).collect();
         if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
     }
 
@@ -68,14 +77,23 @@ impl Query {
         self.params.get(name).map(String::as_str)
     }
 
-    /// Parses a boolean parameter in Go's syntax. A parameter without a value is true.
+    /// Parses a boolean parameter in Go's syntax. `name` alone is true. `name=` counts as missing, so that a script's unset variable
+    /// does not turn on `purge`; the exceptions are `stale=`, `pretty=` and `passing=`.
     ///
     /// # Errors
     /// If the value is not a boolean.
     pub fn flag(&self, name: &str) -> Result<bool, QueryError> {
+        self.flag_or(name, false)
+    }
+
+    /// As [`Query::flag`], with the value of a missing parameter.
+    ///
+    /// # Errors
+    /// If the value is not a boolean.
+    pub fn flag_or(&self, name: &str, default: bool) -> Result<bool, QueryError> {
         match self.get(name) {
-            None => Ok(false),
-            Some("") => Ok(true),
+            None => Ok(default),
+            Some("") => Ok(default || self.bare.contains(name) || SET_WHEN_EMPTY.contains(&name)),
             Some(value) => parse_bool(value).ok_or_else(|| invalid(name, format!("{value:?} is not a boolean"))),
         }
     }
@@ -131,6 +149,13 @@ mod tests {
             [Ok(true), Ok(true), Ok(true), Ok(false), Ok(false)]
         );
         assert_eq!(q.flag("c").unwrap_err().to_string(), "invalid query parameter c: \"maybe\" is not a boolean");
+    }
+
+    #[test]
+    fn an_empty_flag_counts_as_missing() {
+        let q = Query::parse("purge=&reverse&follow=").unwrap();
+        assert_eq!([q.flag("purge"), q.flag("reverse"), q.flag_or("follow", true)], [Ok(false), Ok(true), Ok(true)]);
+        assert_eq!(q.to_uri(), "?follow=&purge=&reverse");
     }
 
     #[test]

@@ -14,6 +14,9 @@ mod spec;
 pub use endpoint::Route;
 pub use spec::{Endpoint, Lines, Options, Permission, Raw, RouteSpec, ServedBy};
 
+/// Response fields that list failures. As in Nomad, they are `null` if there are none, provided that the request has a `User-Agent`.
+pub const NULL_ON_SUCCESS: &[&str] = &["FailedTGAllocs", "PreemptedAllocs", "ValidationErrors"];
+
 /// Every entry of the route table.
 pub fn specs() -> impl Iterator<Item = &'static RouteSpec> {
     endpoint::ENTRIES.iter().map(|(spec, _)| *spec)

@@ -63,7 +63,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 pub use uploads::{BLOB, BLOB_HERE, COPY_UPLOAD, FetchBlob, ReadBlob};
 pub use values::{
-    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
+    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLE_TREE, VARIABLES, Value, Values,
+    VariableValue, Want,
 };
 pub use volume_copy::{ReadVolume, VOLUME_COPY, VOLUME_COPY_HERE, VolumeRead};
 pub use volume_steps::{

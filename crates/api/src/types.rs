@@ -155,6 +155,8 @@ wire! {
         "Name" name: String,
         "TaskName" task_name: String,
         "TaskGroupName" task_group_name: String,
+        "Command" command: String,
+        "Args" args: Vec<String>,
     }
 
     /// A job's retained versions, newest first. Each diff compares a version with its predecessor, the next in the list, so there is one
@@ -342,6 +344,8 @@ wire! {
     pub struct RootKeyMeta {
         "KeyID" key_id: String,
         "Algorithm" algorithm: String,
+        /// `ES256` or `RS256`, with which the key signs workload identities; empty if it has no signing key.
+        "SigningAlgorithm" signing_algorithm: String,
         /// active, inactive, rekeying or prepublished.
         "State" state: String,
         /// In nanoseconds since 1970.

@@ -163,6 +163,7 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             if all.is_empty() && to_consul {
                 return Err(Action::ForwardToConsul);
             }
+            let all = if all.is_empty() && service.namespace.is_none() { agents(catalog, &service) } else { all };
             if catalog.version().is_none() {
                 return Ok(ResponseCode::ServFail);
             }
@@ -257,6 +258,12 @@ fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, ca
         }
         None => in_namespace(caller_namespace),
     }
+}
+
+/// The agents that are listed under the service's name.
+fn agents<'a>(catalog: &'a Catalog, service: &ServiceName<'_>) -> Vec<&'a Instance> {
+    let is_in_datacenter = |agent: &&Instance| service.datacenter.is_none_or(|name| agent.datacenter.eq_ignore_ascii_case(name));
+    catalog.agents.iter().filter(|agent| agent.key.name == service.name).filter(is_in_datacenter).collect()
 }
 
 /// The instances that may receive traffic, in rotating order. As in Consul, a warning does not exclude one from `.consul`.

@@ -53,6 +53,8 @@ pub struct Catalog {
     unreachable: Arc<BTreeSet<IpAddr>>,
     datacenters: Counts,
     namespaces: Counts,
+    /// The agents that DNS lists. They belong to no namespace and get no service address.
+    pub(crate) agents: Arc<Vec<Instance>>,
     version: Option<CatalogVersion>,
 }
 
@@ -80,6 +82,9 @@ impl Catalog {
             touched.extend(frame.removed.iter().map(|key| self.remove(key)));
             touched.extend(frame.put.into_iter().map(|instance| self.put(instance)));
             self.version = frame.version;
+            if let Some(agents) = frame.agents {
+                self.agents = Arc::new(agents);
+            }
         }
         touched.into_iter().filter_map(|key| self.reindex(key)).collect()
     }
@@ -95,7 +100,8 @@ impl Catalog {
         let chunks = all
             .chunks(SNAPSHOT_FRAME_INSTANCES)
             .map(|chunk| CatalogFrame { put: chunk.iter().map(saved).collect(), ..CatalogFrame::default() });
-        let first = CatalogFrame { reset: true, ..CatalogFrame::default() };
+        let agents = (!self.agents.is_empty()).then(|| self.agents.to_vec());
+        let first = CatalogFrame { reset: true, agents, ..CatalogFrame::default() };
         let last = CatalogFrame { version: self.version, ..CatalogFrame::default() };
         [first].into_iter().chain(chunks).chain([last]).collect()
     }

@@ -317,3 +317,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn agents_resolve_unless_a_job_or_consul_has_their_name() {
+    let mut catalog = catalog_of(vec![instance("team", "nomad", "10.0.0.7", Passing)]);
+    let agents = Some(vec![instance("default", "nomad", "10.9.0.1", Passing)]);
+    catalog.apply([CatalogFrame { agents, version: Some((1, 1)), ..CatalogFrame::default() }]);
+    let mut restored = Catalog::default();
+    restored.apply(catalog.snapshot());
+    let packet = query("nomad.service.consul", A);
+    for (namespace, expected) in [("other", "10.9.0.1"), ("team", "10.0.0.7")] {
+        let request = Request { packet: &packet, namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
+        let answers = message(handle(&restored, request)).answers;
+        assert_eq!(answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>(), [expected]);
+    }
+    assert_eq!(dispatch(&restored, &packet, |request| request.has_consul = true), Action::ForwardToConsul);
+}

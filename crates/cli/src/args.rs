@@ -161,7 +161,7 @@ pub(crate) enum Command {
     Events(events::EventsArgs),
     /// Open the web UI in a browser, signed in
     Ui(ui::UiArgs),
-    /// Copy namespaces, node pools, ACL policies, variables and jobs from a running Nomad cluster
+    /// Copy namespaces, node pools, ACL policies, variables and jobs from a running Nomad cluster, and keys from Consul
     Import(import::ImportArgs),
     /// Forward a local port to a service
     Proxy(proxy::ProxyArgs),

@@ -4,7 +4,7 @@
 //! requires. `<floe> fetch-artifacts` downloads a task's artifacts, in a separate container. `<floe> copy-volume` is one end of a volume
 //! move. Another mode runs the client's DNS standby process.
 //!
-//! The binary behaves the same when invoked under the name `nomad`, so existing scripts and habits keep working.
+//! Under the name `nomad` it takes the same commands, and prints the layout that scripts written for Nomad parse.
 #![forbid(unsafe_code)]
 
 mod args;
@@ -69,7 +69,7 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     output::choose_colours(&cli.global);
-    match commands::run(cli) {
+    match output::layout::choose().and_then(|()| commands::run(cli)) {
         Ok(code) => code,
         Err(error) => {
             output::error(&error);

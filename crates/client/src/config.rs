@@ -29,6 +29,8 @@ pub struct ClientConfig {
     pub version: &'static str,
     /// The address of the node's HTTP API, `host:port`.
     pub http_addr: String,
+    /// Where this agent serves the whole API to other machines, if it does, and whether with TLS.
+    pub remote_api: Option<(std::net::SocketAddr, bool)>,
     /// Where this agent listens for RPC, `host:port`.
     pub rpc_addr: String,
     /// The node ID derived from this machine's key. If `None`, one is generated and persisted.
@@ -84,6 +86,10 @@ pub struct ClientConfig {
     pub task_api: tokio::sync::mpsc::Sender<crate::task_api::TaskConnection>,
     /// The disk usage in percent above which the directories of terminal allocations are garbage-collected.
     pub gc_disk_percent: u8,
+    /// The drivers that the node offers.
+    pub driver_filter: crate::DriverFilter,
+    /// The port on which the agent serves Consul's catalog API, if it does.
+    pub consul_api_port: Option<u16>,
     /// The upper limit for a task's `kill_timeout`.
     pub max_kill_timeout: Nanos,
     /// The host paths visible to `exec` tasks, each mapped to its path in the container. Empty selects the default set.

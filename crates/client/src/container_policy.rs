@@ -1,11 +1,15 @@
 //! The container privileges that a node allows beyond the default sandbox.
 
-use floe_model::{Node, container::requirements};
+use floe_model::{
+    Node,
+    container::{moved_ports, requirements},
+};
 
 /// The socket of journald's native protocol.
 pub(crate) const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The privileges that containers may request. They are published as node attributes, and checked both at placement and when a task starts.
+/// The privileges that containers may request. Those that a job asks for are published as node attributes, and checked both at placement
+/// and when a task starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerPolicy {
     /// The capabilities that image tasks may have, in upper case without `CAP_`; `None` for the default.
@@ -18,12 +22,19 @@ pub struct ContainerPolicy {
     pub nvidia_runtime: bool,
     /// Whether a job may have the node mount an NFS or CIFS share.
     pub network_volumes: bool,
+    /// Whether containers may run 32-bit x86 programs.
+    pub programs_32_bit: bool,
+    /// Whether image tasks in the node's network may bind privileged ports that their group does not declare.
+    pub low_ports: bool,
+    /// Whether setuid programs work in image tasks.
+    pub setuid: bool,
 }
 
 impl ContainerPolicy {
     pub(crate) fn write_into(&self, node: &mut Node) {
         let flags = [
             (requirements::EXTENDED_CONFIG, true),
+            (moved_ports::NODE_ATTRIBUTE, true),
             (requirements::UNCONFINED, self.unconfined),
             (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),
             (requirements::NETWORK_VOLUMES, self.network_volumes),

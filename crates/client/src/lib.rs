@@ -71,6 +71,7 @@ pub use cni::config::CniSettings;
 pub use config::{ArtifactSettings, ClientConfig, ImageSettings, ReloadableConfig, Reserve, ResourceOverrides};
 pub use container_policy::ContainerPolicy;
 pub use devices::DEFAULT_CDI_DIRS;
+pub use drivers::filter::DriverFilter;
 pub use floe_artifacts::Limits as ArtifactLimits;
 pub use floe_catalog::caddy::Settings as ProxySettings;
 pub use floe_forward::{

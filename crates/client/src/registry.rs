@@ -132,7 +132,10 @@ impl RunnerHandle {
 
     /// Restarts or signals tasks. A restart returns when the old processes have exited.
     pub(crate) async fn restart_or_signal(&self, request: ActRequest) -> Result<(), ActError> {
-        let terminal = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
+        // Nomad's clients match on these texts.
+        let is_signal = matches!(request.action, floe_api::node::TaskAction::Signal(_));
+        let summary = if is_signal { "Task not running" } else { "restart of an alloc that should not run" };
+        let terminal = ActError::NotRunning(format!("{summary}: allocation {:?} is terminal", request.alloc.as_str()));
         let (reply, response) = oneshot::channel();
         match self.events.send(Event::RestartOrSignal(request, reply)).await {
             Ok(()) => response.await.unwrap_or(Err(terminal)),

@@ -121,8 +121,13 @@ pub fn unpack_dirs(from: impl Read, into: &Path, budget: u64, stop: &Cancellatio
         LayerError::Corrupt(error) if error.kind() == io::ErrorKind::UnexpectedEof => DirArchiveError::Truncated,
         other => DirArchiveError::Other(other.to_string()),
     };
-    let mut unpacker =
-        Unpacker { layer_dir: LayerDir::open(into, &[]).map_err(failed)?, stop, remaining: budget, name_mode: NameMode::Literal };
+    let mut unpacker = Unpacker {
+        layer_dir: LayerDir::open(into, &[]).map_err(failed)?,
+        stop,
+        remaining: budget,
+        name_mode: NameMode::Literal,
+        keep_setuid: false,
+    };
     tarball::for_each(from, |item| unpacker.apply(item)).map_err(failed)?;
     match fs::remove_file(into.join(END_MARKER)) {
         Ok(()) => Ok(()),

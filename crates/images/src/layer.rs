@@ -90,7 +90,7 @@ pub(crate) fn owner(id: u64) -> u32 {
     u32::try_from(id).ok().filter(|id| u64::from(*id) <= MAX_ID).unwrap_or(NOBODY)
 }
 
-/// Strips setuid and setgid from a file mode: they have no effect in a task and would be dangerous on the host.
+/// Strips setuid and setgid from a file mode: they have no effect in a task unless the node allows them.
 pub(crate) fn file_mode(mode: u32) -> u32 {
     mode & 0o1777
 }

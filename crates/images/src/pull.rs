@@ -250,6 +250,9 @@ impl Inner {
         } else if let Some(Credentials { username, password }) = &pull.credentials {
             text.push_str(&format!("\0{username}\0{password}"));
         }
+        if self.settings.keep_setuid {
+            text.insert_str(0, "\0\0setuid\0");
+        }
         Ok((Digest::of(text.as_bytes()).hex(), is_mutable))
     }
 

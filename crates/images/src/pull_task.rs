@@ -149,7 +149,7 @@ impl PullTask {
     /// Downloads and unpacks the layers that the store lacks, and records the image.
     async fn download_image(&self, origin: &Origin, digest: Digest, manifest: &Manifest, config: &[u8]) -> Result<(), ImageError> {
         let (config, ids) = self.config_of(config, manifest)?;
-        let chain_ids = chain_ids(origin.scope(), &ids);
+        let chain_ids = chain_ids(self.scope(origin.scope()), &ids);
         let pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         self.report_totals(manifest, &chain_ids);
         let mut downloads = self.start_downloads(origin, manifest, &chain_ids);
@@ -167,6 +167,12 @@ impl PullTask {
         let saved = self.save_record(digest, config, layers).await;
         drop(pins);
         saved
+    }
+
+    /// Keeps layers with setuid bits apart from those that were unpacked without them.
+    fn scope(&self, of_origin: Option<Digest>) -> Option<Digest> {
+        let with_setuid = || Digest::of(format!("setuid {}", of_origin.map(|scope| scope.hex()).unwrap_or_default()).as_bytes());
+        self.inner.settings.keep_setuid.then(with_setuid).or(of_origin)
     }
 
     fn task_error(&self, error: impl fmt::Display) -> ImageError {
@@ -230,6 +236,7 @@ impl PullTask {
         let lowers: Vec<PathBuf> = layers.iter().map(|l| self.inner.store.layer_root(&l.chain)).collect();
         let lock = self.inner.lock(format!("layer {chain}")).await;
         let (store, name, stop) = (self.inner.store.clone(), self.name.clone(), self.stop.clone());
+        let keep_setuid = self.inner.settings.keep_setuid;
         let work = move || {
             // Hold the lock until unpacking ends, even if the pull is cancelled.
             let _lock = lock;
@@ -239,7 +246,8 @@ impl PullTask {
             let dest = store.stage_layer(&chain)?;
             let budget = MAX_UNPACKED_BYTES.saturating_sub(used);
             let unpacked = open(&name).and_then(|(reader, format)| {
-                let options = UnpackOptions { dest: &dest, lowers: &lowers, format, diff_id, blob_digest, budget, stop: &stop };
+                let options =
+                    UnpackOptions { dest: &dest, lowers: &lowers, format, diff_id, blob_digest, budget, keep_setuid, stop: &stop };
                 unpack(reader, &options).map_err(|e| e.into_image_error(&name, blob_digest.unwrap_or(diff_id)))
             });
             let finished = unpacked.and_then(|bytes| store.commit_layer(&chain, bytes).map(|()| bytes));
@@ -265,7 +273,7 @@ impl PullTask {
         let read = tokio::task::spawn_blocking(move || layout::read(&name, &layout_dir, tag.as_deref(), &platform)).await;
         let (manifest, digest, config) = read.map_err(|e| self.task_error(e))??;
         let (config, ids) = self.config_of(&config, &manifest)?;
-        let chain_ids = chain_ids(None, &ids);
+        let chain_ids = chain_ids(self.scope(None), &ids);
         let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         let mut layers = Vec::new();
         for (((blob, format), id), chain) in manifest.layers.iter().zip(&ids).zip(&chain_ids) {
@@ -281,7 +289,7 @@ impl PullTask {
         let contents = read.map_err(|e| self.task_error(e))??;
         let digest = Digest::of(&contents.config);
         let (config, ids) = self.read_config(&contents.config, contents.layers.len())?;
-        let chain_ids = chain_ids(None, &ids);
+        let chain_ids = chain_ids(self.scope(None), &ids);
         let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         let mut layers = Vec::new();
         for ((span, id), chain) in contents.layers.into_iter().zip(&ids).zip(&chain_ids) {

@@ -63,6 +63,8 @@ pub struct Settings {
     pub retention: Retention,
     /// Further sources of credentials.
     pub docker_auth: crate::DockerAuth,
+    /// Whether files keep their setuid and setgid bits. Images and layers are cached separately for each value.
+    pub keep_setuid: bool,
 }
 
 impl Default for Settings {
@@ -70,6 +72,7 @@ impl Default for Settings {
         Self {
             registries: BTreeMap::new(),
             docker_auth: crate::DockerAuth::default(),
+            keep_setuid: false,
             sources: vec![PathBuf::from("/nix/store")],
             retention: Retention { delay: Duration::from_secs(3600), max_bytes: 20 << 30 },
         }

@@ -45,6 +45,8 @@ pub(crate) struct UnpackOptions<'a> {
     pub(crate) blob_digest: Option<Digest>,
     /// Maximum unpacked size, in bytes.
     pub(crate) budget: u64,
+    /// Whether regular files keep their setuid and setgid bits.
+    pub(crate) keep_setuid: bool,
     /// Cancels the unpacking.
     pub(crate) stop: &'a CancellationToken,
 }
@@ -58,6 +60,7 @@ pub(crate) fn unpack(reader: impl Read, options: &UnpackOptions<'_>) -> Result<u
         stop: options.stop,
         remaining: options.budget,
         name_mode: NameMode::Layer,
+        keep_setuid: options.keep_setuid,
     };
     unpacker.layer_dir.set_root_attributes(Attributes { uid: 0, gid: 0, mode: 0o755 })?;
     match options.format {
@@ -117,6 +120,7 @@ pub(crate) struct Unpacker<'a> {
     /// The remaining byte budget.
     pub(crate) remaining: u64,
     pub(crate) name_mode: NameMode,
+    pub(crate) keep_setuid: bool,
 }
 
 impl Unpacker<'_> {
@@ -159,7 +163,8 @@ impl Unpacker<'_> {
             EntryType::Directory => self.layer_dir.add_dir(&dir, name, attributes),
             EntryType::Regular | EntryType::Continuous => {
                 self.layer_dir.clear_entry(&dir, name)?;
-                self.write_file(&dir, name, attributes, &mut item)
+                let mode = if self.keep_setuid { item.mode & 0o7777 } else { attributes.mode };
+                self.write_file(&dir, name, Attributes { mode, ..attributes }, &mut item)
             }
             EntryType::Symlink => {
                 self.layer_dir.clear_entry(&dir, name)?;

@@ -70,8 +70,16 @@ impl Stack {
         let into = self.dir.path().join(format!("layer{}", self.layers.len()));
         fs::create_dir(&into).unwrap();
         let stop = CancellationToken::new();
-        let options =
-            UnpackOptions { dest: &into, lowers: &self.layers, format, diff_id, blob_digest: Some(Digest::of(bytes)), budget, stop: &stop };
+        let options = UnpackOptions {
+            dest: &into,
+            lowers: &self.layers,
+            format,
+            diff_id,
+            blob_digest: Some(Digest::of(bytes)),
+            budget,
+            keep_setuid: false,
+            stop: &stop,
+        };
         let outcome = unpack(bytes, &options);
         self.layers.push(into);
         assert_eq!(fs::read_to_string(self.dir.path().join("victim")).unwrap(), "untouched");
@@ -307,6 +315,7 @@ fn cancellation_stops_unpacking() {
         diff_id: Digest::of(&bytes),
         blob_digest: None,
         budget: 1 << 20,
+        keep_setuid: false,
         stop: &stop,
     };
     assert!(matches!(unpack(bytes.as_slice(), &options), Err(LayerError::Cancelled)));

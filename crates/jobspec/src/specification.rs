@@ -147,11 +147,21 @@ fn read<T: DeserializeOwned>(
         (None, Format::Json) => {
             (data_body(&cx, &crate::json::parse(input.source, 0)?, (StringMode::Templates, schema), errors)?, Syntax::Data)
         }
-        (None, _) => (hcl_body(&cx, input.source, errors)?, Syntax::Hcl),
+        (None, _) => match hcl1_only(input) {
+            Some(json) => (data_body(&cx, &nix::data(&json)?, (StringMode::Verbatim, schema), errors)?, Syntax::Data),
+            None => (hcl_body(&cx, input.source, errors)?, Syntax::Hcl),
+        },
     };
     inspect(&body);
     let out = Converter { syntax, errors }.body(schema, &body);
     wire::from_value::<T>(Json::Object(out)).map(|decoded| decoded.value).map_err(|e| Error::new(&Location::File(0), e.to_string()))
+}
+
+/// Reads a file that is valid HCL1 but not HCL2. Nomad reads these files as HCL1, which allows several items on a line.
+fn hcl1_only(input: &ParseInput<'_>) -> Option<Json> {
+    let error = hcl::parse_body(input.source, 0).err()?;
+    // HCL1 would let the later of two values win, even over a `deny`.
+    if error.fatal || error.message.contains("is set twice") { None } else { crate::parse_hcl1(input.source, input.name).ok() }
 }
 
 fn hcl_body(cx: &Context<'_>, text: &str, errors: &mut Errors) -> Fallible<Body> {

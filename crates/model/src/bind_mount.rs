@@ -6,6 +6,14 @@ use crate::report::quoted;
 const IGNORED_OPTIONS: [&str; 13] =
     ["rw", "private", "rprivate", "bind", "rbind", "exec", "nosuid", "nodev", "z", "Z", "cached", "delegated", "consistent"];
 
+/// Whether a host path is the API socket of a container engine, or Docker's directory of container logs. floe provides neither.
+pub fn is_engine_path(path: &str) -> bool {
+    let path = path.trim_end_matches('/');
+    path.starts_with('/')
+        && (path == "/var/lib/docker/containers"
+            || ["/docker.sock", "/podman.sock", "/containerd.sock"].iter().any(|name| path.ends_with(name)))
+}
+
 /// A file or directory that is mounted into a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BindMount {

@@ -69,6 +69,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         networks,
         services,
         consul,
+        nomad_defaults,
         restart_policy: _,
         tasks: _,
         meta: _,
@@ -96,6 +97,7 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         ("network", same_networks),
         ("ephemeral_disk", ephemeral_disk.as_ref().map(disk_layout) == new.ephemeral_disk.as_ref().map(disk_layout)),
         ("volume", *volumes == new.volumes),
+        ("task defaults", *nomad_defaults == new.nomad_defaults),
         ("connect", same_connect(services, &new.services) && public_labels(old) == public_labels(new)),
         ("consul", same_consul(consul.as_ref(), new.consul.as_ref())),
     ])

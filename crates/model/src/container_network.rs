@@ -4,7 +4,7 @@
 
 use crate::{
     Job, Task, TaskGroup, Value,
-    container::{config_strings, legacy_network},
+    container::{config_strings, legacy_network, moved_ports},
     network::{NetworkMode, NetworkResource},
     validate::runs_images,
 };
@@ -45,6 +45,7 @@ pub fn relies_on_default(job: &Job) -> bool {
 /// files are resubmitted after every upgrade, and must not lose their listening ports.
 pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
     let mut warnings: Vec<String> = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
+    job.task_groups.iter_mut().filter(|group| group.nomad_defaults).for_each(bridge_containers);
     job.task_groups.iter_mut().for_each(bridge_for_port_maps);
     for group in job.task_groups.iter_mut().filter(|group| has_no_network_config(group) && !group.tasks.is_empty()) {
         let keeps_host = stored.and_then(|job| job.group(&group.name)).is_some_and(|old| {
@@ -61,6 +62,27 @@ pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Gives the containers of a host-mode group with ports their own network, as Docker does. They stay in the node's network if the group
+/// asks for it or has other tasks, and no container lists `ports`: none of its ports would be mapped.
+fn bridge_containers(group: &mut TaskGroup) {
+    if group_mode(group) != NetworkMode::Host || has_no_network_config(group) || !group.tasks.iter().any(uses_default) {
+        return;
+    }
+    let has_no_mode = |task: &Task| runs_images(&task.driver) && declared_mode(task).is_none();
+    let is_bridged = |task: &Task| has_no_mode(task) || declared_mode(task) == Some(BRIDGE);
+    let lists_ports = group.tasks.iter().any(|task| has_no_mode(task) && !config_strings(task, "ports").is_empty());
+    let can_share = group.tasks.iter().all(is_bridged) && moved_ports::collisions(group, is_bridged).is_empty();
+    let Some(network) = group.networks.first_mut() else { return };
+    if network.mode.is_empty() && can_share {
+        BRIDGE.clone_into(&mut network.mode);
+    } else if lists_ports {
+        "host".clone_into(&mut network.mode);
+        for task in group.tasks.iter_mut().filter(|task| has_no_mode(task)) {
+            task.config.insert(NETWORK_MODE.to_owned(), BRIDGE.into());
+        }
+    }
 }
 
 /// Puts the containers of a host-mode group on the bridge if one of them maps a host port to a different container port, as Docker does.
@@ -200,6 +222,24 @@ mod tests {
             assert_eq!(isolated(&first), want, "{tasks}");
             assert!(apply_default(&mut second, Some(&first)).is_empty());
             assert_eq!(first, second, "submitting {tasks} again changes nothing");
+        }
+    }
+
+    #[test]
+    fn containers_of_new_groups_leave_the_host_network_if_their_ports_stay_reachable() {
+        for (mode, tasks, lists_port, want) in [
+            ("", "docker podman", false, &[true, true][..]),
+            ("", "docker exec", true, &[true, false]),
+            ("", "docker exec", false, &[false, false]),
+            ("host", "docker docker:host", true, &[true, false]),
+            ("host", "docker", false, &[false]),
+            ("", "oci", false, &[false]),
+        ] {
+            let mut job = job(json!([{"Mode": mode, "DynamicPorts": [{"Label": "a"}]}]), tasks);
+            job.task_groups[0].nomad_defaults = true;
+            job.task_groups[0].tasks[0].config.extend(lists_port.then(|| ("ports".to_owned(), json!(["a"]))));
+            apply_default(&mut job, None);
+            assert_eq!(isolated(&job), want, "{mode} {tasks}");
         }
     }
 

@@ -45,6 +45,9 @@ wire! {
         "DependsOn" depends_on: Vec<crate::dependency::Dependency>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Backup" backup: Option<crate::backup_policy::BackupPolicy>,
+        /// floe extension, set at submission: the group was first registered with the task defaults of Nomad and Docker.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "NomadDefaults" nomad_defaults: bool,
     }
 
     /// A placement condition on a node's attributes, or on where the job's other allocations run.
@@ -141,6 +144,8 @@ wire! {
 pub const DEFAULT_EPHEMERAL_DISK_MB: i64 = 300;
 /// The first cluster version in which jobs record that a disk size is the default.
 pub const DEFAULT_DISK_SINCE: u32 = 14;
+/// The first cluster version in which new groups get [`TaskGroup::nomad_defaults`].
+pub const NOMAD_DEFAULTS_SINCE: u32 = 14;
 
 impl TaskGroup {
     /// The desired number of allocations; one by default.

@@ -31,10 +31,28 @@ pub struct Wrapped {
     pub bytes: Vec<u8>,
 }
 
+/// The first cluster version in which a rotation can choose the [`SigningAlgorithm`].
+pub const SIGNING_ALGORITHMS_SINCE: u32 = 14;
+
+string_enum! {
+    /// The JOSE algorithm that signs workload identities.
+    pub enum SigningAlgorithm { Es256 = "ES256", Rs256 = "RS256" }
+}
+
+impl SigningAlgorithm {
+    /// Whether this is ES256, which every cluster version supports.
+    pub fn is_default(&self) -> bool {
+        *self == Self::Es256
+    }
+}
+
 /// The key pair that signs workload identities while its root key is active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SigningKey {
-    /// The P-256 public key, as an uncompressed point.
+    /// The algorithm of both keys.
+    #[serde(default, skip_serializing_if = "SigningAlgorithm::is_default")]
+    pub algorithm: SigningAlgorithm,
+    /// For ES256, the P-256 public key as an uncompressed point. For RS256, the big-endian modulus; the exponent is 65537.
     #[serde(with = "bytes")]
     pub public: Vec<u8>,
     /// The private key (PKCS#8), encrypted with the root key.

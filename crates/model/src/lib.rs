@@ -72,6 +72,7 @@ pub mod scaling;
 pub mod scheduler_config;
 pub mod service;
 pub mod service_name;
+pub mod sockaddr;
 pub mod support;
 pub mod task;
 pub mod task_path;

@@ -1,7 +1,7 @@
 //! Group autoscaling: the `policy` of a `scaling` block, and the history of a group's count.
 //!
 //! A policy defines which metrics to query, how often, and how they determine the count. It uses the Nomad Autoscaler's syntax, so existing
-//! policies work unchanged; settings that floe does not support are rejected.
+//! policies work unchanged; the built-in autoscaler leaves a policy alone if it does not support a setting.
 
 mod machines;
 mod pool;

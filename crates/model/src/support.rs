@@ -1,4 +1,5 @@
-//! Rejects job fields that floe does not support yet, by name, so that nothing in a job file is accepted and then ignored.
+//! Rejects job fields that floe does not support yet, by name, so that nothing in a job file is silently ignored. A field gets only a
+//! warning if ignoring it weakens no isolation and the job still does its work.
 //!
 //! Every struct of the job model is destructured exhaustively, so a new field does not compile until it is handled here. A field that floe
 //! supports, or that `canonical` has merged into another, is bound to `_`; the others are checked.
@@ -24,6 +25,15 @@ pub const PREFIX: &str = "not supported yet: ";
 /// Lists the unsupported features of a canonical job: `not supported yet: group "web" -> volume "data": mount ...`.
 /// At most 100 lines and a count of the rest; an empty list means that every field of the job is supported.
 pub fn unsupported(job: &Job) -> Vec<String> {
+    check(job).into_lines()
+}
+
+/// Lists the accepted fields of a canonical job that have no effect: `group "web" -> network: cni has no effect: ...`. At most 100 lines.
+pub fn ignored(job: &Job) -> Vec<String> {
+    check(job).take_warnings()
+}
+
+fn check(job: &Job) -> Report {
     let mut report = Report::default();
     let Job {
         // Supported.
@@ -81,7 +91,7 @@ pub fn unsupported(job: &Job) -> Vec<String> {
     for (i, g) in task_groups.iter().enumerate() {
         r.within(labelled("group", &g.name, i), |r| group::group(r, g));
     }
-    report.into_lines()
+    report
 }
 
 /// Destructures a group's merged update strategy, so that a new field fails to compile here. All current fields are supported.
@@ -101,6 +111,13 @@ fn update(u: &UpdateStrategy) {
 }
 
 impl Report {
+    /// Warns that `field` has no effect at the current location if `condition` holds.
+    fn ignore_if(&mut self, condition: bool, field: &str, reason: &str) {
+        if condition {
+            self.warn(format_args!("{field} has no effect: {reason}"));
+        }
+    }
+
     /// Reports `feature` as unsupported at the current location if `condition` holds; `remedy` may be empty.
     fn refuse_if(&mut self, condition: bool, feature: &str, remedy: &str) {
         if condition {

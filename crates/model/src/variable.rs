@@ -1,6 +1,8 @@
 //! Variables: small maps of secrets under a path, which the servers store encrypted. This module defines their limits; access control is
 //! elsewhere.
 
+pub mod kv;
+
 use crate::{Namespace, Sealed, StringMap};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -66,10 +68,13 @@ pub enum VariableError {
     EmptySegment(String),
     /// The path is reserved.
     #[error(
-        "the path {0:?} is reserved: below \"nomad/\" there are nomad/jobs, nomad/jobs/JOB, nomad/jobs/JOB/GROUP, nomad/jobs/JOB/GROUP/TASK and \
-         nomad/job-templates/NAME"
+        "the path {0:?} is reserved: below \"nomad/\" there are nomad/jobs, nomad/jobs/JOB, nomad/jobs/JOB/GROUP, nomad/jobs/JOB/GROUP/TASK, \
+         nomad/job-templates/NAME and nomad/kv/KEY"
     )]
     Reserved(String),
+    /// The path of a Consul key has a character that must be escaped.
+    #[error("the path {0:?} has characters that must be escaped: write {1}")]
+    UnescapedKey(String, String),
     /// The variable has no items.
     #[error("variable missing required Items object")]
     NoItems,
@@ -92,6 +97,9 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
     if path.len() > MAX_PATH_BYTES {
         return Err(VariableError::PathTooLong(path.len()));
     }
+    if let Some(key) = path.strip_prefix(kv::PREFIX).filter(|_| kv::key_of(path).is_none()) {
+        return Err(VariableError::UnescapedKey(path.to_owned(), kv::path_of(key)));
+    }
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_~/".contains(&b)) {
         return Err(VariableError::InvalidCharacters(path.to_owned()));
     }
@@ -101,7 +109,7 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
     }
     match parts.as_slice() {
         ["nomad", "jobs"] | ["nomad", "jobs", _] | ["nomad", "jobs", _, _] | ["nomad", "jobs", _, _, _] => Ok(()),
-        ["nomad", "job-templates", _] => Ok(()),
+        ["nomad", "job-templates", _] | ["nomad", "kv", _, ..] => Ok(()),
         ["nomad", ..] => Err(VariableError::Reserved(path.to_owned())),
         _ => Ok(()),
     }

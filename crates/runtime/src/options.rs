@@ -29,6 +29,21 @@ pub struct ContainerOptions {
     pub named_volumes: BTreeMap<PathBuf, Option<PathBuf>>,
     /// Journal that receives a copy of the task's output.
     pub journal: Option<JournalSpec>,
+    /// Lets 32-bit x86 programs run under the seccomp filter.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_32_bit: bool,
+    /// Watches the `bind` calls of a task in the node's network, so that its exit status can name a port that it was denied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_denied_ports: bool,
+    /// Ports that the task asks for, each with the port that is bound instead.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved_ports: BTreeMap<u16, u16>,
+    /// Makes the root directory of an `exec` task writable. Its files are kept in this host directory, also across restarts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writable_root: Option<PathBuf>,
+    /// Gives exec sessions the privileges that the task started with, even if its program is PID 1 and has dropped them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exec_as_started: bool,
 }
 
 /// A journald destination.
@@ -43,5 +58,19 @@ pub struct JournalSpec {
 impl ContainerOptions {
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn options_of_older_shims_round_trip() {
+        let old = r#"{"terminal":true,"open_stdin":false,"no_seccomp":false,"unmasked":false,"host_cgroups":false,"shared_mounts":[],"named_volumes":{},"journal":null}"#;
+        let options: ContainerOptions = serde_json::from_str(old).unwrap();
+        assert_eq!(options, ContainerOptions { terminal: true, ..ContainerOptions::default() });
+        assert_eq!(serde_json::to_string(&options).unwrap(), old);
     }
 }

@@ -114,7 +114,8 @@ pub struct TaskSpec {
     pub kill_signal: Signal,
     /// Capabilities such as `CAP_NET_BIND_SERVICE` (`exec` and `image`). Default: none.
     pub capabilities: Vec<String>,
-    /// Whether setuid programs have no effect. Always true in an unprivileged container; default false for `raw_exec`.
+    /// Whether setuid programs have no effect. Only an `image` task that is privileged or has its own user namespace may turn it off;
+    /// default false for `raw_exec`.
     pub no_new_privs: bool,
     /// The read-only view of the host that an `exec` task gets. Entries missing on the host are skipped.
     pub host_view: Vec<ViewEntry>,
@@ -401,8 +402,25 @@ impl TaskSpec {
     }
 
     /// Whether the container has its own user namespace.
-    pub(crate) fn has_user_namespace(&self) -> bool {
+    pub fn has_user_namespace(&self) -> bool {
         !self.is_privileged() && !self.host_namespaces.user
+    }
+
+    /// Whether the task runs under the seccomp allowlist.
+    pub(crate) fn is_filtered(&self) -> bool {
+        matches!(self.driver, Driver::Exec | Driver::Image) && !self.is_privileged() && !self.options.no_seccomp
+    }
+
+    /// Whether the seccomp filter lets 32-bit programs run.
+    pub(crate) fn runs_32_bit(&self) -> bool {
+        self.options.allow_32_bit && cfg!(target_arch = "x86_64")
+    }
+
+    /// Whether the shim handles the task's `bind` calls.
+    pub(crate) fn brokers_binds(&self) -> bool {
+        let has_capability = !self.has_user_namespace() && self.capabilities.iter().any(|name| name.ends_with("NET_BIND_SERVICE"));
+        let is_restricted = self.netns.is_none() && !self.is_privileged() && !has_capability;
+        !self.options.moved_ports.is_empty() || (is_restricted && (!self.low_ports.is_empty() || self.options.reports_denied_ports))
     }
 
     /// The host ID of the container's root user.

@@ -407,7 +407,7 @@ impl<'a> Placer<'a> {
             allocated.tasks.values_mut().for_each(|task| task.memory.memory_max_mb = 0);
         }
         if let Some(network) = spec.network() {
-            let (mappings, assigned) = ports::mappings(network, node, &ranked.ports);
+            let (mappings, assigned) = ports::mappings(&ports::with_moved_ports(network, spec), node, &ranked.ports);
             allocated.shared.ports = mappings;
             allocated.shared.networks = vec![assigned];
         }

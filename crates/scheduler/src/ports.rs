@@ -70,6 +70,16 @@ fn pick_dynamic_port((first, last): (u16, u16), is_free: impl Fn(u16) -> bool, r
     (first..=last).find(|p| is_free(*p))
 }
 
+/// The group's network, in which each moved port leads to the number that its task binds.
+pub(crate) fn with_moved_ports(network: &NetworkResource, group: &floe_model::TaskGroup) -> NetworkResource {
+    let mut network = network.clone();
+    for moved in floe_model::container::moved_ports::moved_ports(group) {
+        let ports = network.reserved_ports.iter_mut().chain(&mut network.dynamic_ports);
+        ports.filter(|port| port.label == moved.label).for_each(|port| port.to = i64::from(moved.to));
+    }
+    network
+}
+
 /// The port mappings for the `numbers` from [`assign`], and the group's network with those numbers filled in.
 pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) -> (Vec<PortMapping>, NetworkResource) {
     let mut assigned = network.clone();

@@ -4,12 +4,12 @@
 //! state; the result may differ if another entry is applied first.
 
 use crate::{
-    Decision, Request,
+    Decision, Request, descriptions,
     explanation::{Explanation, GroupChanges},
     schedule,
 };
 use floe_model::{
-    EvalId, Evaluation, Job, Timestamp,
+    EvalId, Evaluation, Job, JobType, Timestamp,
     alloc::AllocationMetric,
     diff::{DesiredUpdates, JobDiff, annotate, diff},
 };
@@ -81,6 +81,18 @@ impl Preview {
             .iter()
             .map(|(group, changes)| (group.clone(), DesiredUpdates { preemptions: evicted(group), ..GroupChanges::desired(changes) }))
             .collect()
+    }
+
+    /// The groups in which a replacement starts while the old allocation still runs, in the first step of the update or a later one.
+    pub fn start_first_groups(&self) -> Vec<String> {
+        let may_overlap = |name: &str| {
+            let job = self.registered.as_deref().filter(|job| job.job_type == JobType::Service)?;
+            Some(job.group(name)?.may_overlap_with(self.current.as_deref()?.group(name)?, false))
+        };
+        let starts_first = |name: &str, changes: &GroupChanges| {
+            changes.why.contains_key(descriptions::STARTS_FIRST) || (changes.deferred_destructive > 0 && may_overlap(name) == Some(true))
+        };
+        self.explanation.groups.iter().filter(|(name, changes)| starts_first(name, changes)).map(|(name, _)| name.clone()).collect()
     }
 
     /// The diff from the current job to the new one, annotated with the scheduling effects.

@@ -24,6 +24,7 @@
 //! | RPC ([`rpc`]) | requests from nodes, servers and joining machines | responses, streams of desired allocation sets |
 #![forbid(unsafe_code)]
 
+mod agent_services;
 mod audit;
 mod autopilot;
 mod autoscaler;

@@ -43,6 +43,8 @@ pub struct ServerConfig {
     pub region: String,
     /// The server's datacenter.
     pub datacenter: String,
+    /// The port of the agent's HTTP API.
+    pub http_port: u16,
     /// Number of scheduler workers.
     pub workers: usize,
     /// Heartbeat timing, which determines when a silent node is marked down.
@@ -68,6 +70,7 @@ impl Default for ServerConfig {
             version: "",
             region: floe_model::ids::DEFAULT_REGION.to_owned(),
             datacenter: "dc1".to_owned(),
+            http_port: floe_api::HTTP_PORT,
             workers: std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get),
             heartbeat: Timing::default(),
             gc_thresholds: Thresholds::default(),

@@ -88,6 +88,11 @@ impl Dns {
         DnsClient { context: self.context.clone(), address, namespace: namespace.clone() }
     }
 
+    /// The namespace of the allocation that has this address on the bridge.
+    pub fn namespace_at(&self, address: IpAddr) -> Option<Namespace> {
+        self.context.borrow().namespaces.get(&address).cloned()
+    }
+
     /// The resolver for a task on the bridge.
     pub fn for_bridge(&self) -> Option<Resolver> {
         self.address.map(|gateway| Resolver { gateway, address: gateway })

@@ -57,7 +57,7 @@ pub enum AuthRefusal {
     #[error("ACL {0} not found")]
     NotFound(String),
     /// The change refers to an object, by kind and name, that does not exist.
-    #[error("there is no ACL {0} {1:?}: create it first")]
+    #[error("cannot find {0} {1}: create it first")]
     Missing(String, String),
     /// Another role has the name.
     #[error("a role with the name {0:?} already exists")]

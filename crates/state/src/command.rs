@@ -307,10 +307,12 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,
             Command::VolumeData(_) => VOLUME_BACKUPS_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.backup.is_some()) => VOLUME_BACKUPS_SINCE,
             Command::Acl(change) if change.grants_service_proxy() => floe_model::service::proxy::SERVICE_PROXY_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
+            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| g.nomad_defaults) => floe_model::group::NOMAD_DEFAULTS_SINCE,
             Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
             Command::LaunchChild(_) => crate::children::CHILD_JOBS,
             Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,

@@ -3,11 +3,12 @@
 use crate::{
     Command, State,
     acl::AclChange,
-    keyring::{KeyState, KeyringChange, WrappedKey},
+    keyring::{Activation, KeyState, KeyringChange, WrappedKey},
 };
 use floe_model::{
     Allocation, Task,
     acl::{Permissions, Workload},
+    keyring::SigningAlgorithm,
 };
 
 /// Whether a command stores data that servers without workload identity support would ignore.
@@ -24,6 +25,16 @@ impl State {
     /// The permissions of a task.
     pub fn workload_permissions(&self, workload: &Workload) -> Permissions {
         workload.permissions(self.policies().map(|policy| &**policy))
+    }
+
+    /// The signing algorithm that a new root key inherits: that of the key which is active just before it.
+    pub fn inherited_signing_algorithm(&self, activation: Activation) -> SigningAlgorithm {
+        let earlier = self.root_keys().filter_map(|key| match (key.state, activation) {
+            (KeyState::Prepublished { publish }, Activation::At(at)) if publish <= at => Some((publish, key.signing_algorithm())),
+            _ => None,
+        });
+        let active = || self.active_root_key().map(|key| key.signing_algorithm());
+        earlier.max().map(|(_, algorithm)| algorithm).or_else(active).unwrap_or_default()
     }
 
     /// Finds an allocation that may hold a workload identity token signed by this retired key. Issued tokens are not recorded, so any
@@ -54,12 +65,26 @@ mod tests {
     };
     use serde_json::json;
 
+    fn signing_key(algorithm: SigningAlgorithm) -> SigningKey {
+        SigningKey { algorithm, public: Vec::new(), private: Sealed { key: "k".into(), nonce: Vec::new(), bytes: Vec::new() } }
+    }
+
+    #[test]
+    fn signing_algorithms_need_cluster_version_14() {
+        let since = |change| Command::Keyring(Box::new(change)).since();
+        let (es256, rs256) = (signing_key(SigningAlgorithm::Es256), signing_key(SigningAlgorithm::Rs256));
+        assert!(!serde_json::to_string(&es256).unwrap().contains("algorithm"), "old rows keep their digests");
+        let key = crate::keyring::NewKey { id: "k".into(), wraps: Vec::new(), after: None, activation: Activation::Now };
+        assert_eq!(since(KeyringChange::PutWithSigningKey { key, signing: es256, is_chosen: true }), 14);
+        assert_eq!(since(KeyringChange::AddSigningKey(rs256)), 14);
+    }
+
     #[test]
     fn workload_identity_needs_cluster_version_13() {
         let policy = |job_acl| Command::Acl(Box::new(AclChange::PutPolicy(Policy { job_acl, ..Policy::default() })));
         assert_eq!((policy(None).since(), policy(Some(JobAcl::default())).since()), (11, 13));
         assert!(!serde_json::to_string(&Policy::default()).unwrap().contains("job_acl"), "old rows keep their digests");
-        let signing = SigningKey { public: Vec::new(), private: Sealed { key: "k".into(), nonce: Vec::new(), bytes: Vec::new() } };
+        let signing = signing_key(SigningAlgorithm::Es256);
         assert_eq!(Command::Keyring(Box::new(KeyringChange::AddSigningKey(signing))).since(), 13);
         let job = |vault| {
             let job = Box::new(wire::from_value(json!({ "TaskGroups": [{ "Tasks": [{ "Vault": vault }] }] })).unwrap().value);

@@ -14,7 +14,7 @@
 use crate::{State, restore::RestoreRefusal, table::Rows};
 use floe_model::{
     Timestamp,
-    keyring::{KeyId, Sealed, SigningKey, Wrapped},
+    keyring::{KeyId, Sealed, SigningAlgorithm, SigningKey, Wrapped},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -83,6 +83,11 @@ pub struct WrappedKey {
 }
 
 impl WrappedKey {
+    /// The algorithm of its signing key. A key that has none yet gets the default.
+    pub fn signing_algorithm(&self) -> SigningAlgorithm {
+        self.signing.as_ref().map(|signing| signing.algorithm).unwrap_or_default()
+    }
+
     /// Whether the KEK with this ID can unwrap the key.
     pub fn is_wrapped_by(&self, kek: &str) -> bool {
         self.wraps.iter().any(|wrap| wrap.kek == kek)
@@ -138,6 +143,15 @@ pub enum KeyringChange {
     SealAuthority(EncryptedCa),
     /// Adds a signing key to the root key that encrypts its private part. Ignored if that root key already has one.
     AddSigningKey(SigningKey),
+    /// Adds a root key together with its signing key, so that the leader cannot add one of the default algorithm in between.
+    PutWithSigningKey {
+        /// The root key.
+        key: NewKey,
+        /// Its signing key.
+        signing: SigningKey,
+        /// Whether an operator chose the algorithm. Prepublished keys with another one are then deleted, because they would undo the choice.
+        is_chosen: bool,
+    },
 }
 
 /// See [`KeyringChange::Put`].
@@ -165,10 +179,18 @@ pub enum Activation {
 }
 
 impl KeyringChange {
+    /// Whether only servers that know several signing algorithms can apply the change.
+    pub(crate) fn needs_signing_algorithms(&self) -> bool {
+        match self {
+            KeyringChange::AddSigningKey(signing) => !signing.algorithm.is_default(),
+            change => matches!(change, KeyringChange::PutWithSigningKey { .. }),
+        }
+    }
+
     /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
-            KeyringChange::Put(_) => "put-root-key",
+            KeyringChange::Put(_) | KeyringChange::PutWithSigningKey { .. } => "put-root-key",
             KeyringChange::Publish { .. } => "publish-root-key",
             KeyringChange::Rewrap { .. } => "rewrap-root-key",
             KeyringChange::Delete { .. } => "delete-root-key",

@@ -10,6 +10,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// The cluster version that introduces scaling.
 pub const SCALING: u32 = 11;
+/// From this cluster version on, a system job can be scaled to 0 and back to 1.
+pub const SYSTEM_SCALING: u32 = 14;
 
 /// See [`crate::Command::ScaleJob`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,8 +46,8 @@ pub enum ScalingRefusal {
     /// The job is stopped.
     #[error("job {0:?} is stopped: run it first")]
     Stopped(String),
-    /// A system job runs once per node and has no count.
-    #[error("job {0:?} runs once on each node: it has no count")]
+    /// A system job runs at most once per node.
+    #[error("jobs of type \"system\" can only be scaled between 0 and 1 (from cluster version 14): job {0:?} runs once on each node")]
     System(String),
     /// The count is below the scaling policy's minimum.
     #[error("group count was less than scaling policy minimum: {count} < {min}")]

@@ -10,6 +10,9 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// From this cluster version on, a namespace can be deleted while its tasks are still stopping.
+pub const DELETE_WHILE_STOPPING: u32 = 14;
+
 /// The cluster version that introduces namespaces, node pools, scheduler settings and preemption.
 pub const TENANCY: u32 = 13;
 /// The maximum number of namespaces, and separately of node pools.

@@ -402,7 +402,8 @@ impl AllocMachine {
         }
         let events = &task.state().events;
         let is_start_error = |e: &&TaskEvent| matches!(e.event_type.as_str(), event::DRIVER_FAILURE | event::ARTIFACT_DOWNLOAD_FAILED);
-        let last = events.iter().rev().find(|e| e.fails_task).or_else(|| events.iter().rev().find(is_start_error));
+        let is_cause = |e: &&TaskEvent| e.fails_task && e.restart_reason != crate::events::UNRECOVERABLE;
+        let last = events.iter().rev().find(is_cause).or_else(|| events.iter().rev().find(is_start_error));
         let reason = last.map(|e| format!(" ({})", e.display_message)).unwrap_or_default();
         Some(format!("Failed tasks: {name}{reason}"))
     }

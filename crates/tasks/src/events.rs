@@ -181,6 +181,9 @@ pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
 /// The detail key that identifies a [`timed_out`] event.
 pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
 
+/// Why a task is not restarted after a start that would fail again. Nomad's clients match this string.
+pub(crate) const UNRECOVERABLE: &str = "Error was unrecoverable";
+
 /// The allocation reached its `max_run_duration`. The task does not fail, because the work would then be rescheduled.
 pub fn timed_out(now: Timestamp, max: Nanos) -> TaskEvent {
     let details = [(TIMEOUT_DETAIL.to_owned(), max.to_string())].into();

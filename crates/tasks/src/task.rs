@@ -234,6 +234,7 @@ impl TaskMachine {
         match self.phase {
             Phase::Starting if fatal => {
                 self.state.push_event(event);
+                self.state.push_event(events::not_restarting(now, events::UNRECOVERABLE));
                 self.fail(now);
                 Vec::new()
             }

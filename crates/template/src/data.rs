@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 type FuncResult = Result<Value, FuncError>;
 
 /// The list argument at `index`. A nil value is an empty list.
-fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Value], FuncError> {
+pub(crate) fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Value], FuncError> {
     match args.get(index) {
         Some(Value::Array(items)) => Ok(items),
         Some(Value::Nil | Value::NoValue) => Ok(&[]),
@@ -80,6 +80,24 @@ pub(crate) fn by_port(args: &[Value]) -> FuncResult {
     group_by("byPort", args, |service| Some(vec![service.get("Port")?.to_string()]))
 }
 
+/// `byMeta "KEY,KEY|int" SERVICES`: groups services by the values of their metadata keys, joined with `_`.
+pub(crate) fn by_meta(args: &[Value]) -> FuncResult {
+    expect_args("byMeta", args, 2)?;
+    let keys = string_arg("byMeta", args, 0)?;
+    let name_of = |service: &HashMap<String, Value>| {
+        let (Value::Map(meta) | Value::Object(meta)) = service.get("ServiceMeta")? else { return None };
+        let value_of = |key: &str| meta.get(key).map(Value::to_string).filter(|value| !value.is_empty());
+        let part = |key: &str| match key.strip_suffix("|int") {
+            Some(key) => value_of(key).map_or(Some(0), |value| value.parse::<i64>().ok()).map(|number| format!("{number:05}")),
+            None => Some(value_of(key).unwrap_or_else(|| format!("_no_{key}_"))),
+        };
+        let name = keys.split(',').map(part).collect::<Option<Vec<_>>>()?.join("_");
+        Some(vec![name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_")])
+    };
+    group_by("byMeta", args.get(1..).unwrap_or_default(), name_of)
+        .or_else(|_| fail("byMeta: it takes the result of service, and a key with |int needs whole numbers"))
+}
+
 /// Groups services under each key that `keys_of` returns for them.
 fn group_by(name: &str, args: &[Value], keys_of: impl Fn(&HashMap<String, Value>) -> Option<Vec<String>>) -> FuncResult {
     expect_args(name, args, 1)?;
@@ -140,7 +158,7 @@ fn without_items(value: &Value) -> Value {
     }
 }
 
-fn entries(name: &str, args: &[Value], index: usize) -> Result<HashMap<String, Value>, FuncError> {
+pub(crate) fn entries(name: &str, args: &[Value], index: usize) -> Result<HashMap<String, Value>, FuncError> {
     match args.get(index).map(without_items) {
         Some(Value::Map(entries) | Value::Object(entries)) => Ok(entries),
         Some(Value::Nil | Value::NoValue) => Ok(HashMap::new()),

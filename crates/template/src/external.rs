@@ -1,11 +1,15 @@
 //! Functions that read external stores: `secret` for Vault, and `key` and related functions for Consul.
 //!
 //! Each node's configuration lists the store paths that a job may read. Other paths are denied before any request is made.
+//! Without Consul, keys come from variables ([`keys`]), and the servers check the access.
 
 use crate::{
     bytes::to_text,
     data::from_json,
-    lookup::{deny, deny_unless_missing, expect_args, expect_args_between, fail, lookup, mark_missing, stores, string_arg},
+    keys,
+    lookup::{
+        deny, deny_unless_missing, expect_args, expect_args_between, fail, has_variable_keys, lookup, mark_missing, stores, string_arg,
+    },
     values::{Dependency, Found, Store},
 };
 use gtmpl_ng::{FuncError, Value};
@@ -37,6 +41,9 @@ fn allowed_path(name: &str, args: &[Value], store: Store) -> Result<String, Func
     }
     if path.split('/').any(|part| matches!(part, "" | "." | "..")) || path.contains(char::is_control) {
         return deny_unless_missing(format!("{name}: {path:?} is not a valid path"));
+    }
+    if store == Store::Consul && has_variable_keys() {
+        return Ok(path.to_owned());
     }
     match stores().get(&store) {
         None => deny(format!("{name}: this node does not read {store}: the configuration of its agent has no {} block", store.block())),
@@ -99,7 +106,12 @@ fn lookup_key(name: &str, args: &[Value]) -> Result<(Option<Dependency>, Option<
     if string_arg(name, args, 0)?.is_empty() {
         return Ok((None, None));
     }
-    let dependency = Dependency::Key(allowed_path(name, args, Store::Consul)?);
+    let path = allowed_path(name, args, Store::Consul)?;
+    if has_variable_keys() {
+        let (dependency, value) = keys::read(&path);
+        return Ok((Some(dependency), value.map(|value| to_text(&value))));
+    }
+    let dependency = Dependency::Key(path);
     let found = match lookup(dependency.clone()) {
         Some(Found::Key(value)) => Some(to_text(&value)),
         _ => None,
@@ -160,17 +172,25 @@ pub(crate) fn safe_tree(args: &[Value]) -> FuncResult {
     list(args, &Listing { name: "safeTree", is_recursive: true, requires_keys: true })
 }
 
+fn lookup_tree(prefix: &str) -> (Dependency, Arc<BTreeMap<String, Vec<u8>>>) {
+    if has_variable_keys() {
+        let (dependency, all) = keys::read_tree(prefix);
+        return (dependency, Arc::new(all));
+    }
+    let dependency = Dependency::Tree(prefix.to_owned());
+    match lookup(dependency.clone()) {
+        Some(Found::Tree(all)) => (dependency, all),
+        _ => (dependency, Arc::default()),
+    }
+}
+
 fn list(args: &[Value], listing: &Listing) -> FuncResult {
     expect_args_between(listing.name, args, 1, 1)?;
     if string_arg(listing.name, args, 0)?.is_empty() {
         return Ok(Value::Array(Vec::new()));
     }
     let prefix = allowed_path(listing.name, args, Store::Consul)?;
-    let dependency = Dependency::Tree(prefix.clone());
-    let all = match lookup(dependency.clone()) {
-        Some(Found::Tree(all)) => all,
-        _ => Arc::new(BTreeMap::new()),
-    };
+    let (dependency, all) = lookup_tree(&prefix);
     let pair = |(key, value): (&String, &Vec<u8>)| {
         let fields = [("Key", Value::from(key)), ("Value", Value::from(to_text(value))), ("Path", Value::from(format!("{prefix}/{key}")))];
         Value::Object(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect())

@@ -1,11 +1,11 @@
 //! The table of template functions, in addition to Go's built-in ones.
 
-use crate::{catalog, data, external, lookup, numbers, sprig, text, values::Store};
+use crate::{catalog, data, external, host, lookup, numbers, sprig, text, values::Store};
 use gtmpl_ng::Func;
 
 /// All functions with their names.
 pub(crate) fn all() -> impl Iterator<Item = &'static (&'static str, Func)> {
-    FUNCTIONS.iter().chain(sprig::ALL)
+    FUNCTIONS.iter().chain(sprig::all())
 }
 
 const FUNCTIONS: &[(&str, Func)] = &[
@@ -32,6 +32,8 @@ const FUNCTIONS: &[(&str, Func)] = &[
     ("tree", external::tree),
     ("safeTree", external::safe_tree),
     ("executeTemplate", crate::nested::execute),
+    ("timestamp", host::timestamp),
+    ("sockaddr", host::sockaddr),
     ("toLower", text::to_lower),
     ("toUpper", text::to_upper),
     ("toTitle", text::to_title),
@@ -80,6 +82,7 @@ const FUNCTIONS: &[(&str, Func)] = &[
     ("containsNone", data::contains_none),
     ("containsNotAll", data::contains_not_all),
     ("byKey", data::by_key),
+    ("byMeta", data::by_meta),
     ("byPort", data::by_port),
     ("byTag", data::by_tag),
     ("explode", data::explode),
@@ -96,40 +99,36 @@ pub(crate) fn for_store(store: Store) -> &'static [&'static str] {
     }
 }
 
-/// Functions that consul-template has but floe does not. They get a "not supported yet" error.
-const UNSUPPORTED: &[&str] = &[
-    "connect",
-    "partitions",
-    "peerings",
-    "exportedServices",
-    "importedServices",
-    "caRoots",
-    "caLeaf",
-    "nodes",
-    "node",
-    "datacenters",
-    "byMeta",
-    "timestamp",
-    "scratch",
-    "plugin",
-    "writeToFile",
-    "sockaddr",
-    "spew_dump",
-    "spew_printf",
-    "spew_sdump",
-    "spew_sprintf",
+/// Functions that consul-template has but floe does not, with what to do instead. They get a "not supported yet" error.
+const UNSUPPORTED: &[(&[&str], &str)] = &[
+    (&["connect", "caRoots", "caLeaf"], "tasks get no Consul certificates; declare an upstream in a connect block"),
+    (&["partitions", "peerings", "exportedServices", "importedServices"], "a cluster has no partitions or peers; use services"),
+    (&["node", "nodes", "datacenters"], "use env \"node.unique.name\" and env \"node.datacenter\", or range over a service"),
+    (&["plugin"], "templates run no programs; use a prestart task"),
+    (&["writeToFile"], "a template writes one file; add a template block for each"),
+    (&["spew_dump", "spew_printf", "spew_sdump", "spew_sprintf"], "use toJSONPretty"),
+    (&["scratch"], "call its methods directly: scratch.Key, Get, Set, SetX, MapSet, MapSetX or MapValues"),
+    (&["sprig_set", "sprig_unset"], "maps cannot be changed in place; use scratch.MapSet or sprig_omit"),
+    (
+        &["sprig_merge", "sprig_mustMerge", "sprig_mergeOverwrite", "sprig_mustMergeOverwrite"],
+        "maps cannot be changed in place; use the result of mergeMap or mergeMapWithOverride",
+    ),
 ];
+
+fn specific_advice(function: &str) -> Option<&'static str> {
+    UNSUPPORTED.iter().find(|(names, _)| names.contains(&function)).map(|(_, advice)| *advice)
+}
+
+/// What to do instead of calling an unsupported function.
+pub(crate) fn advice(function: &str) -> &'static str {
+    specific_advice(function).unwrap_or("docs/reference/template-functions.md lists the supported Sprig functions")
+}
 
 /// The [`UNSUPPORTED`] or sprig function that a parse error mentions.
 pub(crate) fn unsupported_in(message: &str) -> Option<&str> {
-    let words: Vec<&str> = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
     if !message.contains("function") && !message.contains("defined") {
         return None;
     }
-    words.into_iter().find(|word| UNSUPPORTED.contains(word) || word.starts_with("sprig_"))
-}
-
-/// All function names, for the error message that lists them.
-pub(crate) fn names() -> String {
-    all().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
+    let mut words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.find(|word| specific_advice(word).is_some() || word.starts_with("sprig_"))
 }

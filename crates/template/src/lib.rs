@@ -13,12 +13,15 @@ mod data;
 mod delimiters;
 mod external;
 mod functions;
+mod host;
 mod items;
+pub mod keys;
 mod lookup;
 mod nested;
 mod numbers;
 mod pattern;
 mod rewrite;
+mod scratch;
 mod sprig;
 mod text;
 mod tokens;
@@ -27,6 +30,7 @@ mod vault;
 
 pub use external::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
+pub use host::Machine;
 pub use lookup::choose;
 use rewrite::Rewritten;
 use std::collections::BTreeSet;
@@ -49,7 +53,7 @@ pub enum TemplateError {
     #[error("template of {0} bytes is larger than the limit of {MAX_SOURCE_BYTES}")]
     TooLarge(usize),
     /// Uses a function that floe does not have yet.
-    #[error("not supported yet: template function {0:?}; supported are Go's own and {names}", names = functions::names())]
+    #[error("not supported yet: template function {0:?}: {advice}", advice = functions::advice(.0))]
     NotSupportedYet(String),
     /// The template has a syntax error.
     #[error("parse template: {0}")]
@@ -94,6 +98,7 @@ fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> R
     let known: Vec<_> = functions::all().filter(|(name, _)| !functions.contains(name)).copied().collect();
     template.add_funcs(&known);
     template.add_funcs(builtins::ALL);
+    template.add_funcs(scratch::ALL);
     let rewritten = Rewritten::new(&delimiters::normalise(source, delimiters)).map_err(TemplateError::Parse)?;
     template.parse(rewritten.text.as_str()).map_err(|e| {
         let message = match e {
@@ -122,15 +127,24 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
     Ok([Store::Vault, Store::Consul].into_iter().filter(reads).collect())
 }
 
+/// Like [`render_on`], at the Unix epoch and without network interfaces.
+///
+/// # Errors
+/// As [`render_on`].
+pub fn render(source: &str, options: &RenderOptions, values: &Values) -> Result<Rendered, TemplateError> {
+    render_on(&Machine::default(), source, options, values)
+}
+
 /// Renders a template. If any dependency is missing, there is no text and the result lists what to fetch. The next rendering may reveal
 /// more missing dependencies.
 ///
 /// # Errors
 /// As [`check`], and if a function fails, a limit is reached, or the template reads a store path that the task may not read.
-pub fn render(source: &str, options: &RenderOptions, values: &Values) -> Result<Rendered, TemplateError> {
+pub fn render_on(machine: &Machine, source: &str, options: &RenderOptions, values: &Values) -> Result<Rendered, TemplateError> {
     let (template, rewritten) = parse(source, &options.delimiters)?;
     let execute = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
     let execute = || nested::scope(source, || parse(source, &options.delimiters).ok().map(|(copy, _)| copy), execute);
+    let execute = || host::scope(machine, || scratch::scope(execute));
     let (result, session) = lookup::with_session(values, options.error_on_missing_key, execute);
     let mut output = None;
     match result {

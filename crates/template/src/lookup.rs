@@ -34,7 +34,9 @@ pub(crate) struct Session {
 impl Session {
     /// Whether the rendering may have read a secret.
     pub(crate) fn has_read_secrets(&self) -> bool {
-        self.reads.iter().any(|d| matches!(d, Dependency::Variable(_) | Dependency::File(_)) || d.store().is_some())
+        self.reads
+            .iter()
+            .any(|d| matches!(d, Dependency::Variable(_) | Dependency::VariableTree(_) | Dependency::File(_)) || d.store().is_some())
     }
 }
 
@@ -169,6 +171,14 @@ pub(crate) fn is_known(dependency: &Dependency) -> bool {
     SESSION.with(|s| s.borrow().values.found.contains_key(dependency))
 }
 
+/// Whether `key` and related functions read variables instead of Consul.
+pub(crate) fn has_variable_keys() -> bool {
+    SESSION.with(|s| {
+        let values = &s.borrow().values;
+        values.prefers_variable_keys || !values.stores.contains_key(&Store::Consul)
+    })
+}
+
 pub(crate) fn has_vault_token() -> bool {
     SESSION.with(|s| s.borrow().values.has_vault_token)
 }
@@ -265,6 +275,9 @@ pub(crate) fn nomad_service(args: &[Value]) -> FuncResult {
         Some(Found::Service(all)) => all.iter().filter(|one| tag.as_ref().is_none_or(|tag| one.tags.contains(tag))).cloned().collect(),
         _ => return Ok(Value::Array(Vec::new())),
     };
+    // As in Nomad, the agents are visible only to Consul's functions.
+    let is_agent = |one: &ServiceRegistration| one.alloc_id.is_empty() && one.provider == floe_model::service::PROVIDER_CONSUL;
+    let instances: Vec<_> = instances.into_iter().filter(|one| !is_agent(one)).collect();
     let chosen = choice.map_or_else(|| instances.iter().collect(), |(count, key)| choose(&instances, count, &key));
     Ok(Value::Array(chosen.into_iter().map(instance_value).collect()))
 }

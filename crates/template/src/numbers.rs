@@ -38,7 +38,7 @@ fn number_arg(name: &str, args: &[Value], index: usize) -> Result<Number, FuncEr
     found.map_or_else(|| fail(format!("{name}: argument {} is not a number; use parseInt or parseFloat", index + 1)), Ok)
 }
 
-fn integer_arg(name: &str, args: &[Value], index: usize) -> Result<i64, FuncError> {
+pub(crate) fn integer_arg(name: &str, args: &[Value], index: usize) -> Result<i64, FuncError> {
     number_arg(name, args, index)?;
     args.get(index).and_then(as_integer).map_or_else(|| fail(format!("{name}: argument {} is not a whole number", index + 1)), Ok)
 }

@@ -7,6 +7,7 @@
 //! | `2.0` | `(_float 2.0)` | reads it as an integer |
 //! | `{{ X }}`, `if X`, `range X` | X piped to `_print`, `_test`, `_range` | has no `String` methods, and treats `0.0` as true |
 //! | `$v.a.b` | `(_field "a.b" $v)` | has no methods on maps, and no zero values |
+//! | `scratch.Get` | `_scratchGet` | has no methods that take arguments |
 //! | `else with X` | `else`, `with X`, and one more `end` | does not support `else with` |
 
 use crate::tokens::{self, Kind, Token, take};
@@ -122,6 +123,7 @@ impl Rewritten {
                 }
             }
             (Kind::Literal(value), _) => literal(token.text, value),
+            (_, Some(("scratch", method))) if crate::scratch::has_method(method) => format!("_scratch{method}"),
             _ if is_float(token.text) => format!("(_float {})", token.text),
             (_, Some(("", chain))) if should_rewrite(chain) => format!("(_field \"{chain}\" .)"),
             (_, Some((variable, chain))) if variable.starts_with('$') && should_rewrite(chain) => {

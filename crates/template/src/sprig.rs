@@ -1,13 +1,20 @@
 //! The most used sprig functions, which consul-template exposes with the prefix `sprig_`. They coerce their arguments: a non-numeric string
 //! counts as 0.
 //!
-//! Functions that read clocks, random numbers, files or the network, or that are otherwise non-deterministic, are left out.
+//! Functions that are not deterministic, or that change a map in place, are left out.
+
+mod lists;
+mod maps;
+mod numbers;
+mod strings;
+#[cfg(test)]
+mod tests;
 
 use crate::{
     data::{self, MAX_NESTING, is_empty},
-    lookup::{expect_args, expect_args_between, fail, map, string_arg},
+    lookup::{expect_args, expect_args_between, fail, has_read_secrets, map, string_arg},
     numbers::count_arg,
-    text::{self as strings, check_size, unary},
+    text::{self, check_size, unary},
 };
 use gtmpl_ng::{Func, FuncError, Value};
 use std::collections::HashMap;
@@ -15,30 +22,42 @@ use std::collections::HashMap;
 type FuncResult = Result<Value, FuncError>;
 
 /// The functions with their names.
-pub(crate) const ALL: &[(&str, Func)] = &[
+pub(crate) fn all() -> impl Iterator<Item = &'static (&'static str, Func)> {
+    [BASIC, lists::ALL, maps::ALL, numbers::ALL, strings::ALL].into_iter().flatten()
+}
+
+const BASIC: &[(&str, Func)] = &[
+    ("sprig_all", |args| Ok(Value::from(!args.iter().any(is_empty)))),
+    ("sprig_any", |args| Ok(Value::from(!args.iter().all(is_empty)))),
+    ("sprig_fail", raise),
+    ("sprig_fromJson", data::parse_json),
+    ("sprig_mustFromJson", data::parse_json),
+    ("sprig_mustToJson", data::json),
+    ("sprig_mustToPrettyJson", data::json_pretty),
+    ("sprig_mustToRawJson", data::json_unescaped),
     ("sprig_default", default),
     ("sprig_coalesce", |args| Ok(args.iter().find(|v| !is_empty(v)).cloned().unwrap_or(Value::Nil))),
     ("sprig_ternary", ternary),
     ("sprig_empty", |args| expect_args("sprig_empty", args, 1).map(|()| Value::from(args.iter().all(is_empty)))),
     ("sprig_trim", |args| unary("sprig_trim", args, |s| s.trim().to_owned())),
-    ("sprig_trimAll", strings::trim),
-    ("sprig_trimPrefix", strings::trim_prefix),
-    ("sprig_trimSuffix", strings::trim_suffix),
-    ("sprig_upper", strings::to_upper),
-    ("sprig_lower", strings::to_lower),
+    ("sprig_trimAll", text::trim),
+    ("sprig_trimPrefix", text::trim_prefix),
+    ("sprig_trimSuffix", text::trim_suffix),
+    ("sprig_upper", text::to_upper),
+    ("sprig_lower", text::to_lower),
     ("sprig_quote", |args| format_each(args, quote)),
     ("sprig_squote", |args| format_each(args, |s| format!("'{s}'"))),
     ("sprig_indent", |args| indent("sprig_indent", args, "")),
     ("sprig_nindent", |args| indent("sprig_nindent", args, "\n")),
     ("sprig_repeat", repeat),
-    ("sprig_replace", strings::replace_all),
+    ("sprig_replace", text::replace_all),
     ("sprig_contains", |args| string_predicate("sprig_contains", args, |s, part| s.contains(part))),
     ("sprig_hasPrefix", |args| string_predicate("sprig_hasPrefix", args, |s, part| s.starts_with(part))),
     ("sprig_hasSuffix", |args| string_predicate("sprig_hasSuffix", args, |s, part| s.ends_with(part))),
     ("sprig_toString", to_string),
-    ("sprig_b64enc", strings::base64_encode),
-    ("sprig_b64dec", strings::base64_decode),
-    ("sprig_sha256sum", strings::sha256_hex),
+    ("sprig_b64enc", text::base64_encode),
+    ("sprig_b64dec", text::base64_decode),
+    ("sprig_sha256sum", text::sha256_hex),
     ("sprig_join", join),
     ("sprig_splitList", split_list),
     ("sprig_list", |args| check_limits("sprig_list", Value::Array(args.to_vec()))),
@@ -59,6 +78,12 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("sprig_min", |args| fold_ints("sprig_min", args, |a, b| Some(a.min(b)))),
     ("sprig_max", |args| fold_ints("sprig_max", args, |a, b| Some(a.max(b)))),
 ];
+
+/// `fail MESSAGE`. The message is hidden if it may contain a secret.
+fn raise(args: &[Value]) -> FuncResult {
+    let message = string_arg("sprig_fail", args, 0)?;
+    fail(if has_read_secrets() { "sprig_fail: its message is hidden because it may contain a secret".to_owned() } else { message })
+}
 
 /// `default DEFAULT VALUE`.
 fn default(args: &[Value]) -> FuncResult {
@@ -89,10 +114,7 @@ fn join(args: &[Value]) -> FuncResult {
         [separator, one] => (separator, std::slice::from_ref(one)),
         _ => return fail("sprig_join: expected a separator and a list"),
     };
-    strings::join(&[
-        separator.clone(),
-        Value::Array(elements.iter().filter(|v| !matches!(v, Value::Nil | Value::NoValue)).cloned().collect()),
-    ])
+    text::join(&[separator.clone(), Value::Array(elements.iter().filter(|v| !matches!(v, Value::Nil | Value::NoValue)).cloned().collect())])
 }
 
 /// Formats each non-nil argument, and joins the results with spaces.
@@ -151,8 +173,13 @@ fn dict(args: &[Value]) -> FuncResult {
 
 /// Checks the size and depth of a list or map that the template built. In a loop, it could grow without bound.
 fn check_limits(name: &str, value: Value) -> FuncResult {
-    match approx_size(&value, MAX_NESTING) {
-        Some(bytes) => check_size(name, bytes).map(|()| value),
+    checked_size(name, &value).map(|_| value)
+}
+
+/// The approximate size of a value in bytes. Fails if the value is too large or too deep.
+pub(crate) fn checked_size(name: &str, value: &Value) -> Result<usize, FuncError> {
+    match approx_size(value, MAX_NESTING) {
+        Some(bytes) => check_size(name, bytes).map(|()| bytes),
         None => fail(format!("{name}: lists and maps would nest more than {MAX_NESTING} levels deep")),
     }
 }

@@ -377,7 +377,7 @@ fn unsupported_functions_are_named() {
     assert!(matches!(run("{{ if }}"), Err(TemplateError::Parse(_))));
     assert!(matches!(run("{{ mustEnv \"NONE\" }}"), Err(TemplateError::Render(m)) if m.contains("NONE")));
     assert!(check("{{ plugin \"a\" \"b\" }}", &Delimiters::default()).is_err());
-    assert!(check("{{ timestamp }}", &Delimiters::default()).is_err());
+    assert!(check("{{ nodes }}", &Delimiters::default()).is_err());
 }
 
 #[test]
@@ -526,7 +526,6 @@ fn job_reads_only_allowed_paths() {
         );
     }
     assert!(render_with_stores("{{ ls \"ap\" }}", vec![]).unwrap_err().to_string().contains("consul.paths"));
-    assert!(render_error("{{ key \"app/size\" }}", vec![]).contains("has no consul block"));
     assert!(render_error("{{ secret \"kv/data/web\" }}", vec![]).contains("has no vault block"));
     let long = "x".repeat(MAX_STORE_PATH_BYTES - 4);
     assert_eq!(render_with_stores(&format!("{{{{ key \"app/{long}\" }}}}"), vec![]).unwrap().missing.len(), 1);

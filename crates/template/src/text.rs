@@ -101,7 +101,7 @@ pub(crate) fn replace_all(args: &[Value]) -> FuncResult {
     Ok(Value::from(subject.replace(&old, &new)))
 }
 
-fn compile_pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
+pub(crate) fn compile_pattern(name: &str, source: &str) -> Result<regex::Regex, FuncError> {
     let built = regex::RegexBuilder::new(&crate::pattern::translate(source)).size_limit(MAX_PATTERN_BYTES).build();
     built.or_else(|e| {
         let detail = if has_read_secrets() { String::new() } else { format!(": {e}") };

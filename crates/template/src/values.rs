@@ -44,6 +44,8 @@ pub enum Dependency {
     Variable(String),
     /// The variables with this prefix that the task may list. The namespace is chosen as for [`Dependency::Variable`].
     Variables(String),
+    /// The variables with this prefix in the job's namespace that the task may read, with their items.
+    VariableTree(String),
     /// A request to Vault with the task's own token.
     Vault(crate::VaultRequest),
     /// The instances of this service in the job's namespace.
@@ -73,6 +75,7 @@ impl Dependency {
             Dependency::Variable(_) | Dependency::Variables(_) | Dependency::Service(_) | Dependency::Services | Dependency::File(_) => {
                 None
             }
+            Dependency::VariableTree(_) => None,
         }
     }
 }
@@ -82,6 +85,7 @@ impl fmt::Display for Dependency {
         match self {
             Dependency::Variable(path) => write!(f, "variable {path}"),
             Dependency::Variables(prefix) => write!(f, "the variables with prefix {prefix:?}"),
+            Dependency::VariableTree(prefix) => write!(f, "the variables below {prefix}"),
             Dependency::Vault(request) => write!(f, "secret {}", request.path),
             Dependency::Service(name) => write!(f, "service {name}"),
             Dependency::Services => f.write_str("the list of services"),
@@ -130,7 +134,7 @@ pub enum Found {
     Absent,
     /// A variable.
     Variable(Arc<VariableItems>),
-    /// Variables by path, without their items.
+    /// Variables by path. They have items only for [`Dependency::VariableTree`].
     Variables(Arc<BTreeMap<String, VariableItems>>),
     /// The paths to read one by one, as a fallback for older servers that cannot list variables.
     VariablePaths(Vec<String>),
@@ -175,6 +179,8 @@ pub struct Values {
     pub env: StringMap,
     /// Whether the task has a Vault token, whose policies then replace the node's path rules.
     pub has_vault_token: bool,
+    /// Whether `key` and related functions read variables even if the node has Consul.
+    pub prefers_variable_keys: bool,
     /// The node's external stores, each with the path prefixes that the task's job may read.
     pub stores: BTreeMap<Store, Vec<String>>,
     /// The dependencies fetched so far. Others have not been looked up yet.

@@ -9,8 +9,8 @@
 //!
 //! No match and several matches are both errors: an arbitrarily chosen address might be unreachable.
 
-use super::sockaddr::Selector;
 use anyhow::{Context, anyhow, bail};
+use floe_model::sockaddr::{Selector, is_in_network};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
 
@@ -90,7 +90,9 @@ fn bit_width(address: IpAddr) -> u32 {
 fn find(spec: &AddressSpec, all: &[(String, IpAddr)]) -> Result<IpAddr, String> {
     let mut found: Vec<IpAddr> = match spec {
         AddressSpec::Ip(ip) => vec![*ip],
-        AddressSpec::Template(selector) => selector.select(all, floe_client::default_interface().as_deref()).into_iter().collect(),
+        AddressSpec::Template(selector) => {
+            selector.select(all, floe_client::default_interface().as_deref()).map(|(_, ip)| *ip).into_iter().collect()
+        }
         AddressSpec::Network { address, bits } => all.iter().map(|(_, ip)| *ip).filter(|ip| is_in_network(*ip, *address, *bits)).collect(),
         AddressSpec::Interface(name) => {
             if !all.iter().any(|(interface, _)| interface == name) {
@@ -117,14 +119,6 @@ fn find(spec: &AddressSpec, all: &[(String, IpAddr)]) -> Result<IpAddr, String> 
             Err(format!("this machine has several matching addresses: {names}; specify one"))
         }
     }
-}
-
-fn is_in_network(ip: IpAddr, network: IpAddr, bits: u32) -> bool {
-    let to_bits = |ip: IpAddr| match ip {
-        IpAddr::V4(ip) => u128::from(u32::from(ip)) << 96,
-        IpAddr::V6(ip) => u128::from(ip),
-    };
-    ip.is_ipv4() == network.is_ipv4() && (bits == 0 || (to_bits(ip) ^ to_bits(network)) >> (128 - bits) == 0)
 }
 
 fn is_link_local(ip: IpAddr) -> bool {

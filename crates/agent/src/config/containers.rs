@@ -12,6 +12,9 @@ pub(super) fn policy(client: &ClientBlock) -> anyhow::Result<ContainerPolicy> {
         unconfined: client.images.allow_unconfined.or(client.images.privileged).unwrap_or(false),
         nvidia_runtime: client.images.allow_runtimes.iter().any(|name| name == "nvidia"),
         network_volumes: client.images.allow_network_volumes.unwrap_or(false),
+        programs_32_bit: client.allow_32_bit.unwrap_or(false),
+        low_ports: client.images.allow_low_ports.unwrap_or(false),
+        setuid: client.images.allow_setuid.unwrap_or(false),
     })
 }
 

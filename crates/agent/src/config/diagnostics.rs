@@ -42,6 +42,11 @@ pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
             "ignoring vault and consul: only clients use them",
         ),
         (
+            config.stores.get(&floe_client::Store::Consul).is_some_and(super::stores::is_plaintext),
+            "consul.address is not encrypted: keys and services can be read and changed on the way; use https://, or a local Consul agent",
+        ),
+        (!config.client && file.client.consul_api.enabled == Some(true), "ignoring client.consul_api: only clients serve it"),
+        (
             config.rpc_port != 4648 && join_addresses().any(|address| address.ends_with(":4648")),
             "port 4648 is Nomad's gossip port; join servers on their RPC port, by default 4647",
         ),

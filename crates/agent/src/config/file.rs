@@ -236,6 +236,7 @@ wire! {
         "bridge_network_subnet" bridge_network_subnet: String,
         "bridge_network_hairpin_mode" bridge_network_hairpin_mode: Option<bool>,
         "netns_dir" netns_dir: String,
+        "allow_32_bit" allow_32_bit: Option<bool>,
         "cpu_total_compute" cpu_total_compute: Option<i64>,
         "memory_total_mb" memory_total_mb: Option<i64>,
         "disk_total_mb" disk_total_mb: Option<i64>,
@@ -246,6 +247,9 @@ wire! {
         "artifact" artifact: ArtifactBlock,
         "nix" nix: NixBlock,
         "dns" dns: DnsBlock,
+        "consul_api" consul_api: ConsulApiBlock,
+        "allow_drivers" allow_drivers: Vec<String>,
+        "deny_drivers" deny_drivers: Vec<String>,
         "service_subnet" service_subnet: String,
         "ingress" ingress: IngressBlock,
         "host_network" host_networks: BTreeMap<String, HostNetworkBlock>,
@@ -273,6 +277,13 @@ wire! {
         "dns_provider" dns_provider: BTreeMap<String, String>,
         "trusted_proxies" trusted_proxies: Vec<String>,
         "reserve_ports" reserve_ports: Option<bool>,
+    }
+
+    /// Consul's catalog API, for this machine and its tasks.
+    pub(crate) struct ConsulApiBlock {
+        "enabled" enabled: Option<bool>,
+        "port" port: Option<u16>,
+        "all_namespaces" all_namespaces: Option<bool>,
     }
 
     /// The node's DNS server.
@@ -353,6 +364,8 @@ wire! {
         "allow_runtimes" allow_runtimes: Vec<String>,
         "allow_unconfined" allow_unconfined: Option<bool>,
         "allow_network_volumes" allow_network_volumes: Option<bool>,
+        "allow_low_ports" allow_low_ports: Option<bool>,
+        "allow_setuid" allow_setuid: Option<bool>,
         "auth_config" auth_config: String,
         "auth_helper" auth_helper: String,
         "registry" registry: BTreeMap<String, RegistryBlock>,

@@ -28,6 +28,7 @@ pub(super) fn settings(block: &ImagesBlock) -> anyhow::Result<ImageSettings> {
         floe_client::DockerAuth { config: non_empty(&block.auth_config).map(PathBuf::from), helper: non_empty(&block.auth_helper) };
     let pulls = PullSettings {
         docker_auth,
+        keep_setuid: block.allow_setuid.unwrap_or(false),
         registries: registries.collect::<anyhow::Result<_>>()?,
         sources: sources.unwrap_or(default.sources),
         retention,

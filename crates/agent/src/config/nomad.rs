@@ -25,6 +25,8 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("client.images.auth_config", &["plugin.docker.config.auth.config", "client.options.docker.auth.config"]),
     ("client.images.auth_helper", &["plugin.docker.config.auth.helper", "client.options.docker.auth.helper"]),
     ("client.images.gc_delay", &["plugin.docker.config.gc.image_delay", "client.options.docker.cleanup.image.delay"]),
+    ("client.allow_drivers", &["client.options.driver.allowlist", "client.options.driver.whitelist"]),
+    ("client.deny_drivers", &["client.options.driver.denylist", "client.options.driver.blacklist"]),
     ("client.advertise_ip", &[INTERFACE_KEY]),
 ];
 const INTERFACE_KEY: &str = "client.network_interface";

@@ -67,9 +67,25 @@ fn nomad_certificate_is_used_only_for_remote_https() {
 #[test]
 fn all_problems_are_reported_and_restrictions_are_never_ignored() {
     let text = r#"nme = "a" ports { http = "x" } server { num_schedulers = 0 } consul { token = "hunter2" }
-        client { memory_total_mb = 0 disable_remote_exec = true options { "driver.denylist" = "exec" } }"#;
+        client { memory_total_mb = 0 disable_remote_exec = true options { "user.denylist" = "root" } }"#;
     let error = read(text).unwrap_err();
     assert!(error.starts_with("7 problems") && !error.contains("hunter2"), "{error}");
     let many: String = (0..500).map(|n| format!("key{n} = 1\n")).collect();
     assert!(read(&many).unwrap_err().contains("the rest was not checked"));
+}
+
+#[test]
+fn driver_lists_and_go_style_numbers_are_read() {
+    let text =
+        r#"ports { http = 0x1a2B, rpc = 017777 } client { options { "driver.allowlist" = "docker, exec" driver.blacklist = "exec" } }"#;
+    let config = read(text).unwrap();
+    assert_eq!((config.http_port, config.rpc_port), (0x1a2b, 0o17777));
+    assert_eq!(config.file.client.allow_drivers, ["docker", "exec"]);
+    assert_eq!(config.file.client.deny_drivers, ["exec"]);
+}
+
+#[test]
+fn consul_on_the_network_may_use_plain_http_without_a_token() {
+    assert!(read(r#"consul { address = "192.0.2.5:8500" }"#).unwrap().warnings.concat().contains("consul.address is not encrypted"));
+    assert!(read("consul {}").unwrap().warnings.is_empty());
 }

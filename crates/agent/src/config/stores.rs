@@ -63,8 +63,13 @@ fn consul_settings(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
         bare if !bare.contains("://") => format!("http://{bare}"),
         url => url.to_owned(),
     };
+    // Without a token there is no credential to leak, so plain HTTP gets only a warning. The address must be valid either way.
+    let origin = match address.strip_prefix("http://").filter(|_| token_file.is_empty()) {
+        Some(rest) => store_address(&format!("https://{rest}")).and_then(|_| floe_https::service::base_url(&address, None)),
+        None => store_address(&address),
+    };
     Ok(StoreSettings {
-        address: store_address(&address).map_err(anyhow::Error::msg)?,
+        address: origin.map_err(anyhow::Error::msg)?,
         token_file: check::path("token_file", token_file)?,
         namespace: None,
         ca_file: check::path("ca_file", ca_file)?,
@@ -73,6 +78,12 @@ fn consul_settings(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
             .map_err(anyhow::Error::msg)?,
         poll_interval: interval(*poll_interval)?,
     })
+}
+
+/// Whether requests to the store cross the network without TLS.
+pub(super) fn is_plaintext(settings: &StoreSettings) -> bool {
+    let host = settings.address.strip_prefix("http://").and_then(|rest| rest.rsplit_once(':'));
+    host.is_some_and(|(host, _)| !floe_https::is_loopback(host))
 }
 
 fn allowed_paths(store: Store, paths: Option<&[String]>) -> anyhow::Result<Vec<String>> {
@@ -198,7 +209,8 @@ mod tests {
             ("vault { token = \"hunter2\" }", "set vault.token_file"),
             ("vault { tls_skip_verify = true }", "not supported yet: vault.tls_skip_verify"),
             ("vault { adress = \"x\" }", "did you mean address"),
-            ("consul { address = \"consul:8500\" }", "is not encrypted"),
+            ("consul {\n address = \"consul:8500\"\n token_file = \"/t\"\n}", "is not encrypted"),
+            ("consul { address = \"consul:8500/v1\" }", "has a path"),
             ("consul { cert_file = \"/c\" }", "set both cert_file and key_file"),
             ("consul { tls_server_name = \"a b\" }", "is not a DNS name"),
             ("consul { tls_server_name = \"a\" }", "starts with https://"),

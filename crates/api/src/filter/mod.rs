@@ -12,12 +12,12 @@
 //! value    = bare word or number | "text" | `text`
 //! ```
 //!
-//! Selectors are the JSON names in the response, and are case-sensitive. A literal is parsed as the type of the selected value: a number, a
+//! Selectors are the JSON names of the object, and are case-sensitive. A literal is parsed as the type of the selected value: a number, a
 //! Go boolean or a string. `contains` (and `in`, with the operands swapped) tests for a list element, an object key or a substring. In
 //! `any` and `all`, a single name binds the list element or the object key; two names bind the index or key, and the element.
 //!
 //! A missing or `null` value equals nothing, contains nothing and is empty. It is only an error if no object in the list has the selector's
-//! top-level field, which indicates a typo or a field that was not requested. As in go-bexpr, there are no `<` and `>` operators.
+//! top-level field, which indicates a typo. As in go-bexpr, there are no `<` and `>` operators.
 //!
 //! The grammar is small enough for a hand-written recursive descent parser. The `regex` crate never backtracks, whatever the pattern.
 
@@ -53,8 +53,17 @@ pub const BYTES_PER_STEP: usize = 64;
 pub struct Filter {
     text: String,
     root: Expression,
-    /// The top-level field of each selector, with its byte offset.
-    fields: Vec<(String, usize)>,
+    fields: Vec<Field>,
+}
+
+/// The top-level field of a selector.
+#[derive(Clone, Debug)]
+struct Field {
+    name: String,
+    /// Byte offset in the expression.
+    offset: usize,
+    /// Whether the selector continues into the field's value.
+    is_nested: bool,
 }
 
 /// A filter with a syntax error, or one that does not apply to the objects being filtered.
@@ -105,6 +114,34 @@ impl Filter {
         Ok(Filter { text: text.to_owned(), root, fields })
     }
 
+    /// Completes a list's short form of an object with the fields that the expression needs from the whole object. `whole` is called only
+    /// if there are any, because it is usually much larger.
+    pub fn complete(&self, mut stub: Value, whole: impl FnOnce() -> Value) -> Value {
+        let is_incomplete = |field: &&Field| match stub.get(&field.name) {
+            // A stub may have only some entries of a map.
+            None | Some(Value::Object(_)) => true,
+            // A stub reduces a block such as `Periodic` to whether it is present.
+            Some(Value::Bool(_)) => field.is_nested,
+            Some(_) => false,
+        };
+        let needed: Vec<&String> = self.fields.iter().filter(is_incomplete).map(|field| &field.name).collect();
+        if !needed.is_empty()
+            && let (Some(fields), Value::Object(whole)) = (stub.as_object_mut(), whole())
+        {
+            for (name, value) in whole {
+                if needed.contains(&&name) || !fields.contains_key(&name) {
+                    fields.insert(name, value);
+                }
+            }
+        }
+        stub
+    }
+
+    /// Whether a selector starts with this field.
+    pub fn selects(&self, name: &str) -> bool {
+        self.fields.iter().any(|field| field.name == name)
+    }
+
     /// Starts filtering a list.
     pub fn selection(&self) -> Selection<'_> {
         Selection { filter: self, steps_left: MAX_STEPS, missing: self.fields.iter().collect(), last: Value::Null }
@@ -118,7 +155,7 @@ pub struct Selection<'f> {
     /// Remaining step budget.
     steps_left: u64,
     /// Top-level fields that no object has had so far.
-    missing: Vec<&'f (String, usize)>,
+    missing: Vec<&'f Field>,
     last: Value,
 }
 
@@ -130,8 +167,19 @@ impl Selection<'_> {
     pub fn keeps(&mut self, object: &impl Serialize) -> Result<bool, FilterError> {
         let text = &self.filter.text;
         let object = serde_json::to_value(object);
-        self.last = object.map_err(|e| to_filter_error(text, SpannedError::new(0, format!("write an object of the list as JSON: {e}"))))?;
-        self.missing.retain(|(name, _)| self.last.get(name).is_none());
+        self.keeps_json(
+            object.map_err(|e| to_filter_error(text, SpannedError::new(0, format!("write an object of the list as JSON: {e}"))))?,
+        )
+    }
+
+    /// As [`Selection::keeps`], for an object that is already JSON.
+    ///
+    /// # Errors
+    /// As [`Selection::keeps`].
+    pub fn keeps_json(&mut self, object: Value) -> Result<bool, FilterError> {
+        let text = &self.filter.text;
+        self.last = object;
+        self.missing.retain(|field| self.last.get(&field.name).is_none());
         evaluate::evaluate(&self.filter.root, text, &self.last, &mut self.steps_left).map_err(|p| to_filter_error(text, p))
     }
 
@@ -141,7 +189,7 @@ impl Selection<'_> {
     /// If the list was not empty and no object had a selector's top-level field.
     pub fn finish(self) -> Result<(), FilterError> {
         match self.missing.first() {
-            Some((name, offset)) if !self.last.is_null() => {
+            Some(Field { name, offset, .. }) if !self.last.is_null() => {
                 Err(to_filter_error(&self.filter.text, SpannedError::new(*offset, unknown_field_message(name, &self.last))))
             }
             _ => Ok(()),

@@ -1,7 +1,7 @@
 //! Recursive descent parser for filters.
 
 use super::{
-    MAX_DEPTH, MAX_LENGTH, MAX_PATTERNS, MAX_TERMS, SpannedError,
+    Field, MAX_DEPTH, MAX_LENGTH, MAX_PATTERNS, MAX_TERMS, SpannedError,
     expression::{Base, Bindings, Expression, Literal, Quantifier, Selector, Test},
     lex::{Kind, Token, tokens},
     pattern::Pattern,
@@ -13,7 +13,7 @@ const RESERVED: &[&str] = &["and", "or", "not", "in"];
 const OPERATORS: &[&str] = &["contains", "matches", "is", "in", "not"];
 
 /// Returns the expression, and the top-level field of each selector with its byte offset.
-pub(super) fn parse(text: &str) -> Result<(Expression, Vec<(String, usize)>), SpannedError> {
+pub(super) fn parse(text: &str) -> Result<(Expression, Vec<Field>), SpannedError> {
     if text.len() > MAX_LENGTH {
         return Err(SpannedError::new(0, format!("the expression is longer than {MAX_LENGTH} bytes")));
     }
@@ -37,7 +37,7 @@ struct Parser<'t> {
     terms: usize,
     patterns: usize,
     scope: Vec<Frame>,
-    fields: Vec<(String, usize)>,
+    fields: Vec<Field>,
 }
 
 impl Parser<'_> {
@@ -249,7 +249,7 @@ impl Parser<'_> {
                 Base::Name { depth, second }
             }
             None => {
-                self.fields.push((first.clone(), span.0));
+                self.fields.push(Field { name: first.clone(), offset: span.0, is_nested: path.len() > 1 });
                 Base::Object
             }
         };

@@ -18,6 +18,8 @@ pub const MAX_WAIT_MS: u64 = 30_000;
 pub const VARIABLE: &str = "variable";
 /// The [`Want::kind`] that lists the variables visible to the task. The name is `PREFIX` or `PREFIX@NAMESPACE`.
 pub const VARIABLES: &str = "variables";
+/// The [`Want::kind`] that reads all variables below a prefix that the task may read, with their items. The name is the prefix.
+pub const VARIABLE_TREE: &str = "variable-tree";
 /// The [`Want::kind`] that lists a service's instances. The name is the service name.
 pub const SERVICE: &str = "service";
 /// The [`Want::kind`] that lists all service names. It takes no name.
@@ -46,7 +48,7 @@ pub struct Want {
     pub alloc: AllocId,
     /// The task, which must have permission to read a requested variable.
     pub task: String,
-    /// [`VARIABLE`], [`VARIABLES`], [`SERVICE`] or [`SERVICES`].
+    /// [`VARIABLE`], [`VARIABLES`], [`VARIABLE_TREE`], [`SERVICE`] or [`SERVICES`].
     pub kind: String,
     /// The path of a variable, or the name of a service.
     pub name: String,
@@ -76,7 +78,7 @@ pub struct Value {
     pub trouble: String,
     /// Whether the error is a permission denial.
     pub denied: bool,
-    /// Listed variables by path, without their items.
+    /// Listed variables by path. They have items only for [`VARIABLE_TREE`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub variables: Option<std::collections::BTreeMap<String, VariableValue>>,
     /// The variable.

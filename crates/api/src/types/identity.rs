@@ -14,9 +14,18 @@ wire! {
         "kty" key_type: String,
         "use" usage: String,
         "alg" algorithm: String,
+        /// Only in an `EC` key, like `x` and `y`.
+        #[serde(skip_serializing_if = "String::is_empty")]
         "crv" curve: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
         "x" x: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
         "y" y: String,
+        /// Only in an `RSA` key, like `e`.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "n" modulus: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "e" exponent: String,
     }
 
     /// An OpenID Connect discovery document.

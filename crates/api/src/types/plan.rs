@@ -48,6 +48,9 @@ wire! {
         /// The groups whose update takes more than one step. `DesiredTGUpdates` describes only the first step.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         "Rollouts" rollouts: BTreeMap<String, PlannedRollout>,
+        /// The groups in which a replacement starts before the old allocation stops, so that both run at the same time.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "StartFirst" start_first: Vec<String>,
     }
 
     /// All steps of a group's rolling update.

@@ -45,6 +45,9 @@ pub(crate) struct KeyringRotateArgs {
     /// Distribute the key now and activate it after this delay, such as 1h
     #[arg(long, value_name = "DURATION")]
     pub(crate) prepublish: Option<String>,
+    /// Sign workload identities with this algorithm, also after later rotations
+    #[arg(long, value_name = "ALGORITHM", value_parser = ["ES256", "RS256"])]
+    pub(crate) signing_algorithm: Option<String>,
     /// Show the full ID and the key-encryption keys that wrap the key
     #[arg(long)]
     pub(crate) verbose: bool,

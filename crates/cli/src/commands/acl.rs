@@ -3,7 +3,7 @@
 use crate::{
     args::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs},
     files::read_text,
-    output::{self, columns, pairs},
+    output::{self, columns, layout, pairs},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -63,13 +63,12 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
         }
         PolicyCommand::Info { name } => {
             let found: AclPolicy = client.get(&path(name), &[]).await?.value;
-            output::line(pairs(&[
-                ("Name", found.name),
-                ("Description", found.description),
-                ("Modify Index", found.modify_index.to_string()),
-            ]));
+            let mut rows = vec![("Name", found.name), ("Description", found.description)];
+            rows.extend(layout::is_nomad().then(|| ("CreateIndex", found.create_index.to_string())));
+            rows.push((layout::pick("Modify Index", "ModifyIndex"), found.modify_index.to_string()));
+            output::line(pairs(&rows));
             if let Some(acl) = found.job_acl {
-                output::title("Attached to");
+                output::title(layout::pick("Attached to", "Associated Workload"));
                 output::line(describe_scope(&serde_json::from_value(acl)?));
             }
             output::title("Rules");
@@ -146,14 +145,24 @@ fn apply_flags(existing: AclToken, fields: &TokenArgs) -> AclToken {
 }
 
 fn list(found: &[AclToken]) -> anyhow::Result<()> {
-    let header = ["Name", "Type", "Policies", "Accessor ID", "Expires"].map(output::bold).to_vec();
-    let row = |t: &AclToken| vec![t.name.clone(), t.kind.to_string(), t.policies.join(","), t.accessor_id.clone(), format_expiry(t)];
-    output::line(columns(&std::iter::once(header).chain(found.iter().map(row)).collect::<Vec<_>>()));
+    let row = |t: &AclToken| {
+        [
+            ("Name", t.name.clone()),
+            ("Type", t.kind.to_string()),
+            ("Policies", t.policies.join(",")),
+            ("Global", t.global.to_string()),
+            ("Accessor ID", t.accessor_id.clone()),
+            ("Expires", format_expiry(t)),
+            ("Expired", t.expiration_time.is_some_and(|expiry| expiry.0 <= output::now_nanos()).to_string()),
+        ]
+    };
+    let header = layout::pick("Name, Type, Policies, Accessor ID, Expires", "Name, Type, Global, Accessor ID, Expired");
+    output::line(layout::table(header, found.iter().map(row)));
     Ok(())
 }
 
 fn format_expiry(token: &AclToken) -> String {
-    token.expiration_time.map_or_else(|| "never".to_owned(), |expiry| output::timestamp(expiry.0))
+    token.expiration_time.map_or_else(|| layout::pick("never", "<none>").to_owned(), |expiry| output::timestamp(expiry.0))
 }
 
 pub(super) fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
@@ -168,6 +177,10 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     if json {
         return output::json(token);
     }
+    if layout::is_nomad() {
+        show_nomad_token(token);
+        return Ok(());
+    }
     let policies = if token.kind == TokenKind::Management { "all permissions".to_owned() } else { token.policies.join(", ") };
     let mut rows = vec![("Accessor ID", token.accessor_id.clone())];
     rows.extend(Some(("Secret ID", token.secret_id.clone())).filter(|(_, secret)| !secret.is_empty()));
@@ -177,6 +190,30 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     rows.extend([("Create Time", output::timestamp(token.create_time.0)), ("Expiry Time", format_expiry(token))]);
     output::line(pairs(&rows));
     Ok(())
+}
+
+fn show_nomad_token(token: &AclToken) {
+    let is_management = token.kind == TokenKind::Management;
+    let mut rows = vec![
+        ("Accessor ID", token.accessor_id.clone()),
+        ("Secret ID", token.secret_id.clone()),
+        ("Name", token.name.clone()),
+        ("Type", token.kind.to_string()),
+        ("Global", token.global.to_string()),
+        ("Create Time", output::timestamp(token.create_time.0)),
+        ("Expiry Time", format_expiry(token)),
+        ("Create Index", token.create_index.to_string()),
+        ("Modify Index", token.modify_index.to_string()),
+        ("Policies", if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) }),
+    ];
+    rows.extend(is_management.then(|| ("Roles", "n/a".to_owned())));
+    output::line(pairs(&rows));
+    if !is_management {
+        let row =
+            |role: &floe_model::Value| ["ID", "Name"].map(|key| (key, role.get(key).and_then(|v| v.as_str()).unwrap_or("").to_owned()));
+        output::title("Roles");
+        output::line(if token.roles.is_empty() { "<none>".to_owned() } else { layout::table("ID, Name", token.roles.iter().map(row)) });
+    }
 }
 
 async fn warn_missing_policies(client: &ApiClient, token: &AclToken) {

@@ -4,6 +4,7 @@ mod checks;
 mod exec;
 mod fs;
 mod logs;
+mod nomad;
 
 pub(super) use checks::checks;
 pub(super) use exec::{action, exec};
@@ -27,14 +28,20 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
         output::json(&alloc)?;
         return Ok(ExitCode::SUCCESS);
     }
-    show_header(&alloc, args.verbose);
-    ports(client, &alloc).await;
+    if output::layout::is_nomad() {
+        nomad::show_allocation(&alloc, args);
+    } else {
+        show_header(&alloc, args.verbose);
+        ports(client, &alloc).await;
+    }
     checks::show_summary(&alloc);
     if args.network {
         super::network_status::paths(&alloc, client.node(alloc.node_id.as_str()).await.ok().as_ref());
     }
-    for (task, state) in &alloc.task_states {
-        show_task(&alloc, task, state, args.short);
+    if output::layout::is_nomad() {
+        nomad::show_tasks(client, &alloc, args.short).await;
+    } else {
+        alloc.task_states.iter().for_each(|(task, state)| show_task(&alloc, task, state, args.short));
     }
     if args.stats {
         usage::show_alloc(client, &alloc).await?;
@@ -150,9 +157,12 @@ fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
         rows.push(("Last Reason", reason));
     }
     output::line(pairs(&rows));
-    if short {
-        return;
+    if !short {
+        show_events(state);
     }
+}
+
+fn show_events(state: &TaskState) {
     output::line("\nRecent Events:");
     let mut events = vec![["Time", "Type", "Description"].map(output::bold).to_vec()];
     events.extend(state.events.iter().rev().map(|e| vec![output::timestamp(e.time), e.event_type.clone(), e.display_message.clone()]));

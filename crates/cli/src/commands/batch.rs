@@ -3,11 +3,11 @@
 use super::monitor::{Monitor, Outcome};
 use crate::{
     args::batch::{DispatchArgs, LaunchArgs},
-    output::{self, Progress, columns, pairs},
+    output::{self, Progress, columns, layout, pairs},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
-    ApiClient, Rows,
+    ApiClient, ApiError, Rows,
     client::escape,
     types::{JobDispatchRequest, JobDispatchResponse, JobListStub},
 };
@@ -35,7 +35,12 @@ pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow:
 
 pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
     let id = resolve_parent(client, &args.job, |job| job.periodic).await?;
-    follow(client, "Launched Job ID", &client.force_periodic_job(&id).await?, args).await
+    let response = client.force_periodic_job(&id).await?;
+    if layout::is_nomad() && args.detach && !args.wait {
+        output::line(format!("Force periodic successful\nEvaluation ID: {}", response.eval_id));
+        return Ok(ExitCode::SUCCESS);
+    }
+    follow(client, "Launched Job ID", &response, args).await
 }
 
 /// Resolves an ID prefix to a periodic or parameterized job. If nothing matches, or the token may not list jobs, returns the prefix
@@ -85,9 +90,42 @@ async fn wait_until_dead(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
     Ok(super::batch_outcome::has_succeeded(&job, &allocs))
 }
 
-/// Describes how a periodic or parameterized job is launched.
-pub(super) fn launch_hint(client: &ApiClient, job: &Job) -> String {
-    describe_launch(client, job, floe_control::cron::next_launch(job, Timestamp(output::now_nanos())))
+/// The next launch of the stored job, by the server's clock.
+async fn next_launch(client: &ApiClient, job: &Job) -> Result<Option<Timestamp>, ApiError> {
+    match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
+        Ok(status) => Ok(status.value.next_launch),
+        // Older servers lack this route.
+        Err(error) if error.is_not_found() => Ok(floe_control::cron::next_launch(job, Timestamp(output::now_nanos()))),
+        Err(error) => Err(error),
+    }
+}
+
+/// Describes how a periodic or parameterized job that was just submitted is launched. The submission has succeeded, so this cannot fail.
+pub(super) async fn launch_hint(client: &ApiClient, job: &Job) -> String {
+    if job.periodic.is_none() {
+        return describe_launch(client, job, None);
+    }
+    match next_launch(client, job).await {
+        Ok(Some(next)) if layout::is_nomad() => format!("Approximate next launch time: {}", format_launch(next)),
+        Ok(next) => describe_launch(client, job, next),
+        Err(error) => format!("Next periodic launch: unknown ({error})"),
+    }
+}
+
+/// Formats a launch time and the wait until then.
+pub(super) fn format_launch(next: Timestamp) -> String {
+    format!("{next} ({} from now)", Nanos::from_secs(next.0.saturating_sub(output::now_nanos()).max(0) / 1_000_000_000))
+}
+
+/// The keys that end the header of `job status` in Nomad's layout.
+pub(super) async fn launch_keys(client: &ApiClient, job: &Job) -> anyhow::Result<Vec<(&'static str, String)>> {
+    let is_periodic = job.periodic.is_some();
+    let mut keys = vec![("Periodic", is_periodic.to_string()), ("Parameterized", job.is_parameterized().to_string())];
+    if is_periodic && !job.is_parameterized() {
+        let none = if job.stop { "none (job stopped)" } else { "none" };
+        keys.push(("Next Periodic Launch", next_launch(client, job).await?.map_or_else(|| none.to_owned(), format_launch)));
+    }
+    Ok(keys)
 }
 
 fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> String {
@@ -101,24 +139,39 @@ fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> St
 
 /// The body of `job status` for a periodic or parameterized job.
 pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<ExitCode> {
-    let hint = match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
-        Ok(status) => describe_launch(client, job, status.value.next_launch),
-        // Older servers lack this route, so compute the next launch locally.
-        Err(error) if error.is_not_found() => launch_hint(client, job),
-        Err(error) => return Err(error.into()),
-    };
-    output::line(format!("\n{hint}"));
+    if !layout::is_nomad() {
+        output::line(format!("\n{}", describe_launch(client, job, next_launch(client, job).await?)));
+    }
     if let Some(config) = job.parameterized_job.as_ref().filter(|_| !job.dispatched) {
-        output::title("Parameters");
+        output::title(layout::pick("Parameters", "Parameterized Job"));
         let (required, optional) = (config.meta_required.join(", "), config.meta_optional.join(", "));
         output::line(pairs(&[("Payload", config.payload.clone()), ("Required Metadata", required), ("Optional Metadata", optional)]));
     }
     let counts = client.job_summary(job.id.as_str()).await?.children.unwrap_or_default();
-    output::title("Children");
+    output::title(layout::pick("Children", if job.is_parameterized() { "Parameterized Job Summary" } else { "Children Job Summary" }));
     let header = ["Pending", "Running", "Dead"].map(output::bold).to_vec();
     output::line(columns(&[header, [counts.pending, counts.running, counts.dead].map(|n| n.to_string()).to_vec()]));
     let mut children = client.jobs(Rows::with_prefix(&format!("{}/", job.id))).await?;
     children.retain(|child| job.id == *child.parent_id);
+    if children.is_empty() {
+        if layout::is_nomad() {
+            let missing = if job.is_parameterized() { "dispatched instances of parameterized" } else { "instances of periodic" };
+            output::line(format!("\nNo {missing} job found"));
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    output::title(if job.is_parameterized() { "Dispatched Jobs" } else { "Previously Launched Jobs" });
+    if layout::is_nomad() {
+        let row = |child: &JobListStub| [("ID", child.id.to_string()), ("Status", output::status(child.status.as_str()))];
+        output::line(layout::table("ID, Status", children.iter().map(row)));
+    } else {
+        show_runs(client, job, children, verbose).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the newest child jobs with their outcomes.
+async fn show_runs(client: &ApiClient, job: &Job, mut children: Vec<JobListStub>, verbose: bool) -> anyhow::Result<()> {
     children.sort_by_key(|child| std::cmp::Reverse(child.submit_time));
     let shown = if verbose { children.len() } else { SHOWN_CHILDREN };
     let runs = match client.call(floe_api::route::endpoint::JobRuns(job.id.to_string()), &[("all", verbose.to_string())], &()).await {
@@ -138,11 +191,9 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
             output::status(outcomes.get(&child.id).filter(|_| child.status == JobStatus::Dead).unwrap_or(&"-")),
         ]);
     }
-    if !children.is_empty() {
-        output::line(format!("\n{}", columns(&rows)));
-    }
+    output::line(columns(&rows));
     if children.len() > shown {
         output::line(format!("and {} older; -verbose lists all", children.len() - shown));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

@@ -43,7 +43,8 @@ pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) 
     let wanted = if args.enable { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
     let body = NodeEligibilityRequest { node_id: node.id.clone(), eligibility: wanted.to_string() };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/eligibility", node.id), &[], &body).await?.value;
-    output::line(format!("Node {} ({}) is {wanted} for scheduling", node.name, node.id));
+    let subject = output::layout::pick(format!("{} ({}) is", node.name, node.id), format!("\"{}\" scheduling eligibility set:", node.id));
+    output::line(format!("Node {subject} {wanted} for scheduling"));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn check(client: &ApiClient, args: &CheckArgs) -> anyhow::Resul
 }
 
 async fn print_response(client: &ApiClient, method: Method, target: &str, body: Vec<u8>) -> anyhow::Result<ExitCode> {
-    let mut chunks = client.raw(method, target, body).await?;
+    let mut chunks = client.clone().with_user_agent("floe").raw(method, target, body).await?;
     while let Some(chunk) = chunks.next().await {
         output::raw(&chunk?);
     }

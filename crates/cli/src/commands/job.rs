@@ -8,7 +8,7 @@ pub(super) use submit::{job_client, message_prefix, submit_all};
 use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source};
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
-    output::{self, Progress, columns, pairs},
+    output::{self, Progress, columns, layout, pairs},
 };
 use anyhow::bail;
 use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
@@ -93,7 +93,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
         output::json(&value)?;
         return Ok(ExitCode::SUCCESS);
     }
-    show_header(&job);
+    show_header(client, &job).await?;
     if args.short {
         return Ok(ExitCode::SUCCESS);
     }
@@ -103,7 +103,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     }
     summary(&client.job_summary(&id).await?, &allocs);
     let evals = client.job_evaluations(&id).await?;
-    if args.evals {
+    if args.evals || (args.verbose && layout::is_nomad()) {
         show_evaluations(&evals, args.verbose);
     }
     super::rollout::job::show_dependencies(client, &job).await?;
@@ -151,9 +151,9 @@ fn header_row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|c| output::bold(c)).collect()
 }
 
-fn show_header(job: &Job) {
+async fn show_header(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
     let status = output::status(job.status.as_str());
-    output::line(pairs(&[
+    let mut rows = vec![
         ("ID", job.id.to_string()),
         ("Name", job.name.clone()),
         ("Submit Date", output::timestamp(job.submit_time)),
@@ -164,16 +164,23 @@ fn show_header(job: &Job) {
         ("Node Pool", job.node_pool.clone()),
         ("Version", job.version.to_string()),
         ("Status", if job.stop { format!("{status} (stopped)") } else { status }),
-    ]));
+    ];
+    if layout::is_nomad() {
+        rows.retain(|(key, _)| *key != "Version");
+        rows.extend(super::batch::launch_keys(client, job).await?);
+    }
+    output::line(pairs(&rows));
     if let Some(ui) = job.ui.as_ref().filter(|u| !u.description.is_empty()) {
         output::line(format!("\n{}", ui.description));
     }
+    Ok(())
 }
 
 /// Prints the allocation counts per task group. The API counts interrupted batch allocations as complete; if there are any, this table
 /// shows them in a separate column.
 fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
     output::title("Summary");
+    let allocs: &[AllocationListStub] = if layout::is_nomad() { &[] } else { allocs };
     let mut rows =
         vec![header_row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
     for (group, s) in &summary.summary {
@@ -228,29 +235,43 @@ fn show_deployment(deployment: &Deployment, verbose: bool) {
     super::rollout::deployment::show_groups(deployment);
 }
 
-pub(super) fn show_allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
+pub(super) fn show_allocations(allocs: Vec<AllocationListStub>, verbose: bool) {
+    let placement = layout::pick("Node ID, Node Name", if verbose { "Eval ID, Node ID, Node Name" } else { "Node ID" });
+    show_allocations_with(allocs, placement, verbose);
+}
+
+/// Prints allocations, newest first. `placement` names the columns between the ID and the task group.
+pub(super) fn show_allocations_with(mut allocs: Vec<AllocationListStub>, placement: &str, verbose: bool) {
     if allocs.is_empty() {
         output::line("No allocations placed");
         return;
     }
     let now = output::now_nanos();
     allocs.sort_by_key(|a| std::cmp::Reverse(a.create_index));
-    let mut rows = vec![header_row(&["ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"])];
-    for a in &allocs {
-        rows.push(vec![
-            output::id(a.id.as_str(), verbose),
-            output::id(a.node_id.as_str(), verbose),
-            a.node_name.clone(),
-            a.task_group.clone(),
-            format!("{}{}", a.job_version, if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" }),
-            a.desired_status.to_string(),
-            output::status(if batch_outcome::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
-            output::ago(a.create_time, now),
-            output::ago(a.modify_time, now),
-        ]);
+    let is_nomad = layout::is_nomad();
+    let time = |nanos| if verbose && is_nomad { output::timestamp(nanos) } else { output::ago(nanos, now) };
+    let row = |a: &AllocationListStub| {
+        let is_canary = !is_nomad && a.deployment_status.as_ref().is_some_and(|s| s.canary);
+        let is_interrupted = !is_nomad && batch_outcome::is_interrupted(a);
+        [
+            ("ID", output::id(a.id.as_str(), verbose)),
+            ("Eval ID", output::id(a.eval_id.as_str(), verbose)),
+            ("Node ID", output::id(a.node_id.as_str(), verbose)),
+            ("Node Name", a.node_name.clone()),
+            ("Task Group", a.task_group.clone()),
+            ("Version", format!("{}{}", a.job_version, if is_canary { " (canary)" } else { "" })),
+            ("Desired", a.desired_status.to_string()),
+            ("Status", output::status(if is_interrupted { "interrupted" } else { a.client_status.as_str() })),
+            ("Created", time(a.create_time)),
+            ("Modified", time(a.modify_time)),
+        ]
+    };
+    let header = format!("ID, {placement}, Task Group, Version, Desired, Status, Created, Modified");
+    output::line(layout::table(&header, allocs.iter().map(row)));
+    // Scripts written for Nomad read every line after the header as an allocation.
+    if !is_nomad {
+        reasons::show(&allocs, verbose);
     }
-    output::line(columns(&rows));
-    reasons::show(&allocs, verbose);
 }
 
 pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Result<ExitCode> {
@@ -262,6 +283,12 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     let query = [("purge", args.purge.to_string()), ("no_shutdown_delay", args.no_shutdown_delay.to_string())];
     let response = client.stop_job(&id, &query).await?;
     let mut progress = Progress::new();
+    if args.detach && layout::is_nomad() {
+        if !response.eval_id.is_empty() {
+            output::line(response.eval_id.as_str());
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     // Periodic and parameterized jobs have no allocations of their own, so they get no evaluation.
     if response.eval_id.is_empty() {
         progress.done(&format!("job {id:?} is {}", if args.purge { "purged" } else { "stopped" }));

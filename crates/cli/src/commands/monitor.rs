@@ -53,6 +53,9 @@ impl<'a> Monitor<'a> {
             let Some(next) = newer.min_by_key(|e| (e.status == EvalStatus::Canceled, e.create_index)) else { break };
             eval = self.wait_for_eval(next.id.as_str()).await?;
         }
+        if output::layout::is_nomad() {
+            self.print_nomad_lines(&eval).await?;
+        }
         if eval.status == EvalStatus::Failed {
             self.progress.failed(&format!("evaluation {} failed: {}", self.id(eval_id), eval.status_description));
             return Ok(Outcome::Failure);
@@ -76,6 +79,25 @@ impl<'a> Monitor<'a> {
         super::unreachable::warn_for_job(self.client, &self.job).await?;
         let alloc_outcome = self.follow_allocs(&job, submit_index, &eval).await?;
         Ok(if outcome == Outcome::Success { alloc_outcome } else { outcome })
+    }
+
+    /// Prints the lines from which scripts written for Nomad take the IDs of the evaluation, its deployment and its allocations.
+    async fn print_nomad_lines(&mut self, eval: &Evaluation) -> anyhow::Result<()> {
+        let allocs = self.client.call(floe_api::route::endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
+        let (id, time) = (self.id(eval.id.as_str()), output::timestamp(output::now_nanos()));
+        let mut lines = vec![format!("==> {time}: Monitoring evaluation {id:?}")];
+        if !eval.deployment_id.is_empty() {
+            lines.push(format!("    {time}: Evaluation within deployment: {:?}", self.id(eval.deployment_id.as_str())));
+        }
+        for alloc in &allocs {
+            let change = if alloc.create_index < eval.create_index { "modified" } else { "created" };
+            let (alloc_id, node) = (self.id(alloc.id.as_str()), self.id(alloc.node_id.as_str()));
+            lines.push(format!("    {time}: Allocation {alloc_id:?} {change}: node {node:?}, group {:?}", alloc.task_group));
+        }
+        let failure = if eval.failed_tg_allocs.is_empty() { "" } else { " but failed to place all allocations:" };
+        lines.push(format!("==> {time}: Evaluation {id:?} finished with status {:?}{failure}", eval.status.as_str()));
+        self.progress.println(&lines.join("\n"));
+        Ok(())
     }
 
     async fn wait_for_eval(&mut self, id: &str) -> anyhow::Result<Evaluation> {
@@ -174,6 +196,9 @@ impl<'a> Monitor<'a> {
     fn final_outcome(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Outcome> {
         if let Some(deployment) = deployment.filter(|d| !d.is_active()) {
             let id = self.id(deployment.id.as_str());
+            if output::layout::is_nomad() {
+                self.progress.println(&format!("\n{}\n", super::rollout::deployment::describe(deployment, self.verbose)));
+            }
             return Some(if deployment.status == DeploymentStatus::Successful {
                 self.progress.done(&format!("healthy: deployment {id} is successful"));
                 Outcome::Success

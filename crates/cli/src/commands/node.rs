@@ -1,12 +1,17 @@
 //! `floe node ...`.
 
+mod nomad;
+
 use super::{reasons, resolve, usage};
 use crate::{
     args::NodeStatusArgs,
-    output::{self, columns, pairs},
+    output::{self, columns, layout, pairs},
 };
 use anyhow::{Context, bail};
-use floe_api::{ApiClient, Rows, nixos, types::AllocationListStub};
+use floe_api::{
+    ApiClient, Rows, nixos,
+    types::{AllocationListStub, NodeListStub},
+};
 use floe_model::{
     Allocation, Node,
     node::{HostVolumeInfo, NodeDevice, NodeDeviceResource},
@@ -28,6 +33,9 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
         return Ok(ExitCode::SUCCESS);
     }
     let allocs = client.node_allocations(&id).await?;
+    if layout::is_nomad() {
+        return nomad::show(client, &node, &allocs, args).await.map(|()| ExitCode::SUCCESS);
+    }
     show_header(&node, args.verbose);
     super::network_status::problems(&node);
     if args.stats {
@@ -43,11 +51,18 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
     show_allocations(&allocs, args.verbose);
     show_events(&node);
     if args.verbose {
-        output::title("Attributes");
-        let rows: Vec<(&str, String)> = node.attributes.iter().map(|(k, v)| (k.as_str(), v.clone())).collect();
-        output::line(pairs(&rows));
+        show_attributes(&node);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn show_attributes(node: &Node) {
+    for (title, values) in [("Attributes", &node.attributes), ("Meta", &node.meta)] {
+        if !values.is_empty() || layout::is_nomad() {
+            output::title(title);
+            output::line(pairs(&values.iter().map(|(k, v)| (k.as_str(), v.clone())).collect::<Vec<_>>()));
+        }
+    }
 }
 
 /// Prints each device and the allocation that holds it. Prints nothing if the node has no devices.
@@ -119,22 +134,28 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
         output::json(&nodes)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut rows = vec![["ID", "Node Pool", "DC", "Name", "Class", "Eligibility", "Status"].map(output::bold).to_vec()];
-    for n in &nodes {
-        let class = if n.node_class.is_empty() { "<none>".to_owned() } else { n.node_class.clone() };
-        let eligibility = output::status(n.scheduling_eligibility.as_str());
-        let status = format_status(n.status, &n.status_description);
-        rows.push(vec![
-            output::id(n.id.as_str(), args.verbose),
-            n.node_pool.clone(),
-            n.datacenter.clone(),
-            n.name.clone(),
-            class,
-            eligibility,
-            status,
-        ]);
-    }
-    output::line(if nodes.is_empty() { "No nodes registered".to_owned() } else { columns(&rows) });
+    let row = |n: &NodeListStub| {
+        [
+            ("ID", output::id(n.id.as_str(), args.verbose)),
+            ("Node Pool", n.node_pool.clone()),
+            ("DC", n.datacenter.clone()),
+            ("Name", n.name.clone()),
+            ("Class", if n.node_class.is_empty() { "<none>".to_owned() } else { n.node_class.clone() }),
+            ("Address", n.address.clone()),
+            ("Version", n.version.clone()),
+            ("Drain", n.drain.to_string()),
+            ("Eligibility", output::status(n.scheduling_eligibility.as_str())),
+            ("Status", format_status(n.status, layout::pick(n.status_description.as_str(), ""))),
+        ]
+    };
+    let details = match (layout::is_nomad(), args.verbose) {
+        (true, true) => "Address, Version, Drain, Eligibility, Status",
+        (true, false) => "Drain, Eligibility, Status",
+        (false, true) => "Eligibility, Status, Address, Version, Drain",
+        (false, false) => "Eligibility, Status",
+    };
+    let header = format!("ID, Node Pool, DC, Name, Class, {details}");
+    output::line(if nodes.is_empty() { "No nodes registered".to_owned() } else { layout::table(&header, nodes.iter().map(row)) });
     Ok(ExitCode::SUCCESS)
 }
 
@@ -160,7 +181,7 @@ fn show_header(node: &Node, verbose: bool) {
         ("Node Pool", node.node_pool.clone()),
         ("Class", if node.node_class.is_empty() { "<none>".to_owned() } else { node.node_class.clone() }),
         ("DC", node.datacenter.clone()),
-        ("Address", floe_api::types::NodeListStub::from(node).address),
+        ("Address", NodeListStub::from(node).address),
         ("HTTP Address", node.http_addr.clone()),
         ("Eligibility", output::status(node.scheduling_eligibility.as_str())),
         ("Drain", drain(node)),

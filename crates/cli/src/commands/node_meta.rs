@@ -10,7 +10,7 @@ use floe_api::{
     ApiClient,
     node::{NodeMetadata, NodeMetadataRequest},
 };
-use floe_model::NodeId;
+use floe_model::{NodeId, StringMap};
 use std::process::ExitCode;
 
 const PATH: &str = "/v1/client/metadata";
@@ -47,6 +47,16 @@ async fn resolve_node_id(client: &ApiClient, name: Option<&str>) -> anyhow::Resu
 
 /// Prints the effective metadata and the source of each key.
 fn show(meta: &NodeMetadata) {
+    if output::layout::is_nomad() {
+        let dynamic: StringMap =
+            meta.dynamic.iter().map(|(key, value)| (key.clone(), value.clone().unwrap_or_else(|| "<unset>".to_owned()))).collect();
+        let section = |(title, values): (&str, &StringMap)| {
+            let rows: Vec<(&str, String)> = values.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
+            format!("{}\n{}", output::bold(title), output::pairs(&rows))
+        };
+        output::line([("All Meta", &meta.meta), ("Dynamic Meta", &dynamic), ("Static Meta", &meta.configured)].map(section).join("\n\n"));
+        return;
+    }
     let mut rows = vec![["Key", "Value", "From"].map(output::bold).to_vec()];
     let source = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };
     rows.extend(meta.meta.iter().map(|(key, value)| vec![key.clone(), value.clone(), source(key).to_owned()]));

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     args::{Global, JobPlanArgs},
-    output::{self, diff},
+    output::{self, diff, layout},
 };
 use floe_api::{
     ApiClient,
@@ -125,18 +125,36 @@ pub(super) fn show_changes(response: &JobPlanResponse, job_type: JobType, verbos
     if let Some(found) = &response.diff {
         output::line(diff::job(found, job_type, verbose));
     }
-    output::line(output::bold("Scheduler dry run"));
+    output::line(output::bold(layout::pick("Scheduler dry run", "Scheduler dry-run:")));
+    if layout::is_nomad() {
+        output::line(match (response.failed_tg_allocs.is_empty(), job_type) {
+            (true, _) => "- All tasks successfully allocated.",
+            (false, JobType::System) => "- WARNING: Failed to place allocations on all nodes.",
+            (false, _) => "- WARNING: Failed to place all allocations.",
+        });
+    }
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
         let rollout = response.annotations.as_ref().and_then(|a| a.rollouts.get(group));
         output::line(format!("  Task Group {group:?}: {}", format_updates(desired, rollout)));
+        if desired.canary > 0 {
+            output::line("    Old and new allocations will overlap: canaries run beside the old allocations until promotion.");
+        }
+        if response.annotations.iter().any(|a| a.start_first.contains(group)) {
+            output::line("    Old and new allocations will overlap: a replacement that fits starts before the old allocation stops.");
+            output::line("    If only one instance may run, set order = \"stop_first\" in the update block.");
+        }
     }
     for (group, metric) in &response.failed_tg_allocs {
-        output::line(format!("  Task Group {group:?}: failed to place {} allocation(s):", metric.coalesced_failures + 1));
+        let (count, plural) = (metric.coalesced_failures + 1, if metric.coalesced_failures > 0 { "s" } else { "" });
+        output::line(layout::pick(
+            format!("  Task Group {group:?}: failed to place {count} allocation(s):"),
+            format!("  Task Group {group:?} (failed to place {count} allocation{plural}):"),
+        ));
         for line in floe_scheduler::explain(metric, group) {
             output::line(format!("    {line}"));
         }
     }
-    if response.failed_tg_allocs.is_empty() {
+    if response.failed_tg_allocs.is_empty() && !layout::is_nomad() {
         output::line("  All allocations can be placed.");
     }
     for alloc in response.annotations.iter().flat_map(|a| &a.preempted_allocs) {
@@ -154,7 +172,7 @@ fn show_submit_command(index: u64, selector: Option<&str>, args: &JobPlanArgs) {
     output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
     let vars_hint = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
-    output::line(format!("\n  floe job run -check-index {index} {selector}{file}{vars_hint}"));
+    output::line(format!("\n{} job run -check-index {index} {selector}{file}{vars_hint}", layout::pick("  floe", "nomad")));
 }
 
 /// Formats update counts, as in `1 create, 3 create/destroy update (1 at a time)`.

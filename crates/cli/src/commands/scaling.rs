@@ -36,6 +36,10 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
     };
     let response = client.scale_job(&id, &request).await?;
     let (eval, mut progress) = (response.eval_id.to_string(), Progress::new());
+    if args.detach && output::layout::is_nomad() {
+        progress.println(&format!("Job scale successful\nEvaluation ID: {eval}"));
+        return Ok(ExitCode::SUCCESS);
+    }
     progress.done(&format!("group {group:?} of job {id:?} scaled to {count} (job modify index {})", response.job_modify_index));
     if eval.is_empty() {
         return Ok(ExitCode::SUCCESS);
@@ -97,7 +101,7 @@ async fn list(client: &ApiClient, job: Option<&str>, json: bool) -> anyhow::Resu
     if json {
         output::json(&policies)?;
     } else if policies.is_empty() {
-        output::line("No group has a scaling policy");
+        output::line(output::layout::pick("No group has a scaling policy", "No policies found"));
     } else {
         let mut rows = vec![["ID", "Enabled", "Type", "Target"].map(output::bold).to_vec()];
         let row = |p: &floe_api::types::ScalingPolicyListStub| {

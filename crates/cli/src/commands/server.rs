@@ -2,7 +2,7 @@
 
 use crate::{
     args::ServerTokenArgs,
-    output::{self, columns},
+    output::{self, layout},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -21,15 +21,22 @@ pub(super) async fn members(client: &ApiClient, json: bool) -> anyhow::Result<Ex
         return Ok(ExitCode::SUCCESS);
     }
     let raft: RaftConfiguration = client.get("/v1/operator/raft/configuration", &[]).await?.value;
-    let header = ["Name", "Address", "Port", "Status", "Leader", "Build", "Datacenter", "Region"];
-    let mut rows = vec![header.map(output::bold).to_vec()];
-    for member in &members.members {
+    let rows = members.members.iter().map(|member| {
         let tag = |name: &str| member.tags.get(name).cloned().unwrap_or_default();
-        let is_leader = raft.servers.iter().any(|s| s.leader && s.id == tag("id"));
-        let (name, address, port) = (member.name.clone(), member.addr.clone(), member.port.to_string());
-        rows.push(vec![name, address, port, output::status(&member.status), is_leader.to_string(), tag("build"), tag("dc"), tag("region")]);
-    }
-    output::line(columns(&rows));
+        [
+            ("Name", member.name.clone()),
+            ("Address", member.addr.clone()),
+            ("Port", member.port.to_string()),
+            ("Status", output::status(&member.status)),
+            ("Leader", raft.servers.iter().any(|s| s.leader && s.id == tag("id")).to_string()),
+            ("Raft Version", tag("raft_vsn")),
+            ("Build", tag("build")),
+            ("Datacenter", tag("dc")),
+            ("Region", tag("region")),
+        ]
+    });
+    let header = format!("Name, Address, Port, Status, Leader, {}Build, Datacenter, Region", layout::pick("", "Raft Version, "));
+    output::line(layout::table(&header, rows));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -2,12 +2,15 @@
 
 use crate::{
     args::ServiceInfoArgs,
-    output::{self, columns},
+    output::{self, columns, layout, pairs},
 };
 use anyhow::bail;
 use floe_api::{ApiClient, Rows};
 use floe_model::ServiceRegistration;
 use std::{collections::BTreeSet, process::ExitCode};
+
+/// What Nomad's layout has instead of an empty table.
+const NO_REGISTRATIONS: &str = "No service registrations found";
 
 pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     let namespaces = client.services().await?;
@@ -20,7 +23,7 @@ pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<ExitC
         rows.push(vec![service.service_name.clone(), format!("[{}]", service.tags.join(","))]);
     }
     super::tenancy::add_namespace_column(client, &mut rows, namespaces.iter().flat_map(|n| n.services.iter().map(|_| &n.namespace)));
-    output::line(if rows.len() == 1 { "No services found".to_owned() } else { columns(&rows) });
+    output::line(if rows.len() == 1 { layout::pick("No services found", NO_REGISTRATIONS).to_owned() } else { columns(&rows) });
     Ok(ExitCode::SUCCESS)
 }
 
@@ -37,20 +40,34 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
     if instances.is_empty() {
         bail!("no service {name:?} found; floe service list shows all services");
     }
-    let mut rows = vec![["Job ID", "Address", "Tags", "Node ID", "Alloc ID", "Status"].map(output::bold).to_vec()];
-    for i in &instances {
-        let address = if i.port > 0 { format!("{}:{}", i.address, i.port) } else { i.address.clone() };
-        let ids = [output::id(i.node_id.as_str(), verbose), output::id(i.alloc_id.as_str(), verbose)];
-        let status = vec![output::status(i.health().as_str())];
-        rows.push([vec![i.job_id.to_string(), address, format!("[{}]", i.tags.join(","))], ids.to_vec(), status].concat());
+    let rows = instances.iter().map(|i| cells(i, verbose));
+    if layout::is_nomad() && verbose {
+        // The last cell is floe's own.
+        output::line(rows.map(|[keys @ .., _]| pairs(&keys)).collect::<Vec<_>>().join("\n\n"));
+    } else {
+        output::line(layout::table(&format!("Job ID, Address, Tags, Node ID, Alloc ID{}", layout::pick(", Status", "")), rows));
     }
-    output::line(columns(&rows));
     let endpoints: BTreeSet<String> = instances.iter().flat_map(endpoints_of).collect();
-    if !endpoints.is_empty() {
+    if !endpoints.is_empty() && !layout::is_nomad() {
         output::title("Reachable At");
         endpoints.into_iter().for_each(output::line);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn cells(i: &ServiceRegistration, verbose: bool) -> [(&'static str, String); 10] {
+    [
+        ("ID", i.id.clone()),
+        ("Service Name", i.service_name.clone()),
+        ("Namespace", i.namespace.to_string()),
+        ("Job ID", i.job_id.to_string()),
+        ("Alloc ID", output::id(i.alloc_id.as_str(), verbose)),
+        ("Node ID", output::id(i.node_id.as_str(), verbose)),
+        ("Datacenter", i.datacenter.clone()),
+        ("Address", if i.port > 0 { format!("{}:{}", i.address, i.port) } else { i.address.clone() }),
+        ("Tags", format!("[{}]", i.tags.join(","))),
+        ("Status", output::status(i.health().as_str())),
+    ]
 }
 
 /// The names at which callers can reach an instance.

@@ -114,7 +114,10 @@ fn read_value(key: &str, arg: &str) -> anyhow::Result<String> {
 }
 
 async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> {
-    let variable = client.variable(&args.path).await?;
+    let variable = match client.variable(&args.path).await {
+        Err(error) if error.is_not_found() && output::layout::is_nomad() => return Err(anyhow!("Variable not found")),
+        found => found?,
+    };
     let Some(item) = &args.item else {
         show(&variable, args.out)?;
         return Ok(ExitCode::SUCCESS);
@@ -144,7 +147,10 @@ fn table(found: &[VariableMetadata]) -> Vec<Vec<String>> {
 
 async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyhow::Result<ExitCode> {
     client.delete_variable(path, check_index).await.map_err(explain_conflict)?;
-    output::line(format!("Purged variable {path:?}, if it existed"));
+    output::line(output::layout::pick(
+        format!("Purged variable {path:?}, if it existed"),
+        format!("Successfully purged variable {path:?}!"),
+    ));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod diff;
 mod escape;
+pub(crate) mod layout;
 mod progress;
 mod table;
 
@@ -122,7 +123,7 @@ pub(crate) fn id(full: &str, verbose: bool) -> String {
 
 /// Formats Unix nanoseconds as a timestamp in whole seconds, or `-` if unset.
 pub(crate) fn timestamp(nanos: i64) -> String {
-    if nanos <= 0 { "-".to_owned() } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_string() }
+    if nanos <= 0 { layout::pick("-", "N/A").to_owned() } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_string() }
 }
 
 /// Formats the age of a timestamp in its two largest non-zero units.

@@ -1,10 +1,10 @@
 //! Table formatting. Each row is one line, whatever its cells contain.
 
-use super::one_line;
+use super::{layout, one_line};
 
 /// Formats rows as aligned columns; the first row is the header. Widths count visible characters, without colour codes.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| one_line(cell.trim_end())).collect()).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| one_line(or_none(cell.trim_end()))).collect()).collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |c: usize| rows.iter().filter_map(|r| r.get(c)).map(|cell| visible_width(cell)).max().unwrap_or(0);
     let widths: Vec<usize> = (0..count).map(width).collect();
@@ -23,7 +23,12 @@ pub(crate) fn columns(rows: &[Vec<String>]) -> String {
 /// Formats `name = value` lines with aligned equals signs.
 pub(crate) fn pairs(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(k, _)| k.len()).max().unwrap_or(0);
-    rows.iter().map(|(k, v)| one_line(format!("{k:<width$} = {v}").trim_end())).collect::<Vec<_>>().join("\n")
+    rows.iter().map(|(k, v)| one_line(format!("{k:<width$} = {}", or_none(v)).trim_end())).collect::<Vec<_>>().join("\n")
+}
+
+/// In Nomad's layout no value is empty, so that splitting a line at whitespace keeps the later columns in place.
+fn or_none(value: &str) -> &str {
+    if value.is_empty() && layout::is_nomad() { "<none>" } else { value }
 }
 
 /// The number of visible characters, excluding escape sequences.

@@ -103,6 +103,7 @@ fn http_checks_send_common_headers_follow_redirects_and_do_not_wait_for_the_body
             assert_eq!(result["StatusCode"].as_u64().unwrap_or(0), code.as_u64().unwrap(), "{result}");
             assert_eq!(result["Status"] == "success", code == 200 || code == 302, "{result}");
             assert_eq!(text(&result["Output"]).contains("still redirected"), code == 0, "{result}");
+            assert_eq!(result["Output"] == "nomad: http ok", code == 200, "{result}");
         }
     });
 }

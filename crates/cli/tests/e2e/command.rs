@@ -20,7 +20,7 @@ pub(crate) const FLOE: &str = env!("CARGO_BIN_EXE_floe");
 
 /// Tags a process as belonging to one test's [`World`], and removes inherited address, token, logging and proxy variables.
 pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
-    for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG"] {
+    for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG", "FLOE_OUTPUT"] {
         command.env_remove(name);
     }
     for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {

@@ -147,8 +147,8 @@ fn binary_works_when_invoked_as_nomad() {
         std::os::unix::fs::symlink(FLOE, &link).unwrap();
         let nomad = |arguments: &[&str]| run(world.program(link.to_str().unwrap(), arguments));
         let file = job_file(world, &service("web", "exec sleep 1000"));
-        assert!(nomad(&["run", "-detach", file.to_str().unwrap()]).ok().contains("submitted"));
-        assert!(nomad(&["status", "web"]).ok().contains("ID          = web"));
+        assert!(nomad(&["run", "-detach", file.to_str().unwrap()]).ok().contains("Job registration successful"));
+        assert!(nomad(&["status", "web"]).ok().contains("ID            = web"));
         assert_eq!(nomad(&["version"]).ok(), world.floe(&["version"]).ok());
         // `NOMAD_ADDR` is honoured, but `FLOE_ADDR` takes precedence.
         let mut command = world.program(link.to_str().unwrap(), &["job", "status", "-json"]);

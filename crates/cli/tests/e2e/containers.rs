@@ -9,12 +9,16 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// Pushes a busybox image with the runtime configuration `run`, and returns a batch job that runs `script` in it.
+/// Pushes a busybox image with the runtime configuration `run`, and returns a batch job that runs `script` in it, under
+/// floe's init.
 pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &str) -> Job {
     let mut image = images::image(world, name);
     image.run = run;
     registry.push(name, "v1", &image);
-    batch(name, script).driver("docker").task(|t| t["Config"]["image"] = json!(registry.name(&format!("{name}:v1"))))
+    batch(name, script).driver("docker").task(|t| {
+        t["Config"]["image"] = json!(registry.name(&format!("{name}:v1")));
+        t["Config"]["init"] = json!(true);
+    })
 }
 
 /// Runs a batch job, asserts that it succeeds and returns its output.

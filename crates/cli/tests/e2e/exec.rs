@@ -105,7 +105,9 @@ fn job_actions_run_by_name() {
         let listed = action(&[]).ok();
         assert!(listed.contains("show") && listed.contains("fail"), "{listed}");
         action(&["-task", "other", "show"]).fails(1, &["no running task of job \"s\" has an action \"show\""]);
-        assert_eq!(server.api().get("/v1/job/s/actions")[0], json!({ "Name": "show", "TaskName": "t", "TaskGroupName": "g" }));
+        let listed = server.api().get("/v1/job/s/actions")[0].clone();
+        assert_eq!(["Name", "TaskName", "TaskGroupName"].map(|field| &listed[field]), ["show", "t", "g"]);
+        assert_eq!(listed["Command"], server.api().get("/v1/job/s")["TaskGroups"][0]["Tasks"][0]["Actions"][0]["Command"]);
     });
 }
 

@@ -69,9 +69,9 @@ pub(crate) fn image(world: &World, name: &str) -> Image {
     image
 }
 
-/// A service that runs an image.
+/// A service that runs an image under floe's init, so that a program without a signal handler stops at once.
 pub(crate) fn job(id: &str, image: &str) -> Job {
-    service(id, "").driver("docker").task(|t| t["Config"] = json!({ "image": image }))
+    service(id, "").driver("docker").task(|t| t["Config"] = json!({ "image": image, "init": true }))
 }
 
 /// Submits a job, waits for an allocation to fail and returns it.

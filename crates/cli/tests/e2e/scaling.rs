@@ -137,13 +137,13 @@ fn policies_scale_on_allocation_usage_across_nodes() {
             .wait("the group is scaled out", "/v1/job/worker/scale", |s| (s["TaskGroups"]["workers"]["Running"] == 4).then(|| s.clone()));
         let event = &status["TaskGroups"]["workers"]["Events"][0];
         assert!(text(&event["Message"]).starts_with("check \"cpu\" measured ") && event["Count"] == 4, "{event:#}");
-        // An unsupported metric source is rejected at submission.
+        // An unsupported metric source is stored for an external autoscaler, with a warning.
         let unsupported = with_scaling(
             service("strange", SLEEP_SCRIPT),
             (1, 2),
             json!({ "check": { "a": { "source": "datadog", "query": "x", "strategy": { "pass-through": {} } } } }),
         );
         let response = api.send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": unsupported.json() }).to_string()));
-        assert!(response.status() == 400 && response.text().contains("not supported yet: source \"datadog\""), "{}", response.text());
+        assert!(response.status() == 200 && response.text().contains("only an external autoscaler"), "{}", response.text());
     });
 }

@@ -6,6 +6,7 @@ mod consul;
 mod dns;
 mod health;
 mod ingress;
+mod no_consul;
 mod proxy;
 
 use crate::{

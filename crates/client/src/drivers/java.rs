@@ -63,6 +63,13 @@ fn config_dirs(host: &Path) -> BTreeSet<PathBuf> {
     dirs.filter(|dir| dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("java"))).collect()
 }
 
+/// Shows an `exec` task the configuration of every installed JVM, to which the JDK's tools in `/usr` link. Blocks.
+pub(crate) fn add_config_dirs(spec: &mut TaskSpec) {
+    let homes = std::fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten();
+    let dirs: BTreeSet<PathBuf> = homes.flat_map(|home| config_dirs(&home.path().join("bin/java"))).collect();
+    spec.host_view.extend(dirs.into_iter().map(|dir| ViewEntry { host: dir.clone(), container: dir }));
+}
+
 /// Sets up the task to run the JVM as its `config` specifies.
 ///
 /// # Errors

@@ -11,6 +11,7 @@
 
 mod executable;
 pub(crate) mod external;
+pub(crate) mod filter;
 pub(crate) mod java;
 pub(crate) mod qemu;
 pub(crate) mod spin;
@@ -111,7 +112,7 @@ pub(crate) async fn initial_scan(node: &mut Node) -> Fingerprint {
 /// Scans immediately and then periodically, and publishes the node whenever its drivers change. When an external driver recovers, retries
 /// the cleanup of its tasks, whose records are in the `shims` directory.
 pub(crate) async fn monitor(
-    (external, shims): (Vec<ExternalDriver>, PathBuf),
+    (external, filter, shims): (Vec<ExternalDriver>, filter::DriverFilter, PathBuf),
     mut known: Fingerprint,
     node: watch::Sender<Arc<Node>>,
     stop: CancellationToken,
@@ -123,6 +124,7 @@ pub(crate) async fn monitor(
             node.send_modify(|node| {
                 let mut changed = (**node).clone();
                 found.write_into(&known, &mut changed, clock::now());
+                filter.apply(&mut changed);
                 *node = Arc::new(changed);
             });
             known = found;

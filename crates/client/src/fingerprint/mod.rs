@@ -91,7 +91,12 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
         node_pool: config.node_pool.clone(),
         node_class: config.node_class.clone(),
         meta: config.meta.clone(),
-        http_addr: config.http_addr.clone(),
+        http_addr: match config.remote_api {
+            Some((api, _)) if api.ip().is_unspecified() => floe_tasks::env::host_and_port(&address.ip, api.port().into()),
+            Some((api, _)) => api.to_string(),
+            None => config.http_addr.clone(),
+        },
+        tls_enabled: config.remote_api.is_some_and(|(_, has_tls)| has_tls),
         cgroup_parent: config.cgroup_parent.clone(),
         ..Node::default()
     };
@@ -105,7 +110,23 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     node.attributes.extend(floe_api::nixos::attributes());
     config.containers.write_into(&mut node);
     resources(&mut node, config, &cpu, memory_bytes, disk.free_bytes, address);
+    consul(&mut node, config);
     node
+}
+
+/// Records how the node serves jobs that were written for Consul.
+fn consul(node: &mut Node, config: &ClientConfig) {
+    use floe_model::{service::feed::CONSUL_API_ATTRIBUTE, variable::kv};
+    node.attributes.insert(kv::NODE_ATTRIBUTE.to_owned(), "true".to_owned());
+    if let Some(consul) = config.stores.get(&floe_template::Store::Consul) {
+        let paths: Vec<&str> = consul.paths.iter().map(|path| if path.is_empty() { "/" } else { path.as_str() }).collect();
+        node.attributes.insert(kv::CONSUL_PATHS_ATTRIBUTE.to_owned(), paths.join(","));
+    }
+    if let Some(port) = config.consul_api_port {
+        node.attributes.insert(CONSUL_API_ATTRIBUTE.to_owned(), port.to_string());
+        let reserved = &mut node.reserved_resources.networks.reserved_host_ports;
+        *reserved = if reserved.trim().is_empty() { port.to_string() } else { format!("{port},{reserved}") };
+    }
 }
 
 fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_bytes: u64, disk_bytes: u64, address: interfaces::Address) {

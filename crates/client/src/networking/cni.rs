@@ -37,7 +37,9 @@ pub(super) async fn attach(host: &Host, alloc: &Allocation, attachment: &Attachm
     let names = cni_networks(group);
     let Some(task) = group.tasks.first().filter(|_| !names.is_empty()) else { return Ok(None) };
     let (node, mut networks) = (host.node(), scan(&host.config).await?);
-    let env = TaskEnv::new(Source { node: &node, alloc, job, group, task, region: &host.config.region, path: "" }, &Paths::default());
+    // Plugins run on the node, so they get the allocation's directory there.
+    let paths = Paths { alloc: host.paths.alloc(&alloc.id).root.display().to_string(), ..Paths::default() };
+    let env = TaskEnv::new(Source { node: &node, alloc, job, group, task, region: &host.config.region, path: "" }, &paths);
     let mut interfaces = Vec::new();
     for (index, name) in (usize::from(attachment.link.is_some())..).zip(names) {
         let failed = |reason: String| format!("CNI network {name:?}: {reason}");

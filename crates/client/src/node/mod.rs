@@ -85,6 +85,11 @@ struct Inner {
 }
 
 impl Client {
+    /// The namespace of the allocation that has this address on the bridge.
+    pub fn namespace_at(&self, address: std::net::IpAddr) -> Option<floe_model::Namespace> {
+        self.inner.components.services.dns.namespace_at(address)
+    }
+
     /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn reload(&self, config: ReloadableConfig) {
         let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = config;

@@ -86,6 +86,7 @@ impl Client {
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut saved.metadata));
         node.meta = metadata.get().meta;
         let (nvidia, drivers) = (Nvidia::default(), drivers::initial_scan(&mut node).await);
+        config.driver_filter.apply(&mut node);
         let devices = devices::initial_scan(&config.cdi_dirs, &nvidia, &mut node).await;
         let (dirs, offered, volumes) = open_volumes(&config, data_dir, &mut saved, &mut node).await?;
 
@@ -154,7 +155,8 @@ impl Inner {
     fn spawn_monitors(&self, Fingerprints { devices, volumes, drivers }: Fingerprints) {
         let Inner { components, tasks, stop, .. } = self;
         let Host { config, paths, node, .. } = &*components.host;
-        tasks.spawn(drivers::monitor((config.external_drivers.clone(), paths.shims().to_owned()), drivers, node.clone(), stop.clone()));
+        let driver_settings = (config.external_drivers.clone(), config.driver_filter.clone(), paths.shims().to_owned());
+        tasks.spawn(drivers::monitor(driver_settings, drivers, node.clone(), stop.clone()));
         self.spawn(fingerprint::nixos::monitor(node.clone()));
         tasks.spawn(volumes::monitor(
             components.host_volumes.subscribe(),

@@ -4,12 +4,12 @@ use super::Runner;
 use crate::{
     components::Components,
     db::Change,
-    drivers::wasm_error,
     events::{Event, send},
     steps::{Launch, Steps},
     task::{
         credentials::{Context, Credentials},
         error::{LaunchError, LaunchFailure, blocking},
+        exit_cause,
         permit::WritePermit,
         process::{self, Launched},
         spec,
@@ -91,7 +91,7 @@ impl Runner {
                 exit = process::wait(process) => exit,
                 never = supervisors.then(|_| pending()) => never,
             };
-            let exit = wasm_error::add_load_error(exit, &alloc, &task, paths).await;
+            let exit = exit_cause::add(exit, &alloc, &task, paths).await;
             send(&events, Event::Exited(task, exit)).await;
         });
     }
@@ -179,7 +179,7 @@ impl Launcher {
                 tokio::spawn(permit.cancel.run_until_cancelled_owned(join_all(background)));
             }
             Launched::Exited(at, exit) => {
-                let exit = wasm_error::add_load_error(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;
+                let exit = exit_cause::add(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;
                 send(&events, Event::ExitedEarly(task, at, exit)).await;
             }
         }

@@ -51,6 +51,8 @@ fn configure(spec: &mut TaskSpec, driver: &str, config: &BTreeMap<String, Value>
         qemu::NAME => return qemu::configure(spec, config, env),
         spin::NAME => return spin::configure(spec, config, env),
         wasm::NAME => return wasm::configure(spec, config, env),
+        // A node's own `chroot_env` is taken as it is.
+        EXEC if spec.host_view == floe_runtime::default_host_view() => java::add_config_dirs(spec),
         _ => {}
     }
     for (key, value) in config {

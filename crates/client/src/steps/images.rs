@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use config::{Config, DEFAULT_STOP_SIGNAL, scratch_dir};
-use floe_images::{Image, ImageError, Images, Progress, PullRequest};
+use floe_images::{Image, ImageError, Images, Progress, PullRequest, Source};
 use floe_model::{AllocId, Allocation, container::image_setting};
 use floe_node::{
     crash,
@@ -149,6 +149,10 @@ impl ContainerImages {
     }
 }
 
+/// Follows the error for a missing image whose name has no registry.
+const LOCAL_IMAGE_HINT: &str =
+    "; floe cannot see images built with \"docker build\" on the node: use floe image push, docker-archive:PATH or oci:PATH";
+
 /// Returns the task's image, pulling it if necessary.
 async fn acquire(
     config: &Config,
@@ -159,6 +163,7 @@ async fn acquire(
 ) -> Result<Image, LaunchError> {
     let mut pull = config.pull_request(&alloc.id, task).map_err(|message| LaunchError { message, fatal: true })?;
     pull.uploads = pushed::uploads_for(&pull.source, link, alloc);
+    let may_be_local = matches!(&pull.source, Source::Registry(name) if ["docker.io", "localhost"].contains(&name.registry.as_str()));
     let image = match pull_image(images, &pull, task, events).await {
         Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
             send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;
@@ -166,7 +171,10 @@ async fn acquire(
         }
         image => image,
     };
-    image.map_err(|e| LaunchError { message: floe_runtime::chain(&e), fatal: e.is_fatal() })
+    image.map_err(|error| {
+        let hint = if may_be_local && matches!(error.inner(), ImageError::NotFound { .. }) { LOCAL_IMAGE_HINT } else { "" };
+        LaunchError { message: format!("{}{hint}", floe_runtime::chain(&error)), fatal: error.is_fatal() }
+    })
 }
 
 /// Pulls an image, and reports the progress as task events.

@@ -19,12 +19,14 @@ mod network;
 mod network_volumes;
 mod packages;
 mod payload;
+mod sandbox;
 mod secrets;
 mod secrets_marker;
 mod service_names;
 mod shims;
 mod step;
 mod sticky_disk;
+mod system_bus;
 mod task_api;
 mod templates;
 mod upstreams;
@@ -63,7 +65,9 @@ impl Steps {
             Box::new(csi::CsiVolumes { csi: csi.clone() }),
             Box::new(secrets_marker::SecretsMarker),
             Box::new(devices::Devices { host: host.clone() }),
+            Box::new(system_bus::SystemBus { host_namespaces: host.config.host_namespaces }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
+            Box::new(sandbox::Sandbox { host: host.clone() }),
             Box::new(gc_roots::GcRoots { packages: packages.clone() }),
             Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
             // For the allocation. These come last so that its ports and addresses are released first, before any slow disk work.

@@ -10,6 +10,7 @@ use crate::{
     task::render::{FilePolicy, Renderer},
 };
 use floe_inputs::values::Values;
+use floe_model::variable::kv::Source;
 use floe_node::{crash, link::Link};
 use std::sync::{Arc, PoisonError};
 use watcher::{RenderRecords, Watcher};
@@ -58,12 +59,14 @@ impl Templates {
         let (task, job) = (&draft.task, alloc.submitted_job_id());
         let stores =
             self.host.config.stores.iter().map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &job)));
+        let submitted = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)?.task(&task.name));
         let renderer = Renderer {
             env: draft.env.clone(),
             templates: task.templates.clone(),
             dirs: draft.dirs.clone(),
             secrets_were_reset: draft.secrets_were_reset,
             has_vault_token: task.vault_login().is_some(),
+            prefers_variable_keys: submitted.and_then(Source::of) == Some(Source::Variables),
             stores: stores.collect(),
         };
         let record = self.rendered.lock().unwrap_or_else(PoisonError::into_inner).get(&task.name).cloned().unwrap_or_default();

@@ -1,13 +1,14 @@
 //! One render pass over a task's templates: renders them from the known data, and writes the files that need updating.
 
 use super::{dirs::Dirs, error::LaunchError};
+use crate::interfaces;
 use floe_model::{
-    Allocation,
+    Allocation, Timestamp,
     task::{ChangeMode, ChangeScript, Template},
 };
 use floe_node::{crash, files::Attributes};
 use floe_tasks::env::TaskEnv;
-use floe_template::{Delimiters, Dependency, Found, MAX_FILE_BYTES, MAX_SOURCE_BYTES, RenderOptions, Rendered, Store, Values};
+use floe_template::{Delimiters, Dependency, Found, MAX_FILE_BYTES, MAX_SOURCE_BYTES, Machine, RenderOptions, Rendered, Store, Values};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,6 +72,8 @@ pub(crate) struct Renderer {
     pub(crate) secrets_were_reset: bool,
     /// Whether the task logs in to Vault.
     pub(crate) has_vault_token: bool,
+    /// Whether keys come from variables even if the node has Consul.
+    pub(crate) prefers_variable_keys: bool,
     /// The path prefixes that the task may read in each external store.
     pub(crate) stores: BTreeMap<Store, Vec<String>>,
 }
@@ -152,7 +155,7 @@ impl Renderer {
         if !mode.is_start() && is_once && !is_env {
             return Ok(());
         }
-        let rendered = self.render(template, found, &pass.env)?;
+        let (rendered, timeless_digest) = self.render(template, found, &pass.env)?;
         let reads_cluster = rendered.reads.iter().any(|d| !matches!(d, Dependency::File(_)));
         pass.reads.extend(rendered.reads);
         let Some(text) = rendered.text else {
@@ -168,7 +171,7 @@ impl Renderer {
             return Err("the output is not UTF-8, which env = true requires".to_owned().into());
         }
         let bytes = rendered.binary.as_deref().unwrap_or(text.as_bytes());
-        let digest = digest(bytes);
+        let digest = timeless_digest.unwrap_or_else(|| digest(bytes));
         let before = pass.record.get(&template.dest_path);
         let is_new = before != Some(&digest);
         let write = match mode {
@@ -218,7 +221,14 @@ impl Renderer {
         record
     }
 
-    fn render(&self, template: &Template, found: &BTreeMap<Dependency, Found>, env: &TaskEnv) -> Result<Rendered, String> {
+    /// Renders a template. If it may call `timestamp`, also returns the digest of its output at a fixed time, so that the passing of
+    /// time alone never counts as a change.
+    fn render(
+        &self,
+        template: &Template,
+        found: &BTreeMap<Dependency, Found>,
+        env: &TaskEnv,
+    ) -> Result<(Rendered, Option<String>), String> {
         let source = if template.source_path.is_empty() {
             template.embedded_tmpl.clone()
         } else {
@@ -228,15 +238,24 @@ impl Renderer {
         };
         let delimiters = Delimiters { left: template.left_delim.clone(), right: template.right_delim.clone() };
         let options = RenderOptions { delimiters, error_on_missing_key: template.err_missing_key == Some(true) };
-        let mut values =
-            Values { env: env.with_node(), has_vault_token: self.has_vault_token, stores: self.stores.clone(), found: found.clone() };
-        let mut files = 0;
+        let mut values = Values {
+            env: env.with_node(),
+            has_vault_token: self.has_vault_token,
+            prefers_variable_keys: self.prefers_variable_keys,
+            stores: self.stores.clone(),
+            found: found.clone(),
+        };
+        let (machine, mut files) = (machine(&source), 0);
         loop {
-            let rendered = floe_template::render(&source, &options, &values).map_err(|e| e.to_string())?;
+            let rendered = floe_template::render_on(&machine, &source, &options, &values).map_err(|e| e.to_string())?;
             let unread = |d: &Dependency| matches!(d, Dependency::File(_)) && !values.found.contains_key(d);
             let wanted: Vec<Dependency> = rendered.missing.iter().filter(|d| unread(d)).cloned().collect();
             if wanted.is_empty() {
-                return Ok(rendered);
+                let fixed = Machine { now: Timestamp::default(), ..machine };
+                let timeless = source.contains("timestamp").then(|| floe_template::render_on(&fixed, &source, &options, &values));
+                // If the output needs the real time, its own digest applies.
+                let bytes = timeless.and_then(Result::ok).and_then(|output| output.binary.or(output.text.map(String::into_bytes)));
+                return Ok((rendered, bytes.map(digest)));
             }
             files += wanted.len();
             if files > MAX_FILES {
@@ -249,6 +268,17 @@ impl Renderer {
             }
         }
     }
+}
+
+/// The node's clock and, if the template may call `sockaddr`, its addresses.
+fn machine(source: &str) -> Machine {
+    let mut machine = Machine { now: floe_node::clock::now(), ..Machine::default() };
+    if source.contains("sockaddr") {
+        let all = interfaces::ipv4_addresses().into_iter().chain(interfaces::ipv6_addresses());
+        machine.addresses = all.filter_map(|address| Some((address.device, address.ip.parse().ok()?))).collect();
+        machine.default_interface = interfaces::default_interface();
+    }
+    machine
 }
 
 /// Whether a change of this template can stop its task. Other changes never wait for a rolling change slot, because a proxy would keep
@@ -287,7 +317,15 @@ mod tests {
         let task_dir = root.join("t");
         std::fs::create_dir_all(task_dir.join("local")).unwrap();
         let dirs = Dirs { root: root.to_owned(), task_dir, task_view: floe_tasks::env::Paths::default() };
-        Renderer { env: TaskEnv::default(), templates, dirs, secrets_were_reset: false, has_vault_token: false, stores: BTreeMap::new() }
+        Renderer {
+            env: TaskEnv::default(),
+            templates,
+            dirs,
+            secrets_were_reset: false,
+            has_vault_token: false,
+            prefers_variable_keys: false,
+            stores: BTreeMap::new(),
+        }
     }
 
     fn variable_data(value: Option<&str>) -> BTreeMap<Dependency, Found> {
@@ -298,6 +336,17 @@ mod tests {
     }
 
     const READS_VARIABLE: &str = "{{ with nomadVar \"nomad/jobs/j\" }}{{ .k }}{{ end }}";
+
+    #[test]
+    fn time_alone_changes_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let renderer =
+            renderer(dir.path(), vec![template(&format!("{READS_VARIABLE} {{{{ timestamp \"2006 05.000000000\" }}}}"), "local/a")]);
+        let first = renderer.pass(&RenderRecord::new(), &variable_data(Some("1")), RenderMode::Start(FilePolicy::Rewrite)).unwrap();
+        assert!(std::fs::read_to_string(dir.path().join("t/local/a")).unwrap().starts_with("1 2"));
+        let changed = |value| renderer.pass(&first.record, &variable_data(Some(value)), RenderMode::AllChanges).unwrap().changed.len();
+        assert_eq!((changed("1"), changed("2")), (0, 1));
+    }
 
     #[test]
     fn start_skips_templates_with_missing_data_and_writes_the_rest() {

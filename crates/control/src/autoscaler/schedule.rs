@@ -10,7 +10,7 @@ use floe_model::{
 fn is_open(window: &ScheduleWindow, now: Timestamp) -> Result<bool, String> {
     let latest = |cron: &str| {
         let config = PeriodicConfig { spec: cron.to_owned(), time_zone: window.time_zone.clone(), ..PeriodicConfig::default() };
-        Schedule::parse(&config).map(|schedule| schedule.latest_until(now))
+        Schedule::parse_without_aliases(&config).map(|schedule| schedule.latest_until(now))
     };
     let start = latest(&window.start)?;
     Ok(match &window.end {

@@ -218,6 +218,7 @@ impl Poller {
             Dependency::ConsulServices => consul::names(service).await,
             Dependency::Variable(_)
             | Dependency::Variables(_)
+            | Dependency::VariableTree(_)
             | Dependency::Vault(_)
             | Dependency::Service(_)
             | Dependency::Services

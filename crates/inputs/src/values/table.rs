@@ -33,7 +33,7 @@ pub(super) type Key = (Scope, Dependency);
 impl Reader {
     pub(super) fn key(&self, dependency: &Dependency) -> Key {
         let scope = match dependency {
-            Dependency::Variable(_) | Dependency::Variables(_) => Scope::Workload(self.workload.clone()),
+            Dependency::Variable(_) | Dependency::Variables(_) | Dependency::VariableTree(_) => Scope::Workload(self.workload.clone()),
             Dependency::Vault(_) => Scope::Task(self.alloc.clone(), self.workload.task.clone()),
             _ => Scope::Namespace(self.workload.namespace.clone()),
         };
@@ -135,6 +135,7 @@ impl Table {
             let (kind, name) = match &key.1 {
                 Dependency::Variable(path) => (rpc::VARIABLE, path.as_str()),
                 Dependency::Variables(prefix) => (rpc::VARIABLES, prefix.as_str()),
+                Dependency::VariableTree(prefix) => (rpc::VARIABLE_TREE, prefix.as_str()),
                 Dependency::Service(name) => (rpc::SERVICE, name.as_str()),
                 Dependency::Services => (rpc::SERVICES, ""),
                 Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => continue,
@@ -287,7 +288,7 @@ fn variable_items(rpc::VariableValue { namespace, create_index, modify_index, it
 fn decode_value(dependency: &Dependency, value: rpc::Value) -> Found {
     match dependency {
         Dependency::Variable(_) => value.variable.map_or(Found::Absent, |v| Found::Variable(Arc::new(variable_items(v)))),
-        Dependency::Variables(_) => {
+        Dependency::Variables(_) | Dependency::VariableTree(_) => {
             Found::Variables(Arc::new(value.variables.into_iter().flatten().map(|(path, v)| (path, variable_items(v))).collect()))
         }
         Dependency::Service(_) => {

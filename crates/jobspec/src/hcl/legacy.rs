@@ -86,6 +86,15 @@ impl<'a> Parser<'a> {
                 Ok(items.into())
             }
             (_, "-") => literal(&format!("-{}", self.next(token)?.text)),
+            // The lexer splits a hexadecimal number after its zero.
+            (_, "0") => {
+                let digits = self.rest.first().and_then(|word| word.text.strip_prefix(['x', 'X']));
+                match digits.and_then(|digits| i64::from_str_radix(digits, 16).ok()) {
+                    Some(number) => self.next(token).map(|_| Value::from(number)),
+                    None => Ok(Value::from(0)),
+                }
+            }
+            (_, text) if text.starts_with('0') => i64::from_str_radix(text, 8).map_or_else(|_| literal(text), |octal| Ok(octal.into())),
             (_, text) => literal(text),
         }
     }

@@ -87,3 +87,14 @@ fn invalid_policies_are_rejected() {
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
+
+#[test]
+fn hcl1_allows_several_items_on_a_line() {
+    let compact = r#"
+namespace "default" { policy = "read" capabilities = ["submit-job", "read-logs"] variables { path "app/*" { capabilities = ["read", "list"] } } }
+namespace "prod-*" { policy = "deny", } host_volume "data" { "policy" = "write" } node { policy = "read" }
+"#;
+    assert_eq!(parse(compact, Format::Hcl2).unwrap(), parse(HCL, Format::Hcl2).unwrap());
+    assert!(parse(&compact.replace("\"deny\"", "\"dney\""), Format::Hcl2).unwrap_err().contains("dney"));
+    assert!(parse("node {\n policy = \"deny\"\n policy = \"write\"\n}", Format::Hcl2).unwrap_err().contains("set twice"));
+}

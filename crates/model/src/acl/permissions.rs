@@ -7,6 +7,7 @@ use super::{
     pattern::{closest_match, matches_glob, specificity},
     rules::{AreaRule, Capability, Level, MountCapability, PoolCapability, Rules, VariableCapability},
 };
+use crate::variable::kv;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A permission scope outside any namespace.
@@ -33,6 +34,8 @@ pub struct Permissions {
     areas: BTreeMap<Area, Level>,
     /// The namespace and path of each variable that a task may read without a rule. These are not patterns.
     own_variables: Vec<(String, String)>,
+    /// The namespace whose Consul keys a task may read without a rule.
+    own_keys: Option<String>,
 }
 
 impl Permissions {
@@ -81,10 +84,11 @@ impl Permissions {
         permissions
     }
 
-    /// Adds `read` and `list` on a task's own variables, except where a rule names exactly that path.
+    /// Adds `read` and `list` on a task's own variables, except where a rule names exactly that path, and on its namespace's Consul keys.
     pub(super) fn with_own_variables(mut self, namespace: &str, paths: Vec<String>) -> Self {
         let own = paths.into_iter().map(|path| (namespace.to_owned(), path));
         self.own_variables = own.filter(|key| !self.variables.contains_key(key)).collect();
+        self.own_keys = Some(namespace.to_owned());
         self
     }
 
@@ -121,8 +125,11 @@ impl Permissions {
             return true;
         }
         let matching = self.variables.iter().filter(|((n, p), _)| matches_glob(n, namespace) && matches_glob(p, path));
+        // Only a rule that names the keys overrides the implicit access. A rule for `*` was not written with them in mind.
+        let is_own_key = is_read && path.starts_with(kv::PREFIX) && self.own_keys.as_deref() == Some(namespace);
+        let matching = matching.filter(|((_, p), _)| !is_own_key || p.starts_with(kv::PREFIX));
         let closest = matching.max_by_key(|((n, p), _)| (specificity(n), specificity(p)));
-        closest.is_some_and(|(_, granted)| is_granted(granted, VariableCapability::Deny, required))
+        closest.map_or(is_own_key, |(_, granted)| is_granted(granted, VariableCapability::Deny, required))
     }
 
     /// Whether the capability is granted on this variable path in at least one namespace.

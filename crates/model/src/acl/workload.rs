@@ -102,6 +102,21 @@ mod tests {
     }
 
     #[test]
+    fn a_task_reads_the_keys_of_its_namespace_unless_a_rule_names_them() {
+        let paths = json!({ "*": { "Capabilities": ["deny"] }, "nomad/kv/bank/*": { "Capabilities": ["deny"] } });
+        let rules = crate::wire::from_value(json!({ "Namespaces": { "prod": { "Variables": { "Paths": paths } } } })).unwrap().value;
+        let attached = Policy { rules, job_acl: Some(acl(["prod", "", "", ""])), ..Policy::default() };
+        let (plain, limited) = (web().permissions([].into_iter()), web().permissions([&attached].into_iter()));
+        for permissions in [&plain, &limited] {
+            assert!(permissions.allows_variable("prod", "nomad/kv/shop/a", Read));
+            assert!(!permissions.allows_variable("prod", "nomad/kv/shop/a", Write));
+            assert!(!permissions.allows_variable("dev", "nomad/kv/shop/a", Read));
+        }
+        assert!(plain.allows_variable("prod", "nomad/kv/bank/a", Read) && !limited.allows_variable("prod", "nomad/kv/bank/a", Read));
+        assert!(!Permissions::default().allows_variable("prod", "nomad/kv/shop/a", Read));
+    }
+
+    #[test]
     fn only_a_rule_for_the_exact_path_overrides_a_tasks_own_variables() {
         let paths = json!({ "*": { "Capabilities": ["deny"] }, "nomad/jobs": { "Capabilities": ["deny"] }, "shared/*": { "Capabilities": ["read"] } });
         let rules = crate::wire::from_value(json!({ "Namespaces": { "prod": { "Variables": { "Paths": paths } } } })).unwrap().value;

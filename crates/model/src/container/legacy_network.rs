@@ -36,7 +36,9 @@ fn resolve_mode_aliases(group: &mut TaskGroup) {
     let resolve = |task: &Task| {
         let declared = task.config.get("network_mode")?.as_str().filter(|_| runs_images(&task.driver))?;
         // Resolve Podman's `task:NAME` to the named task's mode: containers in a group that have the same mode share a network namespace.
-        let mode = match declared.strip_prefix("task:") {
+        // Docker's equivalent names the task's container.
+        let container = || declared.strip_prefix("container:")?.strip_suffix("-${NOMAD_ALLOC_ID}");
+        let mode = match declared.strip_prefix("task:").or_else(container) {
             Some(name) => image_setting(group.task(name)?, "network_mode").unwrap_or_default(),
             None => declared,
         };

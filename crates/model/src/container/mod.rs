@@ -3,6 +3,7 @@
 pub mod capabilities;
 pub(crate) mod legacy_network;
 pub mod logging;
+pub mod moved_ports;
 pub mod network_volume;
 pub mod requirements;
 

@@ -60,6 +60,10 @@ pub fn diff(old: Option<&Job>, new: Option<&Job>) -> JobDiff {
 
 fn diff_group(mut old: JsonObject, mut new: JsonObject) -> TaskGroupDiff {
     let name = new.name().or(old.name()).unwrap_or_default();
+    // The server sets this in every new group, so it is shown only if it changes.
+    if let (None, Some(group)) | (Some(group), None) = (&mut old.0, &mut new.0) {
+        group.remove("NomadDefaults");
+    }
     let [old_tasks, new_tasks] = [old.take(TASKS), new.take(TASKS)];
     let mut changes = old.without_name().compare(&new.without_name());
     let tasks: Vec<TaskDiff> =

@@ -4,6 +4,9 @@ use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration, routes::
 use crate::{AllocId, Namespace, NodeId};
 use std::net::IpAddr;
 
+/// The node attribute with the port of `client.consul_api`, if that is enabled.
+pub const CONSUL_API_ATTRIBUTE: &str = "floe.consul_api_port";
+
 /// Identifies the content of a catalog. It is equal on all servers that have the same registrations.
 pub type CatalogVersion = (u64, u64);
 
@@ -66,6 +69,9 @@ wire! {
         "Version" version: Option<CatalogVersion>,
         /// The state index that the update reflects.
         "Index" index: u64,
+        /// Replaces the agents that DNS lists, as `nomad`, `nomad-client` and `consul`. They are not part of the version.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Agents" agents: Option<Vec<Instance>>,
     }
 }
 

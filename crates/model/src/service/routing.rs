@@ -3,6 +3,7 @@
 use super::{Service, connect};
 use crate::{
     Allocation, Node, TaskGroup,
+    container::moved_ports::moved_ports,
     container_network::{mapped_ports, namespace_mode},
     endpoint::node_address,
     network::{NetworkMode, NetworkResource, PortMapping},
@@ -48,7 +49,8 @@ impl Routing {
         // The scheduler fills in the mapping's `to`, so only the job shows whether the number is the same for all instances.
         let is_fixed =
             group.networks.iter().flat_map(NetworkResource::ports).any(|p| p.label == mapping.label && (p.to > 0 || p.value > 0));
-        let service_port = if is_fixed { inner_port } else { DEFAULT_SERVICE_PORT };
+        let declared = moved_ports(group).iter().find(|port| port.label == mapping.label).map_or(inner_port, |port| port.from);
+        let service_port = if is_fixed { declared } else { DEFAULT_SERVICE_PORT };
         if is_direct {
             return Some(Self { service_port, address: alloc_address, port: inner_port, ..Self::default() });
         }

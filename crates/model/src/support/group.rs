@@ -25,6 +25,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         scaling: _,
         depends_on: _,
         backup: _,
+        nomad_defaults: _,
         // Checked below.
         tasks,
         volumes,
@@ -49,10 +50,17 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     for (i, s) in services.iter().enumerate() {
         r.within(labelled("service", &s.name, i), |r| service::service(r, s));
     }
-    r.refuse_if(has_consul_settings(consul.as_ref()), "consul", "services go to the cluster's own registry");
+    consul_block(r, consul.as_ref());
     for (i, t) in tasks.iter().enumerate() {
         r.within(labelled("task", &t.name, i), |r| task::task(r, group, t));
     }
+}
+
+/// Rejects a `consul` block that names anything but the defaults: ignoring it would mix services that the job keeps apart.
+pub(super) fn consul_block(r: &mut Report, consul: Option<&Consul>) {
+    let Some(Consul { namespace, cluster, partition }) = consul else { return };
+    let is_default = [namespace, cluster, partition].iter().all(|name| matches!(name.as_str(), "" | "default"));
+    r.refuse_if(!is_default, "consul", "services go to the cluster's own registry");
 }
 
 /// Whether a `consul` block sets anything. Some API clients write an empty block into every group.
@@ -77,7 +85,7 @@ fn network(r: &mut Report, group: &TaskGroup, n: &NetworkResource) {
     for (field, value) in [("device", device), ("cidr", cidr), ("ip", ip)] {
         r.refuse_if(!value.is_empty(), field, "the node chooses its addresses; remove it");
     }
-    r.refuse_if(cni.is_some() && !matches!(mode, NetworkMode::Cni(_)), "cni", "only mode \"cni/<name>\" runs plugins; remove it");
+    r.ignore_if(cni.is_some() && !matches!(mode, NetworkMode::Cni(_)), "cni", "only mode \"cni/<name>\" runs plugins; remove it");
     for (i, p) in reserved_ports.iter().chain(dynamic_ports).enumerate() {
         r.within(labelled("port", &p.label, i), |r| port(r, p, mode));
     }

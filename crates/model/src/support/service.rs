@@ -38,9 +38,9 @@ pub(super) fn service(r: &mut Report, s: &Service) {
     for (i, c) in checks.iter().enumerate() {
         r.within(labelled("check", &c.name, i), |r| check(r, c, connect.is_some()));
     }
-    connect.iter().for_each(|connect| r.within("connect", |r| super::connect::connect(r, connect)));
-    r.refuse_if(*enable_tag_override, "enable_tag_override", "tags come only from the job; remove it");
-    r.refuse_if(identity.is_some(), "identity", "nodes register in Consul with their own token; remove it");
+    connect.iter().for_each(|connect| r.within("connect", |r| super::connect::connect(r, connect, checks)));
+    r.ignore_if(*enable_tag_override, "enable_tag_override", "tags come only from the job; remove it");
+    r.ignore_if(identity.is_some(), "identity", "nodes register in Consul with their own token; remove it");
     r.refuse_if(!kind.is_empty(), "kind", "there are no proxies or gateways; remove it");
     r.refuse_if(!matches!(cluster.as_str(), "" | "default"), "cluster", "a node has at most one Consul; remove it");
 }
@@ -79,6 +79,6 @@ fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
         advertise,
     } = c;
     // Accept `expose` for a `connect` service: its checks already run inside the allocation's network.
-    r.refuse_if(*expose && !has_connect, "expose", "without connect, the check connects to the service directly; remove it");
+    r.ignore_if(*expose && !has_connect, "expose", "without connect, the check connects to the service directly; remove it");
     r.refuse_if(!advertise.is_empty(), "advertise", "the check connects to the service directly; remove it");
 }

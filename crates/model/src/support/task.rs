@@ -1,6 +1,6 @@
 //! Unsupported features of a task.
 
-use super::{group::has_consul_settings, image, service, volume};
+use super::{group::consul_block, image, service, volume};
 use crate::{
     Nanos, Task, TaskGroup, Value,
     artifact::{self, SourceError},
@@ -60,7 +60,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
         r.within(labelled("artifact", &a.getter_source, i), |r| artifact(r, a));
     }
     vault.iter().for_each(|v| r.within("vault", |r| vault_block(r, v)));
-    r.refuse_if(has_consul_settings(consul.as_ref()), "consul", "services go to the cluster's own registry");
+    consul_block(r, consul.as_ref());
     for (i, m) in volume_mounts.iter().enumerate() {
         let read_only = group.volumes.get(&m.volume).is_some_and(|v| v.read_only || v.access_mode.ends_with("reader-only"));
         r.within(labelled("volume_mount", &m.volume, i), |r| volume::mount(r, driver, read_only, m));
@@ -68,7 +68,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     let has_mounts = runs_images(driver) || ["exec", "nix", "java"].contains(&driver.as_str());
     r.refuse_if(csi_plugin_config.is_some() && !has_mounts, "csi_plugin", "a plugin needs its own file system; use docker, nix or exec");
     r.refuse_if(!kind.is_empty(), "kind", "");
-    r.refuse_if(!scaling_policies.is_empty(), "scaling", "set cpu and memory");
+    r.ignore_if(!scaling_policies.is_empty(), "scaling", "floe does not recommend task sizes; set cpu and memory");
     for (i, s) in secrets.iter().enumerate() {
         let is_plugin = !["nomad", "vault"].contains(&s.provider.as_str());
         r.within(labelled("secret", &s.name, i), |r| r.refuse_if(is_plugin, "provider plugins", "use \"nomad\" or \"vault\""));
@@ -135,7 +135,7 @@ pub(super) fn quoted_key(key: &str) -> String {
 fn resources(r: &mut Report, driver: &str, resources: &Resources) {
     let Resources { cpu: _, memory_mb: _, memory_max_mb: _, cores, disk_mb, networks, devices, numa, secrets_mb: _, iops } = resources;
     let is_set = |n: &Option<i64>| n.is_some_and(|n| n != 0);
-    r.refuse_if(is_set(disk_mb), "disk", "use the group's ephemeral_disk");
+    r.ignore_if(is_set(disk_mb), "disk", "use the group's ephemeral_disk");
     r.refuse_if(!networks.is_empty(), "network", "put it into the group");
     // A `raw_exec` process has no isolated `/dev`, so devices can be neither granted to it nor hidden from it.
     for (i, d) in devices.iter().enumerate().filter(|_| driver == "raw_exec") {
@@ -147,7 +147,7 @@ fn resources(r: &mut Report, driver: &str, resources: &Resources) {
     }
     r.refuse_if(is_set(cores) && !is_builtin, "cores", "only built-in drivers pin a task to cores; use cpu");
     r.refuse_if(numa.is_some(), "numa", "");
-    r.refuse_if(is_set(iops), "iops", "remove it");
+    r.ignore_if(is_set(iops), "iops", "disk operations are not limited; remove it");
 }
 
 fn logs(r: &mut Report, logs: &LogConfig) {
@@ -232,5 +232,5 @@ fn template(r: &mut Report, t: &Template) {
         // Checked below.
         vault_grace,
     } = t;
-    r.refuse_if(vault_grace.is_some_and(|g| g != Nanos::ZERO), "vault_grace", "remove it");
+    r.ignore_if(vault_grace.is_some_and(|g| g != Nanos::ZERO), "vault_grace", "it is obsolete; remove it");
 }

@@ -46,9 +46,11 @@ fn destination(report: &mut Report, path: &str, driver: &str) {
     let has_parent_ref = !path.starts_with("${") && path.split('/').any(|part| part == "..");
     let is_custom_entry =
         !has_parent_ref && unmounted.is_some_and(|entry| !entry.is_empty() && !task_path::RESERVED_ENTRIES.contains(&entry));
+    // These drivers show the entries of the task directory in the task's root, except where the kernel's file systems are mounted.
+    let is_in_root = ["exec", "nix", "java", "qemu"].contains(&driver) && !matches!(unmounted, Some("dev" | "proc" | "sys"));
     if is_custom_entry && super::runs_images(driver) {
         report.warn(task_path::mount_hint(path));
-    } else if has_parent_ref || (unmounted.is_some() && !(is_custom_entry && driver == "raw_exec")) {
+    } else if has_parent_ref || (unmounted.is_some() && !(is_custom_entry && (is_in_root || driver == "raw_exec"))) {
         let rest = path.trim_matches('/');
         report.error(format_args!(
             "destination {} is not in a directory visible to the task; write for example {}",

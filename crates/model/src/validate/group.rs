@@ -35,6 +35,8 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         max_run_duration,
         scaling,
         backup,
+        // Set at submission.
+        nomad_defaults: _,
         // Checked in `rollout`.
         depends_on: _,
         // Moved into `disconnect`, unless they contradict it.
@@ -86,18 +88,22 @@ fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&c
     if let Some(s) = scaling {
         let (min, max) = (s.min.unwrap_or(0), s.max.unwrap_or(0));
         report.within("scaling", |r| {
-            if job_type.is_system() {
-                r.error(format_args!("each node runs one in a job of type {job_type}; remove it"));
-            }
             r.one_of("type", &s.policy_type, &["horizontal"]);
-            if let Err(error) = Policy::parse(&s.policy) {
-                r.error(format_args!("policy -> {error}"));
+            // The policy may be meant for an external autoscaler, which has plugins and settings of its own.
+            match Policy::parse(&s.policy) {
+                Err(error) => {
+                    r.warn(format_args!("policy -> {error} (the policy is stored, but only an external autoscaler can apply it)"))
+                }
+                Ok(Some(_)) if job_type.is_system() => r.warn(format_args!("the built-in autoscaler ignores jobs of type {job_type}")),
+                Ok(_) => {}
             }
             r.between("min", min, 0, super::MAX_JOB_COUNT, "");
             if s.max.is_none() {
                 r.error("max is missing; set it to the most allocations that scaling may ask for");
-            } else if max < min || count > max || count < min {
-                r.error(format_args!("min ({min}), count ({count}) and max ({max}) must satisfy min <= count <= max; change one"));
+            } else if count > max || count < min {
+                // Nomad's clients match on the start of this message.
+                let bound = if count > max { "greater than maximum" } else { "less than minimum" };
+                r.error(format_args!("task group count must not be {bound} count in scaling policy (min {min}, count {count}, max {max})"));
             }
         });
     }

@@ -3,6 +3,7 @@
 use super::names::{self, is_dns_name, is_interpolated};
 use crate::{
     TaskGroup,
+    container::moved_ports::{MovedPort, moved_ports},
     network::{CniConfig, DnsConfig, NetworkMode, NetworkResource, Port},
     report::{Report, labelled, quoted},
 };
@@ -42,6 +43,14 @@ fn additional_networks(report: &mut Report, networks: &[NetworkResource]) {
 fn container_ports(report: &mut Report, group: &TaskGroup) {
     let remapped = group.network().into_iter().flat_map(NetworkResource::ports).filter(|port| port.to > 0);
     let remapped: BTreeMap<&str, &Port> = remapped.map(|port| (port.label.as_str(), port)).collect();
+    let moved = moved_ports(group);
+    for MovedPort { task, from, to, .. } in &moved {
+        report.warn(format_args!(
+            "task {} shares its network with another task that uses port {from}, so it listens on {to} instead; its host port is mapped \
+             there, but localhost:{from} reaches the other task",
+            quoted(task)
+        ));
+    }
     let mut listeners = BTreeMap::new();
     for task in group.tasks.iter().filter(|task| super::runs_images(&task.driver)) {
         for port in crate::container::config_strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
@@ -51,7 +60,9 @@ fn container_ports(report: &mut Report, group: &TaskGroup) {
                     report
                         .warn(format_args!("task {name} is in the node's network, so port {} is not mapped to {to}", quoted(&port.label)));
                 }
-            } else if listeners.insert(to, (&task.name, &port.label)).is_some_and(|(t, label)| *t != task.name && *label != port.label) {
+            } else if moved.is_empty()
+                && listeners.insert(to, (&task.name, &port.label)).is_some_and(|(t, label)| *t != task.name && *label != port.label)
+            {
                 report.warn(format_args!(
                     "task {name} and another task use port {to} in the group's network namespace; move one to its own group"
                 ));

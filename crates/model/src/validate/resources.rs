@@ -16,7 +16,7 @@ pub(super) fn resources(report: &mut Report, resources: &Resources) {
         secrets_mb,
         devices,
         numa,
-        // Legacy fields from before groups had networks and disks; `support` rejects them.
+        // Legacy fields from before groups had networks and disks; `support` reports them.
         disk_mb: _,
         networks: _,
         iops: _,

@@ -167,7 +167,9 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
         "script" => report.required("command", command, "set the command to run"),
         _ => {}
     }
-    report.one_of("protocol", protocol, &["http", "https"]);
+    if check_type == "http" {
+        report.one_of("protocol", protocol, &["http", "https"]);
+    }
     report.one_of("address_mode", address_mode, &["alloc", "alloc_ipv6", "driver", "host"]);
     report.one_of("initial_status", initial_status, &["passing", "warning", "critical"]);
     report.one_of("on_update", on_update, ON_UPDATE);
@@ -218,10 +220,12 @@ fn check_combinations(report: &mut Report, c: &ServiceCheck) {
         _ => {}
     }
     let kind = c.check_type.as_str();
-    if kind != "http" && c.protocol == "https" {
+    if kind == "grpc" && c.protocol == "https" {
         report.error("protocol \"https\" is only for type \"http\"; for gRPC, set grpc_use_tls");
+    } else if kind != "http" && !c.protocol.is_empty() {
+        report.warn("protocol has no effect: only an http check has one; remove it");
     }
-    let uses_tls = c.protocol == "https" || (kind == "grpc" && c.grpc_use_tls);
+    let uses_tls = (kind == "http" && c.protocol == "https") || (kind == "grpc" && c.grpc_use_tls);
     for (is_unused, fields) in [
         (kind != "script" && !(c.command.is_empty() && c.args.is_empty()), "command and args"),
         (kind != "grpc" && (c.grpc_use_tls || !c.grpc_service.is_empty()), "grpc_service and grpc_use_tls"),

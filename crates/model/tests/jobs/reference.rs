@@ -2,11 +2,17 @@
 //! `support`, and descriptions from `reference.txt`.
 //!
 //! Each section of `reference.txt` has a `## BLOCK JSON-POINTER` heading, one line of introduction, and one `name | JSON name | meaning |
-//! default` line per field. The default is given only where it cannot be computed, and unsupported fields omit the meaning. A test in
-//! floe-jobspec checks the names against the parser.
+//! default` line per field. The default is given only where it cannot be computed, and unsupported and ignored fields omit the meaning.
+//! A test in floe-jobspec checks the names against the parser.
 
 use crate::generate::{self, canonical, set};
-use floe_model::{Job, JobType, Nanos, canonical::canonicalize, change::clear_server_fields, support::unsupported, wire};
+use floe_model::{
+    Job, JobType, Nanos,
+    canonical::canonicalize,
+    change::clear_server_fields,
+    support::{ignored, unsupported},
+    wire,
+};
 use serde_json::{Value, json};
 use std::{fmt::Write, path::PathBuf};
 
@@ -142,8 +148,13 @@ fn unsupported_reason(job: &Job) -> Option<String> {
     Some(field.split_once(": ").map(|(_, reason)| reason.to_owned()).unwrap_or_default())
 }
 
-/// The reason why the field is unsupported, if it is.
-fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String> {
+/// Why the job's first ignored field has no effect.
+fn ignored_reason(job: &Job) -> Option<String> {
+    Some(ignored(job).first()?.split_once(" has no effect: ")?.1.to_owned())
+}
+
+/// A job that sets the field; `None` if the field is known to be supported.
+fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<Job> {
     let value = match (kind, PROBES.iter().find(|(n, _)| *n == name)) {
         (_, Some((_, json))) => serde_json::from_str(json).unwrap(),
         // Blocks in the basic test job are known to be supported.
@@ -152,7 +163,7 @@ fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String
         ("blocks", _) => json!([{}]),
         _ => sample.clone(),
     };
-    unsupported_reason(&job_with_field(pointer, value).unwrap())
+    Some(job_with_field(pointer, value).unwrap())
 }
 
 /// Renders one section of the source, and adds any mismatch with the code to `errors`.
@@ -162,14 +173,15 @@ fn section(source: &str, server_pointers: &[String], errors: &mut Vec<String>) -
     let (path, block) = heading.split_once(' ').unwrap_or((heading, ""));
     let mut fields = generate::full().pointer(block).unwrap().as_object().unwrap().clone();
     let mut text = format!("\n## `{path}`\n\n{introduction}\n\n| Field | JSON | Type | Default | Meaning |\n|---|---|---|---|---|\n");
-    let mut refused = String::new();
+    let (mut refused, mut without_effect) = (String::new(), String::new());
     for row in lines.map(|line| line.split(" | ").collect::<Vec<_>>()) {
         let (name, json) = (format!("{}.{}", path.rsplit('.').next().unwrap(), row[0]), row[1]);
         let pointer = format!("{block}/{json}");
         let sample = fields.remove(json).unwrap_or_else(|| panic!("{pointer} is not a field"));
         let kind = field_type(&pointer, &sample);
         let label = if row[0].starts_with('(') { row[0].to_owned() } else { format!("`{name}`") };
-        match (row.get(2), probe(&name, &pointer, &kind, &sample)) {
+        let job = probe(&name, &pointer, &kind, &sample);
+        match (row.get(2), job.as_ref().and_then(unsupported_reason)) {
             (Some(meaning), None) if kind.starts_with("block") && !links_to_section(meaning) => {
                 errors.push(format!("{name} does not link to a section"));
             }
@@ -181,8 +193,14 @@ fn section(source: &str, server_pointers: &[String], errors: &mut Vec<String>) -
                 _ = writeln!(refused, "| {label} | `{json}` | {} |", if reason.is_empty() { "remove it" } else { &reason })
             }
             (Some(_), Some(reason)) => errors.push(format!("{name} is described but refused: {reason}")),
-            (None, None) => errors.push(format!("{name} is supported but not described")),
+            (None, None) => match job.as_ref().and_then(ignored_reason) {
+                Some(reason) => _ = writeln!(without_effect, "| {label} | `{json}` | {reason} |"),
+                None => errors.push(format!("{name} is supported but not described")),
+            },
         }
+    }
+    if !without_effect.is_empty() {
+        _ = write!(text, "\n| Ignored, with a warning | JSON | Reason |\n|---|---|---|\n{without_effect}");
     }
     if !refused.is_empty() {
         _ = write!(text, "\n| Not supported yet | JSON | Advice |\n|---|---|---|\n{refused}");

@@ -1,7 +1,11 @@
 //! Rejection of unsupported fields.
 
 use crate::generate::{self, canonical, job_with, set};
-use floe_model::{JobType, canonical::canonicalize, support::unsupported};
+use floe_model::{
+    JobType,
+    canonical::canonicalize,
+    support::{ignored, unsupported},
+};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -37,15 +41,11 @@ fn unsupported_fields_are_refused_by_name() {
         ("/ConsulNamespace", json!("x"), "", "consul_namespace"),
         ("/VaultNamespace", json!("x"), "", "vault_namespace"),
         ("/TaskGroups/0/Consul", json!({"Cluster": "x"}), g, "consul: "),
-        ("/TaskGroups/0/Networks/0/CNI", json!({}), g, "network -> cni: "),
         ("/TaskGroups/0/Networks/0/Device", json!("eth0"), g, "network -> device: "),
         ("/TaskGroups/0/Networks/0/CIDR", json!("x"), g, "network -> cidr: "),
         ("/TaskGroups/0/Networks/0/IP", json!("x"), g, "network -> ip: "),
         ("/TaskGroups/0/Networks/0/DynamicPorts/0/IgnoreCollision", json!(true), g, "network -> port \"http\" -> ignore_collision: "),
         ("/TaskGroups/0/Services/0/Connect", json!({"Native": true}), s, "connect -> native: "),
-        ("/TaskGroups/0/Services/0/Connect", json!({"SidecarTask": {}}), s, "connect -> sidecar_task: "),
-        ("/TaskGroups/0/Services/0/EnableTagOverride", json!(true), s, "enable_tag_override: "),
-        ("/TaskGroups/0/Services/0/Identity", json!({}), s, "identity: "),
         ("/TaskGroups/0/Services/0/Kind", json!("x"), s, "kind: "),
         ("/TaskGroups/0/Services/0/Cluster", json!("x"), s, "cluster: "),
         ("/TaskGroups/0/Tasks/0/Services", json!([{"Name": "x", "Kind": "y"}]), t, "service \"x\" -> kind: "),
@@ -64,19 +64,55 @@ fn unsupported_fields_are_refused_by_name() {
         ("/TaskGroups/0/Tasks/0/Vault", json!({"Env": false, "DisableFile": true, "Cluster": "x"}), t, "vault -> cluster: "),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Namespace": "x"}), t, "consul: "),
         ("/TaskGroups/0/Tasks/0/Kind", json!("x"), t, "kind"),
-        ("/TaskGroups/0/Tasks/0/ScalingPolicies", json!([{}]), t, "scaling: "),
         ("/TaskGroups/0/Tasks/0/Secrets", json!([{"Name": "s", "Provider": "aws"}]), t, "secret \"s\" -> provider plugins: "),
         ("/TaskGroups/0/Tasks/0/Identity", json!({"ServiceName": "x"}), t, "identity \"default\" -> service_name: "),
         ("/TaskGroups/0/Tasks/0/Identities", json!([{"Name": "i", "ExtraClaims": ["x"]}]), t, "identity \"i\" -> extra_claims: "),
         ("/TaskGroups/0/Tasks/0/Schedule", json!({}), t, "schedule"),
-        ("/TaskGroups/0/Tasks/0/Resources/DiskMB", json!(1), t, "resources -> disk: "),
         ("/TaskGroups/0/Tasks/0/Resources/Networks", json!([{}]), t, "resources -> network: "),
         ("/TaskGroups/0/Tasks/0/Resources/NUMA", json!({}), t, "resources -> numa"),
-        ("/TaskGroups/0/Tasks/0/Resources/IOPS", json!(1), t, "resources -> iops: "),
         ("/TaskGroups/0/Tasks/0/LogConfig", json!({"Enabled": true, "Disabled": false}), t, "logs -> enabled: "),
-        ("/TaskGroups/0/Tasks/0/Templates/0/VaultGrace", json!("1s"), t, "template \"local/a.conf\" -> vault_grace: "),
     ];
     assert_unsupported(table);
+}
+
+#[test]
+fn harmless_fields_get_a_warning() {
+    assert_eq!(ignored(&job_with(&[])), Vec::<String>::new());
+    let proxy = |proxy: Value| json!({"SidecarService": {"Proxy": proxy}});
+    for (pointer, value, field) in [
+        ("Networks/0/CNI", json!({"Args": {"a": "b"}}), "network: cni"),
+        ("Services/0/Connect", json!({"SidecarTask": {}}), "connect: sidecar_task"),
+        ("Services/0/Connect", json!({"SidecarService": {"Tags": ["a"]}}), "sidecar_service: tags"),
+        ("Services/0/Connect", proxy(json!({"Config": {"protocol": "http"}})), "proxy: config"),
+        ("Services/0/Connect", proxy(json!({"Upstreams": [{"Config": {"connect_timeout_ms": 1}}]})), "upstreams 1: config"),
+        ("Services/0/Connect", proxy(json!({"Expose": {"Paths": [{"ListenerPort": "metrics"}]}})), "proxy: expose"),
+        ("Services/0/Checks", json!([{"Name": "c", "Expose": true}]), "check \"c\": expose"),
+        ("Services/0/EnableTagOverride", json!(true), "enable_tag_override"),
+        ("Services/0/Identity", json!({}), "identity"),
+        ("Tasks/0/Resources/DiskMB", json!(1), "resources: disk"),
+        ("Tasks/0/ScalingPolicies", json!([{}]), "scaling"),
+        ("Tasks/0/Resources/IOPS", json!(1), "resources: iops"),
+        ("Tasks/0/Templates/0/VaultGrace", json!("1s"), "vault_grace"),
+    ] {
+        let job = job_with(&[(&format!("/TaskGroups/0/{pointer}"), value)]);
+        assert_eq!(unsupported(&job), Vec::<String>::new());
+        let [warning] = ignored(&job).try_into().unwrap();
+        assert!(warning.contains(&format!("{field} has no effect: ")), "{warning}");
+    }
+}
+
+#[test]
+fn proxy_settings_that_a_job_depends_on_are_refused() {
+    let check = ("/TaskGroups/0/Services/0/Checks", json!([{"Type": "tcp", "PortLabel": "health"}]));
+    for (proxy, field) in [
+        (json!({"Config": {"envoy_public_listener_json": "{}"}}), "config -> envoy_public_listener_json: "),
+        (json!({"Expose": {"Paths": [{"ListenerPort": "health"}]}}), "expose: "),
+        (json!({"TransparentProxy": {}}), "transparent_proxy: "),
+    ] {
+        let connect = ("/TaskGroups/0/Services/0/Connect", json!({"SidecarService": {"Proxy": proxy}}));
+        let [line] = unsupported_fields(&[check.clone(), connect]).try_into().unwrap();
+        assert!(line.contains(&format!("proxy -> {field}")), "{line}");
+    }
 }
 
 #[test]
@@ -106,11 +142,8 @@ fn checks_are_accepted_except_for_proxy_settings() {
     ] {
         assert_eq!(refused(accepted), Vec::<String>::new());
     }
-    for (edit, want) in [(json!({"Expose": true}), "expose: "), (json!({"Advertise": "x"}), "advertise: ")] {
-        let lines = refused(edit);
-        let [line] = lines.as_slice() else { panic!("{want}: {lines:#?}") };
-        assert!(line.contains(&format!("check \"c\" -> {want}")), "{line}");
-    }
+    let [line] = refused(json!({"Advertise": "x"})).try_into().unwrap();
+    assert!(line.contains("check \"c\" -> advertise: "), "{line}");
     let check = json!([{"Type": "tcp", "Interval": "5s", "Timeout": "1s"}]);
     let service_fields = [
         ("/TaskGroups/0/Services/0/CheckRestart", limit),
@@ -312,6 +345,7 @@ fn supported_fields_are_accepted() {
         ("/TaskGroups/0/Tasks/0/ShutdownDelay", json!("1s")),
         // Values sent by clients that fill in defaults themselves.
         ("/TaskGroups/0/Consul", json!({})),
+        ("/TaskGroups/0/Consul", json!({"Namespace": "default", "Partition": "default"})),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Cluster": "default"})),
         ("/TaskGroups/0/PreventRescheduleOnLost", json!(false)),
         ("/TaskGroups/0/StopAfterClientDisconnect", json!(0)),

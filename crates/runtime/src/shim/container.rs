@@ -16,10 +16,11 @@ use oci_spec::runtime::{
     ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
 };
 
+use super::broker::{Broker, BrokerPlan};
 use super::devices::{self, CreatedNode};
+use super::enter::privileges::Privileges;
 use super::init::{InitExecutor, Plan};
 use super::link::{ExecOutcome, Link};
-use super::low_ports::{self, BindBroker};
 use super::rootfs::{self, BUNDLE, Rootfs, STATE};
 use super::{RunningTask, StartError, privileged};
 use crate::cgroup::Cgroup;
@@ -62,10 +63,10 @@ pub(super) const MOUNTED_INSIDE: &[&str] = &["/dev", "/proc"];
 /// Creates the container and starts the program in it.
 pub(super) fn start(
     spec: &TaskSpec,
+    dir: &Path,
     cgroup: &Cgroup,
     output: &mut super::output::Output,
-    stdout: OwnedFd,
-    stderr: OwnedFd,
+    [stdout, stderr]: [OwnedFd; 2],
 ) -> Result<RunningTask, StartError> {
     cgroup.set_limits(&spec.resources)?;
     let shared_mounts = super::shared_mounts::clone_sources(spec)?;
@@ -93,11 +94,13 @@ pub(super) fn start(
     if spec.options.open_stdin {
         builder = builder.with_stdin(output.open_stdin()?);
     }
+    let plan = plan(spec, &program, &link)?;
+    let listener_fd = plan.broker.as_ref().map(|broker| broker.listener_fd);
     let mut container = builder
         .with_root_path(STATE)?
         .with_stdout(stdout)
         .with_stderr(stderr)
-        .with_executor(InitExecutor::new(plan(spec, &program, &link)?))
+        .with_executor(InitExecutor::new(plan))
         .as_init(BUNDLE)
         .with_systemd(false)
         .with_detach(true)
@@ -105,7 +108,6 @@ pub(super) fn start(
     container.start()?;
     let init = container.pid().ok_or(StartError::NoInit)?.as_raw();
 
-    let listener_fd = low_ports::listener_fd_number(spec, link.init_ends());
     let link = link.connected();
     if spec.options.terminal {
         output.read_terminal(link.terminal()?);
@@ -113,9 +115,14 @@ pub(super) fn start(
     let pid = link.program_pid()?;
     super::shared_mounts::attach(shared_mounts, pid)?;
     let task = ProcessId::of(pid)?;
-    let broker = listener_fd
-        .map_or(Ok(None), |listener_fd| BindBroker::take(pid, listener_fd))
-        .context(|| "allow the task to bind its ports below 1024")?;
+    let broker =
+        listener_fd.map_or(Ok(None), |listener_fd| Broker::take(pid, listener_fd)).context(|| "receive the task's seccomp listener")?;
+    if let (None, Some(port)) = (&broker, spec.options.moved_ports.keys().next()) {
+        return Err(StartError::CannotMovePort(*port));
+    }
+    if spec.options.exec_as_started {
+        Privileges::save(pid, dir).context(|| "record the task's privileges")?;
+    }
     match link.start_program()? {
         ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, exit_pipe: None }),
         ExecOutcome::Failed(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
@@ -180,7 +187,8 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         envp: super::envp(spec)?,
         link,
         failure,
-        bind_listener: low_ports::listener_fd_number(spec, (link, failure)),
+        broker: BrokerPlan::of(spec, (link, failure)),
+        drops_sys_admin: borrows_sys_admin(spec),
         filter: Filter::of(spec),
         terminal: spec.options.terminal,
         is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
@@ -194,7 +202,7 @@ fn oci_config(
     nodes: &[CreatedNode<'_>],
     user_namespace: &OwnedFd,
 ) -> Result<Spec, StartError> {
-    let read_only = spec.image.as_ref().is_none_or(|image| image.read_only);
+    let read_only = spec.image.as_ref().map_or(spec.options.writable_root.is_none(), |image| image.read_only);
     let root = RootBuilder::default().path(rootfs::path()).readonly(read_only).build()?;
     let mut oci_config = SpecBuilder::default()
         .version("1.0.2")
@@ -225,12 +233,18 @@ fn process(spec: &TaskSpec, identity: &Identity) -> Result<Process, StartError> 
         .build()?)
 }
 
+/// Whether init gets `CAP_SYS_ADMIN` in the container's user namespace until it has loaded the filters, which needs that or `no_new_privs`.
+fn borrows_sys_admin(spec: &TaskSpec) -> bool {
+    !spec.no_new_privs && spec.has_user_namespace()
+}
+
 fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilities, StartError> {
     let names = if spec.is_privileged() { &privileged::capabilities()? } else { &spec.capabilities };
     let set: Capabilities = names.iter().map(|name| parse_capability(name)).collect::<Result<_, _>>()?;
     if spec.image.is_some() {
         // Root gets the capabilities and other users get none, as programs in images expect.
-        let granted = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
+        let mut granted = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
+        granted.extend(borrows_sys_admin(spec).then_some(oci_spec::runtime::Capability::SysAdmin));
         return Ok(LinuxCapabilitiesBuilder::default()
             .bounding(set)
             .effective(granted.clone())

@@ -50,7 +50,10 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
     lower.reverse();
     create_scratch(spec, image)?;
     let options = format!("lowerdir={},upperdir={SCRATCH}/upper,workdir={SCRATCH}/work,index=off", lower.join(":"));
-    let flags = if spec.is_privileged() { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NODEV };
+    let mut flags = if spec.is_privileged() { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NODEV };
+    if !spec.no_new_privs {
+        flags.remove(MsFlags::MS_NOSUID);
+    }
     mount_new("overlay", Path::new(ROOTFS), flags, &options)?;
     let root = Root::open(Path::new(ROOTFS))?.owned_by(spec.host_root_id());
     for name in MOUNT_POINTS {

@@ -23,6 +23,7 @@ use nix::fcntl::OFlag;
 use nix::unistd::{ForkResult, execve, fork, pipe2, read, setsid};
 use oci_spec::runtime::Spec;
 
+use super::broker::BrokerPlan;
 use crate::seccomp::Filter;
 
 /// Message from the task's process to the shim: it is ready to exec.
@@ -39,8 +40,10 @@ pub(super) struct Plan {
     pub(super) link: RawFd,
     /// Pipe that receives the errno of a failed exec. A successful exec closes it.
     pub(super) failure: RawFd,
-    /// Descriptor number at which the shim finds the seccomp listener for the program's `bind` calls; see `low_ports`.
-    pub(super) bind_listener: Option<RawFd>,
+    /// Set if the shim performs some of the task's system calls.
+    pub(super) broker: Option<BrokerPlan>,
+    /// Whether init has `CAP_SYS_ADMIN` only to load the filters.
+    pub(super) drops_sys_admin: bool,
     /// The seccomp filter; without one, all system calls are allowed.
     pub(super) filter: Option<Filter>,
     /// Whether the program itself runs as PID 1.
@@ -72,7 +75,13 @@ impl Executor for InitExecutor {
             super::enter::terminal::set_up_console(self.plan.link)
                 .map_err(|error| ExecutorError::Other(format!("create a terminal: {error}")))?;
         }
-        self.plan.filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;
+        // Init loads the notifier too, because the task may be able to make init run its code.
+        let listener = self.plan.broker.as_ref().and_then(BrokerPlan::install);
+        let filter = self.plan.broker.as_ref().filter(|_| listener.is_some()).map_or(&self.plan.filter, |broker| &broker.filter);
+        filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;
+        if self.plan.drops_sys_admin {
+            super::enter::privileges::drop_sys_admin().map_err(|errno| failed("drop CAP_SYS_ADMIN", errno))?;
+        }
         if self.plan.is_init {
             exec_program(&self.plan);
         }
@@ -86,6 +95,7 @@ impl Executor for InitExecutor {
                 exec_program(&self.plan)
             }
             ForkResult::Parent { child } => {
+                drop(listener);
                 if std::process::id() == 1 {
                     // This fails under vm.memfd_noexec=2. The task then still runs, but cannot access /proc/1.
                     let _ = super::init_program::exec(child, self.plan.link, ready.as_raw_fd());
@@ -128,7 +138,6 @@ fn exec_program(plan: &Plan) -> ! {
             // SAFETY: the request takes a number.
             Errno::result(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })?;
         }
-        plan.bind_listener.into_iter().for_each(super::low_ports::install);
         send(plan.link, HELLO)?;
         receive_go(plan.link)?;
         reset_signals();

@@ -12,9 +12,11 @@
 //! | supervise: copy output, handle signals, reap children | logs |
 //! | `finish`: kill remaining processes, write `exit.json`, remove the cgroup | only the records remain |
 
+mod broker;
 mod container;
 mod devices;
 mod enter;
+mod exit_cause;
 mod external;
 mod hook_root;
 mod idmap;
@@ -32,9 +34,11 @@ mod privileged;
 mod raw;
 mod rootfs;
 mod shared_mounts;
+mod sockets;
 mod supervise;
 mod task_dir;
 mod volumes;
+mod writable_root;
 mod zygote;
 
 use std::ffi::CString;
@@ -103,6 +107,8 @@ enum StartError {
     UlimitAboveNode { name: String, hard: u64, max: u64 },
     #[error("command, arguments and environment must not contain a NUL byte")]
     Nul,
+    #[error("port {0} is also another task's, and moving it needs seccomp notifications, which this node lacks: use separate groups")]
+    CannotMovePort(u16),
     #[error("the container has no init process")]
     NoInit,
     #[error("build the container's configuration")]
@@ -131,8 +137,8 @@ struct RunningTask {
     child: i32,
     /// Connection over which init reports the program's wait status.
     link: Option<link::ConnectedLink>,
-    /// Binds privileged ports for the task.
-    broker: Option<low_ports::BindBroker>,
+    /// Performs some system calls for the task.
+    broker: Option<broker::Broker>,
     /// Pipe over which the proxy process of an external task reports the exit status.
     exit_pipe: Option<File>,
 }
@@ -209,7 +215,7 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
     set_oom_score(&spec.resources.oom_score_adj.to_string());
     enter_network_namespace(spec)?;
     let task = match spec.driver {
-        Driver::Exec | Driver::Image => container::start(spec, cgroup, &mut output, stdout, stderr)?,
+        Driver::Exec | Driver::Image => container::start(spec, dir, cgroup, &mut output, [stdout, stderr])?,
         Driver::RawExec => raw::start(spec, cgroup, stdout, stderr)?,
         Driver::External => external::start(spec, dir, cgroup, [stdout, stderr], ready)?,
     };

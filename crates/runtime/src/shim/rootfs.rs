@@ -1,5 +1,5 @@
 //! Builds a container's root file system, as host root in the shim's own mount namespace. The base is either an image's layers, or for
-//! `exec` a small tmpfs with read-only mounts of the host's programs (the host view). The task's directories and volumes are mounted on
+//! `exec` an empty directory with read-only mounts of the host's programs (the host view). The task's directories and volumes are mounted on
 //! top.
 //!
 //! It is built before libcontainer starts because the data directory may be below a directory that only root can enter, and because mounts
@@ -21,7 +21,7 @@ use nix::unistd::{Gid, Uid, fchown};
 use super::container::MOUNTED_INSIDE;
 use super::overlay::Overlays;
 use super::{StartError, idmap, image};
-use super::{task_dir, volumes};
+use super::{task_dir, volumes, writable_root};
 use crate::cgroup::{Cgroup, Layout};
 use crate::error::{Context, SystemError};
 use crate::ids::{IdMap, MAX_ID};
@@ -71,7 +71,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
             identity.groups.extend(added);
             (root, identity)
         }
-        None => (empty_root()?, user::resolve(spec.user.as_deref().unwrap_or(DEFAULT_EXEC_USER))?),
+        None => (empty_root(spec)?, user::resolve(spec.user.as_deref().unwrap_or(DEFAULT_EXEC_USER))?),
     };
     if identity.uid > MAX_ID || identity.gid > MAX_ID {
         return Err(StartError::IdOutOfRange { uid: identity.uid, gid: identity.gid });
@@ -95,6 +95,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     // Stop later host mounts from propagating to the task.
     set_propagation(Path::new(SHIM_TMPFS), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&propagating)?;
+    spec.options.writable_root.as_deref().map_or(Ok(()), writable_root::restore)?;
     if let Some(dir) = &spec.allocs_mount {
         unmount(dir)?;
     }
@@ -103,9 +104,12 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
 }
 
 /// Creates the empty root of a task without an image. It is made a mount point because hooks call `pivot_root` on it.
-fn empty_root() -> Result<Root, SystemError> {
+fn empty_root(spec: &TaskSpec) -> Result<Root, SystemError> {
     let path = Path::new(ROOTFS);
-    DetachedTree::clone_of(path)?.attach(open_dir(path)?.as_fd())?;
+    let on_disk = spec.options.writable_root.as_deref().map(writable_root::create).transpose()?;
+    let tree = DetachedTree::clone_of(on_disk.as_deref().unwrap_or(path))?;
+    tree.restrict(Access::READ_WRITE)?;
+    tree.attach(open_dir(path)?.as_fd())?;
     Root::open(path)
 }
 

@@ -44,7 +44,7 @@ pub(super) fn supervise(
     let wait_status = loop {
         wait_for_event(signals, &output, &task)?;
         if let Some(broker) = &task.broker {
-            broker.serve(&spec.low_ports);
+            broker.serve(spec, cgroup);
         }
         while let Ok(Some(signal)) = signals.read_signal() {
             if i32::try_from(signal.ssi_signo).is_ok_and(|number| number == libc::SIGTERM || number == libc::SIGINT) {
@@ -65,13 +65,16 @@ pub(super) fn supervise(
     if was_interrupted && status.is_success() {
         status.error = Some("it was terminated from outside of floe, for example by a machine shutdown".to_owned());
     }
+    if status.error.is_none() {
+        status.error = super::exit_cause::explain(&status, spec, task.broker.and_then(|broker| broker.denied_port.get()));
+    }
     cgroup.kill_all(TrackedProcesses::default(), reap_orphans)?;
     output.drain();
     Ok(ExitStatus { oom_killed: status.oom_killed || cgroup.oom_kills() > 0, finished_at_ns, ..status })
 }
 
 fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Result<(), SystemError> {
-    let binds = task.broker.as_ref().map(super::low_ports::BindBroker::descriptor);
+    let binds = task.broker.as_ref().map(super::broker::Broker::descriptor);
     let mut fds: Vec<PollFd<'_>> =
         std::iter::once(signals.as_fd()).chain(output.pipes()).chain(binds).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
     match poll(&mut fds, PollTimeout::NONE) {

@@ -17,9 +17,9 @@ impl TaskSpec {
         self.validate_paths()?;
         self.validate_limits()?;
         match self.driver {
-            Driver::Exec | Driver::Image if !self.no_new_privs && !self.is_privileged() => {
-                Err(self
-                    .invalid("no_new_privs", "cannot be false in a container that is not privileged: its system call filter depends on it"))
+            Driver::Exec if !self.no_new_privs => Err(self.invalid("no_new_privs", "cannot be false in an exec task")),
+            Driver::Image if !self.no_new_privs && !self.is_privileged() && !self.has_user_namespace() => {
+                Err(self.invalid("no_new_privs", "cannot be false with the host's user IDs: a setuid program would be the host's root"))
             }
             Driver::Exec => Ok(()),
             Driver::RawExec => self.validate_raw_exec(),

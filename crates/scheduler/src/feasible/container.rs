@@ -2,7 +2,7 @@
 
 use floe_model::{
     Node, TaskGroup,
-    container::{self, capabilities::Request, requirements},
+    container::{self, capabilities::Request, moved_ports, requirements},
     container_network::{BRIDGE_IPV6, CNI_PROBLEM, cni_networks, namespace_mode},
     network::NetworkMode,
     service,
@@ -30,6 +30,12 @@ pub(super) fn requirements(group: &TaskGroup) -> Vec<NodeRequirement<'_>> {
     all.extend(
         (service::requirements::uses_ipv6(group) && namespace_mode(group) == NetworkMode::Bridge).then_some(NodeRequirement::BridgeIpv6),
     );
+    if !moved_ports::moved_ports(group).is_empty() {
+        all.push(NodeRequirement::Attribute(
+            moved_ports::NODE_ATTRIBUTE,
+            "support for containers that use the same port (needs a newer floe)",
+        ));
+    }
     for task in &group.tasks {
         all.extend(
             requirements::required_attributes(task)

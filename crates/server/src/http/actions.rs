@@ -17,6 +17,8 @@ pub(super) async fn list(ctx: &Ctx, id: String) -> Result<super::reply::Reply, F
                 name: action.name.clone(),
                 task_name: task.name.clone(),
                 task_group_name: group.name.clone(),
+                command: action.command.clone(),
+                args: action.args.clone(),
             };
             task.actions.iter().map(to_api).collect::<Vec<_>>()
         });

@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Lists allocation stubs, with the optional parts that the query requests.
 async fn list_stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<Arc<Allocation>>, Failure>) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
-    let task_states = ctx.query.get("task_states").is_none() || ctx.query.flag("task_states").map_err(Failure::bad)?;
+    let task_states = ctx.query.flag_or("task_states", true).map_err(Failure::bad)?;
     ctx.list(&[Table::Allocs], order, rows, |_, alloc| {
         let mut stub = AllocationListStub::from(&**alloc);
         if resources {

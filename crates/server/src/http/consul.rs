@@ -4,9 +4,10 @@ use super::{
     Ctx,
     reply::{Failure, Meta, Reply},
 };
+use crate::agent_services;
 use axum::http::{StatusCode, Uri};
 use floe_api::{
-    INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER,
+    INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER, Route,
     types::consul::{ConsulCatalogEntry, ConsulCheck, ConsulHealthEntry, ConsulServices},
 };
 use floe_model::{ServiceRegistration, service::CheckStatus, service_name};
@@ -22,6 +23,11 @@ const DEFAULT_DATACENTER: &str = "dc1";
 
 /// Consul query parameters that are rejected, because they would change the result or carry a token.
 const UNSUPPORTED: [&str; 6] = ["node-meta", "near", "peer", "partition", "sameness-group", "token"];
+
+/// Whether the route reads the catalog in Consul's format.
+pub(super) fn is_catalog_route(route: &Route) -> bool {
+    matches!(route, Route::ConsulServices | Route::ConsulCatalogService(_) | Route::ConsulHealthService(_) | Route::ConsulHealthState)
+}
 
 /// Returns a request's query string. On Consul routes, renames `ns` to `namespace`, so that access control sees it.
 pub(super) fn query(uri: &Uri) -> Cow<'_, str> {
@@ -71,19 +77,31 @@ async fn instances(ctx: &Ctx, name: Option<&str>) -> Result<(Vec<Arc<ServiceRegi
     let namespace = ctx.query.namespace();
     let single = name.filter(|_| namespace != "*");
     let row = |name| Topic::Row(Change::Service { namespace: namespace.clone(), name });
-    let topics = match single {
+    let mut topics: Vec<Topic> = match single {
         Some(name) => service_name::aliases(name).chain([name.to_owned()]).map(row).collect(),
         None => vec![Topic::Table(Table::Services)],
     };
-    let (state, meta) = ctx.state_after(topics, |state: &State| state.table_index(Table::Services)).await?;
+    // Lists have the agents only on request, so that an upgrade gives a proxy or scraper no new targets.
+    let lists_agents = ctx.query.flag("agents").map_err(Failure::bad)?;
+    let agents: Vec<&str> = agent_services::NAMES.into_iter().filter(|agent| name.map_or(lists_agents, |name| name == *agent)).collect();
+    let agent_table = if agents.is_empty() { Table::Services } else { Table::Nodes };
+    topics.extend((!agents.is_empty()).then_some(Topic::Table(Table::Nodes)));
+    let index = |state: &State| state.table_index(Table::Services).max(state.table_index(agent_table));
+    let (state, meta) = ctx.state_after(topics, index).await?;
     let mut found = match single {
         Some(name) => state.resolve_service(&namespace, name),
         None => state.services().filter(|instance| name.is_none_or(|name| instance.service_name == name)).cloned().collect(),
     };
+    found.retain(|instance| ctx.selects_namespace(&instance.namespace));
+    for agent in agents {
+        if !found.iter().any(|instance| instance.service_name == agent) {
+            found.extend(agent_services::instances(ctx.server()?, &state, agent).into_iter().map(Arc::new));
+        }
+    }
     let datacenter = datacenter(&state, ctx.query.get("dc"))?;
     found.retain(|instance| {
         let has_tags = ctx.query.all("tag").all(|tag| tag.is_empty() || instance.tags.iter().any(|own| own == tag));
-        has_tags && ctx.selects_namespace(&instance.namespace) && datacenter.is_none_or(|name| instance.datacenter == name)
+        has_tags && datacenter.is_none_or(|name| instance.datacenter == name)
     });
     Ok((found, meta))
 }

@@ -63,9 +63,7 @@ impl FileRequest {
             FileAction::Stat => FileRequest::Stat(file),
             FileAction::Cat => FileRequest::Read(whole, Encoding::Bytes),
             FileAction::ReadAt => {
-                let missing = |name: &str| Failure::bad(format!("must provide parameter {name}"));
-                let offset = number("offset")?.ok_or_else(|| missing("offset"))?;
-                let limit = Some(number("limit")?.ok_or_else(|| missing("limit"))?);
+                let (offset, limit) = (number("offset")?.unwrap_or(0), number("limit")?.filter(|limit| *limit > 0));
                 FileRequest::Read(FileRead { offset, limit, ..whole }, Encoding::Bytes)
             }
             FileAction::Stream => {
@@ -74,7 +72,7 @@ impl FileRequest {
                     "end" => true,
                     other => return Err(Failure::bad(format!("origin {other:?} must be start or end"))),
                 };
-                let follow = ctx.query.get("follow").is_none() || ctx.query.flag("follow").map_err(Failure::bad)?;
+                let follow = ctx.query.flag_or("follow", true).map_err(Failure::bad)?;
                 let encoding = if ctx.query.flag("plain").map_err(Failure::bad)? { Encoding::Bytes } else { Encoding::Frames };
                 FileRequest::Read(FileRead { offset: number("offset")?.unwrap_or(0), from_end, follow, ..whole }, encoding)
             }

@@ -70,9 +70,10 @@ impl Grant {
         Self::authenticate(&self.agent, (RequestCredentials::from_token(token), self.is_local_or_member), self.route, self.query).await
     }
 
-    /// Whether the route is one that every workload identity may use.
+    /// Whether the route is one that every workload identity may use, or that every node may use for `client.consul_api`.
     pub(super) fn is_implicit(&self) -> bool {
         matches!((&self.principal, &self.route), (Principal::Workload(..), Route::Services | Route::Service(_)))
+            || (matches!(self.principal, Principal::Node(_)) && super::consul::is_catalog_route(&self.route))
     }
 
     /// Checks the permission that the route table declares.

@@ -13,13 +13,15 @@ use floe_api::{
     route::Permission,
     types::{JsonWebKey, JsonWebKeySet, OidcDiscovery},
 };
-use floe_keyring::jwt;
+use floe_keyring::jwt::{self, PublicKey};
 use floe_model::{
     NodeId,
     acl::Workload,
     identity::{Claims, is_jwt},
+    keyring::SigningAlgorithm,
 };
 use floe_state::State;
+use std::collections::BTreeSet;
 
 /// The task that a valid token belongs to.
 pub(super) struct Verified {
@@ -74,9 +76,13 @@ pub(super) async fn jwks(ctx: &Ctx) -> Result<Reply, Failure> {
     // the local state is enough.
     let state = linearizable(server).await.unwrap_or_else(|_| server.view());
     let keys = state.root_keys().filter_map(|root| {
-        let (x, y) = jwt::coordinates(root.signing.as_ref()?)?;
-        let [key_type, usage, algorithm, curve] = ["EC", "sig", jwt::ALGORITHM, "P-256"].map(str::to_owned);
-        Some(JsonWebKey { key_id: root.id.to_string(), key_type, usage, algorithm, curve, x, y })
+        let signing = root.signing.as_ref()?;
+        let (key_id, algorithm) = (root.id.to_string(), signing.algorithm.to_string());
+        let key = JsonWebKey { key_id, algorithm, usage: "sig".to_owned(), ..JsonWebKey::default() };
+        Some(match jwt::public_key(signing)? {
+            PublicKey::P256 { x, y } => JsonWebKey { key_type: "EC".to_owned(), curve: "P-256".to_owned(), x, y, ..key },
+            PublicKey::Rsa { modulus, exponent } => JsonWebKey { key_type: "RSA".to_owned(), modulus, exponent, ..key },
+        })
     });
     Reply::plain(&JsonWebKeySet { keys: keys.collect() })
 }
@@ -86,10 +92,15 @@ pub(super) fn discovery(ctx: &Ctx) -> Result<Reply, Failure> {
     if issuer.is_empty() {
         return Err(Failure::text(StatusCode::NOT_FOUND, "OIDC discovery is disabled: set server.oidc_issuer"));
     }
+    // Tokens of retired keys are still in use, and those of prepublished keys soon will be.
+    let mut algorithms: BTreeSet<SigningAlgorithm> = ctx.server()?.view().root_keys().map(|key| key.signing_algorithm()).collect();
+    if algorithms.is_empty() {
+        algorithms.insert(SigningAlgorithm::default());
+    }
     Reply::plain(&OidcDiscovery {
         jwks_uri: format!("{}/.well-known/jwks.json", issuer.trim_end_matches('/')),
         issuer,
-        algorithms: vec![jwt::ALGORITHM.to_owned()],
+        algorithms: algorithms.iter().map(ToString::to_string).collect(),
         response_types: vec!["code".to_owned()],
         subject_types: vec!["public".to_owned()],
     })

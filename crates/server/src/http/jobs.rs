@@ -165,9 +165,8 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let purge = ctx.query.flag("purge").map_err(Failure::bad)?;
     let no_shutdown_delay = ctx.query.flag("no_shutdown_delay").map_err(Failure::bad)?;
-    if ctx.query.flag("global").map_err(Failure::bad)? {
-        return Err(Failure::bad("not supported yet: query parameter global"));
-    }
+    // `global` stops the job in all regions, and a cluster has only one.
+    ctx.query.flag("global").map_err(Failure::bad)?;
     let key = ctx.job_key(&id);
     if purge {
         ctx.check_capability(&key.namespace, Capability::PurgeJob)?;

@@ -7,7 +7,10 @@ use super::{
 use crate::keyring::{self, KeyringError, NO_KEK};
 use axum::http::StatusCode;
 use floe_api::types::{KeyringRotateResponse, RootKeyMeta};
-use floe_model::{Nanos, Timestamp, keyring::KeyId};
+use floe_model::{
+    Nanos, Timestamp,
+    keyring::{KeyId, SIGNING_ALGORITHMS_SINCE, SigningAlgorithm},
+};
 use floe_state::{
     Command, State, Topic,
     keyring::{Activation, KeyState, KeyringChange, WrappedKey},
@@ -36,6 +39,7 @@ fn key_meta(state: &State, key: &WrappedKey, decrypt_error: Option<&String>) -> 
     RootKeyMeta {
         key_id: key.id.to_string(),
         algorithm: ALGORITHM.to_owned(),
+        signing_algorithm: key.signing.as_ref().map(|signing| signing.algorithm.to_string()).unwrap_or_default(),
         state: key.state.name().to_owned(),
         create_time: key.create_time.0,
         publish_time,
@@ -54,6 +58,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     // Catch up first, so that this server's view of the active key is current.
     let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
     server.consensus().linearizable().await.map_err(read_failed)?;
+    let chosen = signing_algorithm(ctx, server.view().cluster_version())?;
     if activation == Activation::Full {
         // Delete prepublished keys: they are as exposed as the keys that a full rotation retires, and would become active later.
         let is_prepublished = |key: &&std::sync::Arc<WrappedKey>| matches!(key.state, KeyState::Prepublished { .. });
@@ -62,10 +67,19 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
             server.propose(Command::Keyring(Box::new(KeyringChange::Delete { id, force: false }))).await?;
         }
     }
-    let (id, index) = keyring::create_root_key(server, activation).await.map_err(failure)?;
+    let (id, index) = keyring::create_root_key(server, activation, chosen).await.map_err(failure)?;
     let state = server.view();
     let key = state.root_key(&id).ok_or_else(|| Failure::not_found("root key"))?;
     Reply::written(&KeyringRotateResponse { key: key_meta(&state, key, None) }, index)
+}
+
+fn signing_algorithm(ctx: &Ctx, cluster_version: u32) -> Result<Option<SigningAlgorithm>, Failure> {
+    let Some(name) = ctx.query.get("signing_algorithm").filter(|name| !name.is_empty()) else { return Ok(None) };
+    let algorithm = name.parse::<SigningAlgorithm>().map_err(|error| Failure::bad(format!("signing_algorithm: {error}")))?;
+    if cluster_version < SIGNING_ALGORITHMS_SINCE {
+        return Err(Failure::bad(format!("signing_algorithm needs cluster version {SIGNING_ALGORITHMS_SINCE}: upgrade all servers first")));
+    }
+    Ok(Some(algorithm))
 }
 
 fn activation(ctx: &Ctx) -> Result<Activation, Failure> {

@@ -20,6 +20,7 @@ pub(crate) mod builds;
 mod checks;
 mod children;
 mod consul;
+mod consul_api;
 mod csi;
 mod dependencies;
 mod deployments;
@@ -41,6 +42,7 @@ mod metadata;
 mod metrics;
 mod monitor;
 mod nodes;
+mod nulls;
 mod one_time;
 mod openapi;
 mod operator;
@@ -94,6 +96,7 @@ use floe_model::{acl::Capability, host_volume::VolumeOperation};
 use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
+use nulls::Nulls;
 use reply::{Failure, Reply};
 use std::{
     sync::{Arc, OnceLock, RwLock},
@@ -105,6 +108,7 @@ use tower_http::compression::{
 };
 
 pub use browser::refuse_browsers;
+pub use consul_api::ConsulApi;
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
 pub use ui::{install_ui, user_router};
@@ -246,15 +250,17 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     let request_line = format!("{} {uri}\n", request.method());
     let credentials = RequestCredentials::from_request(&request);
     let forwarded = request.headers().contains_key(proxy::FORWARDED);
+    let nulls = Nulls::for_request(request.headers(), &route);
     let body = read_body(request.into_body(), route.max_body()).await?;
     record.body(&route, &body);
     let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
-    respond(Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received }, route, grant).await
+    let ctx = Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received };
+    respond(ctx, route, grant, nulls).await
 }
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
-async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Response, Failure> {
+async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> Result<Response, Failure> {
     let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;
     let is_read = route.spec().method == Method::Get || route.spec().options.blocking;
     let may_block = route.spec().options.blocking && ctx.query.get("index").is_some();
@@ -264,7 +270,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
         ctx.principal = grant.principal.clone();
         let reply = tokio::select! {
             biased;
-            reply = call_handler(&ctx, route.clone()) => reply,
+            reply = call_handler(&ctx, route.clone()) => reply.map(|reply| nulls.apply(reply)),
             changed = grant.changed(), if may_block => {
                 changed?;
                 continue;

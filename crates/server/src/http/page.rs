@@ -4,11 +4,15 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use floe_api::{Filter, Query};
-use floe_model::{Allocation, Deployment, Evaluation, Job, Namespace, Node, ServiceRegistration, ids::DEFAULT_NAMESPACE};
+use floe_api::{
+    Filter, Query,
+    types::{AllocationDetails, NodeDetails},
+};
+use floe_model::{Allocation, Deployment, Evaluation, Job, Namespace, Node, ServiceRegistration, acl::Capability, ids::DEFAULT_NAMESPACE};
 use floe_state::{State, Table, Topic};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Serialize;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -37,26 +41,55 @@ pub(crate) struct Key<'a> {
 /// A row of a list.
 pub(crate) trait Row {
     fn key(&self) -> Key<'_>;
+
+    /// The whole object for a filter, if the list shows only a part of it. A filter reveals the values that it matches, so this must have
+    /// only what the caller may read.
+    fn whole(&self, _: &Ctx, _: &Filter) -> Value {
+        Value::Null
+    }
+}
+
+/// Listing jobs needs less permission than reading them, and covers their metadata but not their groups.
+fn whole_job(job: &Arc<Job>, ctx: &Ctx, _: &Filter) -> Value {
+    if ctx.check_capability(&job.namespace, Capability::ReadJob).is_ok() {
+        json!(super::scaling::with_policies(job))
+    } else {
+        json!({"Meta": job.meta})
+    }
+}
+
+fn whole_alloc(alloc: &Allocation, _: &Ctx, filter: &Filter) -> Value {
+    let mut details = AllocationDetails::from(alloc);
+    // The job is most of an allocation's size.
+    details.allocation.job.take_if(|_| !filter.selects("Job"));
+    json!(details)
+}
+
+fn whole_node(node: &Node, _: &Ctx, _: &Filter) -> Value {
+    json!(NodeDetails(node.clone()))
 }
 
 macro_rules! rows {
-    ($($row:ident: |$r:ident| $namespace:expr, $id:expr;)*) => {$(
+    ($($row:ident: |$r:ident| $namespace:expr, $id:expr $(, $whole:ident)?;)*) => {$(
         impl Row for Arc<$row> {
             fn key(&self) -> Key<'_> {
                 let $r = &**self;
                 Key { created: $r.create_index, namespace: $namespace, id: $id }
             }
+            $(fn whole(&self, ctx: &Ctx, filter: &Filter) -> Value {
+                $whole(self, ctx, filter)
+            })?
         }
     )*};
 }
 
 rows! {
-    Job: |r| r.namespace.as_str(), r.id.as_str();
+    Job: |r| r.namespace.as_str(), r.id.as_str(), whole_job;
     ServiceRegistration: |r| r.namespace.as_str(), &r.id;
-    Allocation: |r| "", r.id.as_str();
+    Allocation: |r| "", r.id.as_str(), whole_alloc;
     Evaluation: |r| "", r.id.as_str();
     Deployment: |r| "", r.id.as_str();
-    Node: |r| "", r.id.as_str();
+    Node: |r| "", r.id.as_str(), whole_node;
 }
 
 /// The filter, order and page that a list request selects.
@@ -94,7 +127,12 @@ impl Page {
     }
 
     /// Returns the page's rendered rows, and the token of the next page.
-    fn paginate<T: Row, U: Serialize>(&self, mut rows: Vec<T>, render: impl Fn(&T) -> U) -> Result<(Vec<U>, Option<String>), Failure> {
+    fn paginate<T: Row, U: Serialize>(
+        &self,
+        mut rows: Vec<T>,
+        render: impl Fn(&T) -> U,
+        whole: impl Fn(&T, &Filter) -> Value,
+    ) -> Result<(Vec<U>, Option<String>), Failure> {
         rows.sort_by(|a, b| self.key(a.key()).cmp(&self.key(b.key())));
         let descending = self.reverse != (self.order == Order::Newest);
         if descending {
@@ -109,8 +147,8 @@ impl Page {
         let (mut kept, mut next) = (Vec::new(), None);
         for row in rows.iter().skip(start) {
             let rendered = render(row);
-            if let Some(selection) = &mut selection
-                && !selection.keeps(&rendered).map_err(Failure::bad)?
+            if let (Some(filter), Some(selection)) = (&self.filter, &mut selection)
+                && !selection.keeps_json(filter.complete(json!(rendered), || whole(row, filter))).map_err(Failure::bad)?
             {
                 continue;
             }
@@ -175,7 +213,7 @@ impl Ctx {
             meta.index = 0;
         }
         let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
-        let build_page = || page.paginate(rows, |row| render(&state, row));
+        let build_page = || page.paginate(rows, |row| render(&state, row), |row, filter| row.whole(self, filter));
         let (rows, next) = if page.filter.is_some() { run_blocking(build_page)? } else { build_page()? };
         Ok(Reply::read(&rows, meta)?.with_next_token(next))
     }
@@ -229,7 +267,8 @@ mod tests {
     fn all_pages(query: &str, order: Order, shrinks: bool) -> Vec<u64> {
         let (mut rows, mut found, mut token) = (rows(10), Vec::new(), String::new());
         loop {
-            let (rendered, next) = page(&format!("{query}&next_token={token}"), order).paginate(rows.clone(), Arc::clone).unwrap();
+            let (rendered, next) =
+                page(&format!("{query}&next_token={token}"), order).paginate(rows.clone(), Arc::clone, |_, _| Value::Null).unwrap();
             found.extend(creation_order(&rendered));
             let Some(next) = next else { return found };
             assert!(next.is_ascii(), "{next:?} goes into a header");
@@ -255,7 +294,7 @@ mod tests {
             assert_eq!(all_pages(&q("&reverse"), Order::Id, false), ascending);
         }
         assert_eq!(
-            creation_order(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone).unwrap().0),
+            creation_order(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone, |_, _| Value::Null).unwrap().0),
             [2, 1, 0],
             "a prefix sorts by id"
         );
@@ -268,7 +307,8 @@ mod tests {
                 assert_eq!(all_pages(&format!("per_page={per_page}&filter=Priority==1{reverse}"), Order::Oldest, false), expected);
             }
         }
-        let (rendered, next) = page("per_page=5&filter=Priority==1", Order::Oldest).paginate(rows(10), Arc::clone).unwrap();
+        let (rendered, next) =
+            page("per_page=5&filter=Priority==1", Order::Oldest).paginate(rows(10), Arc::clone, |_, _| Value::Null).unwrap();
         assert_eq!((rendered.len(), next), (5, None), "there is no next page if no further row matches");
     }
 

@@ -36,7 +36,12 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let response = JobPlanResponse {
         job_modify_index: preview.current.as_ref().map_or(0, |stored| stored.job_modify_index),
         diff: diff.then(|| preview.diff()),
-        annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs, rollouts: rollouts(&preview) }),
+        annotations: Some(PlanAnnotations {
+            desired_tg_updates: preview.desired(),
+            preempted_allocs,
+            rollouts: rollouts(&preview),
+            start_first: preview.start_first_groups(),
+        }),
         created_evals: preview.evals,
         failed_tg_allocs: preview.failed,
         next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),

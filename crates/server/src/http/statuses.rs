@@ -25,6 +25,10 @@ impl Row for JobRow {
     fn key(&self) -> Key<'_> {
         Key { created: self.job.modify_index, namespace: "", id: &self.id }
     }
+
+    fn whole(&self, ctx: &Ctx, filter: &floe_api::Filter) -> serde_json::Value {
+        self.job.whole(ctx, filter)
+    }
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {

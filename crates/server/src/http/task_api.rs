@@ -38,7 +38,8 @@ async fn require_token(State(agent): State<Agent>, request: Request, next: Next)
 /// Responds with success if the headers have a valid token. A client agent asks a server to check it.
 pub(crate) async fn authenticate(Extension(agent): Extension<Agent>, headers: HeaderMap) -> Response {
     let Some(token) = request_token(&headers) else {
-        let message = "the task API needs a token: add identity { env = true } to the task, and send NOMAD_TOKEN as a bearer token";
+        let message =
+            "Unauthorized: the task API needs a token: add identity { env = true } to the task, and send NOMAD_TOKEN as a bearer token";
         return (StatusCode::UNAUTHORIZED, message).into_response();
     };
     let checked = match &agent.server {

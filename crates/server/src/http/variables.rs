@@ -105,6 +105,9 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         return Err(Failure::bad("Lock has no ID: to take a lock, add the query parameter lock-acquire"));
     }
     check_items(&request.items).map_err(Failure::bad)?;
+    if key.path.starts_with(variable::kv::PREFIX) {
+        floe_template::keys::decode(&request.items).map_err(Failure::bad)?;
+    }
     let server = ctx.server()?;
     let items = encrypt(server, &key, &request.items).await?;
     let command = if lock.id.is_empty() {

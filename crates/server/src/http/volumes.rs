@@ -37,6 +37,10 @@ const READY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 impl Row for Arc<HostVolume> {
+    fn whole(&self, _: &Ctx, _: &floe_api::Filter) -> serde_json::Value {
+        serde_json::json!(self)
+    }
+
     fn key(&self) -> Key<'_> {
         Key { created: self.create_index, namespace: "", id: self.id.as_str() }
     }

@@ -4,7 +4,7 @@ use super::{NO_KEK, RETRY_INTERVAL};
 use crate::{Server, server::ServerError};
 use floe_control::keyring::{LocalKeys, Step, steps, without_signing_key};
 use floe_keyring::{DecryptError, EncryptError, KekError, Keks, RootKey};
-use floe_model::keyring::KeyId;
+use floe_model::keyring::{KeyId, SigningAlgorithm};
 use floe_state::{
     Command,
     keyring::{Activation, EncryptedCa, KeyringChange, NewKey, ca_key_context},
@@ -39,6 +39,9 @@ pub(crate) enum KeyringError {
     /// Generating a signing key failed.
     #[error(transparent)]
     Sign(#[from] floe_keyring::jwt::SignError),
+    /// The thread that generates a signing key failed.
+    #[error("generate a signing key: {0}")]
+    Generate(String),
     /// A required key is no longer available. The next poll tries again.
     #[error("root keys changed concurrently")]
     Changed,
@@ -49,15 +52,29 @@ fn keks(server: &Server) -> Result<Arc<Keks>, KeyringError> {
     server.keks().filter(|keks| !keks.ids().is_empty()).ok_or(KeyringError::NoKek)
 }
 
-/// Creates a root key, wrapped with all of this server's key-encryption keys. Returns its ID and the index of the change.
-pub(crate) async fn create_root_key(server: &Server, activation: Activation) -> Result<(KeyId, u64), KeyringError> {
-    let keks = keks(server)?;
-    let after = server.view().active_root_key().map(|key| key.id.clone());
+/// Creates a root key, wrapped with all of this server's key-encryption keys. Returns its ID and the index of the change. Unless an
+/// algorithm is `chosen`, it signs like its predecessor.
+pub(crate) async fn create_root_key(
+    server: &Server,
+    activation: Activation,
+    chosen: Option<SigningAlgorithm>,
+) -> Result<(KeyId, u64), KeyringError> {
+    let (keks, state) = (keks(server)?, server.view());
+    let after = state.active_root_key().map(|key| key.id.clone());
+    let algorithm = chosen.unwrap_or_else(|| state.inherited_signing_algorithm(activation));
     let key = RootKey::generate()?;
     let (id, wraps) = (key.id().clone(), keks.wrap(&key).await?);
-    let put = KeyringChange::Put(NewKey { id: id.clone(), wraps, after, activation });
+    let new = NewKey { id: id.clone(), wraps, after, activation };
+    let (put, key) = if chosen.is_none() && algorithm.is_default() {
+        // Older servers know only this command.
+        (KeyringChange::Put(new), key)
+    } else {
+        let generate = floe_consensus::executor::blocking(move || (key.generate_signing_key(algorithm), key));
+        let (signing, key) = generate.await.map_err(|error| KeyringError::Generate(error.to_string()))?;
+        (KeyringChange::PutWithSigningKey { key: new, signing: signing?, is_chosen: chosen.is_some() }, key)
+    };
     let index = propose(server, put).await?;
-    tracing::info!(key = %id, ?activation, "created a root key");
+    tracing::info!(key = %id, ?activation, %algorithm, "created a root key");
     server.root_keys().add(key);
     if let Err(error) = add_signing_keys(server).await {
         tracing::warn!(key = %id, %error, "failed to add a signing key; the leader will retry");
@@ -69,7 +86,7 @@ pub(crate) async fn create_root_key(server: &Server, activation: Activation) -> 
 async fn add_signing_keys(server: &Server) -> Result<(), KeyringError> {
     let roots: Vec<_> = without_signing_key(&server.view()).filter_map(|id| server.root_keys().get(id)).collect();
     for root in roots {
-        propose(server, KeyringChange::AddSigningKey(root.generate_signing_key()?)).await?;
+        propose(server, KeyringChange::AddSigningKey(root.generate_signing_key(SigningAlgorithm::default())?)).await?;
     }
     Ok(())
 }
@@ -123,7 +140,7 @@ impl Maintainer {
 
 async fn run_step(server: &Server, step: Step) -> Result<(), KeyringError> {
     match step {
-        Step::Create(activation) => create_root_key(server, activation).await.map(drop),
+        Step::Create(activation) => create_root_key(server, activation, None).await.map(drop),
         Step::Publish(id) => {
             propose(server, KeyringChange::Publish { id: id.clone() }).await?;
             tracing::info!(key = %id, "activated a prepublished root key");

@@ -1,7 +1,7 @@
 //! Streams the service catalog to a node.
 
 use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, unavailable};
-use crate::server::Server;
+use crate::{agent_services, server::Server};
 use axum::{
     Extension,
     body::{Body, Bytes},
@@ -9,7 +9,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use floe_api::rpc::{self, KEEPALIVE_MS, WatchCatalog};
-use floe_model::{NodeId, service::feed::CatalogFrame};
+use floe_model::{
+    NodeId,
+    service::feed::{CatalogFrame, Instance},
+};
 use floe_rpc::Caller;
 use floe_state::{Table, Topic, service_feed::ServiceFeed};
 use std::{collections::VecDeque, io, time::Duration};
@@ -23,7 +26,7 @@ pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extens
     }
     let changes = server.consensus().subscribe(vec![Topic::Index]);
     let feed = ServiceFeed::new(node_id.clone(), known);
-    let stream = Stream { server, changes, node: node_id, index, feed, unsent: VecDeque::new() };
+    let stream = Stream { server, changes, node: node_id, index, feed, agents: None, unsent: VecDeque::new() };
     let frames = futures::stream::try_unfold(stream, |mut s| async move { Ok::<_, io::Error>(s.next().await?.map(|frame| (frame, s))) });
     Ok(Body::from_stream(frames).into_response())
 }
@@ -35,6 +38,8 @@ struct Stream {
     /// The minimum state index to respond from.
     index: u64,
     feed: ServiceFeed,
+    /// The agents that were last sent. They are compared after each keepalive, because watching every node would wake every stream.
+    agents: Option<Vec<Instance>>,
     unsent: VecDeque<CatalogFrame>,
 }
 
@@ -68,6 +73,14 @@ impl Stream {
         if view.index() >= self.index && view.node(&self.node).is_some() {
             self.changes.set_topics(vec![Topic::Table(Table::Services)]);
             self.unsent.extend(self.feed.next(&view));
+            let agents = Some(agent_services::for_dns(&self.server, &view, &self.node));
+            if agents != self.agents {
+                self.agents.clone_from(&agents);
+                let empty_update =
+                    || CatalogFrame { version: Some(view.catalog_version()), index: view.index(), ..CatalogFrame::default() };
+                let last = self.unsent.pop_back().unwrap_or_else(empty_update);
+                self.unsent.push_back(CatalogFrame { agents, ..last });
+            }
         }
         true
     }

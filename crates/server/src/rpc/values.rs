@@ -10,7 +10,7 @@ use super::{
     variables::{TaskView, key_of},
 };
 use crate::{
-    Server,
+    Server, agent_services,
     http::{self, AccessControl},
 };
 use axum::{
@@ -21,7 +21,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use floe_api::rpc::{
-    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
+    AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VARIABLE, VARIABLE_TREE, VARIABLES, Value, Values, VariableValue,
+    Want,
 };
 use floe_model::{Allocation, NodeId, ServiceRegistration, acl::Workload};
 use floe_rpc::Caller;
@@ -70,7 +71,8 @@ async fn wait(server: &Server, access: &AccessControl, request: &AskValues) -> R
         } else {
             changes.set_topics(topics(&view, request));
             let indexes = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
-            let indexes = (indexes, view.table_index(Table::AclPolicies));
+            let lists_agents = request.wants.iter().any(is_for_agents);
+            let indexes = (indexes, view.table_index(Table::AclPolicies), lists_agents.then(|| view.table_index(Table::Nodes)));
             let values = if last_seen == Some(indexes) { Vec::new() } else { changed_values(server, access, &view, request).await };
             last_seen = Some(indexes);
             if timed_out || !values.is_empty() {
@@ -85,15 +87,20 @@ async fn wait(server: &Server, access: &AccessControl, request: &AskValues) -> R
     }
 }
 
+fn is_for_agents(want: &Want) -> bool {
+    want.kind == SERVICE && agent_services::NAMES.contains(&want.name.as_str())
+}
+
 /// The parts of the state that the response depends on.
 fn topics(view: &State, request: &AskValues) -> Vec<Topic> {
     let mut topics = BTreeSet::from([Topic::AllocsOf(request.node_id.clone())]);
     for want in &request.wants {
         let Some(alloc) = view.alloc(&want.alloc) else { continue };
         let (namespace, name) = (alloc.namespace.clone(), want.name.clone());
+        topics.extend(is_for_agents(want).then_some(Topic::Table(Table::Nodes)));
         match want.kind.as_str() {
             VARIABLE => topics.extend([Topic::Row(Change::Variable(key_of(alloc, &name))), Topic::Table(Table::AclPolicies)]),
-            VARIABLES => topics.extend([Topic::Table(Table::Variables), Topic::Table(Table::AclPolicies)]),
+            VARIABLES | VARIABLE_TREE => topics.extend([Topic::Table(Table::Variables), Topic::Table(Table::AclPolicies)]),
             SERVICE => topics.extend(
                 floe_model::service_name::aliases(&want.name)
                     .chain([name])
@@ -110,7 +117,7 @@ fn topics(view: &State, request: &AskValues) -> Vec<Topic> {
 async fn changed_values(server: &Server, access: &AccessControl, view: &State, request: &AskValues) -> Vec<Value> {
     let (mut values, mut bytes) = (Vec::new(), 0);
     for (position, want) in (0..).zip(&request.wants) {
-        let found = Lookup::new(view, access, &request.node_id, want);
+        let found = Lookup::new(server, view, access, &request.node_id, want);
         if found.version() == want.known {
             continue;
         }
@@ -132,12 +139,14 @@ enum Lookup<'a> {
     Variables(BTreeMap<String, VariableValue>),
     /// The variable, and the index of the last snapshot restore, which may have brought back an older value.
     Variable(&'a floe_model::Variable, u64),
+    /// Like `Variable`, for all that have a prefix.
+    Tree(Vec<&'a floe_model::Variable>, u64),
     Service(Vec<ServiceRegistration>),
     Services(Vec<ServiceTags>),
 }
 
 impl<'a> Lookup<'a> {
-    fn new(view: &'a State, access: &AccessControl, node: &NodeId, want: &Want) -> Lookup<'a> {
+    fn new(server: &Server, view: &'a State, access: &AccessControl, node: &NodeId, want: &Want) -> Lookup<'a> {
         let alloc = match local_alloc(view, node, want) {
             Ok(alloc) => alloc,
             Err(reason) => return Lookup::Error(reason),
@@ -149,7 +158,11 @@ impl<'a> Lookup<'a> {
                 Err(reason) => Lookup::Denied(reason),
             },
             VARIABLES => Lookup::Variables(variables().list(&key_of(alloc, &want.name))),
-            SERVICE => Lookup::Service(view.resolve_service(&alloc.namespace, &want.name).iter().map(|s| (**s).clone()).collect()),
+            VARIABLE_TREE => Lookup::Tree(variables().readable(&key_of(alloc, &want.name)), view.restored().index),
+            SERVICE => match view.resolve_service(&alloc.namespace, &want.name).as_slice() {
+                [] => Lookup::Service(agent_services::for_templates(server, view, node, &want.name)),
+                registered => Lookup::Service(registered.iter().map(|s| (**s).clone()).collect()),
+            },
             SERVICES => {
                 let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
                 for service in view.services().filter(|s| s.namespace == alloc.namespace) {
@@ -174,6 +187,9 @@ impl<'a> Lookup<'a> {
             Lookup::Absent => ABSENT,
             Lookup::Variables(listed) => digest(&rmp_serde::to_vec(listed).unwrap_or_default()),
             Lookup::Variable(row, restored) => digest(&("variable", row.create_index, row.modify_index, restored)),
+            Lookup::Tree(rows, restored) => {
+                digest(&("tree", rows.iter().map(|row| (&row.key.path, row.modify_index)).collect::<Vec<_>>(), restored))
+            }
             Lookup::Service(instances) => digest(&rmp_serde::to_vec(instances).unwrap_or_default()),
             Lookup::Services(names) => digest(&rmp_serde::to_vec(names).unwrap_or_default()),
         }
@@ -188,15 +204,35 @@ impl<'a> Lookup<'a> {
             Lookup::Variables(listed) => limit_size(Value { variables: Some(listed), ..value }),
             Lookup::Service(instances) => limit_size(Value { service: Some(instances), ..value }),
             Lookup::Services(names) => limit_size(Value { services: Some(names), ..value }),
-            Lookup::Variable(row, _) => match http::read_items(server, row).await {
-                Ok(items) => {
-                    let (namespace, create_index, modify_index) = (row.key.namespace.clone(), row.create_index, row.modify_index);
-                    Value { variable: Some(VariableValue { namespace, create_index, modify_index, items }), ..value }
-                }
+            Lookup::Variable(row, _) => match decrypt(server, row).await {
+                Ok(variable) => Value { variable: Some(variable), ..value },
+                Err(message) => Value { trouble: message, ..value },
+            },
+            Lookup::Tree(rows, _) => match decrypt_all(server, &rows).await {
+                Ok(variables) => limit_size(Value { variables: Some(variables), ..value }),
                 Err(message) => Value { trouble: message, ..value },
             },
         }
     }
+}
+
+async fn decrypt(server: &Server, row: &floe_model::Variable) -> Result<VariableValue, String> {
+    let items = http::read_items(server, row).await?;
+    Ok(VariableValue { namespace: row.key.namespace.clone(), create_index: row.create_index, modify_index: row.modify_index, items })
+}
+
+/// Decrypts the variables, but no more than fit into a response.
+async fn decrypt_all(server: &Server, rows: &[&floe_model::Variable]) -> Result<BTreeMap<String, VariableValue>, String> {
+    let (mut all, mut bytes) = (BTreeMap::new(), 0);
+    for row in rows {
+        let variable = decrypt(server, row).await?;
+        bytes += row.key.path.len() + variable.items.values().map(String::len).sum::<usize>();
+        if bytes > MAX_RESPONSE_BYTES {
+            return Err(format!("the keys that the template lists have more than {MAX_RESPONSE_BYTES} bytes; list a longer prefix"));
+        }
+        all.insert(row.key.path.clone(), variable);
+    }
+    Ok(all)
 }
 
 /// Replaces a value that is too large for a frame with an error, so that it does not block the others.

@@ -49,6 +49,12 @@ impl<'a> TaskView<'a> {
         ))
     }
 
+    /// The variables whose paths start with `prefix` and that the task may read.
+    pub(super) fn readable(&self, prefix: &VariableKey) -> Vec<&'a Variable> {
+        let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));
+        matching.filter(|row| self.allows(&row.key, VariableCapability::Read)).map(|row| &**row).collect()
+    }
+
     /// The variables whose paths start with `prefix`, without their items.
     pub(super) fn list(&self, prefix: &VariableKey) -> BTreeMap<String, VariableValue> {
         let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));

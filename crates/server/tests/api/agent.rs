@@ -82,6 +82,9 @@ async fn files_are_listed_read_and_streamed() {
     world.get(&fs("stat", "path=task/secrets")).await.fails_with(403, "prohibited");
     assert_eq!(world.get(&fs("cat", "path=f")).await.text(), "f 0 false None false");
     assert_eq!(world.get(&fs("readat", "path=f&offset=3&limit=4")).await.text(), "f 3 false Some(4) false");
+    for query in ["path=f", "path=f&offset=0&limit=0", "path=f&offset=&limit="] {
+        assert_eq!(world.get(&fs("readat", query)).await.text(), "f 0 false None false", "{query} reads the whole file");
+    }
     assert_eq!(world.get(&fs("stream", "path=f&origin=end&offset=5&plain=true")).await.text(), "f 5 true None true");
     let frames = world.get(&fs("stream", "path=f&follow=false")).await.text();
     let frames: Vec<serde_json::Value> = serde_json::Deserializer::from_str(&frames).into_iter().map(Result::unwrap).collect();
@@ -89,8 +92,6 @@ async fn files_are_listed_read_and_streamed() {
     assert_eq!(frames, [data, json!({"File": "f", "Offset": 10, "FileEvent": "file deleted"})]);
     for (action, query, message) in [
         ("cat", "", "must provide a file name"),
-        ("readat", "path=f&offset=1", "must provide parameter limit"),
-        ("readat", "path=f&limit=1", "must provide parameter offset"),
         ("stream", "path=f&origin=middle", "origin \"middle\" must be start or end"),
         ("stream", "path=f&follow=maybe", "is not a boolean"),
     ] {

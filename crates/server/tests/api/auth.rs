@@ -13,7 +13,7 @@ async fn token_permissions_track_role_changes() {
     world.token_with("nodes", "node { policy = \"read\" }").await;
     world.token_with("agents", "agent { policy = \"read\" }").await;
     let role = |policy: &str| json!({"Name": "ops", "Policies": [{"Name": policy}]});
-    world.send_as("PUT", "/v1/acl/role", OPERATOR, &role("none")).await.fails_with(400, "no ACL policy \"none\"");
+    world.send_as("PUT", "/v1/acl/role", OPERATOR, &role("none")).await.fails_with(400, "cannot find policy none");
     let id = world.as_operator("PUT", "/v1/acl/role", &role("nodes")).await["ID"].clone();
     world.send_as("PUT", "/v1/acl/role", OPERATOR, &role("nodes")).await.fails_with(400, "already exists");
     let token = world.as_operator("PUT", "/v1/acl/token", &json!({"Type": "client", "Roles": [{"name": "ops"}]})).await;

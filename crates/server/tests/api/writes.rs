@@ -109,7 +109,6 @@ async fn writes_to_missing_objects_return_404() {
 #[tokio::test]
 async fn unsupported_options_are_rejected_not_ignored() {
     let world = World::populated().await;
-    world.delete("/v1/job/web?global=true").await.fails(400, "not supported yet: query parameter global");
     let alloc = world.get("/v1/job/web/allocations").await.column("ID").remove(0);
     let stop = format!("/v1/allocation/{alloc}/stop?reschedule=true");
     world.put(&stop, &json!({})).await.ok();

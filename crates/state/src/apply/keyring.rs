@@ -21,6 +21,7 @@ impl Writer<'_> {
             KeyringChange::Delete { id, force } => self.delete_root_key(id, *force),
             KeyringChange::SealAuthority(encrypted) => self.put_encrypted_ca(encrypted),
             KeyringChange::AddSigningKey(signing) => self.add_signing_key(signing),
+            KeyringChange::PutWithSigningKey { key, signing, is_chosen } => self.put_with_signing_key(key, signing, *is_chosen),
         }?;
         Ok(Outcome::Done)
     }
@@ -61,6 +62,23 @@ impl Writer<'_> {
         };
         self.state.root_keys.insert(new.id.clone(), Arc::new(key));
         self.finish_rekeying();
+        Ok(())
+    }
+
+    fn put_with_signing_key(&mut self, new: &NewKey, signing: &SigningKey, is_chosen: bool) -> Result<(), KeyringRefusal> {
+        if signing.private.key != new.id {
+            return Err(KeyringRefusal::NotFound(signing.private.key.clone()));
+        }
+        self.put_root_key(new)?;
+        self.add_signing_key(signing)?;
+        // A prepublished key has encrypted and signed nothing.
+        let superseded = self
+            .state
+            .root_keys()
+            .filter(|key| is_chosen && matches!(key.state, KeyState::Prepublished { .. }) && key.signing_algorithm() != signing.algorithm);
+        for id in superseded.map(|key| key.id.clone()).collect::<Vec<_>>() {
+            self.state.root_keys.remove(&id);
+        }
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    scaling::{ScaleJob, ScalingRefusal},
+    scaling::{SYSTEM_SCALING, ScaleJob, ScalingRefusal},
 };
 use floe_model::{
     EvalId, EvalTrigger, Job, TaskGroup,
@@ -46,7 +46,7 @@ impl Writer<'_> {
     }
 
     fn check_count(&self, job: &Job, group: &TaskGroup, count: i64) -> Result<(), ScalingRefusal> {
-        if job.job_type.is_system() {
+        if job.job_type.is_system() && (count > 1 || self.state.cluster_version() < SYSTEM_SCALING) {
             return Err(ScalingRefusal::System(job.id.to_string()));
         }
         if job.stop {

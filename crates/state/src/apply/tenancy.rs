@@ -3,10 +3,10 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    tenancy::{MAX_ENTRIES, TenancyChange, TenancyRefusal},
+    tenancy::{DELETE_WHILE_STOPPING, MAX_ENTRIES, TenancyChange, TenancyRefusal},
 };
 use floe_model::{
-    Job, JobStatus, Namespace,
+    Allocation, Job, JobStatus, Namespace,
     ids::{ALL_NODE_POOL, DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
@@ -54,7 +54,11 @@ impl Writer<'_> {
             return Err(TenancyRefusal::NotFound(object));
         }
         let state = &*self.state;
-        let is_running = |alloc: &floe_model::Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal();
+        // The allocations of a purged job count as stopping even before the scheduler has marked them.
+        let is_stopping = |alloc: &Allocation| {
+            state.cluster_version() >= DELETE_WHILE_STOPPING && (alloc.is_terminal() || state.job(&alloc.job_key()).is_none())
+        };
+        let is_running = |alloc: &Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal() && !is_stopping(alloc);
         let user = self
             .live_jobs_reason(|job| job.namespace == *name)
             .or_else(|| {

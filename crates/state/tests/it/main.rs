@@ -18,5 +18,6 @@ mod restore;
 mod scaling;
 mod services;
 mod succession;
+mod tenancy;
 mod tokens;
 mod variables;

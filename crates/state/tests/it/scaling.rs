@@ -7,7 +7,7 @@ use floe_model::{
 use floe_state::{
     Command, Outcome, Plan, State, Table,
     command::Refusal,
-    scaling::{SCALING, ScaleJob, ScalingRefusal},
+    scaling::{SCALING, SYSTEM_SCALING, ScaleJob, ScalingRefusal},
 };
 
 fn scaled(count: i64, (min, max): (i64, i64)) -> Job {
@@ -137,4 +137,19 @@ fn active_deployment_blocks_scaling() {
     m.report("x", AllocClientStatus::Running);
     assert_eq!(refused(&mut m, request(2)), ScalingRefusal::Deployment("a".to_owned()));
     scale(&mut m, ScaleJob { error: true, ..request(None) }).unwrap();
+}
+
+#[test]
+fn system_jobs_scale_between_0_and_1_from_version_14() {
+    let mut m = StateMachine::with_node();
+    let refusal = ScalingRefusal::System("a".to_owned());
+    m.run(Command::SetClusterVersion { version: SYSTEM_SCALING - 1 });
+    m.register(job("a", JobType::System));
+    assert_eq!(refused(&mut m, request(0)), refusal);
+    m.run(Command::SetClusterVersion { version: SYSTEM_SCALING });
+    for wanted in [0, 1] {
+        scale(&mut m, request(i64::from(wanted))).unwrap();
+        assert_eq!(count(&m.state), wanted);
+    }
+    assert_eq!(refused(&mut m, request(2)), refusal);
 }

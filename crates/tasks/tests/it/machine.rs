@@ -323,7 +323,9 @@ fn failed_download_is_reported_and_retried_by_the_policy() {
     assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Action::Start("t".to_owned())]);
     assert_eq!(m.handle(fail(true), at(5), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status(), (AllocClientStatus::Failed, "Failed tasks: t (404)".to_owned()));
-    assert_eq!(m.task_states()["t"].events.last().unwrap().download_error, "404");
+    let states = m.task_states();
+    let [.., cause, last] = states["t"].events.as_slice() else { panic!("{states:?}") };
+    assert_eq!((cause.download_error.as_str(), last.event_type.as_str(), last.fails_task), ("404", event::NOT_RESTARTING, true));
 }
 
 #[test]

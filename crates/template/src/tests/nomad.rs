@@ -45,6 +45,7 @@ fn cluster_values() -> Values {
     Values {
         env: [("NAME".into(), "floe".into()), ("EMPTY".into(), String::new())].into(),
         has_vault_token: false,
+        prefers_variable_keys: false,
         stores: [(Store::Consul, vec![String::new()])].into(),
         found: found.into(),
     }

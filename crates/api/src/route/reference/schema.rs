@@ -125,6 +125,9 @@ impl Schemas {
         let (defaults, mut properties) = (root.defaults(path), BTreeMap::new());
         for field in fields {
             let mut schema = self.trace(root, &[path, &[Step::Key(field)]].concat());
+            if crate::route::NULL_ON_SUCCESS.contains(field) {
+                schema = json!({"anyOf": [schema, {"type": "null"}]});
+            }
             if let Some(default) = defaults.get(field) {
                 schema["default"] = if default.is_object() { json!({}) } else { default.clone() };
             }

@@ -31,9 +31,9 @@ routes! {
     AllocationStats(id): Get "/v1/client/allocation/{id}/stats", Alloc(Cap::ReadJob), Owner,
         () => node::AllocResourceUsage, [], usage::of_alloc(id).await;
 
-    /// Read the latest results of an allocation's checks.
+    /// Read the latest results of an allocation's checks. `/v1/allocation/{id}/checks` also works.
     AllocationChecks(id): Get "/v1/client/allocation/{id}/checks", Alloc(Cap::ReadJob), Owner,
-        () => node::AllocChecks, [], checks::of_alloc(id).await;
+        () => node::AllocChecks, [aliases(&[(Method::Get, "/v1/allocation/{id}/checks")])], checks::of_alloc(id).await;
 
     /// Run `command`, a JSON list, in `task` over a WebSocket. Parameters: `tty`, `ws_handshake`. Jobs with `raw_exec` tasks also need
     /// `alloc-node-exec`.

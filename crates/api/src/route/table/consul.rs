@@ -4,8 +4,9 @@ routes! {
     consul "Consul catalog";
 
     /// List service names and tags, in Consul's format. On all these routes, `dc` selects a datacenter and `ns` stands for `namespace`.
+    /// `agents` adds the services `nomad` and `nomad-client` to a list; by name they are always found.
     ConsulServices: Get "/v1/catalog/services", Namespace(Cap::ReadJob), Server,
-        () => types::consul::ConsulServices, [blocking, query("dc ns")], consul::services().await;
+        () => types::consul::ConsulServices, [blocking, query("dc ns agents:bool")], consul::services().await;
 
     /// List a service's instances, whatever their status. Each `tag` is required.
     ConsulCatalogService(name): Get "/v1/catalog/service/{name}", Namespace(Cap::ReadJob), Server,
@@ -17,5 +18,5 @@ routes! {
 
     /// List the status of every instance.
     ConsulHealthState: Get "/v1/health/state/any", Namespace(Cap::ReadJob), Server,
-        () => Vec<types::consul::ConsulCheck>, [blocking, query("dc ns")], consul::checks().await;
+        () => Vec<types::consul::ConsulCheck>, [blocking, query("dc ns agents:bool")], consul::checks().await;
 }

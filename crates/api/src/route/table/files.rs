@@ -36,7 +36,7 @@ endpoint! {
 
 endpoint! {
     "Logs and files"
-    /// Read `limit` bytes from `offset` of the file at `path`.
+    /// Read `limit` bytes from `offset` of the file at `path`. A `limit` of 0, or none, reads to the end.
     ReadFileAt(alloc): Get "/v1/client/fs/readat/{alloc}", Alloc(Cap::ReadFs), Owner,
         () => Raw, [restricted, query("path offset:int limit:int")]
 }

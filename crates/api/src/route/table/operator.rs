@@ -15,9 +15,9 @@ routes! {
     RootKeys: Get "/v1/operator/keyring/keys", Area(Area::Operator, Level::Read), Server,
         () => Vec<types::RootKeyMeta>, [blocking], keyring::list().await;
 
-    /// Create a root key. `full` re-encrypts all data; `publish_time` delays activation.
+    /// Create a root key. `full` re-encrypts all data; `publish_time` delays activation; `signing_algorithm` is `ES256` or `RS256`.
     RotateRootKey: Put "/v1/operator/keyring/rotate", Area(Area::Operator, Level::Write), Server,
-        () => types::KeyringRotateResponse, [query("full:bool publish_time:int")], keyring::rotate().await;
+        () => types::KeyringRotateResponse, [query("full:bool publish_time:int signing_algorithm")], keyring::rotate().await;
 
     /// Remove an inactive root key. `force` removes one that is in use.
     RemoveRootKey(id): Delete "/v1/operator/keyring/key/{id}", Area(Area::Operator, Level::Write), Server,

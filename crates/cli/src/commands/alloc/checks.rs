@@ -3,7 +3,7 @@
 use crate::{
     args::AllocChecksArgs,
     commands::resolve,
-    output::{self, columns, pairs},
+    output::{self, columns, layout, pairs},
 };
 use floe_api::{ApiClient, node::AllocCheck, route::endpoint};
 use floe_model::{Allocation, Nanos};
@@ -17,6 +17,9 @@ pub(in crate::commands) async fn checks(client: &ApiClient, args: &AllocChecksAr
     let checks = client.call(endpoint::AllocationChecks(alloc.id.to_string()), &[], &()).await?.value;
     if args.json {
         output::json(&checks)?;
+    } else if layout::is_nomad() {
+        output::line(format!("Status of {} Nomad Service Checks", checks.len()));
+        checks.values().for_each(|check| output::line(format!("\n{}", describe(check, true))));
     } else if checks.is_empty() {
         output::line("No checks");
     } else {
@@ -40,6 +43,12 @@ fn describe(check: &AllocCheck, verbose: bool) -> String {
         ("Timestamp", if check.timestamp > 0 { output::timestamp(Nanos::from_secs(check.timestamp).0) } else { String::new() }),
         ("Output", text.take(if verbose { usize::MAX } else { SHORT_OUTPUT_CHARS }).collect()),
     ];
+    if layout::is_nomad() {
+        let task = if check.task.is_empty() { "(group)".to_owned() } else { check.task.clone() };
+        rows.retain(|(key, _)| !matches!(*key, "Task" | "Health"));
+        rows.insert(2, ("Group", check.group.clone()));
+        rows.insert(3, ("Task", task));
+    }
     rows.retain(|(_, value)| !value.is_empty());
     pairs(&rows)
 }

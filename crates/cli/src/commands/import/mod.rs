@@ -1,5 +1,6 @@
-//! `floe import`: copies objects from a Nomad cluster, to which it sends only GET requests.
+//! `floe import`: copies objects from a Nomad cluster and keys from Consul. It sends them only GET requests.
 
+mod consul;
 mod job;
 
 use crate::{args::import::ImportArgs, output};
@@ -56,28 +57,36 @@ struct Import<'a> {
 pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let agent = target.agent_self().await.context("reach floe")?;
     ensure!(agent.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
-    let import = Import { source: source_client(&args.from)?, target, args };
-    ensure!(import.source.address() != target.address(), "-from and -address name the same agent");
+    let nomad = args.from.as_deref().map(source_client).transpose()?.map(|source| Import { source, target, args });
+    ensure!(nomad.as_ref().is_none_or(|nomad| nomad.source.address() != target.address()), "-from and -address name the same agent");
     let mut failures = 0;
     for kind in Kind::ALL {
+        // Copy the keys after their namespace, and before the jobs that read them.
+        if let (Kind::Job, Some(address)) = (kind, &args.consul) {
+            failures += consul::copy_keys(address, target, args).await?;
+        }
+        let Some(import) = &nomad else { continue };
         for entry in import.list(kind).await? {
             let [noun, _, _, key] = kind.parts();
             let namespace = Some(str_field(&entry, "Namespace")).filter(|namespace| !namespace.is_empty());
             let label =
                 format!("{noun} {:?}{}", str_field(&entry, key), namespace.map(|n| format!(" in namespace {n:?}")).unwrap_or_default());
-            match import.copy(kind, &entry).await {
-                Ok(outcome) => output::line(format!("{label}: {outcome}")),
-                Err(error) => {
-                    failures += 1;
-                    output::line(format!("{label}: FAILED: {error:#}"));
-                }
-            }
+            failures += report(&label, import.copy(kind, &entry).await);
         }
     }
     if failures > 0 {
         output::warning(&format!("{failures} objects {} copied", if args.dry_run { "cannot be" } else { "were not" }));
     }
     Ok(ExitCode::from(if failures > 0 { 2 } else { 0 }))
+}
+
+/// Prints what happened to one object. Returns the number of failures.
+fn report(label: &str, outcome: anyhow::Result<String>) -> usize {
+    match &outcome {
+        Ok(outcome) => output::line(format!("{label}: {outcome}")),
+        Err(error) => output::line(format!("{label}: FAILED: {error:#}")),
+    }
+    usize::from(outcome.is_err())
 }
 
 fn source_client(address: &str) -> anyhow::Result<ApiClient> {

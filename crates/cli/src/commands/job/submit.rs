@@ -9,7 +9,7 @@ use crate::{
         monitor::{Monitor, Outcome},
         source::{self, Source},
     },
-    output::{self, Progress},
+    output::{self, Progress, layout},
 };
 use anyhow::{anyhow, ensure};
 use floe_api::{
@@ -61,11 +61,15 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
             _ => error,
         })?;
         response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
-        progress.done(&format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index));
-        if source.job.is_template() {
-            progress.println(&batch::launch_hint(&client, &source.job));
+        if layout::is_nomad() && (args.detach || source.job.is_template()) {
+            progress.println("Job registration successful");
+        } else {
+            progress.done(&format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index));
+        }
+        if source.job.is_template() && (source.job.periodic.is_some() || !layout::is_nomad()) {
+            progress.println(&batch::launch_hint(&client, &source.job).await);
         } else if args.detach && !response.eval_id.is_empty() {
-            progress.println(&format!("evaluation id: {}", response.eval_id));
+            progress.println(&format!("{}: {}", layout::pick("evaluation id", "Evaluation ID"), response.eval_id));
         }
         submitted.push(Submitted { client, job: &source.job, response });
     }

@@ -37,14 +37,14 @@ async fn list(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<E
 fn show(keys: &[RootKeyMeta], verbose: bool) {
     let mut header = vec!["Key", "State", "Create Time", "Publish Time"];
     if verbose {
-        header.extend(["Encrypts", "Key-Encryption Keys"]);
+        header.extend(["Encrypts", "Key-Encryption Keys", "Signs With"]);
     }
     let mut rows = vec![header.into_iter().map(output::bold).collect::<Vec<_>>()];
     for key in keys {
         let published = if key.publish_time > 0 { output::timestamp(key.publish_time) } else { "<none>".to_owned() };
         let mut row = vec![output::id(&key.key_id, verbose), key.state.clone(), output::timestamp(key.create_time), published];
         if verbose {
-            row.extend([key.sealed.to_string(), key.wrapped_by.join(", ")]);
+            row.extend([key.sealed.to_string(), key.wrapped_by.join(", "), key.signing_algorithm.clone()]);
         }
         rows.push(row);
     }
@@ -66,8 +66,13 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
         }
         query.push(("publish_time", output::now_nanos().saturating_add(wait.0).to_string()));
     }
+    query.extend(args.signing_algorithm.clone().map(|name| ("signing_algorithm", name)));
     let response: KeyringRotateResponse = client.put("/v1/operator/keyring/rotate", &query, &()).await?.value;
-    show(&[response.key], args.verbose);
+    show(std::slice::from_ref(&response.key), args.verbose);
+    // Older servers ignore the parameter.
+    if let Some(name) = args.signing_algorithm.as_ref().filter(|name| **name != response.key.signing_algorithm) {
+        bail!("the key was rotated, but the server does not support -signing-algorithm {name}: upgrade all servers, and rotate again");
+    }
     if args.full {
         output::note(
             "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)",

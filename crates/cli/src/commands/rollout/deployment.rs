@@ -4,7 +4,7 @@ use super::{EXIT_NOT_STARTED, follow, json, table};
 use crate::{
     args::rollout::{DeploymentCommand, DeploymentTarget, FollowArgs, OutputArgs},
     commands::resolve,
-    output::{self, columns, pairs},
+    output::{self, columns, layout, pairs},
 };
 use floe_api::{
     ApiClient,
@@ -132,27 +132,33 @@ pub(super) fn status(deployment: &Deployment, show: OutputArgs) -> anyhow::Resul
     if show.json {
         return json(deployment);
     }
-    output::line(pairs(&[
-        ("ID", output::id(deployment.id.as_str(), show.verbose)),
+    output::line(describe(deployment, show.verbose));
+    show_groups(deployment);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Formats a deployment's keys.
+pub(crate) fn describe(deployment: &Deployment, verbose: bool) -> String {
+    pairs(&[
+        ("ID", output::id(deployment.id.as_str(), verbose)),
         ("Job ID", deployment.job_id.to_string()),
         ("Job Version", deployment.job_version.to_string()),
         ("Status", output::status(deployment.status.as_str())),
         ("Description", deployment.status_description.clone()),
-    ]));
-    show_groups(deployment);
-    Ok(ExitCode::SUCCESS)
+    ])
 }
 
 /// Prints each group's progress. Columns for canaries and rollbacks appear only if a group uses them.
 pub(crate) fn show_groups(deployment: &Deployment) {
     let groups = &deployment.task_groups;
     let (reverts, canaries) = (groups.values().any(|g| g.auto_revert), groups.values().any(|g| g.desired_canaries > 0));
+    let unset = layout::pick("-", "N/A");
     let cells = |name: &str, g: &DeploymentState| {
-        let deadline = if g.require_progress_by.is_never() { "-".to_owned() } else { output::timestamp(g.require_progress_by.0) };
+        let deadline = if g.require_progress_by.is_never() { unset.to_owned() } else { output::timestamp(g.require_progress_by.0) };
         let all = [
             Some(("Task Group", name.to_owned())),
             reverts.then(|| ("Auto Revert", g.auto_revert.to_string())),
-            canaries.then(|| ("Promoted", if g.desired_canaries > 0 { g.promoted.to_string() } else { "-".to_owned() })),
+            canaries.then(|| ("Promoted", if g.desired_canaries > 0 { g.promoted.to_string() } else { unset.to_owned() })),
             Some(("Desired", g.desired_total.to_string())),
             canaries.then(|| ("Canaries", g.desired_canaries.to_string())),
             Some(("Placed", g.placed_allocs.to_string())),
@@ -164,5 +170,6 @@ pub(crate) fn show_groups(deployment: &Deployment) {
     };
     let mut rows: Vec<Vec<String>> = vec![cells("", &DeploymentState::default()).map(|(title, _)| output::bold(title)).collect()];
     rows.extend(groups.iter().map(|(name, group)| cells(name, group).map(|(_, value)| value).collect::<Vec<_>>()));
-    output::line(format!("\n{}", columns(&rows)));
+    output::title("Deployed");
+    output::line(columns(&rows));
 }

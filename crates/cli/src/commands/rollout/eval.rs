@@ -1,10 +1,10 @@
 //! `floe eval`.
 
-use super::{confirm, follow, json, table};
+use super::{confirm, follow, json};
 use crate::{
     args::rollout::{EvalCommand, EvalListArgs, FollowArgs, OutputArgs},
     commands::resolve,
-    output::{self, pairs},
+    output::{self, layout, pairs},
 };
 use floe_api::{ApiClient, route::endpoint, types::EvalDeleteRequest};
 use floe_model::Evaluation;
@@ -45,16 +45,24 @@ async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCod
     let mut evals = client.call(endpoint::Evaluations, &query, &()).await?.value;
     let next = if args.per_page.is_some_and(|size| evals.len() > usize::from(size)) { evals.pop() } else { None };
     let row = |e: &Evaluation| {
-        let (id, status) = (output::id(e.id.as_str(), args.show.verbose), output::status(e.status.as_str()));
-        let failures = (!e.failed_tg_allocs.is_empty()).to_string();
-        [id, e.priority.to_string(), e.triggered_by.to_string(), e.job_id.to_string(), e.namespace.to_string(), status, failures]
+        [
+            ("ID", output::id(e.id.as_str(), args.show.verbose)),
+            ("Priority", e.priority.to_string()),
+            ("Triggered By", e.triggered_by.to_string()),
+            ("Job ID", e.job_id.to_string()),
+            ("Namespace", e.namespace.to_string()),
+            ("Node ID", output::id(e.node_id.as_str(), args.show.verbose)),
+            ("Status", output::status(e.status.as_str())),
+            ("Placement Failures", (!e.failed_tg_allocs.is_empty()).to_string()),
+        ]
     };
     if args.show.json {
         output::json(&evals)?;
     } else if evals.is_empty() {
-        output::line("No evaluations found");
+        output::line(layout::pick("No evaluations found", "No evals found"));
     } else {
-        table(["ID", "Priority", "Triggered By", "Job ID", "Namespace", "Status", "Placement Failures"], evals.iter().map(row));
+        let header = format!("ID, Priority, Triggered By, Job ID, Namespace, {}Status, Placement Failures", layout::pick("", "Node ID, "));
+        output::line(layout::table(&header, evals.iter().map(row)));
     }
     if let Some(next) = next {
         output::note(&format!("For the next page, add -page-token {}.{}", next.create_index, next.id));
@@ -67,16 +75,22 @@ async fn status(client: &ApiClient, eval: &Evaluation, show: OutputArgs) -> anyh
         return json(eval);
     }
     let id = |id: &str| output::id(id, show.verbose);
+    let time = |nanos| if layout::is_nomad() && !show.verbose { output::ago(nanos, output::now_nanos()) } else { output::timestamp(nanos) };
+    let only_nomad = |value: String| layout::pick(String::new(), value);
+    let description =
+        if eval.status_description.is_empty() { only_nomad(eval.status.to_string()) } else { eval.status_description.clone() };
     let mut rows = vec![
         ("ID", id(eval.id.as_str())),
-        ("Create Time", output::timestamp(eval.create_time)),
+        ("Create Time", time(eval.create_time)),
+        ("Modify Time", only_nomad(time(eval.modify_time))),
         ("Status", output::status(eval.status.as_str())),
-        ("Description", eval.status_description.clone()),
+        (layout::pick("Description", "Status Description"), description),
         ("Type", eval.job_type.to_string()),
-        ("Triggered By", eval.triggered_by.to_string()),
+        (layout::pick("Triggered By", "TriggeredBy"), eval.triggered_by.to_string()),
         ("Job ID", eval.job_id.to_string()),
         ("Namespace", eval.namespace.to_string()),
         ("Priority", eval.priority.to_string()),
+        ("Placement Failures", only_nomad((!eval.failed_tg_allocs.is_empty()).to_string())),
         ("Node ID", id(eval.node_id.as_str())),
         ("Deployment ID", id(eval.deployment_id.as_str())),
         ("Previous Eval", id(eval.previous_eval.as_str())),
@@ -84,13 +98,21 @@ async fn status(client: &ApiClient, eval: &Evaluation, show: OutputArgs) -> anyh
         ("Blocked Eval", id(eval.blocked_eval.as_str())),
     ];
     rows.extend((!eval.wait_until.is_never()).then(|| ("Wait Until", output::timestamp(eval.wait_until.0))));
-    rows.retain(|(_, value)| !value.is_empty());
+    rows.retain(|(key, value)| !value.is_empty() || (layout::is_nomad() && key.ends_with(" Eval")));
     output::line(pairs(&rows));
+    if layout::is_nomad() && !eval.failed_tg_allocs.is_empty() {
+        output::title("Failed Placements");
+    }
     for (group, metric) in &eval.failed_tg_allocs {
-        output::title(&format!("Placement Failure of Task Group {group:?}"));
+        if layout::is_nomad() {
+            let plural = if metric.coalesced_failures > 0 { "s" } else { "" };
+            output::line(format!("Task Group {group:?} (failed to place {} allocation{plural}):", metric.coalesced_failures + 1));
+        } else {
+            output::title(&format!("Placement Failure of Task Group {group:?}"));
+        }
         floe_scheduler::explain(metric, group).iter().for_each(output::line);
     }
-    output::title("Allocations");
+    output::title(layout::pick("Allocations", "Placed Allocations"));
     let allocs = client.call(endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
     crate::commands::job::show_allocations(allocs, show.verbose);
     Ok(ExitCode::SUCCESS)

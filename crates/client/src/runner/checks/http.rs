@@ -10,7 +10,9 @@ use std::{convert::Infallible, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
-/// How many bytes of the response body are kept as the check's output.
+/// The output of a passing check. Nomad's clients match this string.
+const HTTP_OK: &str = "nomad: http ok";
+/// How many bytes of the response body are kept as a failing check's output.
 const MAX_OUTPUT_BYTES: usize = 3 << 10;
 /// The size and time limits for reading a response body. Exceeding them does not fail the check.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -54,7 +56,11 @@ impl<'a> CheckRequest<'a> {
                     Some(next) => return Ok(RequestOutcome::Redirect(next)),
                     None => format!("not following the redirect to another server: {location:.512}"),
                 },
-                None => read_body_start(body, deadline.min(Instant::now() + BODY_TIMEOUT)).await,
+                None => {
+                    // Read the body of a success too, so that the service does not see a reset connection.
+                    let start = read_body_start(body, deadline.min(Instant::now() + BODY_TIMEOUT)).await;
+                    if (200..400).contains(&status_code) { HTTP_OK.to_owned() } else { start }
+                }
             };
             let status = match status_code {
                 200..400 => CheckStatus::Passing,

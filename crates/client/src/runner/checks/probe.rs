@@ -14,6 +14,9 @@ use tokio::{
     time::Instant,
 };
 
+/// The output of a passing TCP check. Nomad's clients match this string.
+const TCP_OK: &str = "nomad: tcp ok";
+
 /// The target of a check.
 #[derive(Clone)]
 pub(super) enum Target {
@@ -88,7 +91,7 @@ impl Probe {
                     "http" => Box::new(stream),
                     "grpc" if check.grpc_use_tls => return grpc::call(self.tls_connect(stream, host, "h2").await?, check, &address).await,
                     "grpc" => return grpc::call(Box::new(stream), check, &address).await,
-                    _ => return Ok(Outcome::new(CheckStatus::Passing, format!("{address} accepts connections"))),
+                    _ => return Ok(Outcome::new(CheckStatus::Passing, TCP_OK.to_owned())),
                 };
                 match request.send(stream, deadline).await? {
                     http::RequestOutcome::Done(outcome) => return Ok(outcome),

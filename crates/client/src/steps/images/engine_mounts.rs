@@ -2,7 +2,7 @@
 
 use floe_model::{
     Task, Value,
-    bind_mount::BindMount,
+    bind_mount::{BindMount, is_engine_path},
     container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements},
 };
 use floe_runtime::{Bind, TaskSpec};
@@ -37,7 +37,19 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
             spec.options.shared_mounts.push(text("target").into());
         }
     }
+    replace_missing_engine_paths(spec);
     convert_dev_mounts(spec, env)
+}
+
+/// Mounts an empty directory of the task in place of a container engine's missing socket or log directory. Creating it on the node would
+/// leave a directory where a daemon later needs its socket.
+fn replace_missing_engine_paths(spec: &mut TaskSpec) {
+    let task_dir = spec.dirs.local.parent().map(Path::to_owned);
+    let is_missing = |path: &Path| path.to_str().is_some_and(is_engine_path) && path.symlink_metadata().is_err();
+    for bind in spec.binds.iter_mut().filter(|bind| bind.create && is_missing(&bind.source)) {
+        let destination = std::mem::take(&mut bind.destination);
+        *bind = Bind { source: ".no-engine".into(), below: task_dir.clone(), destination, read_only: bind.read_only, ..Bind::default() };
+    }
 }
 
 fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {

@@ -102,7 +102,8 @@ fn validates_volumes_scaling_actions_and_batch_blocks() {
     set(&mut system, "/TaskGroups/0/Volumes/v", json!({"Type": "host", "Source": "s", "PerAlloc": true}));
     assert_eq!(problems(&canonical(system)), [format!("{at}: per_alloc is not allowed for jobs of type system; remove it")]);
 
-    let order = "group \"front\" -> scaling: min (1), count (5) and max (3) must satisfy min <= count <= max; change one";
+    let order =
+        "group \"front\" -> scaling: task group count must not be greater than maximum count in scaling policy (min 1, count 5, max 3)";
     check(&[("/TaskGroups/0/Count", json!(5)), ("/TaskGroups/0/Scaling", json!({"Min": 1, "Max": 3}))], &[order]);
     check(&[("/TaskGroups/0/Count", json!(3)), ("/TaskGroups/0/Scaling", json!({"Min": 1, "Max": 3}))], &[]);
     let device = json!([{"Name": "gpu", "Count": 0}]);

@@ -240,8 +240,8 @@ fn validates_artifacts() {
         ("GetterHeaders", json!({"a b": "x"}), "a valid header name"),
         ("GetterHeaders", json!({"a": "x\ny"}), "single-line value"),
         ("RelativeDest", json!("local/../../x"), "escapes the task's directory"),
-        ("RelativeDest", json!("bin/"), "write for example \"local/bin\""),
-        ("RelativeDest", json!("/srv/x"), "not in a directory visible to the task"),
+        ("RelativeDest", json!("dev/"), "write for example \"local/dev\""),
+        ("RelativeDest", json!("/proc/x"), "not in a directory visible to the task"),
         ("RelativeDest", json!("private/x"), "not in a directory visible to the task"),
         ("RelativeDest", json!("local/a/../b"), "not in a directory visible to the task"),
     ] {
@@ -253,6 +253,8 @@ fn validates_artifacts() {
         ("GetterOptions", json!({"checksum": "${NOMAD_META_sum}"})),
         ("RelativeDest", json!("${NOMAD_SECRETS_DIR}")),
         ("RelativeDest", json!("alloc/data/a..b")),
+        ("RelativeDest", json!("/app/latest")),
+        ("RelativeDest", json!("/tmp/")),
     ] {
         assert_eq!(with(field, value.clone()), "", "{field} = {value}");
     }

@@ -9,7 +9,7 @@
 //! The supervisor, the program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with
 //! the task, and the helper can kill them without affecting the task. The helper itself never enters the task.
 
-mod privileges;
+pub(super) mod privileges;
 mod program;
 pub(super) mod terminal;
 
@@ -76,7 +76,7 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     }
     let started: records::Started = records::read(&dir.join(records::STARTED_FILE))?.ok_or_else(ended)?;
     let handle = TaskHandle::load(dir)?.ok_or_else(ended)?;
-    let (target, privileges) = find_target(&spec, &started)?.ok_or_else(ended)?;
+    let (target, privileges) = find_target(&spec, &started, dir)?.ok_or_else(ended)?;
     if let Some(privileges) = &privileges {
         add_image_env(&mut spec, privileges)?;
     }
@@ -104,7 +104,7 @@ fn read_request(mut control: &UnixStream) -> Result<(EnterRequest, OwnedFd), Sys
 }
 
 /// Returns the process whose namespaces to enter and the privileges to assume, or `None` if the task has exited.
-fn find_target(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, Option<Privileges>)>, SystemError> {
+fn find_target(spec: &TaskSpec, started: &records::Started, dir: &Path) -> Result<Option<(OwnedFd, Option<Privileges>)>, SystemError> {
     let task = &started.task;
     let Some(program) = task.open()? else { return Ok(None) };
     if spec.driver == Driver::RawExec {
@@ -119,7 +119,9 @@ fn find_target(spec: &TaskSpec, started: &records::Started) -> Result<Option<(Ow
         return Ok(None);
     }
     let target = pidfd_open(init).context(operation)?;
-    let privileges = Privileges::of(init, spec.host_root_id()).context(|| "read the task's privileges");
+    let first_id = spec.host_root_id();
+    let privileges = if spec.options.exec_as_started { Privileges::saved(init, first_id, dir) } else { Privileges::of(init, first_id) };
+    let privileges = privileges.context(|| "read the task's privileges");
     // Init outlives the program, so if the program is still running, init's PID cannot have been reused.
     match (task.is_running(), target) {
         (true, Some(target)) => Ok(Some((target, Some(privileges?)))),

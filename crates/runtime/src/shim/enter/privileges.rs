@@ -1,21 +1,26 @@
 //! A task's privileges, read from its init process. That process is floe's own, has all of the task's restrictions, and never changes them.
-//! A program that enters the task assumes exactly these privileges. If the image's own init is PID 1, they are whatever that init has
-//! retained.
+//! A program that enters the task assumes exactly these privileges. If the task's own program is PID 1, they are those that the shim
+//! saved at its start or, without `exec_as_started`, whatever it has retained.
 
 use std::fs;
 use std::io;
+use std::path::Path;
 
 use nix::errno::Errno;
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 
 /// The highest capability number that fits in a set.
 const LAST_CAPABILITY: u32 = 63;
+/// `CAP_SYS_ADMIN`.
+const SYS_ADMIN: u32 = 21;
+/// The copy of `/proc/PID/status` in the shim's directory.
+const STATUS_FILE: &str = "status";
 /// Number of rlimit resource types.
 const RLIMIT_COUNT: u32 = 16;
 
 /// User, groups, capabilities and rlimits, with IDs as seen in the task's user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Privileges {
+pub(in crate::shim) struct Privileges {
     uid: u32,
     gid: u32,
     groups: Vec<u32>,
@@ -33,8 +38,18 @@ fn missing_field(line: &'static str) -> io::Error {
 
 impl Privileges {
     /// Reads the privileges of a process whose host ID range starts at `first_id`.
-    pub(super) fn of(pid: i32, first_id: u32) -> io::Result<Self> {
+    pub(in crate::shim) fn of(pid: i32, first_id: u32) -> io::Result<Self> {
         Self::parse(pid, first_id, &fs::read_to_string(format!("/proc/{pid}/status"))?)
+    }
+
+    /// Saves the privileges of a process in the shim's directory.
+    pub(in crate::shim) fn save(pid: i32, dir: &Path) -> io::Result<()> {
+        fs::write(dir.join(STATUS_FILE), fs::read(format!("/proc/{pid}/status"))?)
+    }
+
+    /// Like [`Self::of`], from the copy that [`Self::save`] made.
+    pub(super) fn saved(pid: i32, first_id: u32, dir: &Path) -> io::Result<Self> {
+        Self::parse(pid, first_id, &fs::read_to_string(dir.join(STATUS_FILE))?)
     }
 
     fn parse(pid: i32, first_id: u32, status: &str) -> io::Result<Self> {
@@ -77,7 +92,7 @@ impl Privileges {
     }
 
     /// Permanently drops to these privileges. Must run in the task's user namespace.
-    pub(super) fn assume(&self) -> nix::Result<()> {
+    pub(in crate::shim) fn assume(&self) -> nix::Result<()> {
         for capability in (0..=LAST_CAPABILITY).filter(|c| self.bounding & (1 << c) == 0) {
             match prctl(libc::PR_CAPBSET_DROP, capability.into(), 0) {
                 // Past the last capability that the kernel knows.
@@ -135,6 +150,19 @@ fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> nix::Re
     let sets = [half(0), half(32)];
     // SAFETY: both outlive the call and have the layout that this interface version requires.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, &raw const header, sets.as_ptr()) }).map(drop)
+}
+
+/// Removes `CAP_SYS_ADMIN` from this process's effective and permitted sets.
+pub(in crate::shim) fn drop_sys_admin() -> nix::Result<()> {
+    let mut header = CapHeader { version: VERSION_3, pid: 0 };
+    let mut sets = [CapData { effective: 0, permitted: 0, inheritable: 0 }; 2];
+    // SAFETY: both outlive the call and have the layout that this interface version requires.
+    Errno::result(unsafe { libc::syscall(libc::SYS_capget, &raw mut header, sets.as_mut_ptr()) })?;
+    let without = |set: fn(&CapData) -> u32| {
+        let [low, high] = sets.each_ref().map(|half| u64::from(set(half)));
+        ((high << 32) | low) & !(1 << SYS_ADMIN)
+    };
+    set_capabilities(without(|half| half.effective), without(|half| half.permitted), without(|half| half.inheritable))
 }
 
 #[cfg(test)]

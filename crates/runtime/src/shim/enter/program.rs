@@ -56,7 +56,7 @@ impl Program {
             argv: argv(&spec)?,
             envp: envp(&spec)?,
             identity: if is_container { None } else { spec.user.as_deref().map(user::resolve).transpose()? },
-            filter: Filter::of(&spec).filter(|_| is_container),
+            filter: Filter::of(&spec),
             name: spec.command,
             path,
             work_dir,
@@ -82,6 +82,11 @@ impl Program {
     fn prepare(&self, plan: &Plan<'_>) -> Result<(), SystemError> {
         setsid().context(|| "start a session")?;
         reset_signals();
+        let load_filter = || self.filter.iter().try_for_each(Filter::load).context(|| "load the system call filter");
+        if !plan.spec.no_new_privs {
+            // This needs CAP_SYS_ADMIN, which is dropped next.
+            load_filter()?;
+        }
         let operation = || "become the task's user";
         match (&plan.privileges, &self.identity) {
             (Some(privileges), _) => privileges.assume().context(|| "assume the task's privileges")?,
@@ -99,10 +104,7 @@ impl Program {
         chdir(&self.work_dir).context(|| format!("change to {}", self.work_dir.display()))?;
         // Set the parent-death signal after the change of user, which clears it.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the program to its supervisor")?;
-        match &self.filter {
-            Some(filter) => filter.load().context(|| "load the system call filter"),
-            None => Ok(()),
-        }
+        if plan.spec.no_new_privs { load_filter() } else { Ok(()) }
     }
 
     /// Sets up the standard streams. Without a terminal, output and error are already in place.
