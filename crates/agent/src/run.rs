@@ -16,7 +16,8 @@ use anyhow::{Context, bail};
 use floe_api::{NodeApi, types::DrainSpec};
 use floe_client::{Client, ClientConfig, ReloadableConfig, Reserve, ResourceOverrides, TaskConnection};
 use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId, Start, StopReason};
-use floe_model::{Nanos, node::parse_core_list};
+use floe_model::{Namespace, Nanos, ids::DEFAULT_NAMESPACE, node::parse_core_list};
+use floe_network::local_listener;
 use floe_rpc::{Acceptor, Channels, Security, Servers};
 use floe_server::{
     Listener, Server, ServerConfig, Serving,
@@ -239,7 +240,7 @@ impl Agent {
         // Bind first, so that the connections of resumed tasks wait instead of being refused.
         let mut consul_api = None;
         if let Some(api) = shared.config.consul_api() {
-            let listener = tokio::net::TcpListener::bind((std::net::Ipv4Addr::UNSPECIFIED, api.port)).await;
+            let listener = local_listener::bind(api.port, shared.config.network.subnet);
             let context = || format!("listen on port {} for client.consul_api (stop Consul, or set client.consul_api.port)", api.port);
             consul_api = Some((listener.with_context(context)?, api));
         }
@@ -247,7 +248,14 @@ impl Agent {
         self.client = Some(client.clone());
         let _ = agent.node.set(Arc::new(client.clone()));
         if let Some((listener, api)) = consul_api {
-            let serving = api.serve(listener, agent.clone(), move |address| client.namespace_at(address));
+            let namespace_of = move |address| {
+                if local_listener::is_own_address(address) {
+                    Some(Namespace::from(DEFAULT_NAMESPACE))
+                } else {
+                    client.namespace_at(address)
+                }
+            };
+            let serving = api.serve(listener, agent.clone(), namespace_of);
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
         }
         Ok(())

@@ -46,6 +46,7 @@ mod ipv6;
 mod isolation;
 mod janitor;
 mod kernel;
+pub mod local_listener;
 mod maintain;
 mod mtu;
 mod names;

@@ -1,8 +1,7 @@
 //! `client.consul_api`: the read-only Consul catalog routes on Consul's port, for this machine and its tasks.
 //!
 //! A caller needs no token. Its address decides which namespace it sees, as in DNS, and the agent then asks a server on its own node's
-//! behalf. The port listens on all addresses, because jobs name Consul by any of the node's. Connections from other machines are closed
-//! before a byte is read.
+//! behalf. The port listens on all addresses, because jobs name Consul by any of the node's. The listener drops the packets of other machines.
 
 use super::{Agent, access::AS_NODE, consul::is_catalog_route, refuse_browsers, reply::Failure};
 use crate::serve::{HEADER_TIMEOUT, MAX_HEADER_BYTES};
@@ -14,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use floe_api::{Method, Query, Route, client::escape};
-use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
+use floe_model::Namespace;
 use floe_rpc::Channels;
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -60,8 +59,8 @@ struct Caller {
 }
 
 impl ConsulApi {
-    /// Serves until the future is dropped. `bridged` returns the namespace of the allocation that has an address.
-    pub async fn serve(self, listener: TcpListener, agent: Agent, bridged: impl Fn(IpAddr) -> Option<Namespace>) {
+    /// Serves until the future is dropped. `namespace_of` returns the namespace that a caller's address sees, or `None` to refuse it.
+    pub async fn serve(self, listener: TcpListener, agent: Agent, namespace_of: impl Fn(IpAddr) -> Option<Namespace>) {
         let new_channels = || Arc::new(Channels::new(agent.security.clone()));
         let (settings, mut channels) = (Arc::new(self), new_channels());
         let (mut connections, mut slots) = (JoinSet::new(), BTreeMap::<Namespace, Arc<Semaphore>>::new());
@@ -75,10 +74,8 @@ impl ConsulApi {
                 }
             };
             while connections.try_join_next().is_some() {}
-            let is_host = peer.is_loopback() || stream.local_addr().is_ok_and(|local| local.ip() == peer);
-            let namespace = if is_host { Some(Namespace::from(DEFAULT_NAMESPACE)) } else { bridged(peer) };
-            let Some(namespace) = namespace else {
-                tracing::debug!(%peer, "closed a Consul API connection from outside this node");
+            let Some(namespace) = namespace_of(peer) else {
+                tracing::debug!(%peer, "closed a Consul API connection from an unknown address");
                 continue;
             };
             let free = slots.entry(namespace.clone()).or_insert_with(|| Arc::new(Semaphore::new(MAX_CONNECTIONS)));
@@ -143,9 +140,11 @@ impl Caller {
             }
             _ => self.namespace.as_str(),
         };
-        let kept = query.iter().filter(|(name, _)| !matches!(*name, "ns" | "namespace" | "token" | "agents"));
-        let pairs = [("namespace", namespace), ("agents", "true")].into_iter().chain(kept);
-        Ok(pairs.map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect::<Vec<_>>().join("&"))
+        // Keep the caller's own pairs, because a parameter such as `tag` may be repeated.
+        let is_replaced = |pair: Query| ["ns", "namespace", "token", "agents"].iter().any(|name| pair.get(name).is_some());
+        let kept = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty() && !Query::parse(pair).is_ok_and(is_replaced));
+        let scope = format!("namespace={}&agents=true", escape(namespace));
+        Ok([scope.as_str()].into_iter().chain(kept).collect::<Vec<_>>().join("&"))
     }
 
     /// Sends a GET to the first server that responds.

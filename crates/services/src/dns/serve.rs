@@ -10,7 +10,7 @@ use floe_catalog::{
     dns::{self, Action, Alias, MAX_QUERY_BYTES, Request, Responder},
 };
 use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
-use floe_network::Subnet;
+use floe_network::{Subnet, local_listener::is_own_address};
 use std::{
     hash::{BuildHasher, RandomState},
     io,
@@ -197,17 +197,6 @@ fn responder(context: &Context, sockets: &Sockets) -> Responder {
     let subnets = context.subnet.map(Subnet::to_any_family).into_iter().chain(context.subnet_ipv6.map(Subnet::to_any_family));
     let subnets = subnets.map(|subnet| subnet.network()..=subnet.broadcast()).collect();
     Responder { address: sockets.addresses().first().copied(), datacenter: context.datacenter.clone(), subnets }
-}
-
-/// Whether the address belongs to this node, whose queries to the gateway are masqueraded to any of its addresses. The route to a local
-/// address has that address as its source. Connecting a UDP socket only looks up the route.
-fn is_own_address(address: IpAddr) -> bool {
-    let source = || {
-        let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.connect((address, super::PORT))?;
-        socket.local_addr()
-    };
-    source().is_ok_and(|source| source.ip() == address)
 }
 
 #[cfg(test)]
