@@ -24,6 +24,7 @@ pub(crate) mod proxy;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
+pub(crate) mod template;
 pub(crate) mod tenancy;
 pub(crate) mod ui;
 mod var;
@@ -60,6 +61,7 @@ use std::path::PathBuf;
 /// A NixOS-native cluster orchestrator that runs services and batch jobs, with Nomad's job language, API and CLI
 #[derive(Debug, Parser)]
 #[command(name = "floe", version = crate::VERSION, disable_help_subcommand = true, arg_required_else_help = true, after_help = EXAMPLES)]
+#[command(mut_subcommands = template::add_flag)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -450,6 +452,9 @@ pub(crate) struct NodeStatusArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// List only the full node IDs
+    #[arg(long, conflicts_with_all = ["node", "self_", "json", "verbose"])]
+    pub(crate) quiet: bool,
     /// Omit allocations and attributes
     #[arg(long)]
     pub(crate) short: bool,

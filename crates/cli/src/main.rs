@@ -69,6 +69,7 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     output::choose_colours(&cli.global);
+    output::template::choose(args::template::given(&matches));
     match output::layout::choose().and_then(|()| commands::run(cli)) {
         Ok(code) => code,
         Err(error) => {

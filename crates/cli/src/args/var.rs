@@ -16,9 +16,9 @@ pub(crate) enum VarCommand {
         /// Filter expression, for example 'Path contains "db"'
         #[arg(long, value_name = "EXPRESSION")]
         filter: Option<String>,
-        /// Output format
-        #[arg(long, value_name = "FORMAT", default_value = "table")]
-        out: ListFormat,
+        /// Output format; the default is table, or json when started as nomad and not on a terminal
+        #[arg(long, value_name = "FORMAT")]
+        out: Option<ListFormat>,
     },
     /// Write an example variable specification
     Init {
@@ -88,9 +88,9 @@ pub(crate) struct VarGetArgs {
     /// Print only the value of this item
     #[arg(long, value_name = "KEY", conflicts_with = "out")]
     pub(crate) item: Option<String>,
-    /// Output format
-    #[arg(long, value_name = "FORMAT", default_value = "table")]
-    pub(crate) out: VarFormat,
+    /// Output format; the default is table, or json when started as nomad and not on a terminal
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) out: Option<VarFormat>,
 }
 
 /// How a variable is printed.

@@ -160,7 +160,7 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
         }
         return Ok(ExitCode::SUCCESS);
     }
-    output::title(if job.is_parameterized() { "Dispatched Jobs" } else { "Previously Launched Jobs" });
+    layout::nomad_title(if job.is_parameterized() { "Dispatched Jobs" } else { "Previously Launched Jobs" });
     if layout::is_nomad() {
         let row = |child: &JobListStub| [("ID", child.id.to_string()), ("Status", output::status(child.status.as_str()))];
         output::line(layout::table("ID, Status", children.iter().map(row)));

@@ -76,23 +76,13 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     let Some(prefix) = &args.job else { return list(client, args).await };
     let id = resolve::job(client, prefix).await?;
     let job = client.job(&id).await?;
-    let query = [("all", args.all_allocs.to_string())];
-    let path = format!("/v1/job/{}/allocations", floe_api::client::escape(&id));
-    let allocs: Vec<AllocationListStub> = client.get(&path, &query).await?.value;
-    let problems = super::problems::or_warn(super::problems::of_job(client, &job).await);
     if args.json {
-        let value = serde_json::json!({
-            "Job": job,
-            "Problems": problems,
-            "Summary": client.job_summary(&id).await?,
-            "Allocations": allocs,
-            "Dependencies": super::rollout::job::dependencies(client, &job).await?,
-            "LatestDeployment": client.job_deployment(&id).await?,
-            "Evaluations": client.job_evaluations(&id).await?,
-        });
-        output::json(&value)?;
+        let value = status_json(client, &job, args).await?;
+        output::json(&if output::template::is_set() { serde_json::json!([value]) } else { value })?;
         return Ok(ExitCode::SUCCESS);
     }
+    let allocs = allocations(client, &id, args).await?;
+    let problems = super::problems::or_warn(super::problems::of_job(client, &job).await);
     show_header(client, &job).await?;
     if args.short {
         return Ok(ExitCode::SUCCESS);
@@ -117,9 +107,34 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     Ok(ExitCode::SUCCESS)
 }
 
+async fn allocations(client: &ApiClient, id: &str, args: &JobStatusArgs) -> Result<Vec<AllocationListStub>, ApiError> {
+    let path = format!("/v1/job/{}/allocations", floe_api::client::escape(id));
+    Ok(client.get(&path, &[("all", args.all_allocs.to_string())]).await?.value)
+}
+
+async fn status_json(client: &ApiClient, job: &Job, args: &JobStatusArgs) -> anyhow::Result<serde_json::Value> {
+    let id = job.id.as_str();
+    Ok(serde_json::json!({
+        "Job": job,
+        "Problems": super::problems::or_warn(super::problems::of_job(client, job).await),
+        "Summary": client.job_summary(id).await?,
+        "Allocations": allocations(client, id, args).await?,
+        "Dependencies": super::rollout::job::dependencies(client, job).await?,
+        "LatestDeployment": client.job_deployment(id).await?,
+        "Evaluations": client.job_evaluations(id).await?,
+    }))
+}
+
 async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {
     let jobs = client.jobs(Rows::filtered(args.filter.as_deref())).await?;
-    if args.json {
+    if output::template::is_set() {
+        let mut all = Vec::new();
+        for listed in &jobs {
+            let client = client.in_namespace(listed.namespace.as_str());
+            all.push(status_json(&client, &client.job(listed.id.as_str()).await?, args).await?);
+        }
+        output::json(&all)?;
+    } else if args.json {
         output::json(&jobs)?;
     } else if jobs.is_empty() {
         output::line("No running jobs");
@@ -316,6 +331,7 @@ fn confirm_stop(id: &str) -> anyhow::Result<bool> {
 
 pub(super) async fn inspect(client: &ApiClient, args: &JobInspectArgs) -> anyhow::Result<ExitCode> {
     let id = resolve::job(client, &args.job).await?;
-    output::json(&serde_json::json!({ "Job": client.job(&id).await? }))?;
+    let job = client.job(&id).await?;
+    if output::template::is_set() { output::json(&job) } else { output::json(&serde_json::json!({ "Job": job })) }?;
     Ok(ExitCode::SUCCESS)
 }

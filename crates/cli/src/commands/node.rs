@@ -134,6 +134,10 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
         output::json(&nodes)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if args.quiet {
+        nodes.iter().for_each(|node| output::line(node.id.as_str()));
+        return Ok(ExitCode::SUCCESS);
+    }
     let row = |n: &NodeListStub| {
         [
             ("ID", output::id(n.id.as_str(), args.verbose)),
@@ -151,8 +155,7 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
     let details = match (layout::is_nomad(), args.verbose) {
         (true, true) => "Address, Version, Drain, Eligibility, Status",
         (true, false) => "Drain, Eligibility, Status",
-        (false, true) => "Eligibility, Status, Address, Version, Drain",
-        (false, false) => "Eligibility, Status",
+        (false, _) => "Eligibility, Status",
     };
     let header = format!("ID, Node Pool, DC, Name, Class, {details}");
     output::line(if nodes.is_empty() { "No nodes registered".to_owned() } else { layout::table(&header, nodes.iter().map(row)) });

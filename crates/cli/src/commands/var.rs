@@ -119,18 +119,23 @@ async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> 
         found => found?,
     };
     let Some(item) = &args.item else {
-        show(&variable, args.out)?;
+        show(&variable, args.out.unwrap_or(if output::layout::is_piped_nomad() { VarFormat::Json } else { VarFormat::Table }))?;
         return Ok(ExitCode::SUCCESS);
     };
     let known = || variable.items.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     let value = variable.items.get(item).ok_or_else(|| anyhow!("the variable {:?} has no item {item:?}; it has {}", args.path, known()))?;
-    output::value(value);
+    // Nomad adds no newline, so a redirected item is a copy of the stored file.
+    if output::layout::is_piped_nomad() {
+        output::raw(value.as_bytes());
+    } else {
+        output::value(value);
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, format: ListFormat) -> anyhow::Result<ExitCode> {
+async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, format: Option<ListFormat>) -> anyhow::Result<ExitCode> {
     let found = client.variables(Rows { prefix, filter }).await?;
-    match format {
+    match format.unwrap_or(if output::layout::is_piped_nomad() { ListFormat::Json } else { ListFormat::Table }) {
         ListFormat::Json => output::json(&found)?,
         ListFormat::Terse => found.iter().for_each(|variable| output::line(&variable.path)),
         ListFormat::Table if found.is_empty() => output::line("No variables found"),

@@ -20,7 +20,11 @@ pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::
         retain_version(&mut found, version).with_context(|| format!("job {id:?}"))?;
     }
     if args.json {
-        output::json(&found)?;
+        match (output::template::is_set(), args.version) {
+            (false, _) => output::json(&found)?,
+            (true, Some(_)) => output::json(&found.versions.first())?,
+            (true, None) => output::json(&found.versions)?,
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let shown: Vec<String> = found.versions.iter().enumerate().map(|(n, job)| format_version(job, found.diffs.get(n), args)).collect();

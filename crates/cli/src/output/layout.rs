@@ -32,6 +32,16 @@ pub(crate) fn pick<T>(floe: T, nomad: T) -> T {
     if is_nomad() { nomad } else { floe }
 }
 
+/// Starts a section that has a heading only in Nomad's layout. Scripts written for floe may count its lines.
+pub(crate) fn nomad_title(text: &str) {
+    if is_nomad() { super::title(text) } else { super::line("") }
+}
+
+/// Whether Nomad's CLI would print a variable as JSON by default, which it does for a pipe or a file.
+pub(crate) fn is_piped_nomad() -> bool {
+    is_nomad() && !super::is_terminal()
+}
+
 /// Formats a table whose rows name their cells. `header` lists the columns to show, in order, separated by commas.
 pub(crate) fn table<const N: usize>(header: &str, rows: impl IntoIterator<Item = [(&'static str, String); N]>) -> String {
     let names: Vec<&str> = header.split(',').map(str::trim).collect();

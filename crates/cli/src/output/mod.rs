@@ -5,6 +5,7 @@ mod escape;
 pub(crate) mod layout;
 mod progress;
 mod table;
+pub(crate) mod template;
 
 pub(crate) use escape::{for_terminal, one_line};
 pub(crate) use progress::Progress;
@@ -166,9 +167,12 @@ pub(crate) fn now_nanos() -> i64 {
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Prints a value as JSON.
-pub(crate) fn json(value: &impl serde::Serialize) -> anyhow::Result<()> {
-    line(serde_json::to_string_pretty(value)?);
+/// Prints data as JSON, or through the template of `-t`.
+pub(crate) fn json(data: &impl serde::Serialize) -> anyhow::Result<()> {
+    match template::render(data)? {
+        Some(text) => value(&text),
+        None => line(serde_json::to_string_pretty(data)?),
+    }
     Ok(())
 }
 

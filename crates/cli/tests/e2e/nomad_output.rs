@@ -5,9 +5,9 @@ use crate::{
     command::{FLOE, run},
     job::{batch, service},
     workload_identity::signing_agent,
-    world::world,
+    world::{World, world},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Asserts that each expected line is in the output. `|` stands for the padding between two columns.
 #[track_caller]
@@ -19,10 +19,32 @@ fn assert_lines(output: &str, expected: &[&str]) {
     }
 }
 
+/// Checks `-t` and `-quiet`, given the only allocation of the job `web`.
+fn check_templates(world: &World, alloc: &Value) {
+    let render = |line: &str, template: &str| world.floe(&line.split(' ').chain(["-t", template]).collect::<Vec<_>>());
+    let (id, node) = (text(&alloc["ID"]), text(&alloc["NodeID"]));
+    for (line, template, expected) in [
+        ("node status", "{{range .}}{{.ID}}{{end}}", node.to_string()),
+        ("node status -self", r#"{{if eq (index .Meta "absent") ""}}{{.Name | sprig_upper}}{{end}}"#, "N1".to_owned()),
+        ("job allocs web", "{{range .}}{{.ID}} {{.CreateTime}}{{end}}", format!("{id} {}", alloc["CreateTime"])),
+        ("job status web", "{{(index (index . 0).Allocations 0).ID}}", id.to_string()),
+        ("job status", r#"{{range .}}{{if eq .Summary.JobID "web"}}{{len .Allocations}}{{end}}{{end}}"#, "1".to_owned()),
+        ("job inspect web", "{{.ID}}{{if .Meta.absent}}!{{end}}", "web".to_owned()),
+        ("job history web", "{{range .}}{{.Version}}{{end}}", "0".to_owned()),
+    ] {
+        assert_eq!(render(line, template).ok(), expected + "\n", "{line}");
+    }
+    render("job inspect web", "{{.Nmae}}").fails(1, &["no field `Nmae`\n"]);
+    render("job inspect web", r#"{{env "HOME"}}"#).fails(1, &["env", "not defined"]);
+    render("node status -json", "{{.}}").fails(1, &["cannot be used with"]);
+    render("node status -self -stats", "{{.}}").fails(1, &["cannot be used with"]);
+    assert_eq!(world.floe(&["node", "status", "-quiet"]).ok(), format!("{node}\n"));
+}
+
 #[test]
 fn each_name_has_its_headings_columns_and_keys() {
     world(|world| {
-        let agent = world.start_agent("n1");
+        let agent = signing_agent(world, "n1").start();
         let (api, link) = (agent.api(), world.dir().join("nomad"));
         std::os::unix::fs::symlink(FLOE, &link).unwrap();
         let command = |line: &str| world.program(link.to_str().unwrap(), &line.split(' ').collect::<Vec<_>>());
@@ -39,7 +61,7 @@ fn each_name_has_its_headings_columns_and_keys() {
         assert_lines(&nomad("node status"), &["ID|Node Pool|DC|Name|Class|Drain|Eligibility|Status"]);
         assert_lines(&nomad("node status -verbose"), &["ID|Node Pool|DC|Name|Class|Address|Version|Drain|Eligibility|Status"]);
         assert_lines(&floe("node status"), &["ID|Node Pool|DC|Name|Class|Eligibility|Status"]);
-        assert_lines(&floe("node status -verbose"), &["ID|Node Pool|DC|Name|Class|Eligibility|Status|Address|Version|Drain"]);
+        assert_lines(&floe("node status -verbose"), &["ID|Node Pool|DC|Name|Class|Eligibility|Status"]);
         let allocations = "ID|Node ID|Task Group|Version|Desired|Status|Created|Modified";
         assert_lines(
             &nomad("node status -self"),
@@ -48,9 +70,8 @@ fn each_name_has_its_headings_columns_and_keys() {
         assert_lines(&nomad("node status -self -verbose"), &["Driver|Detected|Healthy|Message|Time", "Attributes", "Meta"]);
         assert_lines(&nomad("job status web"), &["Periodic = false", "Parameterized = false", "Deployed", allocations]);
         assert_lines(&floe("job status web"), &["Version = 0", "ID|Node ID|Node Name|Task Group|Version|Desired|Status|Created|Modified"]);
-        for output in [nomad(&format!("deployment status {deployment}")), floe(&format!("deployment status {deployment}"))] {
-            assert_lines(&output, &["Deployed"]);
-        }
+        assert_lines(&nomad(&format!("deployment status {deployment}")), &["Deployed"]);
+        assert!(floe(&format!("deployment status {deployment}")).contains("\n\nTask Group  "));
         let task = ["Task \"t\" is \"running\"", "Label|Dynamic|Address", "Finished At = N/A", "Total Restarts = 0"];
         assert_lines(&nomad(&format!("alloc status {id}")), &task);
         assert_lines(&nomad(&format!("alloc status -short {id}")), &["Name|State|Last Event|Time|Lifecycle"]);
@@ -68,6 +89,13 @@ fn each_name_has_its_headings_columns_and_keys() {
         api.submit(&batch("worker", "true").set(|j| j["ParameterizedJob"] = json!({ "Payload": "optional" })));
         nomad("job dispatch -detach worker");
         assert_lines(&nomad("job status worker"), &["Parameterized Job", "Parameterized Job Summary", "Dispatched Jobs"]);
+
+        floe("var put a/b k=v");
+        assert_eq!(serde_json::from_str::<Value>(&nomad("var get a/b")).unwrap()["Items"]["k"], "v");
+        assert_eq!(serde_json::from_str::<Value>(&nomad("var list")).unwrap()[0]["Path"], "a/b");
+        assert_lines(&floe("var get a/b"), &["k = v"]);
+        assert_eq!([nomad("var get -item k a/b"), floe("var get -item k a/b")], ["v", "v\n"]);
+        check_templates(world, &alloc);
 
         run(command("job status absent")).fails(1, &["No job(s) with prefix or ID \"absent\" found"]);
         for (layout, message) in [("floe", "no job with id \"absent\" found"), ("other", "FLOE_OUTPUT is \"other\"")] {

@@ -50,7 +50,7 @@ fn rs256_is_chosen_once_and_later_keys_inherit_it() {
 
         rotate(&["-signing-algorithm", "HS256"]).fails(1, &["ES256, RS256"]);
         rotate(&["-prepublish", "1h"]).ok();
-        rotate(&["-signing-algorithm", "RS256"]).ok();
+        assert!(rotate(&["-signing-algorithm", "RS256", "-verbose"]).ok().ends_with("  RS256\n"));
         assert_eq!(keys(), ["inactive ES256", "active RS256"], "the prepublished key would have returned to ES256");
         rotate(&["-prepublish", "1h"]).ok();
         assert_eq!(keys(), ["inactive ES256", "active RS256", "prepublished RS256"]);

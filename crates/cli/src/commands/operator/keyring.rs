@@ -37,15 +37,19 @@ async fn list(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<E
 fn show(keys: &[RootKeyMeta], verbose: bool) {
     let mut header = vec!["Key", "State", "Create Time", "Publish Time"];
     if verbose {
-        header.extend(["Encrypts", "Key-Encryption Keys", "Signs With"]);
+        header.extend(["Encrypts", "Key-Encryption Keys"]);
     }
+    // The column before it has several words, so scripts read that one to the end of the line.
+    let shows_algorithm = verbose && keys.iter().any(|key| !matches!(key.signing_algorithm.as_str(), "" | "ES256"));
+    header.extend(shows_algorithm.then_some("Signs With"));
     let mut rows = vec![header.into_iter().map(output::bold).collect::<Vec<_>>()];
     for key in keys {
         let published = if key.publish_time > 0 { output::timestamp(key.publish_time) } else { "<none>".to_owned() };
         let mut row = vec![output::id(&key.key_id, verbose), key.state.clone(), output::timestamp(key.create_time), published];
         if verbose {
-            row.extend([key.sealed.to_string(), key.wrapped_by.join(", "), key.signing_algorithm.clone()]);
+            row.extend([key.sealed.to_string(), key.wrapped_by.join(", ")]);
         }
+        row.extend(shows_algorithm.then(|| key.signing_algorithm.clone()));
         rows.push(row);
     }
     output::line(columns(&rows));

@@ -170,6 +170,6 @@ pub(crate) fn show_groups(deployment: &Deployment) {
     };
     let mut rows: Vec<Vec<String>> = vec![cells("", &DeploymentState::default()).map(|(title, _)| output::bold(title)).collect()];
     rows.extend(groups.iter().map(|(name, group)| cells(name, group).map(|(_, value)| value).collect::<Vec<_>>()));
-    output::title("Deployed");
+    layout::nomad_title("Deployed");
     output::line(columns(&rows));
 }
