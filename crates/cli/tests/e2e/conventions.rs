@@ -111,7 +111,12 @@ fn entrypoint_named_init_runs_as_pid_1() {
         let agent = world.start_agent("n1");
         let (job, _registry) = container_job(world, "", json!({ "entrypoint": ["/init"], "volumes": ["local/init:/init"] }));
         let job = job.template("#!/bin/sh\ntrap exit TERM; echo $$; echo END; sleep 10000 & wait", "local/init");
-        let alloc = agent.api().run_one(&job.task(|t| t["Templates"][0]["Perms"] = json!("755")));
+        // Unlike with `docker`, any other program would run under floe's init.
+        let alloc = agent.api().run_one(&job.task(|t| {
+            t["Driver"] = json!("oci");
+            t["Config"].as_object_mut().unwrap().remove("init");
+            t["Templates"][0]["Perms"] = json!("755");
+        }));
         assert_eq!(agent.api().wait_output(&alloc, "t", "END"), "1\nEND\n");
         assert_eq!(world.floe(&["alloc", "exec", &alloc, "cat", "/proc/1/comm"]).ok(), "init\n");
     });

@@ -7,6 +7,7 @@ use crate::{
     http::Request,
     images::{self, registry::Registry},
     job::{Job, batch},
+    keyring::kek,
     world::{World, eventually, world},
 };
 use serde_json::{Value, json};
@@ -16,7 +17,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Pushes a busybox image that also has the 32-bit program `/i386`, and `/setuid/id` with the setuid bit. Returns its name.
+/// Pushes a busybox image that also has the 32-bit program `/i386`, `/setuid/id` with the setuid bit, and a file named `sudo`.
+/// Returns its name.
 fn push_image(world: &World, registry: &Registry) -> String {
     let dir = world.dir().join("extras");
     fs::create_dir_all(dir.join("setuid")).unwrap();
@@ -27,6 +29,8 @@ fn push_image(world: &World, registry: &Registry) -> String {
     let source = world.file("id.c", "#include <stdio.h>\n#include <unistd.h>\nint main(void) { printf(\"%d\\n\", geteuid()); }\n");
     assert!(Command::new("cc").args(["-static", "-o"]).arg(dir.join("setuid/id")).arg(source).status().unwrap().success());
     fs::set_permissions(dir.join("setuid/id"), fs::Permissions::from_mode(0o4755)).unwrap();
+    fs::create_dir_all(dir.join("usr/bin")).unwrap();
+    fs::write(dir.join("usr/bin/sudo"), "").unwrap();
     let mut image = images::image(world, "app");
     image.layers.push(images::layer(&dir));
     image.run = json!({});
@@ -84,7 +88,7 @@ fn a_container_is_pid_1_and_has_its_own_ports() {
 #[test]
 fn an_exec_task_writes_to_its_directory_and_finds_the_jdk() {
     world(|world| {
-        let agent = world.start_agent("n1");
+        let agent = world.agent("n1").set(|c| c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } })).start();
         let script = "test -d work || { mkdir work; echo kept >work/file; exit 1; }
                       cat work/file local/page; ! touch /etc/x /usr/x && ! mv /etc /other";
         assert_eq!(output(&agent, &batch("writes", script).template("page", "local/page").restarts(1, 1)), "kept\npage");
@@ -98,62 +102,74 @@ fn an_exec_task_writes_to_its_directory_and_finds_the_jdk() {
     });
 }
 
-#[test]
-fn without_permission_the_task_event_names_the_cause() {
-    world(|world| {
-        let registry = Registry::start();
-        let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "host_paths": true })).start();
-        let (image, none) = (push_image(world, &registry), json!({}));
-        assert_exit_names(&agent, &docker(&image, "32-bit", "exec /i386", &none), "client.allow_32_bit");
-        assert_exit_names(&agent, &docker(&image, "32-bit-child", "/i386; exit $?", &none), "client.allow_32_bit");
-        assert_exit_names(&agent, &docker(&image, "mail", "busybox httpd -p 25", &json!({ "network_mode": "host" })), "bind port 25");
-        assert_exit_names(&agent, &as_user(docker(&image, "su", "busybox su", &none)), "client.images.allow_setuid");
-        assert_eq!(output(&agent, &as_user(docker(&image, "setuid", "/setuid/id", &none))), "101\n");
-        let bus = images::failed(&agent, &docker(&image, "bus", "exit 1", &json!({ "volumes": ["/run/dbus:/run/dbus:ro"] })));
-        assert!(bus["TaskStates"].to_string().contains("D-Bus will refuse the task"), "{bus}");
-        fs::remove_dir("/run/dbus").unwrap();
-    });
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_node_can_allow_32_bit_programs_low_ports_setuid_and_its_bus() {
-    world(|world| {
-        let registry = Registry::start();
-        let agent = world.agent("n1").set(|c| {
-            c["client"]["allow_32_bit"] = json!(true);
-            c["client"]["host_namespaces"] = json!(true);
-            c["client"]["reserved"]["reserved_ports"] = json!("22,82");
-            c["client"]["images"] = json!({ "allow_low_ports": true, "allow_setuid": true, "host_paths": true });
+    #[test]
+    fn without_permission_the_task_event_names_the_cause() {
+        world(|world| {
+            let registry = Registry::start();
+            let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "host_paths": true })).start();
+            let (image, none) = (push_image(world, &registry), json!({}));
+            assert_exit_names(&agent, &docker(&image, "32-bit", "exec /i386", &none), "client.allow_32_bit");
+            assert_exit_names(&agent, &docker(&image, "32-bit-child", "/i386; exit $?", &none), "client.allow_32_bit");
+            assert_exit_names(&agent, &docker(&image, "mail", "busybox httpd -p 25", &json!({ "network_mode": "host" })), "bind port 25");
+            assert_exit_names(&agent, &as_user(docker(&image, "su", "busybox su", &none)), "client.images.allow_setuid");
+            assert_eq!(output(&agent, &as_user(docker(&image, "setuid", "/setuid/id", &none))), "101\n");
+            let created = "touch /id; busybox chmod 4755 /id";
+            assert_eq!(output(&agent, &docker(&image, "chmod", created, &none)), "");
+            for (job, expected) in [("setuid", [true, false]), ("chmod", [false, true]), ("mail", [false, false])] {
+                let allocs = agent.api().get(&format!("/v1/job/{job}/allocations")).to_string();
+                assert_eq!(["The image has sudo", "created a setuid file"].map(|message| allocs.contains(message)), expected, "{allocs}");
+            }
+            let bus = images::failed(&agent, &docker(&image, "bus", "exit 1", &json!({ "volumes": ["/run/dbus:/run/dbus:ro"] })));
+            assert!(bus["TaskStates"].to_string().contains("D-Bus will refuse the task"), "{bus}");
+            fs::remove_dir("/run/dbus").unwrap();
         });
-        let (agent, image) = (agent.start(), push_image(world, &registry));
-        let (none, on_host) = (json!({}), json!({ "network_mode": "host" }));
-        output(&agent, &as_user(docker(&image, "32-bit", "/i386", &on_host)).network("host").static_port("low", 81, 0));
-        output(&agent, &docker(&image, "mail", "busybox httpd -p 25 && ! busybox httpd -p 22", &on_host));
+    }
 
-        let script = "/setuid/id; busybox grep -E '^(CapPrm|Seccomp):' /proc/1/status";
-        let sudo = as_user(docker(&image, "setuid", script, &json!({ "init": true })));
-        assert_eq!(output(&agent, &sudo), "0\nCapPrm:\t0000000000000000\nSeccomp:\t2\n");
-        for (name, config) in
-            [("opt-out", json!({ "security_opt": ["no-new-privileges"] })), ("host-ids", json!({ "userns_mode": "host" }))]
-        {
-            assert_eq!(output(&agent, &as_user(docker(&image, name, "/setuid/id", &config))), "101\n");
-        }
-        let idle = as_user(docker(&image, "idle", "trap exit TERM; sleep 600 & wait", &none)).kind("service");
-        let script = "/setuid/id; busybox grep Seccomp: /proc/self/status";
-        assert_eq!(world.floe(&["alloc", "exec", &agent.api().run_one(&idle), "sh", "-c", script]).ok(), "0\nSeccomp:\t2\n");
+    #[test]
+    fn a_node_can_allow_32_bit_programs_low_ports_setuid_and_its_bus() {
+        world(|world| {
+            let registry = Registry::start();
+            let agent = world.agent("n1").set(|c| {
+                c["client"]["allow_32_bit"] = json!(true);
+                c["client"]["host_namespaces"] = json!(true);
+                c["client"]["reserved"]["reserved_ports"] = json!("22,82");
+                c["client"]["images"] = json!({ "allow_low_ports": true, "allow_setuid": true, "host_paths": true });
+            });
+            let (agent, image) = (agent.start(), push_image(world, &registry));
+            let (none, on_host) = (json!({}), json!({ "network_mode": "host" }));
+            output(&agent, &as_user(docker(&image, "32-bit", "/i386", &on_host)).network("host").static_port("low", 81, 0));
+            output(&agent, &docker(&image, "mail", "busybox httpd -p 25 && ! busybox httpd -p 22", &on_host));
 
-        // The test has its own /run.
-        fs::create_dir("/run/dbus").unwrap();
-        let mut daemon = Command::new("dbus-daemon");
-        let mut daemon = daemon.args(["--session", "--address=unix:path=/run/dbus/socket"]).stderr(Stdio::null()).spawn().unwrap();
-        eventually("the bus listens", || fs::metadata("/run/dbus/socket").ok());
-        let script =
-            "/usr/bin/dbus-send --bus=unix:path=/run/dbus/socket --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
-        let volumes = ["/run/dbus", "/usr", "/lib", "/lib64"].map(|dir| format!("{dir}:{dir}:ro"));
-        let reply = output(&agent, &docker(&image, "bus", script, &json!({ "volumes": volumes })));
-        daemon.kill().unwrap();
-        daemon.wait().unwrap();
-        fs::remove_dir_all("/run/dbus").unwrap();
-        assert!(reply.starts_with("method return"), "{reply}");
-    });
+            let script = "/setuid/id; busybox grep -E '^(CapPrm|Seccomp):' /proc/1/status";
+            let sudo = as_user(docker(&image, "setuid", script, &json!({ "init": true })));
+            assert_eq!(output(&agent, &sudo), "0\nCapPrm:\t0000000000000000\nSeccomp:\t2\n");
+            for (name, config) in
+                [("opt-out", json!({ "security_opt": ["no-new-privileges"] })), ("host-ids", json!({ "userns_mode": "host" }))]
+            {
+                assert_eq!(output(&agent, &as_user(docker(&image, name, "/setuid/id", &config))), "101\n");
+            }
+            let idle = as_user(docker(&image, "idle", "trap exit TERM; sleep 600 & wait", &none)).kind("service");
+            let script = "/setuid/id; busybox grep Seccomp: /proc/self/status";
+            assert_eq!(world.floe(&["alloc", "exec", &agent.api().run_one(&idle), "sh", "-c", script]).ok(), "0\nSeccomp:\t2\n");
+
+            // The test has its own /run.
+            fs::create_dir("/run/dbus").unwrap();
+            let mut daemon = Command::new("dbus-daemon");
+            let mut daemon = daemon.args(["--session", "--address=unix:path=/run/dbus/socket"]).stderr(Stdio::null()).spawn().unwrap();
+            eventually("the bus listens", || fs::metadata("/run/dbus/socket").ok());
+            let script = "/usr/bin/dbus-send --bus=unix:path=/run/dbus/socket --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
+            let volumes = ["/run/dbus", "/usr", "/lib", "/lib64"].map(|dir| format!("{dir}:{dir}:ro"));
+            let private = json!({ "volumes": volumes, "userns_mode": "private" });
+            let refused = images::failed(&agent, &docker(&image, "private", script, &private));
+            let reply = output(&agent, &docker(&image, "bus", script, &json!({ "volumes": volumes })));
+            daemon.kill().unwrap();
+            daemon.wait().unwrap();
+            fs::remove_dir_all("/run/dbus").unwrap();
+            assert!(refused["TaskStates"].to_string().contains("D-Bus will refuse the task"), "{refused}");
+            assert!(reply.starts_with("method return"), "{reply}");
+        });
+    }
 }

@@ -12,7 +12,7 @@ use crate::{
         exit_cause,
         permit::WritePermit,
         process::{self, Launched},
-        spec,
+        setuid, spec,
     },
 };
 use floe_model::{Allocation, Timestamp, container_network::namespace_mode, disconnect::group_of, network::NetworkMode};
@@ -85,13 +85,14 @@ impl Runner {
         self.tasks.running.insert(task.clone(), process.clone());
         let (alloc, events) = (self.alloc.clone(), self.mailbox.events.clone());
         let supervisors = join_all(self.steps.iter().filter_map(|step| step.supervise(&alloc, &task, &process, &events)));
-        let paths = self.components.host.paths.alloc(&alloc.id);
+        let host = self.components.host.clone();
         tokio::spawn(async move {
             let exit = tokio::select! {
                 exit = process::wait(process) => exit,
                 never = supervisors.then(|_| pending()) => never,
             };
-            let exit = exit_cause::add(exit, &alloc, &task, paths).await;
+            let exit = exit_cause::add(exit, &alloc, &task, host.paths.alloc(&alloc.id)).await;
+            setuid::report_created(&host, &alloc, &task, &events).await;
             send(&events, Event::Exited(task, exit)).await;
         });
     }
@@ -180,6 +181,7 @@ impl Launcher {
             }
             Launched::Exited(at, exit) => {
                 let exit = exit_cause::add(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;
+                setuid::report_created(&self.components.host, &self.alloc, &task, &events).await;
                 send(&events, Event::ExitedEarly(task, at, exit)).await;
             }
         }

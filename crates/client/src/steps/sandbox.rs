@@ -2,7 +2,14 @@
 //! after the steps that choose the task's user IDs.
 
 use super::step::{Launch, Step, TaskHook};
-use crate::{container_policy::ContainerPolicy, drivers::java, fingerprint::EXEC, host::Host, task::spec::Draft};
+use crate::{
+    container_policy::ContainerPolicy,
+    drivers::java,
+    events::{Event, send},
+    fingerprint::EXEC,
+    host::Host,
+    task::{setuid, spec::Draft},
+};
 use floe_model::{
     Node, TaskGroup, Value,
     container::{config_strings, moved_ports::moved_ports},
@@ -14,6 +21,7 @@ use std::sync::Arc;
 
 /// Where the files in the root directory of an `exec` task are kept, in its task directory.
 const ROOT_DIR: &str = "private/root";
+const SUDO_MESSAGE: &str = "The image has sudo, which does not work without client.images.allow_setuid on the node";
 
 pub(super) struct Sandbox {
     pub(super) host: Arc<Host>,
@@ -22,7 +30,7 @@ pub(super) struct Sandbox {
 impl Step for Sandbox {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
-            let (Launch { alloc, draft, .. }, policy) = (launch, &self.host.config.containers);
+            let (Launch { alloc, draft, .. }, policy) = (&mut *launch, &self.host.config.containers);
             let spec = &mut draft.spec;
             spec.options.allow_32_bit = policy.programs_32_bit && matches!(spec.driver, Driver::Exec | Driver::Image);
             if policy.low_ports && spec.driver == Driver::Image && spec.netns.is_none() {
@@ -30,6 +38,10 @@ impl Step for Sandbox {
             }
             if let Some(group) = group_of(alloc).filter(|group| group.nomad_defaults) {
                 apply_nomad_defaults(draft, group, policy);
+                let may_lack_permission = !policy.setuid && draft.spec.image.is_some() && !launch.is_restart;
+                if may_lack_permission && launch.update_spec(|spec| Ok(setuid::has_ineffective_sudo(spec))).await? {
+                    send(&launch.events, Event::DriverMessage(launch.draft.task.name.clone(), SUDO_MESSAGE.to_owned())).await;
+                }
             }
             Ok(())
         })

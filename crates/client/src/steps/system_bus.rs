@@ -4,7 +4,7 @@
 
 use super::step::{Launch, Step, TaskHook};
 use crate::events::{Event, send};
-use floe_model::disconnect::group_of;
+use floe_model::{container::image_setting, disconnect::group_of};
 use std::path::Path;
 
 /// The directories of the system bus's socket. A mount of a parent, such as a monitoring agent's `/`, does not count.
@@ -26,7 +26,8 @@ impl Step for SystemBus {
             if !mounts_bus || spec.image.is_none() || !spec.has_user_namespace() {
                 return Ok(());
             }
-            spec.host_namespaces.user = self.host_namespaces && group_of(alloc).is_some_and(|group| group.nomad_defaults);
+            let has_chosen = ["userns", "userns_mode"].iter().any(|key| image_setting(&draft.task, key).is_some());
+            spec.host_namespaces.user = self.host_namespaces && !has_chosen && group_of(alloc).is_some_and(|group| group.nomad_defaults);
             let message = match (spec.host_namespaces.user, self.host_namespaces) {
                 (true, _) => "Running with the node's user IDs, so that the node's D-Bus accepts the task",
                 (false, true) => "The node's D-Bus will refuse the task, whose user IDs are not the node's; set userns_mode = \"host\"",

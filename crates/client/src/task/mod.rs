@@ -10,4 +10,5 @@ pub(crate) mod permit;
 pub(crate) mod process;
 pub(crate) mod progress;
 pub(crate) mod render;
+pub(crate) mod setuid;
 pub(crate) mod spec;
