@@ -1,6 +1,8 @@
 """A page that counts its visits in PostgreSQL. libpq takes the connection settings from the environment."""
 
 import os
+import signal
+import sys
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
@@ -31,6 +33,8 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
+# A container's program is PID 1, which receives only the signals that it handles.
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 # The lock keeps two instances from creating the table at once.
 query("SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS visits (at timestamptz DEFAULT now()); SELECT 1")
 ThreadingTCPServer.allow_reuse_address = True
