@@ -107,7 +107,7 @@ pub struct ApiClient {
     region: Option<String>,
     token: Option<String>,
     is_stale: bool,
-    user_agent: Option<&'static str>,
+    user_agent: &'static str,
     connector: Arc<dyn Connector>,
 }
 
@@ -159,7 +159,8 @@ impl ApiClient {
 
     /// Creates a client that gets its connections from `connector`. Messages call its agents `address`.
     pub fn with_connector(address: String, (namespace, token): (Option<String>, Option<String>), connector: Arc<dyn Connector>) -> Self {
-        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, user_agent: None, connector }
+        let user_agent = crate::route::TYPED_USER_AGENT;
+        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, user_agent, connector }
     }
 
     /// Enables stale reads, which the contacted server serves from its local state. They also work without a leader.
@@ -168,11 +169,11 @@ impl ApiClient {
         Self { is_stale, ..self }
     }
 
-    /// Sends a `User-Agent`. This is only for [`ApiClient::raw`]: responses then have `null` in [some fields](crate::route::NULL_ON_SUCCESS),
+    /// Replaces the `User-Agent`. This is only for [`ApiClient::raw`]: responses then have `null` in [some fields](crate::route::NULL_ON_SUCCESS),
     /// which typed calls refuse.
     #[must_use]
     pub fn with_user_agent(self, user_agent: &'static str) -> Self {
-        Self { user_agent: Some(user_agent), ..self }
+        Self { user_agent, ..self }
     }
 
     /// The agent's address, or the addresses of all agents that the connector may use.
@@ -264,11 +265,8 @@ impl ApiClient {
         if self.is_stale && method == Method::GET {
             query.push(("stale", "true".to_owned()));
         }
-        let request = connection.http.request(method, format!("{}{path}", connection.base_url)).query(&query);
-        match self.user_agent {
-            Some(user_agent) => request.header("user-agent", user_agent),
-            None => request,
-        }
+        // Without this header, a proxy may add its own, and the response would have `null` values.
+        connection.http.request(method, format!("{}{path}", connection.base_url)).query(&query).header("user-agent", self.user_agent)
     }
 
     /// Sends a write with a new idempotency token and retries if the response is lost. The write is applied at most once.

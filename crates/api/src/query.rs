@@ -8,8 +8,9 @@ pub const MAX_WAIT: Nanos = Nanos::from_mins(5);
 /// Maximum query string length in bytes.
 pub const MAX_QUERY_BYTES: usize = 8 * 1024;
 
-/// Flags that clients set by sending an empty value.
-const SET_WHEN_EMPTY: &[&str] = &["passing", "pretty", "stale"];
+/// Flags that an empty value sets: those that Nomad and Consul only test for presence, and floe's own. Go's clients add `=` to a bare name.
+const SET_WHEN_EMPTY: &[&str] =
+    &["cancel", "check", "full", "gzip", "live", "lock-acquire", "lock-release", "lock-renew", "passing", "pretty", "stale", "timestamps"];
 
 /// A parsed query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,7 +79,7 @@ impl Query {
     }
 
     /// Parses a boolean parameter in Go's syntax. `name` alone is true. `name=` counts as missing, so that a script's unset variable
-    /// does not turn on `purge`; the exceptions are `stale=`, `pretty=` and `passing=`.
+    /// does not turn on `purge`; it is true only for a few flags, such as `stale=` and `lock-acquire=`.
     ///
     /// # Errors
     /// If the value is not a boolean.
@@ -156,6 +157,8 @@ mod tests {
         let q = Query::parse("purge=&reverse&follow=").unwrap();
         assert_eq!([q.flag("purge"), q.flag("reverse"), q.flag_or("follow", true)], [Ok(false), Ok(true), Ok(true)]);
         assert_eq!(q.to_uri(), "?follow=&purge=&reverse");
+        let q = Query::parse("lock-release=&full=&cancel=").unwrap();
+        assert_eq!([q.flag("lock-release"), q.flag("full"), q.flag("cancel")], [Ok(true), Ok(true), Ok(true)]);
     }
 
     #[test]

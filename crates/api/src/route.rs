@@ -14,7 +14,10 @@ mod spec;
 pub use endpoint::Route;
 pub use spec::{Endpoint, Lines, Options, Permission, Raw, RouteSpec, ServedBy};
 
-/// Response fields that list failures. As in Nomad, they are `null` if there are none, provided that the request has a `User-Agent`.
+/// The `User-Agent` of typed calls, which get `[]` and `{}` in every field. Released versions send none, and get the same.
+pub const TYPED_USER_AGENT: &str = "floe-api";
+
+/// Response fields that list failures. As in Nomad, they are `null` if there are none, except for [`TYPED_USER_AGENT`].
 pub const NULL_ON_SUCCESS: &[&str] = &["FailedTGAllocs", "PreemptedAllocs", "ValidationErrors"];
 
 /// Every entry of the route table.

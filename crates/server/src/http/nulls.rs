@@ -2,11 +2,14 @@
 //!
 //! Go programs tell the two apart: nomad-pack takes any `FailedTGAllocs` other than `null` for a failed placement. They also decode either
 //! form without an error. Other clients may not: released versions of floe-api refuse `null`, as do those of `floe cluster apply`, which
-//! uses curl. The form therefore depends on the `User-Agent`, which floe-api does not send.
+//! uses curl. The form therefore depends on the `User-Agent`.
 
 use super::reply::Reply;
 use axum::http::{HeaderMap, header};
-use floe_api::{Route, route::NULL_ON_SUCCESS};
+use floe_api::{
+    Route,
+    route::{NULL_ON_SUCCESS, TYPED_USER_AGENT},
+};
 
 /// Further fields that are `null` in Nomad when they are empty.
 const NULL_WHEN_EMPTY: &str = "\
@@ -36,6 +39,7 @@ impl Nulls {
     pub(super) fn for_request(headers: &HeaderMap, route: &Route) -> Self {
         match headers.get(header::USER_AGENT) {
             None => Self::None,
+            Some(agent) if agent.is_empty() || agent == TYPED_USER_AGENT => Self::None,
             Some(_) if route.spec().section.starts_with("Consul") => Self::None,
             Some(agent) if agent.as_bytes().starts_with(b"Go-http-client/") => Self::All,
             Some(_) => Self::Outcomes,

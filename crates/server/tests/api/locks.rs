@@ -32,7 +32,8 @@ async fn a_lock_excludes_others_and_hides_its_id() {
     assert_eq!(world.as_operator("GET", "/v1/vars", &Value::Null).await[0]["Lock"], lock);
     let written = send("PUT", "", json!({"Lock": lock, "Items": {"k": "new"}})).await.ok();
     assert_eq!(send("PUT", "lock-renew", json!({"Lock": lock})).await.ok()["ModifyIndex"], written["ModifyIndex"]);
-    send("PUT", "lock-release", json!({"Lock": lock})).await.ok();
+    // Nomad's Go client sends the operation with an empty value.
+    send("PUT", "lock-release=", json!({"Lock": lock})).await.ok();
     assert_eq!(send("GET", "", Value::Null).await.ok()["Items"]["k"], "new");
     assert_eq!(send("DELETE", "", Value::Null).await.status, 204);
     world.stop().await;
