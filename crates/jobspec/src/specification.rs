@@ -17,6 +17,7 @@ use crate::{
     hcl::{
         self,
         eval::{Context, Env, SourceUnit},
+        legacy,
         scope::Scope,
     },
     nix,
@@ -160,8 +161,8 @@ fn read<T: DeserializeOwned>(
 /// Reads a file that is valid HCL1 but not HCL2. Nomad reads these files as HCL1, which allows several items on a line.
 fn hcl1_only(input: &ParseInput<'_>) -> Option<Json> {
     let error = hcl::parse_body(input.source, 0).err()?;
-    // HCL1 would let the later of two values win, even over a `deny`.
-    if error.fatal || error.message.contains("is set twice") { None } else { crate::parse_hcl1(input.source, input.name).ok() }
+    // The later of two values must not win, because the earlier may be a `deny`.
+    if error.fatal { None } else { legacy::parse(input.source, legacy::Repeated::Refused).ok() }
 }
 
 fn hcl_body(cx: &Context<'_>, text: &str, errors: &mut Errors) -> Fallible<Body> {

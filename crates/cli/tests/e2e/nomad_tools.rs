@@ -63,6 +63,9 @@ fn nomad_pack_plans_runs_lists_and_destroys_a_job() {
         assert_eq!(outcome(&curl.json()), json!([null, null, []]));
         assert_eq!(outcome(&api.put("/v1/job/app/plan", &request)), json!([{}, [], []]), "released clients refuse null");
 
+        let typed = api.send(Request::new("PUT", "/v1/job/app/plan").header("User-Agent", "floe-api").body(request.to_string()));
+        assert_eq!(outcome(&typed.json()), json!([{}, [], []]));
+
         let source = json!({ "Source": PACK, "Format": "hcl2" });
         let eval = go(api, "PUT", "/v1/jobs", &json!({ "Job": job, "Submission": source }));
         let eval = format!("/v1/evaluation/{}", text(&eval["EvalID"]));
@@ -123,6 +126,8 @@ fn filters_see_what_the_caller_may_read_of_the_whole_object() {
         assert_eq!(id(&listing("Meta.team == a").json()[0]), "web");
         let role = json!({ "Name": "r", "Policies": [{ "Name": "absent" }] });
         assert!(refusal(api, "/v1/acl/role", &role).contains("cannot find policy absent"));
+        let repeated = json!({ "Name": "twice", "Rules": "node { policy = \"deny\" policy = \"write\" }" });
+        refusal(api, "/v1/acl/policy/twice", &repeated);
 
         let stub = api.get("/v1/nodes")[0].clone();
         let node = api.get(&format!("/v1/node/{}", id(&stub)));

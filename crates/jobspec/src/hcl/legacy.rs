@@ -15,15 +15,25 @@ use crate::{
 /// # Errors
 /// If the file has a syntax error.
 pub fn parse_hcl1(source: &str, name: &str) -> Result<Value, ParseErrors> {
-    let parsed = tokens(source).and_then(|mut tokens| {
-        tokens.retain(|token| !matches!(token.kind, Kind::Newline | Kind::Comment));
-        Parser { rest: &tokens }.body(None, 0)
-    });
-    parsed.map_err(|error| report_file(error, name, source))
+    parse(source, Repeated::LastWins).map_err(|error| report_file(error, name, source))
+}
+
+/// What happens to an attribute that is set twice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Repeated {
+    LastWins,
+    Refused,
+}
+
+pub(crate) fn parse(source: &str, repeated: Repeated) -> Fallible<Value> {
+    let mut tokens = tokens(source)?;
+    tokens.retain(|token| !matches!(token.kind, Kind::Newline | Kind::Comment));
+    Parser { rest: &tokens, repeated }.body(None, 0)
 }
 
 struct Parser<'a> {
     rest: &'a [Token<'a>],
+    repeated: Repeated,
 }
 
 impl<'a> Parser<'a> {
@@ -49,7 +59,10 @@ impl<'a> Parser<'a> {
             if !(path.len() == 1 && self.eat("=")) && self.rest.first().is_none_or(|token| token.text != "{") {
                 return Err(first.error("expected = or { after this key"));
             }
-            insert(&mut body, &path, self.value(first, depth + path.len())?);
+            let replaced = insert(&mut body, &path, self.value(first, depth + path.len())?);
+            if !replaced.is_null() && self.repeated == Repeated::Refused {
+                return Err(first.error("this attribute is set twice: remove one"));
+            }
             self.eat(",");
         }
         brace.map_or(Ok(body.into()), |brace| Err(brace.error("this block is not closed")))
@@ -112,13 +125,15 @@ fn heredoc(text: &str) -> String {
     lines.skip(1).map(|line| line.strip_prefix(indent).unwrap_or(line)).collect()
 }
 
-fn insert(body: &mut Map<String, Value>, path: &[String], value: Value) {
-    let Some((key, labels)) = path.split_first() else { return };
+/// Returns the value that this one replaces, or `null`.
+fn insert(body: &mut Map<String, Value>, path: &[String], value: Value) -> Value {
+    let Some((key, labels)) = path.split_first() else { return Value::Null };
     let labelled = |value| labels.iter().rfold(value, |inner: Value, label| json!({ label: inner }));
     match body.entry(key).or_insert(Value::Null) {
-        Value::Object(inner) if !labels.is_empty() => insert(inner, labels, value),
+        Value::Object(inner) if !labels.is_empty() => return insert(inner, labels, value),
         Value::Array(blocks) if value.is_object() => blocks.push(labelled(value)),
         first if first.is_object() && value.is_object() => *first = Value::Array(vec![first.take(), value]),
-        slot => *slot = labelled(value),
+        slot => return std::mem::replace(slot, labelled(value)),
     }
+    Value::Null
 }

@@ -97,4 +97,5 @@ namespace "prod-*" { policy = "deny", } host_volume "data" { "policy" = "write" 
     assert_eq!(parse(compact, Format::Hcl2).unwrap(), parse(HCL, Format::Hcl2).unwrap());
     assert!(parse(&compact.replace("\"deny\"", "\"dney\""), Format::Hcl2).unwrap_err().contains("dney"));
     assert!(parse("node {\n policy = \"deny\"\n policy = \"write\"\n}", Format::Hcl2).unwrap_err().contains("set twice"));
+    assert!(parse("node { policy = \"deny\" policy = \"write\" }", Format::Hcl2).is_err());
 }
