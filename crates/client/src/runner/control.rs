@@ -15,6 +15,8 @@ impl Runner {
     pub(super) fn handle_request(&mut self, request: ActRequest, reply: oneshot::Sender<Result<(), ActError>>) {
         let tasks = match self.select_tasks(&request) {
             Ok(tasks) => tasks,
+            // The runner of a terminal allocation is still cleaning up. Without a reply, the caller gets the same error as after its end.
+            Err(ActError::NotRunning(_)) if self.machine.status().0.is_terminal() => return,
             Err(error) => return drop(reply.send(Err(error))),
         };
         match request.action {
