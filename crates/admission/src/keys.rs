@@ -25,11 +25,11 @@ struct Situation {
 }
 
 /// A stored job keeps its source. It leaves Consul only when no node has Consul and its keys have been copied, or it would silently get the
-/// defaults of `keyOrDefault`.
+/// defaults of `keyOrDefault`. It leaves the variables only if they have no keys and a node has Consul.
 fn choose(stored: Option<Source>, Situation { cluster_version, has_consul_node, has_keys }: Situation) -> Source {
     match stored {
         _ if (1..KV_SINCE).contains(&cluster_version) => Source::Consul,
-        Some(Source::Variables) => Source::Variables,
+        Some(Source::Variables) if has_keys => Source::Variables,
         Some(Source::Consul) if !has_keys => Source::Consul,
         _ if has_consul_node => Source::Consul,
         _ => Source::Variables,
@@ -45,25 +45,40 @@ fn reads_keys(task: &Task) -> bool {
     delimited_templates(task).any(|(text, delimiters)| floe_template::check(text, &delimiters).is_ok_and(|s| s.contains(&Store::Consul)))
 }
 
+/// Whether [`choose_source`] depends on the stored job, the nodes and the variables.
+pub(crate) fn depends_on_state(job: &Job) -> bool {
+    job.task_groups.iter().flat_map(|group| &group.tasks).any(reads_keys)
+}
+
 /// Constrains each task that reads keys to its source, unless it names one itself. Returns warnings about keys that it will not get.
 pub(crate) fn choose_source(job: &mut Job, cluster: &Cluster<'_>) -> Vec<String> {
     let (state, namespace, id) = (cluster.state, job.namespace.clone(), job.id.to_string());
-    let stored = cluster.stored(job).and_then(|old| old.task_groups.iter().flat_map(|group| &group.tasks).find_map(Source::of));
-    let tasks: Vec<_> = job.task_groups.iter_mut().flat_map(|group| &mut group.tasks).filter(|task| reads_keys(task)).collect();
+    let stored_job = cluster.stored(job);
+    let of_job = stored_job.and_then(|old| old.task_groups.iter().flat_map(|group| &group.tasks).find_map(Source::of));
+    let mut tasks = Vec::new();
+    for group in &mut job.task_groups {
+        let stored_group = stored_job.and_then(|old| old.group(&group.name));
+        for task in group.tasks.iter_mut().filter(|task| reads_keys(task)) {
+            tasks.push((stored_group.and_then(|old| old.task(&task.name)), task));
+        }
+    }
     if tasks.is_empty() {
         return Vec::new();
     }
     let attribute = Source::Consul.attribute();
     let consul_nodes: Vec<&Node> = state.nodes().filter(|node| node.attributes.contains_key(&attribute)).map(|node| &**node).collect();
     let has_keys = state.variables().any(|row| row.key.namespace == namespace && row.key.path.starts_with(kv::PREFIX));
-    let chosen =
-        choose(stored, Situation { cluster_version: state.cluster_version(), has_consul_node: !consul_nodes.is_empty(), has_keys });
+    let situation = Situation { cluster_version: state.cluster_version(), has_consul_node: !consul_nodes.is_empty(), has_keys };
     let mut warnings = BTreeSet::new();
-    for task in tasks {
-        let source = Source::of(task).unwrap_or(chosen);
+    for (stored_task, task) in tasks {
+        let stored = stored_task.and_then(Source::of).or(of_job);
+        let source = Source::of(task).unwrap_or_else(|| choose(stored, situation));
         if Source::of(task).is_none() {
             let l_target = format!("${{attr.{}}}", source.attribute());
-            task.constraints.push(Constraint { l_target, r_target: "true".to_owned(), operand: "=".to_owned() });
+            let constraint = Constraint { l_target, r_target: "true".to_owned(), operand: "=".to_owned() };
+            // Older versions added it before other implicit constraints. Keep its place, so that an unchanged file makes no new version.
+            let place = stored_task.and_then(|old| old.constraints.iter().position(|other| *other == constraint));
+            task.constraints.insert(place.unwrap_or(usize::MAX).min(task.constraints.len()), constraint);
         }
         if (stored, source) == (Some(Source::Consul), Source::Variables) {
             warnings.insert(format!("the job's templates now read their keys from the variables below {} instead of Consul", kv::PREFIX));
@@ -134,6 +149,7 @@ mod tests {
         assert_eq!(choices(true, true), [Consul, Consul, Variables]);
         assert_eq!(choices(false, false), [Variables, Consul, Variables]);
         assert_eq!(choices(false, true), [Variables; 3]);
+        assert_eq!(choices(true, false), [Consul; 3]);
     }
 
     #[test]

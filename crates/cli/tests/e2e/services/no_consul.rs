@@ -11,7 +11,11 @@ use crate::{
     world::{HOST, eventually, world},
 };
 use serde_json::json;
-use std::{fs, net::SocketAddr};
+use std::{
+    fs,
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
 
 const SLEEP: &str = "exec sleep 10000";
 
@@ -52,6 +56,10 @@ fn templates_read_the_keys_of_their_namespace_from_variables() {
         api.put("/v1/jobs", &in_team(&reader("other", listing)));
         wait_file(&agent, &agent, ("other", "team"), "none");
 
+        let scraper = service("scraper", "curl localhost:8500");
+        let plan = api.put(&scraper.path("/plan"), &json!({ "Job": scraper.json() }));
+        assert!(plan["Warnings"].to_string().contains("set client.consul_api.enabled"), "{plan:#}");
+
         let eval = api.evaluate(&service("raw", SLEEP).driver("raw_exec"));
         assert_eq!(eval["FailedTGAllocs"]["g"]["NodesFiltered"], 1, "the allowlist hides raw_exec: {eval:#}");
     });
@@ -73,16 +81,22 @@ fn client_serves_each_task_its_namespace_and_the_agents_on_consuls_port() {
         assert_eq!(get("/v1/catalog/service/nomad-client").json()[0]["ServicePort"], node.http().port());
         assert_eq!(["/v1/catalog/services?ns=*", "/v1/jobs", "/v1/kv/a"].map(|path| get(path).status()), [403, 501, 501]);
         assert_eq!(get("/v1/catalog/services?x=%26namespace%3D*").json(), get("/v1/catalog/services").json());
-        let on_network = || Request::get("/v1/catalog/services").send(SocketAddr::from((HOST, 8500))).map(|response| response.status());
-        assert_eq!(on_network().unwrap(), 200);
-        assert!(world.outside(on_network).is_err(), "another machine gets no response");
+        let count = |tags: &str| get(&format!("/v1/catalog/service/web?{tags}")).json().as_array().unwrap().len();
+        assert_eq!([count("tag=blue"), count("tag=blue&tag=green")], [1, 0]);
+        for address in [SocketAddr::from((HOST, 8500)), SocketAddr::from(([172, 26, 80, 1], 8500))] {
+            assert_eq!(Request::get("/v1/catalog/services").send(address).unwrap().status(), 200, "{address}");
+        }
+        let connect = || TcpStream::connect_timeout(&SocketAddr::from((HOST, 8500)), Duration::from_millis(300));
+        assert!(world.outside(connect).is_err(), "another machine cannot connect");
 
         let script = "until curl -sf http://consul.service.consul:8500/v1/catalog/services >/local/seen; do sleep 0.2; done
             { cat /local/agents; grep -o '\"web\"\\|\"nomad-client\"' /local/seen; getent hosts nomad-client.service.consul | cut -d' ' -f1; } >/local/out
             exec sleep 10000";
         let source = "{{ range service `rpc.nomad` }}{{ .Node }}{{ end }} {{ range service `nomad-client` }}{{ .Node }}{{ end }} {{ len (nomadService `nomad`) }}\n";
         api.put("/v1/namespace/team", &json!({}));
-        api.put("/v1/jobs", &in_team(&service("proxy", script).network("bridge").template(source, "local/agents")));
+        let on_host = service("proxy", script).template(source, "local/agents");
+        assert!(api.put("/v1/job/proxy/plan", &in_team(&on_host))["Warnings"].to_string().contains("use bridge mode"));
+        assert!(!api.put("/v1/jobs", &in_team(&on_host.network("bridge")))["Warnings"].to_string().contains("8500"));
         wait_file(&server, &node, ("proxy", "team"), &format!("s1 n1 0\n\"nomad-client\"\n{HOST}\n"));
     });
 }
@@ -112,6 +126,25 @@ mod slow {
             for name in ["web", "nomad-client"] {
                 retry(world, &format!(r#"curl -s 127.0.0.1:9090/api/v1/targets | grep -q '"__meta_consul_service":"{name}"'"#));
             }
+        });
+    }
+
+    #[test]
+    fn all_namespaces_lists_every_service_unless_one_is_selected() {
+        world(|world| {
+            let agent = world.agent("n1").set(|c| c["client"]["consul_api"] = json!({ "enabled": true, "all_namespaces": true })).start();
+            let api = agent.api();
+            api.put("/v1/namespace/team", &json!({}));
+            api.put("/v1/jobs", &in_team(&checked_web("shop")));
+            let get = |path: &str| Request::get(path).send(([127, 0, 0, 1], 8500).into()).unwrap().json();
+            let lists_shop = |query: &str| get(&format!("/v1/catalog/services{query}")).get("shop").is_some();
+            eventually("the host sees the other namespace", || lists_shop("").then_some(()));
+            assert_eq!([lists_shop("?ns=team"), lists_shop("?ns=default")], [true, false]);
+            assert_eq!(get("/v1/health/service/shop")[0]["Service"]["Meta"]["job"], "shop");
+            api.delete("/v1/job/shop?namespace=team");
+            api.wait("the job stops", "/v1/job/shop/allocations?namespace=team", |all| {
+                (all[0]["ClientStatus"] == "complete").then_some(())
+            });
         });
     }
 
