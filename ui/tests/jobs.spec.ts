@@ -159,6 +159,14 @@ test("a plan counts the whole rolling update, and a crashing version is not just
   await agent.stable("web");
   await page.goto(`${agent.url}/ui/jobs/web/definition`);
   await page.getByRole("button", { name: "Edit" }).click();
+  for (const [update, notice] of [
+    ['order = "start_first"', "will overlap: a replacement"],
+    ["canary = 1", "will overlap: canaries"],
+  ]) {
+    await page.getByLabel("Job specification").fill(version("exit 1").replace("max_parallel = 1", `max_parallel = 1\n${update}`));
+    await page.getByRole("button", { name: "Plan" }).click();
+    await expect(page.getByText(notice)).toBeVisible();
+  }
   await page.getByLabel("Job specification").fill(version("exit 1"));
   await page.getByRole("button", { name: "Plan" }).click();
   await expect(page.locator("p", { hasText: "Group main" })).toHaveText("Group main3 to replace, 1 at a time");

@@ -55,10 +55,21 @@ function GroupUpdates({ group, annotations }: { group: string; annotations: Sche
   const label = (key: keyof typeof updates, text: string): string =>
     [`${updates[key]} ${text}`, ...(key === "DestructiveUpdate" ? pace : [])].filter(Boolean).join(", ");
   return (
-    <p class="row padded">
-      <b>Group {group}</b>
-      {UPDATES.map(([key, text, tone]) => updates[key] > 0 && <Badge key={key} text={label(key, text)} tone={tone} />)}
-    </p>
+    <>
+      <p class="row padded">
+        <b>Group {group}</b>
+        {UPDATES.map(([key, text, tone]) => updates[key] > 0 && <Badge key={key} text={label(key, text)} tone={tone} />)}
+      </p>
+      {first.Canary > 0 && (
+        <Notice tone="info">Old and new allocations will overlap: canaries run beside the old allocations until promotion.</Notice>
+      )}
+      {annotations.StartFirst?.includes(group) && (
+        <Notice tone="info">
+          Old and new allocations will overlap: a replacement that fits starts before the old allocation stops. If only one instance may
+          run, set <code>order = "stop_first"</code> in the update block.
+        </Notice>
+      )}
+    </>
   );
 }
 
