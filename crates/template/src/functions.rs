@@ -32,6 +32,9 @@ const FUNCTIONS: &[(&str, Func)] = &[
     ("tree", external::tree),
     ("safeTree", external::safe_tree),
     ("executeTemplate", crate::nested::execute),
+    ("node", crate::nodes::node),
+    ("nodes", crate::nodes::nodes),
+    ("datacenters", crate::nodes::datacenters),
     ("timestamp", host::timestamp),
     ("sockaddr", host::sockaddr),
     ("toLower", text::to_lower),
@@ -103,7 +106,6 @@ pub(crate) fn for_store(store: Store) -> &'static [&'static str] {
 const UNSUPPORTED: &[(&[&str], &str)] = &[
     (&["connect", "caRoots", "caLeaf"], "tasks get no Consul certificates; declare an upstream in a connect block"),
     (&["partitions", "peerings", "exportedServices", "importedServices"], "a cluster has no partitions or peers; use services"),
-    (&["node", "nodes", "datacenters"], "use env \"node.unique.name\" and env \"node.datacenter\", or range over a service"),
     (&["plugin"], "templates run no programs; use a prestart task"),
     (&["writeToFile"], "a template writes one file; add a template block for each"),
     (&["spew_dump", "spew_printf", "spew_sdump", "spew_sprintf"], "use toJSONPretty"),

@@ -88,21 +88,24 @@ fn to_strftime(mut layout: &str) -> String {
     format
 }
 
+/// The error for an expression that [`parse_sockaddr`] rejects.
+pub(crate) const UNSUPPORTED_SOCKADDR: &str = "sockaddr: not supported yet: use GetPrivateIP, GetPublicIP, GetInterfaceIP, or \
+    Get...Interfaces with include or exclude (network, name, type) and attr (address, name)";
+
+/// Parses a go-sockaddr expression. Also returns whether it selects the interface's name instead of its address.
+pub(crate) fn parse_sockaddr(text: &str) -> Option<(Selector, bool)> {
+    let by_name =
+        text.rsplit_once('|').filter(|(_, last)| last.split_whitespace().map(|w| w.trim_matches(['"', '`'])).eq(["attr", "name"]));
+    let expression = by_name.map_or(text, |(filters, _)| filters).replace("GetInterfaceIP ", "GetAllInterfaces | include name ");
+    Some((Selector::parse(&expression)?, by_name.is_some()))
+}
+
 /// `sockaddr EXPRESSION...`: the address or interface name that a go-sockaddr expression selects; empty if none matches.
 pub(crate) fn sockaddr(args: &[Value]) -> Result<Value, FuncError> {
     let words = (0..args.len()).map(|index| string_arg("sockaddr", args, index)).collect::<Result<Vec<_>, _>>()?;
-    let text = words.join(" ");
-    let by_name =
-        text.rsplit_once('|').filter(|(_, last)| last.split_whitespace().map(|w| w.trim_matches(['"', '`'])).eq(["attr", "name"]));
-    let expression = by_name.map_or(text.as_str(), |(filters, _)| filters).replace("GetInterfaceIP ", "GetAllInterfaces | include name ");
-    let Some(selector) = Selector::parse(&expression) else {
-        return fail(
-            "sockaddr: not supported yet: use GetPrivateIP, GetPublicIP, GetInterfaceIP, or Get...Interfaces with include or exclude \
-             (network, name, type) and attr (address, name)",
-        );
-    };
+    let Some((selector, is_by_name)) = parse_sockaddr(&words.join(" ")) else { return fail(UNSUPPORTED_SOCKADDR) };
     let found = MACHINE.with_borrow(|machine| selector.select(&machine.addresses, machine.default_interface.as_deref()).cloned());
-    Ok(Value::from(found.map(|(name, ip)| if by_name.is_some() { name } else { ip.to_string() }).unwrap_or_default()))
+    Ok(Value::from(found.map(|(name, ip)| if is_by_name { name } else { ip.to_string() }).unwrap_or_default()))
 }
 
 #[cfg(test)]

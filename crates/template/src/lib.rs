@@ -15,9 +15,11 @@ mod external;
 mod functions;
 mod host;
 mod items;
+mod json;
 pub mod keys;
 mod lookup;
 mod nested;
+mod nodes;
 mod numbers;
 mod pattern;
 mod rewrite;
@@ -31,6 +33,7 @@ mod vault;
 pub use external::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
 pub use host::Machine;
+pub use json::{check_json, render_json};
 pub use lookup::choose;
 use rewrite::Rewritten;
 use std::collections::BTreeSet;
@@ -118,7 +121,10 @@ fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> R
 /// # Errors
 /// If it is too large, has a syntax error, or uses a function that is not supported yet.
 pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, TemplateError> {
-    parse(source, delimiters)?;
+    let (_, rewritten) = parse(source, delimiters)?;
+    if rewritten.sockaddr_literals.iter().any(|expression| host::parse_sockaddr(expression).is_none()) {
+        return Err(TemplateError::Parse(host::UNSUPPORTED_SOCKADDR.to_owned()));
+    }
     let reads = |store: &Store| {
         let store_functions = functions::for_store(*store);
         // Detect calls by parsing without the store's functions, which fails only if the template calls one.

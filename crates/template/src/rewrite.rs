@@ -16,8 +16,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 const KEYWORDS: [&str; 10] = ["if", "else", "with", "range", "end", "define", "block", "template", "break", "continue"];
 
 /// A rewritten template, with a map back to source positions.
+#[derive(Default)]
 pub(crate) struct Rewritten {
     pub(crate) text: String,
+    /// The expressions that are passed to `sockaddr` as one literal.
+    pub(crate) sockaddr_literals: Vec<String>,
     source: String,
     /// For each token, its offset in `text` and its distance from the end of `source`.
     origins: Vec<(usize, usize)>,
@@ -31,7 +34,7 @@ pub(crate) struct Rewritten {
 impl Rewritten {
     pub(crate) fn new(source: &str) -> Result<Self, String> {
         let rewrite_fields = source.contains("nomadVar") || source.contains("splitToMap");
-        let mut out = Self { text: String::new(), source: source.to_owned(), origins: Vec::new(), blocks: Vec::new(), rewrite_fields };
+        let mut out = Self { source: source.to_owned(), rewrite_fields, ..Self::default() };
         let mut rest = source;
         while let Some(start) = rest.find("{{") {
             out.text += take(&mut rest, start);
@@ -95,6 +98,11 @@ impl Rewritten {
         let mut is_piped = false;
         for command in tokens.split_inclusive(|token| matches!(token.kind, Kind::Separator)) {
             let operands = command.len() - usize::from(!is_complete(command));
+            if let (false, Some([Token { text: "sockaddr", .. }, Token { kind: Kind::Literal(value), .. }])) =
+                (is_piped, command.get(..operands))
+            {
+                self.sockaddr_literals.push(String::from_utf8_lossy(value).into_owned());
+            }
             let is_logic = command.first().is_some_and(|head| matches!(head.text, "and" | "or"));
             for (index, token) in command.iter().enumerate() {
                 let is_tested = is_logic && (1..operands).contains(&index);

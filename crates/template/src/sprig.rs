@@ -8,7 +8,7 @@ mod maps;
 mod numbers;
 mod strings;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use crate::{
     data::{self, MAX_NESTING, is_empty},

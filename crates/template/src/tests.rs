@@ -377,7 +377,8 @@ fn unsupported_functions_are_named() {
     assert!(matches!(run("{{ if }}"), Err(TemplateError::Parse(_))));
     assert!(matches!(run("{{ mustEnv \"NONE\" }}"), Err(TemplateError::Render(m)) if m.contains("NONE")));
     assert!(check("{{ plugin \"a\" \"b\" }}", &Delimiters::default()).is_err());
-    assert!(check("{{ nodes }}", &Delimiters::default()).is_err());
+    assert!(check("{{ sockaddr `GetPrivateIPs` }}", &Delimiters::default()).is_err());
+    assert!(check("{{ sockaddr `GetPrivateIP` | toJSON }}", &Delimiters::default()).is_ok());
 }
 
 #[test]

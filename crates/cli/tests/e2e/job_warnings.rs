@@ -36,12 +36,20 @@ fn submission_names_what_is_ignored_or_missing() {
             (service("Connect", json!({ "SidecarService": { "Proxy": { "Config": { "protocol": "http" } } } })), "without Envoy"),
             (service("Checks", json!([{ "Type": "tcp", "Protocol": "ftp", "Interval": "9s", "Timeout": "2s" }])), "protocol has no effect"),
             (read_only, "no effect on a read-only mount"),
+            (container("volumes", json!(["local/a:/a:ro,rshared"])), "shared propagation has no effect on \"local/a\""),
+            (
+                container(
+                    "mount",
+                    json!([{ "type": "bind", "source": "local/a", "target": "/a", "bind_options": [{ "propagation": "rshared" }] }]),
+                ),
+                "shared propagation has no effect on \"local/a\"",
+            ),
             (container("volumes", json!(["/var/run/docker.sock:/var/run/docker.sock"])), "no Docker API"),
             (network(json!({ "Mode": "bridge", "DNS": { "Servers": ["172.17.0.1"] } })), "address of Docker's bridge"),
             (container("image", json!("shop/api:local")), "docker-archive:PATH or oci:PATH"),
             (container("network_mode", json!("lan")), "a node with a CNI network named \"lan\""),
             (job().task(|t| t["Resources"]["Devices"] = json!([{ "Name": "1234/usb/5678" }])), "no device plugins"),
-            (job().task(|t| t["Vault"] = json!({})), "add a vault block"),
+            (job().template(r#"{{ secret "a/b" }}"#, "local/a"), "add a vault block"),
             (constraint("${attr.driver.docker.version}", "is_set"), "the attribute \"driver.docker.version\""),
         ] {
             let found = warnings(&job);
@@ -82,6 +90,25 @@ fn such_jobs_run_and_leave_nothing_on_the_node() {
             .template(&format!(r#"{source} {{{{ gt (timestamp "2006") "2020" }}}}"#), "local/out");
         assert_eq!(output(&agent, &job), "1 abc 127.0.0.1 true");
         assert!(!socket.exists());
+
+        let source =
+            "{{ with $own := node }}{{ range nodes }}{{ .Node }} {{ eq .Address $own.Node.Address }}{{ end }}{{ end }} {{ datacenters }}";
+        assert_eq!(output(&agent, &batch("nodes", "cat /local/out").template(source, "local/out")), "n1 true [dc1]");
+
+        // Two tasks with one label in their legacy networks.
+        let legacy = |port: u16| json!([{ "ReservedPorts": [{ "Label": "http", "Value": port }] }]);
+        let job = batch("labels", "echo $NOMAD_PORT_http $A $NOMAD_PORT_other_one_http $NOMAD_PORT_other_one_db")
+            .task(|t| t["Resources"]["Networks"] = legacy(8001))
+            .task(|t| t["Env"] = json!({ "A": "${NOMAD_PORT_http}" }))
+            .group(|g| {
+                let ports = json!([{ "Label": "http", "Value": 8002 }, { "Label": "db", "Value": 8003 }]);
+                let other = json!({
+                    "Name": "other-one", "Driver": "exec", "Config": { "command": "/bin/true" }, "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 },
+                    "Resources": { "Networks": [{ "ReservedPorts": ports }] }, "Services": [{ "Name": "other", "PortLabel": "http" }],
+                });
+                g["Tasks"].as_array_mut().unwrap().push(other);
+            });
+        assert_eq!(output(&agent, &job), "8001 8001 8002 8003\n");
 
         registry.put("/tool", "x");
         let artifact = |to: &str| json!({ "GetterSource": format!("http://{}/tool", registry.address), "RelativeDest": to });

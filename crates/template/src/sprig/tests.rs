@@ -8,7 +8,7 @@ fn run(action: &str) -> Result<String, String> {
     output.map(|output| output.text.unwrap()).map_err(|error| error.to_string())
 }
 
-const RESULTS: &[(&str, &str)] = &[
+pub(crate) const RESULTS: &[(&str, &str)] = &[
     (r#"sprig_trunc 3 "abcdef""#, "abc"),
     (r#"sprig_trunc -2 "abcdef""#, "ef"),
     (r#"sprig_trunc 9 "abc""#, "abc"),
@@ -37,6 +37,8 @@ const RESULTS: &[(&str, &str)] = &[
     ("sprig_list 1 2 3 | sprig_rest | sprig_initial", "[2]"),
     (r#"sprig_list 1 "" "1" 1 0 | sprig_compact | sprig_uniq | toJSON"#, r#"[1,"1"]"#),
     ("sprig_without (sprig_list 1 2 3) 1 3", "[2]"),
+    ("sprig_push (sprig_list 1) 2", "[1 2]"),
+    ("sprig_mustFromJson `[1]` | sprig_mustToJson | sprig_mustToRawJson | sprig_mustToPrettyJson", r#""\"[1]\"""#),
     ("sprig_has 2 (sprig_list 1 2)", "true"),
     ("sprig_slice (sprig_list 1 2 3) 1 2", "[2]"),
     ("sprig_chunk 2 (sprig_list 1 2 3)", "[[1 2] [3]]"),

@@ -75,12 +75,14 @@ fn templates_render_as_in_nomad() {
 fn every_function_has_a_case() {
     let cases = cases();
     let agreed = cases.iter().filter(|case| !case["nomad"].is_null() && case["why"].is_null());
-    let words: BTreeSet<&str> = agreed.flat_map(|case| case["template"].as_str().unwrap().split([' ', '(', ')'])).collect();
+    let actions =
+        agreed.map(|case| case["template"].as_str().unwrap()).chain(crate::sprig::tests::RESULTS.iter().map(|(action, _)| *action));
+    let words: BTreeSet<&str> = actions.flat_map(|action| action.split([' ', '(', ')'])).collect();
     // Exclude `service` and `services`, because Nomad's results were recorded without Consul.
     let recorded = functions::all().map(|(name, _)| *name).filter(|name| !matches!(*name, "service" | "services"));
     let uncovered: Vec<&str> = recorded.filter(|name| !words.contains(name)).collect();
-    // End-to-end tests run these against Vault.
-    assert_eq!(uncovered, ["secret", "secrets", "pkiCert"]);
+    // These need Vault, a cluster or a machine, or only fail, so they have tests of their own.
+    assert_eq!(uncovered, ["secret", "secrets", "pkiCert", "node", "nodes", "datacenters", "timestamp", "sockaddr", "sprig_fail"]);
 }
 
 #[test]
