@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod backups;
+mod consul_port;
 mod cron;
 mod default_disk;
 mod dependencies;
@@ -12,6 +13,7 @@ mod docker_engine;
 mod group_defaults;
 mod ingress;
 mod keys;
+mod legacy_ports;
 mod network;
 mod node_features;
 mod pipeline;

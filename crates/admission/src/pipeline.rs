@@ -29,6 +29,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     // Defaults that depend on the cluster or the stored job. They must see which fields the submitter left unset.
     (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
     (SUBMIT, Stage::Both(keep_service_names)),
+    (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(crate::legacy_ports::qualify(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::group_defaults::mark(job, cluster.stored(job), cluster.state.cluster_version())))),
     (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::assume_new(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::apply_and_check(job, cluster.stored(job), cluster.state.cluster_version())?))),
@@ -36,6 +37,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(add_vault_identities)),
     (SUBMIT, Stage::Both(restore_default_disks)),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(propagation::keep_read_only(job)))),
+    (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(propagation::keep_task_directories_private(job)))),
     // The job is canonical after this stage.
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::cron::normalize(job, cluster.stored(job), cluster.state.cluster_version())))),
@@ -54,6 +56,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     ),
     (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::consul_port::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(node_features::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
     // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
@@ -91,6 +94,7 @@ pub fn needs_current_state(job: &Job) -> bool {
     job.namespace != DEFAULT_NAMESPACE
         || container_network::relies_on_default(job)
         || service_name::relies_on_default(job)
+        || crate::keys::depends_on_state(job)
         || crate::cron::depends_on_stored(job)
         || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()

@@ -67,7 +67,7 @@ fn volumes_accept_docker_sources_and_options() {
         });
         assert_eq!(output(&agent, &job), "xy\nz\n");
         assert!(host.join("file").is_file());
-        let shared = job.task(|t| t["Config"]["volumes"] = json!(["local:/in:rshared"]));
+        let shared = job.task(|t| t["Config"]["volumes"] = json!(["alloc:/in:rshared"]));
         let file = world.file("shared.json", json!({ "Job": shared.json() }).to_string());
         world.floe(&["job", "run", file.to_str().unwrap()]).fails(1, &["option \"rshared\""]);
     });

@@ -36,6 +36,8 @@ use tokio::time::Instant;
 
 /// Size limit of one response; the remaining values follow in the next. The last value may exceed the limit by up to the same amount.
 const MAX_RESPONSE_BYTES: usize = 3 << 20;
+/// The service name under which the template function `nodes` requests all nodes.
+const NODES: &str = "_nodes";
 /// The version of a value that does not exist.
 const ABSENT: u64 = 1;
 
@@ -88,7 +90,7 @@ async fn wait(server: &Server, access: &AccessControl, request: &AskValues) -> R
 }
 
 fn is_for_agents(want: &Want) -> bool {
-    want.kind == SERVICE && agent_services::NAMES.contains(&want.name.as_str())
+    want.kind == SERVICE && (want.name == NODES || agent_services::NAMES.contains(&want.name.as_str()))
 }
 
 /// The parts of the state that the response depends on.
@@ -159,6 +161,7 @@ impl<'a> Lookup<'a> {
             },
             VARIABLES => Lookup::Variables(variables().list(&key_of(alloc, &want.name))),
             VARIABLE_TREE => Lookup::Tree(variables().readable(&key_of(alloc, &want.name)), view.restored().index),
+            SERVICE if want.name == NODES => Lookup::Service(agent_services::instances(server, view, "nomad-client")),
             SERVICE => match view.resolve_service(&alloc.namespace, &want.name).as_slice() {
                 [] => Lookup::Service(agent_services::for_templates(server, view, node, &want.name)),
                 registered => Lookup::Service(registered.iter().map(|s| (**s).clone()).collect()),
