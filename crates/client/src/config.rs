@@ -87,7 +87,7 @@ pub struct ClientConfig {
     /// The disk usage in percent above which the directories of terminal allocations are garbage-collected.
     pub gc_disk_percent: u8,
     /// The drivers that the node offers.
-    pub driver_filter: crate::DriverFilter,
+    pub driver_filter: crate::drivers::filter::DriverFilter,
     /// The port on which the agent serves Consul's catalog API, if it does.
     pub consul_api_port: Option<u16>,
     /// The upper limit for a task's `kill_timeout`.

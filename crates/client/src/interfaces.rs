@@ -11,15 +11,18 @@ pub(crate) struct Address {
 }
 
 /// Picks the configured address, else that of the default route's interface, else the first non-loopback address, else loopback.
-pub(crate) fn address(configured: Option<IpAddr>) -> Address {
-    let all = ipv4_addresses();
-    let default = default_interface();
+/// The tasks' own `bridge` is chosen only if its address is the configured one.
+pub(crate) fn address(configured: Option<IpAddr>, bridge: &str) -> Address {
+    choose(&ipv4_addresses(), default_interface().as_deref(), configured, bridge)
+}
+
+fn choose(all: &[Address], default: Option<&str>, configured: Option<IpAddr>, bridge: &str) -> Address {
     let found = match configured {
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),
         None => all
             .iter()
-            .find(|a| Some(&a.device) == default.as_ref())
-            .or_else(|| all.iter().find(|a| a.device != "lo"))
+            .find(|a| Some(a.device.as_str()) == default)
+            .or_else(|| all.iter().find(|a| a.device != "lo" && a.device != bridge))
             .or_else(|| all.first())
             .cloned(),
     };
@@ -82,6 +85,13 @@ mod tests {
     #[test]
     fn configured_address_is_advertised_even_if_not_local() {
         let configured = "192.0.2.77".parse().ok();
-        assert_eq!(address(configured).ip, "192.0.2.77");
+        assert_eq!(address(configured, "floe").ip, "192.0.2.77");
+    }
+
+    #[test]
+    fn the_bridge_is_not_the_address_of_an_offline_node() {
+        let all = [("lo", "127.0.0.1"), ("floe", "172.26.64.1")];
+        let all = all.map(|(device, ip)| Address { device: device.to_owned(), ip: ip.to_owned(), prefix_len: 8 });
+        assert_eq!(choose(&all, None, None, "floe").ip, "127.0.0.1");
     }
 }

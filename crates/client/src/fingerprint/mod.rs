@@ -65,7 +65,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
-    let address = interfaces::address(config.advertise_ip);
+    let address = interfaces::address(config.advertise_ip, &config.network.bridge);
     set("unique.network.ip-address", address.ip.clone());
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());
     set("nomad.bridge.hairpin_mode", config.network.hairpin.to_string());
@@ -194,6 +194,6 @@ mod tests {
         let attributes: StringMap = system::attributes().into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
         assert_eq!(attributes.get("kernel.name").map(String::as_str), Some("linux"));
         assert!(attributes.contains_key("kernel.version") && attributes.contains_key("os.name"));
-        assert!(interfaces::address(None).ip.parse::<std::net::IpAddr>().is_ok());
+        assert!(interfaces::address(None, "floe").ip.parse::<std::net::IpAddr>().is_ok());
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientCon
     }
     let address = match config.host_networks.named.get(DEFAULT_HOST_NETWORK) {
         Some(default) => default.find(&interfaces::ipv4_addresses(), &config.network.bridge).cloned(),
-        None => Some(interfaces::address(config.advertise_ip)),
+        None => Some(interfaces::address(config.advertise_ip, &config.network.bridge)),
     };
     let ip = address.and_then(|address| address.ip.parse().ok()).unwrap_or(Ipv4Addr::LOCALHOST);
     for map in stored.iter_mut().flat_map(|attachment| &mut attachment.ports) {
