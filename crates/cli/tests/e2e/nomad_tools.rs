@@ -135,62 +135,66 @@ fn filters_see_what_the_caller_may_read_of_the_whole_object() {
     });
 }
 
-#[test]
-fn allocations_report_files_checks_and_failures_as_in_nomad() {
-    world(|world| {
-        let (agent, listener) = (world.start_agent("n1"), TcpListener::bind((HOST, 0)).unwrap());
-        let api = agent.api();
-        let checks = json!([{ "Name": "c", "Type": "tcp", "Interval": seconds(60), "Timeout": seconds(30) }]);
-        let services = json!([{ "Name": "s", "PortLabel": listener.local_addr().unwrap().port().to_string(), "Checks": checks }]);
-        let alloc = api.run_one(&service("say", "echo hello; exec sleep 1000").group(|g| g["Services"] = services));
-        api.wait_output(&alloc, "t", "hello");
-        for (query, expected) in [("&offset=0&limit=0", "hello\n"), ("&offset=1", "ello\n"), ("&offset=0&limit=2", "he")] {
-            let path = format!("/v1/client/fs/readat/{alloc}?path=alloc/logs/t.stdout.0{query}");
-            assert_eq!(api.send(Request::get(&path)).text(), expected, "{query}");
-        }
-        let check = eventually("the check passes", || {
-            api.get(&format!("/v1/allocation/{alloc}/checks")).as_object()?.values().find(|c| c["Status"] == "success").cloned()
-        });
-        assert_eq!(check["Output"], "nomad: tcp ok");
+mod slow {
+    use super::*;
 
-        let typo = batch("typo", "").task(|t| t["Config"] = json!({ "command": "no-such-program" }));
-        api.submit(&typo);
-        let failed =
-            api.wait("the task fails", &typo.path("/allocations"), |all| all.get(0).filter(|a| a["ClientStatus"] == "failed").cloned());
-        assert!(events(&failed, "t").ends_with(&["Driver Failure".to_owned(), "Not Restarting".to_owned()]), "{failed:#}");
-        assert_eq!(event(&failed, "t", "Not Restarting")["FailsTask"], true);
-        assert!(text(&failed["ClientDescription"]).contains("no-such-program"), "{failed:#}");
-        let restart = format!("/v1/client/allocation/{}/restart", id(&failed));
-        assert!(refusal(api, &restart, &json!({})).contains("restart of an alloc that should not run"));
-    });
-}
-
-#[test]
-fn system_job_scales_to_zero_and_its_namespace_is_deleted_while_it_stops() {
-    world(|world| {
-        let agent = world.start_agent("n1");
-        let api = agent.api();
-        api.put("/v1/namespace/brief", &json!({ "Name": "brief" }));
-        let job = service("all", SLEEP_SCRIPT).kind("system").set(|j| j["Namespace"] = json!("brief"));
-        let job = job.task(|t| t["ShutdownDelay"] = json!(seconds(2)));
-        let job = job.group(|g| g["Scaling"] = json!({ "Min": 0, "Max": 1, "Policy": { "cooldown": "1m" } }));
-        assert!(text(&api.put("/v1/jobs", &json!({ "Job": job.json() }))["Warnings"]).contains("only an external autoscaler"));
-        let wait_running = |count: usize| {
-            api.wait(&format!("{count} allocations run"), "/v1/allocations?namespace=*", |all| {
-                (all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running").count() == count).then_some(())
+    #[test]
+    fn allocations_report_files_checks_and_failures_as_in_nomad() {
+        world(|world| {
+            let (agent, listener) = (world.start_agent("n1"), TcpListener::bind((HOST, 0)).unwrap());
+            let api = agent.api();
+            let checks = json!([{ "Name": "c", "Type": "tcp", "Interval": seconds(60), "Timeout": seconds(30) }]);
+            let services = json!([{ "Name": "s", "PortLabel": listener.local_addr().unwrap().port().to_string(), "Checks": checks }]);
+            let alloc = api.run_one(&service("say", "echo hello; exec sleep 1000").group(|g| g["Services"] = services));
+            api.wait_output(&alloc, "t", "hello");
+            for (query, expected) in [("&offset=0&limit=0", "hello\n"), ("&offset=1", "ello\n"), ("&offset=0&limit=2", "he")] {
+                let path = format!("/v1/client/fs/readat/{alloc}?path=alloc/logs/t.stdout.0{query}");
+                assert_eq!(api.send(Request::get(&path)).text(), expected, "{query}");
+            }
+            let check = eventually("the check passes", || {
+                api.get(&format!("/v1/allocation/{alloc}/checks")).as_object()?.values().find(|c| c["Status"] == "success").cloned()
             });
-        };
-        let (path, count) = ("/v1/job/all/scale?namespace=brief", |count: u64| json!({ "Count": count, "Target": { "Group": "g" } }));
-        wait_running(1);
-        assert!(refusal(api, path, &count(2)).contains("jobs of type \"system\" can only be scaled between 0 and 1"));
-        for wanted in [0, 1] {
-            api.wait("no deployment runs", "/v1/job/all/deployment?namespace=brief", |d| (d["Status"] != "running").then_some(()));
-            api.put(path, &count(wanted));
-            wait_running(usize::try_from(wanted).unwrap());
-        }
-        assert_eq!(api.send(Request::new("DELETE", "/v1/namespace/brief")).status(), 400);
-        api.delete("/v1/job/all?namespace=brief&purge=true");
-        api.delete("/v1/namespace/brief");
-        wait_running(0);
-    });
+            assert_eq!(check["Output"], "nomad: tcp ok");
+
+            let typo = batch("typo", "").task(|t| t["Config"] = json!({ "command": "no-such-program" }));
+            api.submit(&typo);
+            let failed =
+                api.wait("the task fails", &typo.path("/allocations"), |all| all.get(0).filter(|a| a["ClientStatus"] == "failed").cloned());
+            assert!(events(&failed, "t").ends_with(&["Driver Failure".to_owned(), "Not Restarting".to_owned()]), "{failed:#}");
+            assert_eq!(event(&failed, "t", "Not Restarting")["FailsTask"], true);
+            assert!(text(&failed["ClientDescription"]).contains("no-such-program"), "{failed:#}");
+            let restart = format!("/v1/client/allocation/{}/restart", id(&failed));
+            assert!(refusal(api, &restart, &json!({})).contains("restart of an alloc that should not run"));
+        });
+    }
+
+    #[test]
+    fn system_job_scales_to_zero_and_its_namespace_is_deleted_while_it_stops() {
+        world(|world| {
+            let agent = world.start_agent("n1");
+            let api = agent.api();
+            api.put("/v1/namespace/brief", &json!({ "Name": "brief" }));
+            let job = service("all", SLEEP_SCRIPT).kind("system").set(|j| j["Namespace"] = json!("brief"));
+            let job = job.task(|t| t["ShutdownDelay"] = json!(seconds(2)));
+            let job = job.group(|g| g["Scaling"] = json!({ "Min": 0, "Max": 1, "Policy": { "cooldown": "1m" } }));
+            assert!(text(&api.put("/v1/jobs", &json!({ "Job": job.json() }))["Warnings"]).contains("only an external autoscaler"));
+            let wait_running = |count: usize| {
+                api.wait(&format!("{count} allocations run"), "/v1/allocations?namespace=*", |all| {
+                    (all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running").count() == count).then_some(())
+                });
+            };
+            let (path, count) = ("/v1/job/all/scale?namespace=brief", |count: u64| json!({ "Count": count, "Target": { "Group": "g" } }));
+            wait_running(1);
+            assert!(refusal(api, path, &count(2)).contains("jobs of type \"system\" can only be scaled between 0 and 1"));
+            for wanted in [0, 1] {
+                api.wait("no deployment runs", "/v1/job/all/deployment?namespace=brief", |d| (d["Status"] != "running").then_some(()));
+                api.put(path, &count(wanted));
+                wait_running(usize::try_from(wanted).unwrap());
+            }
+            assert_eq!(api.send(Request::new("DELETE", "/v1/namespace/brief")).status(), 400);
+            api.delete("/v1/job/all?namespace=brief&purge=true");
+            api.delete("/v1/namespace/brief");
+            wait_running(0);
+        });
+    }
 }

@@ -40,7 +40,8 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
         let target = to.join(entry.file_name());
         match target.symlink_metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(entry.path(), target)?,
-            found => drop(found?),
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
     }
     fs::remove_dir_all(from)
