@@ -86,6 +86,13 @@ fn nomad_pack_plans_runs_lists_and_destroys_a_job() {
         go(api, "DELETE", "/v1/job/app?purge=true&global=true&eval_priority=0&no_shutdown_delay=false", &Value::Null);
         assert_eq!(get("/v1/jobs"), json!([]));
         api.wait("the task stops", "/v1/allocations", |all| (all[0]["ClientStatus"] == "complete").then_some(()));
+
+        go(api, "PUT", "/v1/namespace/team", &json!({ "Name": "team" }));
+        job["Stop"] = json!(true);
+        go(api, "PUT", "/v1/jobs?namespace=team", &json!({ "Job": job }));
+        assert_eq!((&get("/v1/job/app?namespace=team")["Namespace"], get("/v1/jobs")), (&json!("team"), json!([])));
+        api.put("/v1/jobs?namespace=team", &json!({ "Job": job }));
+        assert_eq!(get("/v1/job/app")["Namespace"], "default", "for other callers, the job's namespace wins");
     });
 }
 

@@ -60,7 +60,11 @@ pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, p
     if path_id.is_some_and(|id| job.id != *id) {
         return Err(Failure::bad("Job ID does not match name"));
     }
-    if job.namespace.is_empty() {
+    // In Nomad, the request's namespace overrides the job's. nomad-pack relies on that: its jobs say "default" if their file names none.
+    let requested = [ctx.query.get("namespace").unwrap_or_default(), namespace.as_str()].into_iter().find(|name| !["", "*"].contains(name));
+    if let Some(requested) = requested.filter(|_| ctx.is_go_client) {
+        job.namespace = requested.into();
+    } else if job.namespace.is_empty() {
         job.namespace = if namespace.is_empty() { ctx.query.namespace() } else { namespace };
     }
     ctx.check_namespace(&job.namespace)?;

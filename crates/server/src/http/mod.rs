@@ -163,6 +163,8 @@ pub(crate) struct Ctx {
     pub(crate) request_id: Option<RequestId>,
     /// Whether another agent forwarded the request to this one.
     pub(crate) forwarded: bool,
+    /// Whether the caller is a Go program, and therefore written for Nomad.
+    is_go_client: bool,
     principal: Principal,
     /// The caller's credentials, kept so that a stream can re-authenticate.
     credentials: RequestCredentials,
@@ -255,7 +257,8 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     record.body(&route, &body);
     let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
-    let ctx = Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received };
+    let is_go_client = nulls == Nulls::All;
+    let ctx = Ctx { agent, query, credentials, body, request_id, forwarded, is_go_client, principal, capability, namespace, received };
     respond(ctx, route, grant, nulls).await
 }
 

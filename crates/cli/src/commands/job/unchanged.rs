@@ -10,6 +10,10 @@ pub(super) fn image_hints(job: &Job) -> BTreeSet<String> {
     let target = if is_default { job.id.to_string() } else { format!("-namespace {} {}", job.namespace, job.id) };
     let hint = |task: &Task| {
         let image = task.config.get("image")?.as_str().filter(|image| !image.contains('@') && !image.contains(":/nix/store/"))?;
+        // A pushed image is pinned at each submission, so a new one would have changed the job.
+        if image.split_once('/').is_some_and(|(registry, _)| registry == floe_model::upload::IMAGE_REGISTRY) {
+            return None;
+        }
         let tag = image.rsplit('/').next()?.split_once(':').map_or("latest", |(_, tag)| tag);
         let is_checked_at_start = tag == "latest" || task.config.get("force_pull") == Some(&Value::Bool(true));
         let advice = if is_checked_at_start {
