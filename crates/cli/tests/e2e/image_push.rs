@@ -268,7 +268,7 @@ fn pushed_wasm_module_runs() {
         let agent = world.agent("n1").env(&[("PATH", format!("{STUB_DIR}:{}", std::env::var("PATH").unwrap()))]).start();
         let module = Image::new(vec![Layer { kind: "application/wasm", ..Layer::plain(b"(module)\n".to_vec()) }]);
         assert_eq!(push(world, &[&layout(world, "layout", &module), "module"]).json()["Architecture"], "wasm");
-        let job = job("module", "images.floe/module").driver("wasm");
+        let job = job("module", "").driver("wasm").task(|t| t["Config"] = json!({ "image": "images.floe/module" }));
         agent.api().submit(&job);
         assert_eq!(output_of_version(&agent, &job, 0), "(module)\n");
     });
