@@ -28,7 +28,8 @@ data_dir = "/var/lib/floe"
 
 # Where the HTTP API listens for other machines (docs/guide/access.md); default: loopback only.
 # addresses {
-#   http = "0.0.0.0"
+#   http       = "0.0.0.0"
+#   federation = "0.0.0.0" # for other regions; default: bind_addr
 # }
 
 # Access control (docs/guide/access.md). Without it, every API caller has all permissions.
@@ -56,12 +57,14 @@ data_dir = "/var/lib/floe"
 # The address (and port) that other agents use, if it differs from the listening one. This, bind_addr and
 # client.advertise_ip may also be a network of which this machine has one address ("10.0.0.0/16"), or an interface ("{{ GetInterfaceIP \"enp7s0\" }}").
 # advertise {
-#   rpc = "192.0.2.1"
+#   rpc        = "192.0.2.1"
+#   federation = "192.0.2.1" # for other regions
 # }
 
 # ports {
-#   http = 4646
-#   rpc  = 4647
+#   http       = 4646
+#   rpc        = 4647
+#   federation = 4648
 # }
 
 server {
@@ -71,6 +74,15 @@ server {
   # bootstrap_secret_file = "" # shared by the initial servers: floe server bootstrap-secret
   # ingress_nodes = [] # the clients that may be ingress nodes, such as ["edge-1"]
   # hosts = {} # may join with their host secrets, such as { web-1 = "client" }
+
+  # Other regions (docs/guide/regions.md). Each peer declares this region too, with the same secret.
+  # authoritative_region = "global"
+  # federation {
+  #   peer "hel" {
+  #     addresses   = ["198.51.100.1"]
+  #     secret_file = "/etc/floe/hel.secret"
+  #   }
+  # }
 
   # Other servers, as host or host:port. Used to join, and after address changes.
   # retry_join = ["192.0.2.1", "192.0.2.2:4647"]

@@ -19,6 +19,7 @@
     ./floating-ip.nix
     ./notifications.nix
     ./backup.nix
+    ./federation.nix
     ./gpu.nix
     ./hetzner-csi.nix
   ];

@@ -23,6 +23,7 @@ let
   );
   inputRules =
     allow cfg.firewallPeers "tcp dport ${toString cfg.ports.rpc}"
+    ++ allow cfg.federation.firewallPeers "tcp dport ${toString cfg.ports.federation}"
     ++ lib.optionals cfg.client.enable (
       allow peers "meta l4proto { tcp, udp } th dport { ${taskPorts} }"
     );
@@ -38,7 +39,9 @@ in
   config = lib.mkIf cfg.enable {
     networking.firewall = {
       allowedTCPPorts =
-        lib.optional cfg.api.openFirewall cfg.ports.http ++ lib.optional cfg.openFirewall cfg.ports.rpc;
+        lib.optional cfg.api.openFirewall cfg.ports.http
+        ++ lib.optional cfg.openFirewall cfg.ports.rpc
+        ++ lib.optional cfg.federation.openFirewall cfg.ports.federation;
       allowedTCPPortRanges = lib.optional (cfg.client.enable && cfg.client.openDynamicPorts) dynamic;
       allowedUDPPortRanges = lib.optional (cfg.client.enable && cfg.client.openDynamicPorts) dynamic;
       extraInputRules = lib.mkIf (inputRules != [ ]) (builtins.concatStringsSep "\n" inputRules);

@@ -148,7 +148,7 @@ let
     inherit (cfg) name region datacenter;
     bind_addr = place cfg.bindAddress;
     advertise.rpc = place cfg.advertiseAddress;
-    inherit (cfg) ports;
+    ports = { inherit (cfg.ports) http rpc; };
     addresses.http = place cfg.api.address;
     tls.cert_file = cfg.api.certificateFile;
     tls.key_file = cfg.api.keyFile;
@@ -164,6 +164,7 @@ in
     builtins.foldl' lib.recursiveUpdate { } [
       (clean base)
       (lib.optionalAttrs server.enable (clean fromServer))
+      (lib.optionalAttrs server.enable (clean cfg.federationSettings))
       (lib.optionalAttrs client.enable (clean fromClient))
       cfg.settings
     ]

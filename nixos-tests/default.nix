@@ -2,23 +2,28 @@
 # with them, after what all scripts have in common. README.md says where they run.
 { self }:
 let
+  withDefaults = inventory: {
+    cluster = {
+      name = "test";
+      bindWildcardDefaultHostNetwork = false;
+      # As files that were brought there. They are there after a reboot, as those of sops-nix and agenix are.
+      bootstrapSecretFile = "/var/lib/secrets/bootstrap";
+      joinTokenFile = "/var/lib/secrets/join-token";
+      keyringKeyFile = "/var/lib/secrets/keyring-key";
+    }
+    // inventory.cluster or { };
+    inherit (inventory) hosts;
+    pools = inventory.pools or { };
+  };
   # Machines of an inventory, with what all of them have here.
   cluster =
     inventory:
     (self.lib.mkCluster {
-      inventory = {
-        cluster = {
-          name = "test";
-          bindWildcardDefaultHostNetwork = false;
-          # As files that were brought there. They are there after a reboot, as those of sops-nix and agenix are.
-          bootstrapSecretFile = "/var/lib/secrets/bootstrap";
-          joinTokenFile = "/var/lib/secrets/join-token";
-          keyringKeyFile = "/var/lib/secrets/keyring-key";
-        }
-        // inventory.cluster or { };
-        inherit (inventory) hosts;
-        pools = inventory.pools or { };
-      };
+      inventory =
+        if inventory ? regions then
+          { regions = map withDefaults inventory.regions; }
+        else
+          withDefaults inventory;
       jobs = inventory.jobs or null;
       modules = [ ./common.nix ];
     }).nodes;
@@ -42,6 +47,7 @@ let
   deployed = [
     "apply"
     "lifecycle"
+    "regions"
     "rollback"
     "total-loss"
     "upgrade"
@@ -65,6 +71,7 @@ builtins.listToAttrs (
       "quorum-loss"
       "raft"
       "reboot"
+      "regions"
       "rollback"
       "secrets"
       "single"

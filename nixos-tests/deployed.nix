@@ -2,13 +2,16 @@
 # for each generation that contains it, which deployed.py hands out in place of a build.
 {
   cluster,
-  # By name: `hosts` as in an inventory, and optionally `cluster` and `jobs`.
+  # By name: `hosts` as in an inventory, and optionally `cluster` and `jobs`; or `regions`, a list of those.
   generations,
   # For all hosts. `config.declaration` is the name of the generation.
   module ? { },
 }:
 let
-  inventory = generation: {
+  inventory =
+    generation:
+    if generation ? regions then { regions = map region generation.regions; } else region generation;
+  region = generation: {
     cluster = {
       name = "test";
       secrets = "files";

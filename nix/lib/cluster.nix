@@ -1,34 +1,18 @@
-# lib.mkCluster: from an inventory to the configuration of each of its hosts, and to what deploys them.
+# From one region's inventory to the configuration of each of its hosts, and to what deploys them. mk-cluster.nix describes the other arguments.
 {
   self,
-  nixpkgs,
-}:
-{
-  # A file that holds an inventory, or the inventory itself; then `hardware` of a host needs `root`.
-  inventory,
-  # The folder to which `hardware` of a host is relative.
-  root ? (if builtins.isAttrs inventory then null else builtins.dirOf inventory),
-  # Modules for every host.
-  modules ? [ ],
-  # The cluster's jobs: a .nix job file, or its value.
-  jobs ? null,
-  # The nixpkgs of the hosts.
-  nixpkgs' ? nixpkgs,
-  # For those modules, and for `jobs`.
-  specialArgs ? { },
+  # This region, and all regions of the inventory, as regions.nix gives them.
+  found,
+  allRegions,
+  inventoryName,
+  root,
+  modules,
+  jobs,
+  nixpkgs',
+  specialArgs,
 }:
 let
   inherit (nixpkgs') lib;
-  read = if builtins.isAttrs inventory then inventory else import inventory;
-  checked = import ./inventory.nix read;
-  found =
-    if checked.errors == [ ] then
-      checked
-    else
-      throw "\nThe inventory${
-        if builtins.isAttrs inventory then "" else " ${baseNameOf inventory}"
-      } cannot be used:\n${lib.concatMapStringsSep "\n" (e: "- ${e}") checked.errors}";
-  inventoryName = if builtins.isAttrs inventory then "<inventory>" else toString inventory;
   inherit (found)
     cluster
     hosts
@@ -115,6 +99,36 @@ let
     lib.filterAttrs (_: host: host.hetzner.id or null != null) hosts
   );
 
+  peers = cluster.federation.peers or { };
+  federationOf = host: {
+    ports.federation = cluster.federation.port;
+    federation = {
+      inherit (cluster.federation) authoritativeRegion;
+      # Behind NAT, the public address is on no interface.
+      bindAddress = lib.mkIf (host.federationAddress != host.address) (
+        lib.mkDefault (if isIpv6 host.federationAddress then "::" else "0.0.0.0")
+      );
+      advertiseAddress = lib.mkDefault host.federationAddress;
+      firewallPeers = lib.mkDefault (
+        builtins.concatMap (peer: peer.addresses) (builtins.attrValues peers)
+      );
+      peers = builtins.mapAttrs (_: peer: {
+        addresses = lib.mkDefault (map (address: place address peer.port) peer.addresses);
+        secretFile = lib.mkDefault peer.secretFile;
+      }) peers;
+    };
+  };
+  # A region's node pools are declared in its authoritative region, from which they are replicated.
+  homeOf =
+    region:
+    let
+      authority = region.cluster.federation.authoritativeRegion or null;
+    in
+    if authority == null then region.cluster.region else authority;
+  declaredPools = builtins.foldl' (all: region: all // region.pools) { } (
+    builtins.filter (region: homeOf region == cluster.region) allRegions
+  );
+
   # What hosts and the machines of pools have in common.
   commonConfig = machine: {
     system.stateVersion = lib.mkDefault cluster.stateVersion;
@@ -192,6 +206,9 @@ let
         hasHcloudToken = cluster.hcloudTokenFile != null;
         notificationSecrets = builtins.attrNames cluster.notificationSecrets;
         backupSecrets = builtins.attrNames (backupOf host).secrets;
+        federationSecrets = builtins.filter (name: name != null) (
+          map (peer: peer.secretName) (builtins.attrValues peers)
+        );
         find = besideInventory "hosts.${host.name}.recipient (floe cluster secrets creates the encrypted files)";
       }
     );
@@ -245,8 +262,9 @@ let
         })
         (lib.mkIf host.isServer {
           # The pool `default` is built in.
-          nodePools = builtins.mapAttrs (_: _: { }) (removeAttrs pools [ "default" ]);
+          nodePools = builtins.mapAttrs (_: _: { }) (removeAttrs declaredPools [ "default" ]);
         })
+        (lib.mkIf (host.isServer && cluster.federation != null) (federationOf host))
         (lib.mkIf (host.isServer && scaledPools != { }) {
           autoscaler.hcloud.tokenFile = lib.mkDefault cluster.hcloudTokenFile;
           settings.autoscaler.scaling = builtins.mapAttrs (_: import ./pool-policy.nix cluster) scaledPools;

@@ -1,7 +1,7 @@
 # What the flake gives as `lib`.
 { self, nixpkgs }:
 rec {
-  mkCluster = import ./cluster.nix { inherit self nixpkgs; };
+  mkCluster = import ./mk-cluster.nix { inherit self nixpkgs; };
   mkJob = import ./job.nix { inherit self evalJobs; };
   # The jobs of a job file by name, as plain data.
   evalJobs =
@@ -23,6 +23,6 @@ rec {
     };
   # The job options, for a call of lib.evalModules. The result is in `config.rendered`.
   jobModule = (import ./jobs { inherit (nixpkgs) lib; }).module;
-  # An inventory's errors, warnings, hosts and servers, without nixpkgs.
-  readInventory = import ./inventory.nix;
+  # An inventory's errors, warnings, hosts and servers, or its regions, without nixpkgs.
+  readInventory = import ./regions.nix (import ./inventory.nix);
 }

@@ -1,4 +1,4 @@
-# An inventory, checked and completed. Plain Nix without nixpkgs, so that floe's own evaluator can run it, too.
+# One region's inventory, checked and completed. Plain Nix without nixpkgs, so that floe's own evaluator can run it, too.
 #
 # Takes what an inventory file holds, and gives:
 #   errors    everything that is wrong, each with the host's name and what to do; nothing else is of use until this is empty
@@ -8,6 +8,7 @@
 #             tunnel, `outerAddress` the one that was given, and `wireguard` has all that is to be known of the host's end
 #   pools     the autoscaled pools by name, each with its defaults and with `name`
 #   servers   the names of those that are servers, in order
+# regions.nix checks what concerns several regions, and completes cluster.federation.peers.
 inventory:
 let
   inherit (builtins)
@@ -45,6 +46,7 @@ let
     floatingIp = null;
     notifications = { };
     backup = null;
+    federation = null;
   };
   poolKeys = {
     min = 0;
@@ -66,6 +68,7 @@ let
   hostKeys = {
     address = null;
     publicAddress = null;
+    federationAddress = null;
     role = null;
     datacenter = null;
     region = null;
@@ -453,6 +456,84 @@ let
   };
   backup = if givenBackup == null then null else builtins.mapAttrs backupOf repositories;
 
+  portRule = rule (port: isId port && port >= 1024 && port <= 65535) "a port from 1024 to 65535";
+  regionRule = rule (
+    name: isString name && isName name
+  ) "a region's name, of lowercase letters, digits and -";
+  federationRules = {
+    port = portRule;
+    authoritativeRegion = regionRule;
+    peers = setRule;
+  };
+  peerRules = {
+    addresses = rule (
+      addresses: isList addresses && addresses != [ ] && all isAddress addresses
+    ) "a list of the IP addresses of that region's servers, without ports";
+    port = portRule;
+    secretFile = rule isFile "an absolute path on the servers, as a string, outside the world-readable Nix store";
+  };
+  givenFederation = givenCluster.federation or null;
+  givenPeers = if isAttrs (givenFederation.peers or null) then givenFederation.peers else { };
+  peerOf =
+    name: peer:
+    let
+      # The same in both regions.
+      pair = if name < cluster.region then "${name}.${cluster.region}" else "${cluster.region}.${name}";
+    in
+    {
+      addresses = peer.addresses or null;
+      port = peer.port or null;
+      # The file in the secrets directory; null if the operator installs the secret.
+      secretName = if peer ? secretFile then null else "federation.${pair}";
+      secretFile =
+        peer.secretFile
+          or "${if secretPrefix == null then secretPrefixes.files else secretPrefix}federation.${pair}";
+    };
+  federation =
+    if givenFederation == null then
+      null
+    else
+      {
+        port = givenFederation.port or 4648;
+        authoritativeRegion = givenFederation.authoritativeRegion or null;
+        peers = builtins.mapAttrs peerOf givenPeers;
+      };
+  isReplica =
+    regionRule.holds (givenFederation.authoritativeRegion or null)
+    && federation.authoritativeRegion != cluster.region;
+  peerErrors =
+    name:
+    let
+      at = "cluster.federation.peers.${name}";
+    in
+    when (!(isName name)) "${at}: must be ${regionRule.what}"
+    ++ when (
+      name == cluster.region
+    ) "${at}: is this cluster's own region; give each cluster its own cluster.region"
+    ++ (
+      if isAttrs givenPeers.${name} then
+        ruleErrors at peerRules givenPeers.${name}
+      else
+        [ "${at}: must be a set, such as { addresses = [ \"198.51.100.1\" ]; }" ]
+    );
+  federationErrors =
+    if givenFederation == null then
+      [ ]
+    else if !(isAttrs givenFederation) then
+      [ "cluster.federation: must be a set, such as { peers.hel.addresses = [ \"198.51.100.1\" ]; }" ]
+    else
+      ruleErrors "cluster.federation" federationRules givenFederation
+      ++ when (
+        isString cluster.region && !(isName cluster.region)
+      ) "cluster.region: with cluster.federation, it may contain only lowercase letters, digits and -"
+      ++ when (
+        federation.port == cluster.rpcPort
+      ) "cluster.federation.port: is the same as cluster.rpcPort; change one of them"
+      ++
+        when (isReplica && !(givenPeers ? ${federation.authoritativeRegion}))
+          "cluster.federation.authoritativeRegion: ${federation.authoritativeRegion} is neither this region nor a peer; correct it, or add cluster.federation.peers.${federation.authoritativeRegion}"
+      ++ concatMap peerErrors (attrNames givenPeers);
+
   cluster =
     clusterKeys
     // secretFiles
@@ -460,6 +541,7 @@ let
     // {
       inherit
         backup
+        federation
         hcloudTokenFile
         notifications
         notificationSecrets
@@ -498,6 +580,13 @@ let
       inherit name;
       address = if hasTunnel && !wireguard.prepare then h.wireguard.address else h.address;
       outerAddress = h.address;
+      federationAddress =
+        if h.federationAddress != null then
+          h.federationAddress
+        else if h.publicAddress != null then
+          h.publicAddress
+        else
+          h.address;
       hostNetworks = cluster.hostNetworks // h.hostNetworks;
       wireguard =
         if hasTunnel then
@@ -685,9 +774,15 @@ let
         ++ when (
           has host "publicAddress" && !(isAddress host.publicAddress)
         ) "${at}.publicAddress: ${show host.publicAddress} is not an IP address"
+        ++ when (
+          has host "federationAddress" && !(isAddress host.federationAddress)
+        ) "${at}.federationAddress: ${show host.federationAddress} is not an IP address"
+        ++ when (
+          has host "federationAddress" && (givenFederation == null || host.role or null == "client")
+        ) "${at}.federationAddress: is for the servers of a cluster with cluster.federation; remove it"
         ++
           when (region != cluster.region)
-            "${at}.region: not supported yet: several regions in one inventory; the cluster's is ${show cluster.region}"
+            "${at}.region: is not the cluster's, ${show cluster.region}; each region is a cluster of its own: write { regions = [ { cluster = ...; hosts = ...; } ... ]; }"
         ++ when (!(isBool (host.gpu or false))) "${at}.gpu: ${show host.gpu} is neither true nor false"
         ++
           when (host.gpu or false == true && host.role or null == "server")
@@ -929,6 +1024,7 @@ let
     ++ floatingIpErrors
     ++ notificationErrors
     ++ backupErrors
+    ++ federationErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)
     ) "cluster.bindWildcardDefaultHostNetwork: must be true or false"
@@ -997,6 +1093,7 @@ in
       ++ concatMap (shared "" givenHosts) [
         "address"
         "publicAddress"
+        "federationAddress"
         "targetHost"
       ]
       ++ concatMap (shared "wireguard." tunnels) [

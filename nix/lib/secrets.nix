@@ -8,11 +8,14 @@
   notificationSecrets ? [ ],
   # The names of this host's secrets for cluster.backup.
   backupSecrets ? [ ],
+  # The names of the secrets of cluster.federation.peers.
+  federationSecrets ? [ ],
   # Finds a file beside the inventory.
   find,
 }:
 let
   notifyNames = if host.isServer then map (name: "notify-${name}") notificationSecrets else [ ];
+  federationNames = if host.isServer then federationSecrets else [ ];
   names = [
     "host-secret"
   ]
@@ -25,6 +28,7 @@ let
       ]
       ++ (if hasHcloudToken then [ "hcloud-token" ] else [ ])
       ++ notifyNames
+      ++ federationNames
     else
       [ ]
   );
@@ -45,7 +49,9 @@ let
     else
       { ${unit}.restartTriggers = map (name: builtins.hashFile "sha256" (fileOf name)) copied; };
   services =
-    copyAgain "floe-notification-secrets" notifyNames // copyAgain "floe-backup-secrets" backupSecrets;
+    copyAgain "floe-notification-secrets" notifyNames
+    // copyAgain "floe-backup-secrets" backupSecrets
+    // copyAgain "floe-federation-secrets" federationNames;
 in
 (
   if tool == "agenix" then

@@ -607,6 +607,34 @@ in
       module = both client { notifications.heartbeat.url = "https://monitor.example.com"; };
       says = "services.floe.notifications: is for servers";
     };
+    federation-on-a-client = {
+      module = both client { federation.authoritativeRegion = "fsn"; };
+      says = "services.floe.federation: is for servers";
+    };
+    a-peer-without-a-secret = {
+      module = both server { federation.peers.hel.addresses = [ "198.51.100.1" ]; };
+      says = "services.floe.federation.peers.hel.secretFile: is missing";
+    };
+    a-peer-without-addresses = {
+      module = both server { federation.peers.hel.secretFile = "/run/secrets/hel"; };
+      says = "services.floe.federation.peers.hel.addresses: is empty";
+    };
+    a-peer-in-the-own-region = {
+      module = both server {
+        federation.peers.global = {
+          addresses = [ "198.51.100.1" ];
+          secretFile = "/run/secrets/global";
+        };
+      };
+      says = "services.floe.federation.peers.global: is this host's own region";
+    };
+    federation-on-the-rpc-port = {
+      module = both server {
+        ports.federation = 4647;
+        federation.openFirewall = true;
+      };
+      says = "services.floe.ports.federation: is the same as the RPC or HTTP port";
+    };
     a-backup-password-without-a-repository = {
       module = both client { backup.passwordFile = "/run/secrets/password"; };
       says = "services.floe.backup.repository: is missing";

@@ -55,7 +55,8 @@ let
   pools = import ./pools.nix { inherit self lib; };
   notifications = import ./notifications.nix { inherit self lib; };
   backup = import ./backup.nix { inherit self lib; };
-  others = pools.expected // notifications.expected // backup.expected;
+  regions = import ./regions.nix { inherit self lib; };
+  others = pools.expected // notifications.expected // backup.expected // regions.expected;
   expected = others // {
     only-servers-get-the-shared-secrets = {
       found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
@@ -467,7 +468,7 @@ let
   };
 in
 {
-  machines = pools.machines // notifications.machines // backup.machines;
+  machines = pools.machines // notifications.machines // backup.machines // regions.machines;
   count =
     builtins.length (builtins.attrNames refused) + builtins.length (builtins.attrNames expected);
   problems =

@@ -14,6 +14,23 @@ let
     };
   };
   with' = change: lib.recursiveUpdate good change;
+  region = name: peer: address: {
+    cluster = {
+      inherit name;
+      region = name;
+      federation.peers.${peer} = { };
+    };
+    hosts."${name}-1" = host address;
+  };
+  fsn = region "fsn" "hel" "10.0.0.1";
+  hel = region "hel" "fsn" "10.1.0.1";
+  regions = first: second: {
+    regions = [
+      (lib.recursiveUpdate fsn first)
+      (lib.recursiveUpdate hel second)
+    ];
+  };
+  authority = name: { cluster.federation.authoritativeRegion = name; };
   # Of the right form, and of nobody.
   keyOf = name: builtins.concatStringsSep "" (builtins.genList (_: name) 42) + "A=";
   tunnelled =
@@ -257,7 +274,114 @@ in
   };
   several-regions = {
     inventory = with' { hosts.a.region = "us"; };
-    says = "hosts.a.region: not supported yet: several regions";
+    says = "hosts.a.region: is not the cluster's, \"global\"; each region is a cluster of its own";
+  };
+  regions-as-a-set = {
+    inventory = {
+      regions = { inherit fsn hel; };
+    };
+    says = "regions: must be a list of inventories";
+  };
+  regions-beside-hosts = {
+    inventory = regions { } { } // {
+      hosts = { };
+    };
+    says = "inventory.hosts: cannot be combined with regions";
+  };
+  regions-with-one-that-is-no-inventory = {
+    inventory = {
+      regions = [
+        fsn
+        5
+      ];
+    };
+    says = "regions, entry 2: an inventory is a set";
+  };
+  regions-with-a-bad-host = {
+    inventory = regions { } { hosts.hel-1.gpu = 2; };
+    says = "region hel: hosts.hel-1.gpu: 2 is neither";
+  };
+  regions-with-one-name = {
+    inventory = {
+      regions = [
+        fsn
+        (region "fsn" "hel" "10.1.0.1")
+      ];
+    };
+    says = "regions: two clusters are in the region fsn";
+  };
+  regions-with-one-cluster-name = {
+    inventory = regions { } { cluster.name = "fsn"; };
+    says = "region hel: cluster.name: fsn is the name of the cluster in fsn as well";
+  };
+  regions-with-one-host-name = {
+    inventory = regions { } {
+      hosts.fsn-1 = {
+        address = "10.1.0.2";
+        role = "client";
+      };
+    };
+    says = "region hel: fsn-1 is a host or pool of fsn as well";
+  };
+  regions-with-one-ssh-target = {
+    inventory = regions { } { hosts.hel-1.targetHost = "10.0.0.1"; };
+    says = "region hel: a host is deployed at 10.0.0.1, and so is one of fsn";
+  };
+  regions-with-one-federation-address = {
+    inventory = regions { } { hosts.hel-1.federationAddress = "10.0.0.1"; };
+    says = "region hel: a server federates at 10.0.0.1, and so does one of fsn";
+  };
+  regions-with-a-one-sided-entry = {
+    inventory = regions { } { cluster.federation = null; };
+    says = "region fsn: cluster.federation.peers.hel: region hel has no entry for fsn";
+  };
+  regions-with-an-unknown-authority = {
+    inventory = regions { } (authority "ash");
+    says = "region hel: cluster.federation.authoritativeRegion: ash is neither this region nor a peer";
+  };
+  regions-with-two-authorities = {
+    inventory = regions (authority "fsn") (authority "hel");
+    says = "region hel: cluster.federation.authoritativeRegion: is hel, but its peer fsn has fsn";
+  };
+  regions-with-an-unaware-authority = {
+    inventory = regions { } (authority "fsn");
+    says = "region hel: cluster.federation.authoritativeRegion: is fsn, but that region does not name itself";
+  };
+  regions-with-half-a-secret = {
+    inventory = regions { cluster.federation.peers.hel.secretFile = "/run/keys/link"; } { };
+    says = "region hel: cluster.federation.peers.fsn.secretFile: is missing";
+  };
+  regions-with-repeated-addresses = {
+    inventory = regions { cluster.federation.peers.hel.addresses = [ "10.1.0.1" ]; } { };
+    says = "region fsn: cluster.federation.peers.hel: region hel is in this inventory";
+  };
+  a-peer-without-addresses = {
+    inventory = fsn;
+    says = "cluster.federation.peers.hel.addresses: is missing, and this inventory has no region hel";
+  };
+  a-peer-with-a-port-in-its-address = {
+    inventory = with' { cluster.federation.peers.hel.addresses = [ "10.1.0.1:4648" ]; };
+    says = "cluster.federation.peers.hel.addresses: must be a list of the IP addresses";
+  };
+  a-peer-in-the-own-region = {
+    inventory = with' { cluster.federation.peers.global = { }; };
+    says = "cluster.federation.peers.global: is this cluster's own region";
+  };
+  a-peers-secret-in-the-store = {
+    inventory = with' { cluster.federation.peers.hel.secretFile = "/nix/store/abc-secret"; };
+    says = "cluster.federation.peers.hel.secretFile: must be an absolute path";
+  };
+  federation-as-a-flag = {
+    inventory = with' { cluster.federation = true; };
+    says = "cluster.federation: must be a set";
+  };
+  federation-on-the-rpc-port = {
+    inventory = with' { cluster.federation.port = 4647; };
+    says = "cluster.federation.port: is the same as cluster.rpcPort";
+  };
+  a-federation-address-without-federation = {
+    inventory = with' { hosts.a.federationAddress = "192.0.2.1"; };
+    says = "hosts.a.federationAddress: is for the servers of a cluster with cluster.federation";
   };
   a-secret-in-the-store = {
     inventory = with' { cluster.joinTokenFile = "/nix/store/abc-token"; };

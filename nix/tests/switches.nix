@@ -55,6 +55,10 @@ let
         repository = "/srv/restic";
         passwordFile = "/run/secrets/restic";
       };
+      a-peer.federation.peers.hel = {
+        addresses = [ "198.51.100.1" ];
+        secretFile = "/run/secrets/hel";
+      };
       the-cluster-name.server.clusterName = "production";
       another-kek.settings.keyring.age.recipients = [ "age1" ];
     };

@@ -55,7 +55,7 @@ export class Agent {
       "agent.json",
       JSON.stringify({
         name,
-        ports: { http: this.port, rpc: this.port + 1 },
+        ports: { http: this.port, rpc: this.port + 1, federation: this.port + 1000 },
         tls: { rpc: false },
         data_dir: join(this.directory, "data"),
         server: { enabled: true, heartbeat_grace: "1h" },

@@ -85,7 +85,22 @@ pub fn admit(Request { operation, mut job, unknown_fields, cluster }: Request<'_
 /// # Errors
 /// [`Rejection::Invalid`], with every problem found.
 pub fn validate(job: &mut Job, unknown_fields: &[String]) -> Result<Vec<String>, Rejection> {
-    admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster: None })
+    let check = |job: &mut Job| admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster: None });
+    if job.regions().next().is_none() {
+        return check(job);
+    }
+    // A multiregion job is valid if each region's copy is. The job itself stays as it was submitted.
+    let mut warnings: Vec<String> = job.unused_region_count().into_iter().collect();
+    for region in job.regions() {
+        let mut copy = job.clone();
+        copy.localize(region)?;
+        for warning in check(&mut copy)? {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+    }
+    Ok(warnings)
 }
 
 /// Whether a submitted job depends on recent writes, which a lagging follower may lack: its namespace, its stored version, other jobs or

@@ -10,7 +10,10 @@ use floe_state::{State, tenancy::TENANCY};
 /// Defaults the job's region to the cluster's, and its node pool to the namespace's. Runs before the job's other defaults.
 pub(crate) fn fill_defaults(job: &mut Job, state: &State, region: &str) -> Result<(), String> {
     if !["", DEFAULT_REGION, region].contains(&job.region.as_str()) {
-        return Err(format!("the job is for region {:?}, but this cluster is region {region:?}; federation is not supported", job.region));
+        return Err(format!(
+            "No path to region: the job is for region {:?}, which is not in a federation with region {region:?}; see floe region list",
+            job.region
+        ));
     }
     // A job stored with region "global" keeps it, so that resubmitting the job unchanged creates no new version.
     let keeps_default = state.job(&job.key()).is_some_and(|stored| stored.region == DEFAULT_REGION);

@@ -16,6 +16,7 @@ mod diagnostics;
 mod dns;
 mod document;
 mod drivers;
+mod federation;
 mod file;
 mod floating_ip;
 mod host_networks;
@@ -76,6 +77,10 @@ pub struct AgentConfig {
     pub warnings: Vec<String>,
     /// The region name.
     pub region: String,
+    pub(crate) authoritative_region: Option<String>,
+    pub(crate) federation_address: floe_server::FederationAddress,
+    /// The regions that this server links with by their shared secrets.
+    pub(crate) peers: BTreeMap<String, floe_server::DeclaredPeer>,
     pub(crate) datacenter: String,
     /// The node name.
     pub name: String,
@@ -214,21 +219,7 @@ impl AgentConfig {
         if !file.client.advertise_ip.is_empty() {
             file.client.advertise_ip = machine.address("client.advertise_ip", &file.client.advertise_ip)?.to_string();
         }
-        let wants_acl = args.acl_enabled.then_some(true).or(file.acl.enabled);
-        let tls = file.tls.rpc.unwrap_or(!args.dev || wants_acl == Some(true));
-        if !tls && !bind.is_loopback() {
-            bail!(
-                "bind address {bind} without TLS: any caller that can reach the port would be trusted; use 127.0.0.1, or remove tls.rpc = \
-                 false"
-            );
-        }
-        if !tls && file.server.bootstrap_expect.is_some_and(|expect| expect > 1) {
-            bail!("server.bootstrap_expect of more than 1 needs TLS: remove tls.rpc = false (and -dev), or start with one server");
-        }
-        let acl = wants_acl.unwrap_or(tls);
-        if acl && !tls {
-            bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false");
-        }
+        let (tls, acl) = tls_and_acl(args, &file, bind)?;
         let api = api::configured(&file, machine, (acl, server))?;
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
         let log_level = flag_or_file(&args.log_level, &file.log_level, "info");
@@ -236,8 +227,12 @@ impl AgentConfig {
         check::client(&file.client)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
+        let region = flag_or_file(&None, &file.region, floe_model::ids::DEFAULT_REGION);
         Ok(Self {
-            region: flag_or_file(&None, &file.region, floe_model::ids::DEFAULT_REGION),
+            authoritative_region: federation::authoritative_region(&file, &region)?,
+            federation_address: federation::address(&file, bind, machine)?,
+            peers: federation::peers(&file, &region, (server, tls))?,
+            region,
             datacenter: flag_or_file(&args.dc, &file.datacenter, "dc1"),
             name: flag_or_file(&args.node, &file.name, &host_name()),
             network: network(&file.client)?,
@@ -404,6 +399,26 @@ impl AgentConfig {
             failed_allocs: server.failed_alloc_gc_threshold.unwrap_or(if is_customized { Nanos::ZERO } else { default.failed_allocs }),
         }
     }
+}
+
+/// Whether RPC uses TLS, and whether ACLs are enforced.
+fn tls_and_acl(args: &AgentArgs, file: &ConfigFile, bind: IpAddr) -> anyhow::Result<(bool, bool)> {
+    let wants_acl = args.acl_enabled.then_some(true).or(file.acl.enabled);
+    let tls = file.tls.rpc.unwrap_or(!args.dev || wants_acl == Some(true));
+    if !tls && !bind.is_loopback() {
+        bail!(
+            "bind address {bind} without TLS: any caller that can reach the port would be trusted; use 127.0.0.1, or remove tls.rpc = \
+             false"
+        );
+    }
+    if !tls && file.server.bootstrap_expect.is_some_and(|expect| expect > 1) {
+        bail!("server.bootstrap_expect of more than 1 needs TLS: remove tls.rpc = false (and -dev), or start with one server");
+    }
+    let acl = wants_acl.unwrap_or(tls);
+    if acl && !tls {
+        bail!("acl.enabled needs TLS between agents, or callers could bypass ACLs on the RPC port: remove tls.rpc = false");
+    }
+    Ok((tls, acl))
 }
 
 /// Resolves `advertise.rpc`. An agent that listens on all addresses advertises a private one by default.

@@ -31,6 +31,7 @@ pub(super) const RELOADABLE: &[&str] = &[
     "log_level",
     "notifications",
     "server.cluster_name",
+    "server.federation",
     "server.hosts",
     "server.ingress_nodes",
     "server.retry_join",

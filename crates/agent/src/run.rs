@@ -172,6 +172,7 @@ impl Agent {
             let server =
                 Server::start(ServerConfig { keks, http_port: shared.http.port(), ..server_config(config) }, consensus, join_handler);
             server.declare_hosts(config.hosts.clone());
+            server.declare_peers(config.peers.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             server.configure_notifications(config.notifications.clone());
             server.configure_backups(config.backup_repository(&self.data_dir));
@@ -200,6 +201,7 @@ impl Agent {
             access,
             version: VERSION,
         };
+        self.server.iter().for_each(|server| server.start_federation(agent.clone(), config.federation_address.clone()));
         // Serve RPC before starting the client, which registers immediately.
         let router = match &self.server {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
@@ -317,6 +319,7 @@ impl Agent {
             server.configure_snapshots(config.snapshots());
             server.configure_notifications(config.notifications.clone());
             server.declare_hosts(config.hosts.clone());
+            server.declare_peers(config.peers.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
         }
         self.retry_join.send_replace(config.retry_join.clone());
@@ -517,6 +520,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
         name: config.name.clone(),
         version: VERSION,
         region: config.region.clone(),
+        authoritative_region: config.authoritative_region.clone(),
         datacenter: config.datacenter.clone(),
         workers: config.file.server.num_schedulers.map_or(default.workers, usize::from),
         heartbeat: config.heartbeat(),
@@ -621,7 +625,11 @@ fn build_public_config(config: &AgentConfig, data_dir: &Path) -> serde_json::Val
         "DataDir": data_dir,
         "BindAddr": config.bind.to_string(),
         "LogLevel": config.log_level,
-        "Server": { "Enabled": config.server, "BootstrapExpect": config.bootstrap_expect },
+        "Server": {
+            "Enabled": config.server,
+            "BootstrapExpect": config.bootstrap_expect,
+            "AuthoritativeRegion": config.authoritative_region.as_deref().unwrap_or_default(),
+        },
         "Client": { "Enabled": config.client, "NodeClass": config.file.client.node_class, "Meta": config.file.client.meta },
         "ACL": { "Enabled": config.acl },
         "TLSConfig": { "EnableHTTP": config.api.as_ref().is_some_and(|api| api.tls != ApiTls::Off), "EnableRPC": config.tls },

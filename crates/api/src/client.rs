@@ -8,6 +8,7 @@ mod exec;
 mod files;
 mod forward;
 mod proxy;
+mod region;
 mod scaling;
 mod snapshot;
 mod uploads;
@@ -105,6 +106,7 @@ pub struct ApiClient {
     /// Replaces a wildcard `namespace`; see [`ApiClient::narrow_namespace`].
     narrowed: std::sync::OnceLock<String>,
     region: Option<String>,
+    conditional_region: Option<Arc<region::Conditional>>,
     token: Option<String>,
     is_stale: bool,
     user_agent: &'static str,
@@ -160,7 +162,17 @@ impl ApiClient {
     /// Creates a client that gets its connections from `connector`. Messages call its agents `address`.
     pub fn with_connector(address: String, (namespace, token): (Option<String>, Option<String>), connector: Arc<dyn Connector>) -> Self {
         let user_agent = crate::route::TYPED_USER_AGENT;
-        Self { address, namespace, token, narrowed: std::sync::OnceLock::new(), region: None, is_stale: false, user_agent, connector }
+        Self {
+            address,
+            namespace,
+            token,
+            narrowed: std::sync::OnceLock::new(),
+            region: None,
+            conditional_region: None,
+            is_stale: false,
+            user_agent,
+            connector,
+        }
     }
 
     /// Enables stale reads, which the contacted server serves from its local state. They also work without a leader.
@@ -209,6 +221,7 @@ impl ApiClient {
         is_repeatable: bool,
         build: impl Fn(&Connection) -> reqwest::RequestBuilder,
     ) -> Result<Response, ApiError> {
+        self.resolve_region().await?;
         let operator_token = if self.token.is_none() { Some(self.connect().await?.operator_token()) } else { None };
         let with_token = |connection: &Connection| match self.token.clone().or_else(|| connection.operator_token()) {
             Some(token) => build(connection).header(crate::TOKEN_HEADER, token),
@@ -261,7 +274,8 @@ impl ApiClient {
         {
             query.push(("namespace", namespace.to_owned()));
         }
-        query.extend(self.region.clone().map(|region| ("region", region)));
+        let region = self.region_for(path, &query);
+        query.extend(region.map(|region| ("region", region.to_owned())));
         if self.is_stale && method == Method::GET {
             query.push(("stale", "true".to_owned()));
         }

@@ -21,6 +21,7 @@ pub mod problems;
 pub mod query;
 pub mod reason;
 pub mod recovery;
+pub mod regions;
 pub mod route;
 pub mod rpc;
 pub mod search;

@@ -10,6 +10,7 @@ mod identity;
 mod node;
 mod operator;
 mod plan;
+mod replicated;
 mod rollout;
 mod scaling;
 mod volume_backups;
@@ -26,7 +27,8 @@ pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVol
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use node::NodeDetails;
 pub use operator::{AutopilotConfig, MonitorFrame, Worker, WorkerConfig, Workers};
-pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations, PlannedRollout};
+pub use plan::{JobPlanRequest, JobPlanResponse, PlanAnnotations, PlannedRollout, RegionPlan};
+pub use replicated::Listed;
 pub use rollout::{
     DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse, EvalCountResponse,
     EvalDeleteRequest, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest,
@@ -78,6 +80,17 @@ wire! {
         "JobModifyIndex" job_modify_index: u64,
         "Warnings" warnings: String,
         "Index" index: u64,
+        /// The result in each region of a multiregion job. The other fields then describe the requested region, if the job lists it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        "Regions" regions: Vec<RegionRegistration>,
+    }
+
+    /// The registration of a multiregion job in one region.
+    pub struct RegionRegistration {
+        "Region" region: String,
+        "EvalID" eval_id: EvalId,
+        "EvalCreateIndex" eval_create_index: u64,
+        "JobModifyIndex" job_modify_index: u64,
     }
 
     /// The response to stopping or evaluating a job.

@@ -21,6 +21,7 @@ mod logs;
 mod node;
 pub(crate) mod problems;
 pub(crate) mod proxy;
+pub(crate) mod region;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
@@ -88,7 +89,7 @@ pub(crate) struct Global {
     /// Target namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
-    /// Region that the cluster must have [env: FLOE_REGION]
+    /// Target region; defaults to the agent's own [env: FLOE_REGION, NOMAD_REGION]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) region: Option<String>,
     /// ACL token; root on a server needs none [env: FLOE_TOKEN, NOMAD_TOKEN]
@@ -145,6 +146,9 @@ pub(crate) enum Command {
     /// Inspect and delete evaluations
     #[command(subcommand)]
     Eval(rollout::EvalCommand),
+    /// Link this region with others: token, join, list, leave
+    #[command(subcommand)]
+    Region(region::RegionCommand),
     /// Manage namespaces
     #[command(subcommand)]
     Namespace(tenancy::NamespaceCommand),

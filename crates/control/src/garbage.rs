@@ -1,6 +1,6 @@
 //! Garbage collection of terminal objects.
 
-use crate::evidence::Evidence;
+use crate::{evidence::Evidence, multiregion};
 use floe_model::{AllocId, Deployment, EvalId, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::BTreeSet;
@@ -71,6 +71,7 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
     let jobs: Vec<_> = view
         .jobs()
         .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, retention.jobs) && !evidence.needs_job(&j.key()))
+        .filter(|j| j.stop || multiregion::last_deployment(view, &j.key()).is_none())
         .filter(|j| view.job_versions(&j.key()).iter().all(|version| version.version_tag.is_none()))
         .filter(|j| {
             view.allocs_of_job(&j.key()).all(|a| collected_allocs.contains(&a.id))
@@ -80,7 +81,8 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
         .take(BATCH_SIZE)
         .collect();
     let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, retention.deployments));
-    let deployments: Vec<_> = terminal.filter(|d| !halts_rollout(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
+    let deployments: Vec<_> =
+        terminal.filter(|d| !halts_rollout(view, d) && !is_kept_for_regions(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
     if !(evals.is_empty() && allocs.is_empty() && jobs.is_empty() && deployments.is_empty()) {
         commands.push(Command::Collect { evals, allocs, jobs, deployments });
     }
@@ -105,6 +107,15 @@ fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
     deployment.status == DeploymentStatus::Failed
         && view.job(&key).is_some_and(|job| !job.stop && (job.version, job.create_index) == version)
         && view.deployments_of_job(&key).all(|other| other.create_index <= deployment.create_index)
+}
+
+/// Whether `deployment` is its job's latest multiregion deployment. The job's newest deployment stays with it, or a failure that was
+/// rolled back would appear to be the latest.
+fn is_kept_for_regions(view: &State, deployment: &Deployment) -> bool {
+    let key = deployment.job_key();
+    multiregion::last_deployment(view, &key).is_some_and(|last| {
+        last.id == deployment.id || view.deployments_of_job(&key).all(|other| other.create_index <= deployment.create_index)
+    })
 }
 
 /// Terminal evaluations whose allocations are all terminal, and those allocations. A batch job that is not dead keeps them, because they

@@ -13,6 +13,7 @@
 //! | [`stall::StallAwareClock`] | monotonic time | elapsed time, excluding periods in which the leader process was stalled |
 //! | [`clock::ClockWatch`] | state, wall and monotonic time | wall-clock jumps that require adjusting stored timers |
 //! | [`deadline::expired`] | state, time | deployments past their progress deadline |
+//! | [`multiregion::Rollout`] | state, the other regions' progress | when to start, unblock or fail a multiregion deployment |
 //! | [`drain::steps`] | state, time | allocations to migrate next, and completed drains |
 //! | [`rolling::UpdateSlots`] | allocations waiting to apply a change, time | the allocations that may apply it now |
 //! | [`autoscaler::Autoscaler`] | state, check results, time | policies to evaluate, new group counts |
@@ -47,6 +48,7 @@ pub mod floating_ip;
 pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;
+pub mod multiregion;
 pub mod periodic;
 pub mod rolling;
 pub mod rotation;

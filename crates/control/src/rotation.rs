@@ -1,15 +1,20 @@
 //! CA rotation: finds the agents that have not completed the current step.
 
 use floe_model::NodeStatus;
-use floe_state::State;
+use floe_state::{State, ca::RotationStep};
 use std::collections::BTreeSet;
 
+/// A linked region's ID in a rotation is its name after this prefix.
+pub const REGION_PREFIX: &str = "region:";
+
 /// The IDs of the servers and live nodes that the current step waits for; `None` if no rotation is in progress. Down nodes are skipped:
-/// they learn of the step when they return, or they rejoin.
+/// they learn of the step when they return, or they rejoin. The first step also waits for the linked regions, reachable or not, because a
+/// region that misses the next CA rejects this one's servers for good.
 pub fn pending<'a>(state: &State, servers: impl IntoIterator<Item = &'a str>) -> Option<BTreeSet<String>> {
     let rotation = state.ca_state()?.rotation.as_ref()?;
     let nodes = state.nodes().filter(|node| node.status != NodeStatus::Down).map(|node| node.id.to_string());
-    let all = servers.into_iter().map(str::to_owned).chain(nodes);
+    let regions = state.region_links().filter(|_| rotation.step == RotationStep::Trust).map(|link| format!("{REGION_PREFIX}{}", link.name));
+    let all = servers.into_iter().map(str::to_owned).chain(nodes).chain(regions);
     Some(all.filter(|id| !rotation.done.contains(id)).collect())
 }
 
@@ -30,6 +35,21 @@ mod tests {
 
     fn pending_ids(state: &State) -> Option<Vec<String>> {
         pending(state, ["s1", "s2"]).map(|ids| ids.into_iter().collect())
+    }
+
+    #[test]
+    fn linked_regions_are_waited_for_in_the_first_step_only() {
+        use floe_state::regions::{RegionChange, RegionLink};
+        let mut state = State::default();
+        let link = RegionLink { name: "hel".to_owned(), ..RegionLink::default() };
+        run(&mut state, Command::Regions(Box::new(RegionChange::Join { link, token: None })));
+        run(&mut state, Command::BeginRotation { present: vec![1], next: vec![2] });
+        assert_eq!(pending_ids(&state).unwrap(), ["region:hel", "s1", "s2"]);
+        let round = state.ca_state().unwrap().round;
+        run(&mut state, Command::NoteRotation { round, id: "region:hel".to_owned() });
+        assert_eq!(pending_ids(&state).unwrap(), ["s1", "s2"]);
+        run(&mut state, Command::AdvanceRotation { round });
+        assert_eq!(pending_ids(&state).unwrap(), ["s1", "s2"]);
     }
 
     #[test]

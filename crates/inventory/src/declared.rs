@@ -79,6 +79,30 @@ pub struct Cluster {
     pub host_secret_file: Option<String>,
     /// The public keys that may log in as root.
     pub ssh_keys: Vec<String>,
+    /// The links to other regions; `None` if the inventory declares none.
+    pub federation: Option<Federation>,
+}
+
+/// A cluster's links to other regions.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Federation {
+    /// The region that shared objects are replicated from, if any.
+    pub authoritative_region: Option<String>,
+    /// The other regions, by name.
+    pub peers: BTreeMap<String, Peer>,
+}
+
+/// A region that a cluster federates with.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Peer {
+    /// The name of that region's cluster; `None` if it is in another inventory.
+    pub cluster: Option<String>,
+    /// The name of the link's secret in the secrets directory of both clusters; `None` if the operator installs it on the servers.
+    pub secret_name: Option<String>,
+    /// Path of the secret on a server.
+    pub secret_file: String,
 }
 
 /// Access to the backup repository, by kind of host.
@@ -98,6 +122,16 @@ pub struct BackupAccess {
 }
 
 impl Cluster {
+    /// The declared peers, with the names of their regions.
+    pub fn peers(&self) -> impl Iterator<Item = (&str, &Peer)> {
+        self.federation.iter().flat_map(|federation| &federation.peers).map(|(region, peer)| (region.as_str(), peer))
+    }
+
+    /// The names and paths of the federation secrets that floe delivers to the servers.
+    pub fn federation_secrets(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.peers().filter_map(|(_, peer)| Some((peer.secret_name.as_deref()?, peer.secret_file.as_str())))
+    }
+
     /// The names and paths of the backup secrets of a host with this role.
     pub fn backup_secrets(&self, role: Role) -> impl Iterator<Item = (&str, &str)> {
         let access = self.backup.as_ref().map(|backup| if role.is_server() { &backup.server } else { &backup.client });

@@ -1,9 +1,9 @@
 //! Differences between an inventory and a running cluster.
 
 use crate::{
-    declared::{DeclaredCluster, Host, Role, is_same_endpoint},
+    declared::{DeclaredCluster, Federation, Host, Role, is_same_endpoint},
     matching::{HostPair, Matches},
-    running::{Node, RunningCluster, Server},
+    running::{Node, RunningCluster, RunningFederation, Server},
 };
 use serde::Serialize;
 
@@ -20,8 +20,8 @@ pub const NONE: &str = "-";
 pub struct Difference {
     /// The host's name in the inventory, or else its agent's name; [`NONE`] for the cluster itself.
     pub host: String,
-    /// The attribute: `host`, `role`, `name`, `address`, `vote`, `status`, `datacenter`, `pool`, `class`, `meta.KEY`, `version`, or
-    /// `region`.
+    /// The attribute: `host`, `role`, `name`, `address`, `vote`, `status`, `datacenter`, `pool`, `class`, `meta.KEY`, `version`,
+    /// `region`, `link.REGION` or `authoritative region`.
     pub what: String,
     /// The declared value; for `version`, the newest version in the cluster.
     pub declared: String,
@@ -50,6 +50,23 @@ pub fn diff(declared: &DeclaredCluster, running: &RunningCluster) -> Vec<Differe
     host_differences.sort_by(|a, b| a.host.cmp(&b.host));
     differences.extend(host_differences);
     differences
+}
+
+/// Returns the differences in federation. A link that is not declared does not count: it may have been made with a token.
+pub fn diff_federation(declared: &Federation, running: &RunningFederation) -> Vec<Difference> {
+    let unlinked = declared.peers.keys().filter(|peer| !running.linked.contains(peer));
+    let mut differences: Vec<Difference> = unlinked.map(|peer| missing_link(peer)).collect();
+    if declared.authoritative_region != running.authoritative_region {
+        let [declared, running] =
+            [&declared.authoritative_region, &running.authoritative_region].map(|region| region.as_deref().unwrap_or(NONE).to_owned());
+        differences.push(Difference { host: NONE.to_owned(), what: "authoritative region".to_owned(), declared, running });
+    }
+    differences
+}
+
+/// The difference for a declared peer that is not linked.
+pub fn missing_link(peer: &str) -> Difference {
+    Difference { host: NONE.to_owned(), what: format!("link.{peer}"), declared: "linked".to_owned(), running: "not linked".to_owned() }
 }
 
 fn unexpected(name: &str, role: &str, address: Option<&str>) -> Difference {

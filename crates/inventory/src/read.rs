@@ -1,7 +1,7 @@
 //! Evaluates an inventory file with floe's Nix evaluator and validates it with the same rules as `lib.mkCluster`.
 //!
 //! ```text
-//! FILE --evaluate--> data --rules (nix/lib/inventory.nix, built in)--> errors, warnings, or the inventory
+//! FILE --evaluate--> data --rules (nix/lib/{inventory,regions}.nix, built in)--> errors, warnings, or the clusters
 //! ```
 //!
 //! A file that only Nix can evaluate yields [`ReadError::NeedsNix`]. A caller that has Nix evaluates the file with it and passes the result
@@ -11,34 +11,41 @@ use crate::declared::DeclaredCluster;
 use floe_nixlang::{ErrorKind, EvalError, Files, FilesError, Limits, NixPath, Request};
 use serde::Deserialize;
 use serde_json::Value;
+use std::sync::{Mutex, PoisonError};
 
 /// The validation rules, shared with the Nix library.
 pub const RULES: &str = include_str!("../../../nix/lib/inventory.nix");
+/// The rules that concern several regions, also shared with the Nix library.
+const REGION_RULES: &str = include_str!("../../../nix/lib/regions.nix");
 
 /// Maximum size of an inventory evaluated by Nix, in bytes.
 pub const MAX_DATA_BYTES: usize = 8 << 20;
 
 /// Reserved names of the virtual files next to an inventory: the rules, the data, and the expression that combines them.
 const RULES_FILE: &str = ".floe-rules.nix";
+const REGION_RULES_FILE: &str = ".floe-region-rules.nix";
 const DATA_FILE: &str = ".floe-data.json";
 const ROOT_FILE: &str = ".floe-check.nix";
 
 /// Nix code that applies the rules to the inventory bound to `given`. The cluster and hosts are evaluated only if there are no errors.
 const CHECK: &str = "
-  found = import ./.floe-rules.nix given;
+  found = import ./.floe-region-rules.nix (import ./.floe-rules.nix) given;
 in
-{ inherit (found) errors warnings; } // (if found.errors == [ ] then { inherit (found) cluster hosts; } else { })
+{
+  inherit (found) errors warnings;
+  regions = if found.errors == [ ] then map (region: { inherit (region) cluster hosts; }) found.regions else [ ];
+}
 ";
 
 /// The result of validation.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Validation {
     /// All errors, each with the host's name and the remedy.
     pub errors: Vec<String>,
     /// Settings that are allowed but not advisable.
     pub warnings: Vec<String>,
-    /// The inventory; `None` exactly when there are errors.
-    pub declared: Option<DeclaredCluster>,
+    /// The cluster of each region, in the order of an upgrade: authoritative regions first. Empty exactly when there are errors.
+    pub regions: Vec<DeclaredCluster>,
 }
 
 /// Why a file could not be checked.
@@ -55,7 +62,7 @@ pub enum ReadError {
 /// The kind of a Nix file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// An attribute set with `hosts` or `cluster`.
+    /// An attribute set with `hosts`, `cluster` or `regions`.
     Inventory,
     /// A function, which may return an inventory.
     Function,
@@ -71,7 +78,7 @@ pub fn file_kind(name: &str, files: &dyn Files) -> Result<FileKind, ReadError> {
     let root = format!(
         "let file = import {}; in
          if builtins.isFunction file then \"function\"
-         else if builtins.isAttrs file && (file ? hosts || file ? cluster) then \"inventory\" else \"other\"",
+         else if builtins.isAttrs file && (file ? hosts || file ? cluster || file ? regions) then \"inventory\" else \"other\"",
         nix_path(name)
     );
     let kind = evaluate(&root, &OverlayFiles { files, data: "" }).map_err(|e| read_error(&e, false))?;
@@ -80,6 +87,23 @@ pub fn file_kind(name: &str, files: &dyn Files) -> Result<FileKind, ReadError> {
         Some("function") => FileKind::Function,
         _ => FileKind::Other,
     })
+}
+
+/// Lists the files that the inventory `name` imports for its `regions`; none if it has no such list. They are valid only as a part of it.
+///
+/// An evaluation error only shortens the result: [`check_file`] reports it.
+pub fn region_files(name: &str, files: &dyn Files) -> Vec<String> {
+    let recorder = RecordingFiles { files, read: Mutex::default() };
+    let (files, path) = (OverlayFiles { files: &recorder, data: "" }, nix_path(name));
+    if !matches!(evaluate(&format!("(import {path}) ? regions"), &files), Ok(Value::Bool(true))) {
+        return Vec::new();
+    }
+    drop(evaluate(&format!("map builtins.isAttrs (import {path}).regions"), &files));
+    let mut read = recorder.read.into_inner().unwrap_or_else(PoisonError::into_inner);
+    read.retain(|file| file != name);
+    read.sort();
+    read.dedup();
+    read
 }
 
 /// Evaluates and validates the file `name`. A file that is a function gets floe's subset of nixpkgs' `lib` if it takes that argument.
@@ -120,15 +144,7 @@ pub fn check_data(json: &str) -> Result<Validation, ReadError> {
 }
 
 fn decode_validation(value: Value) -> Result<Validation, ReadError> {
-    #[derive(Deserialize)]
-    struct Diagnostics {
-        errors: Vec<String>,
-        warnings: Vec<String>,
-    }
-    let decode_error = |e: serde_json::Error| ReadError::Invalid(format!("the inventory passed validation but cannot be decoded: {e}"));
-    let Diagnostics { errors, warnings } = Diagnostics::deserialize(&value).map_err(decode_error)?;
-    let declared = if errors.is_empty() { Some(DeclaredCluster::deserialize(value).map_err(decode_error)?) } else { None };
-    Ok(Validation { errors, warnings, declared })
+    Validation::deserialize(value).map_err(|e| ReadError::Invalid(format!("the inventory passed validation but cannot be decoded: {e}")))
 }
 
 /// A Nix path expression for the file `name`, with special characters escaped.
@@ -175,6 +191,7 @@ impl Files for OverlayFiles<'_> {
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError> {
         let content = match path.as_str() {
             RULES_FILE => RULES,
+            REGION_RULES_FILE => REGION_RULES,
             DATA_FILE => self.data,
             _ => return self.files.read(path, max_bytes),
         };
@@ -182,6 +199,23 @@ impl Files for OverlayFiles<'_> {
     }
 
     fn exists(&self, path: &NixPath) -> bool {
-        [RULES_FILE, DATA_FILE].contains(&path.as_str()) || self.files.exists(path)
+        [RULES_FILE, REGION_RULES_FILE, DATA_FILE].contains(&path.as_str()) || self.files.exists(path)
+    }
+}
+
+/// Records which files an evaluation reads.
+struct RecordingFiles<'a> {
+    files: &'a dyn Files,
+    read: Mutex<Vec<String>>,
+}
+
+impl Files for RecordingFiles<'_> {
+    fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError> {
+        self.read.lock().unwrap_or_else(PoisonError::into_inner).push(path.as_str().to_owned());
+        self.files.read(path, max_bytes)
+    }
+
+    fn exists(&self, path: &NixPath) -> bool {
+        self.files.exists(path)
     }
 }

@@ -68,6 +68,15 @@ pub struct RunningCluster {
     pub nodes: Vec<Node>,
 }
 
+/// A running cluster's links to other regions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningFederation {
+    /// The linked regions, reachable or not.
+    pub linked: Vec<String>,
+    /// The servers' `authoritative_region`, if they have one.
+    pub authoritative_region: Option<String>,
+}
+
 impl RunningCluster {
     /// The Raft voters.
     pub fn voters(&self) -> impl Iterator<Item = &Server> {

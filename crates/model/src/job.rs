@@ -116,6 +116,9 @@ wire! {
     pub struct Multiregion {
         "Strategy" strategy: Option<MultiregionStrategy>,
         "Regions" regions: Vec<MultiregionRegion>,
+        /// Set by the server: identifies the copies of one submission across regions.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        "RolloutID" rollout_id: String,
     }
 
     /// How a multi-region deployment rolls out across regions.

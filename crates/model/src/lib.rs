@@ -62,6 +62,7 @@ pub mod ids;
 pub mod job;
 pub mod keyring;
 pub mod msgpack;
+pub mod multiregion;
 pub mod network;
 pub mod node;
 pub mod problem;

@@ -48,6 +48,7 @@ fn check(job: &Job) -> Report {
         namespace: _,
         periodic: _,
         parameterized_job: _,
+        multiregion: _,
         constraints: _,
         affinities: _,
         spreads: _,
@@ -71,7 +72,6 @@ fn check(job: &Job) -> Report {
         version_tag: _,
         // Checked below.
         task_groups,
-        multiregion,
         payload,
         parent_id,
         dispatched,
@@ -80,7 +80,6 @@ fn check(job: &Job) -> Report {
         vault_namespace,
     } = job;
     let r = &mut report;
-    r.refuse_if(multiregion.is_some(), "multiregion", "register the job in each cluster");
     let child_remedy = "the server sets it on child jobs; launch the parent instead";
     r.refuse_if(payload.is_some(), "payload", child_remedy);
     r.refuse_if(!parent_id.is_empty(), "parent_id", child_remedy);

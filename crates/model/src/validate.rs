@@ -17,6 +17,7 @@ pub(crate) use driver::runs_images;
 pub use driver::{BUILTIN_DRIVERS, port_number};
 mod group;
 mod job;
+mod multiregion;
 mod names;
 mod network;
 mod order;

@@ -1,6 +1,7 @@
 //! A running agent's certificate and trusted CAs. Both can be replaced without affecting open connections; each new handshake uses the
 //! current ones.
 
+mod foreign;
 mod verifier;
 
 use crate::{

@@ -12,6 +12,7 @@
 //! | [`token`] | [`JoinToken`]: admits a new agent |
 //! | [`bootstrap`] | [`BootstrapSecret`]: authenticates the initial servers before a CA exists |
 //! | [`host_secret`] | [`HostSecret`]: lets a declared host join without a token |
+//! | [`region_token`], [`federation`] | the token or the shared secret with which two regions join |
 //! | [`validity`] | [`Validity`] and when to renew |
 //! | [`clock_lag`] | [`ClockLag`]: detects from peer certificates that the local clock is behind |
 //!
@@ -29,6 +30,7 @@ pub mod ca;
 mod certificate;
 pub mod clock_lag;
 pub mod credentials;
+pub mod federation;
 mod fingerprint;
 pub mod host_secret;
 pub mod identity;
@@ -37,6 +39,7 @@ mod parse;
 mod peer_error;
 pub mod pinned;
 mod random;
+pub mod region_token;
 pub mod request;
 mod tls;
 pub mod token;

@@ -18,6 +18,10 @@ pub struct Observations {
     pub hostnames: Vec<Hostname>,
     /// When the cluster's CA expires.
     pub ca_expiry: Option<Timestamp>,
+    /// The links to other regions.
+    pub regions: crate::find::Regions,
+    /// Why replication from the authoritative region has stalled.
+    pub replication_error: Option<String>,
     /// Why the floating IP cannot be assigned: a problem and its fix, separated by `; `.
     pub floating_ip: Option<String>,
     /// The last error of each receiver that has an undelivered message, by name.

@@ -1,7 +1,7 @@
 //! The server side: TLS handshakes and caller identification.
 
 use crate::{Security, channels::log_clock_lag};
-use floe_pki::Peer;
+use floe_pki::{CertificateDer, Credentials, Peer};
 use rustls::ServerConfig;
 use std::{
     io,
@@ -49,7 +49,7 @@ pub enum Stream {
 /// Selects the TLS configuration for an API client, given its SNI host name (if any) and the local address that it connected to.
 pub type TlsSelector = Arc<dyn Fn(Option<&str>, IpAddr) -> io::Result<Arc<ServerConfig>> + Send + Sync>;
 
-/// Accepts connections from either agents or API clients.
+/// Accepts connections from agents, API clients or other regions.
 #[derive(Clone)]
 pub struct Acceptor(Mode);
 
@@ -57,6 +57,7 @@ pub struct Acceptor(Mode);
 enum Mode {
     Agents(Security),
     Users { tls: Option<TlsSelector>, allow_plaintext: bool },
+    Regions(Arc<ServerConfig>),
 }
 
 impl Acceptor {
@@ -68,6 +69,17 @@ impl Acceptor {
     /// Accepts API clients: plaintext from loopback, and TLS from elsewhere. With `allow_plaintext`, remote clients may use plaintext too.
     pub fn for_users(tls: Option<TlsSelector>, allow_plaintext: bool) -> Self {
         Self(Mode::Users { tls, allow_plaintext })
+    }
+
+    /// Accepts the servers of other regions. Every caller is [`Caller::Anonymous`] until a handler has verified
+    /// [`Stream::peer_certificates`].
+    pub fn for_regions(credentials: &Credentials) -> Self {
+        Self(Mode::Regions(credentials.federation_server_config()))
+    }
+
+    /// Whether this accepts the servers of other regions.
+    pub fn is_for_regions(&self) -> bool {
+        matches!(self.0, Mode::Regions(_))
     }
 
     /// Whether this accepts API clients rather than agents.
@@ -83,6 +95,10 @@ impl Acceptor {
         let credentials = match &self.0 {
             Mode::Agents(Security::Tls(credentials)) => credentials,
             Mode::Agents(Security::Plain) => return Ok((Stream::Plain(stream), Caller::Trusted)),
+            Mode::Regions(config) => {
+                let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config.clone()).accept(stream)).await;
+                return Ok((Stream::Tls(Box::new(accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??)), Caller::Anonymous));
+            }
             Mode::Users { tls, allow_plaintext } => {
                 let accepted = timeout(HANDSHAKE_TIMEOUT, accept_user(stream, tls.as_ref(), *allow_plaintext)).await;
                 return Ok((accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??, Caller::Trusted));
@@ -118,6 +134,16 @@ async fn accept_user(mut stream: TcpStream, tls: Option<&TlsSelector>, allow_pla
     stream.write_all(HTTPS_REQUIRED_RESPONSE).await?;
     stream.shutdown().await?;
     Err(io::Error::other("a remote caller sent plaintext HTTP to the HTTPS port"))
+}
+
+impl Stream {
+    /// The certificate chain that the peer presented. The handshake proved that the peer has the key of the first certificate.
+    pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        match self {
+            Stream::Plain(_) => &[],
+            Stream::Tls(stream) => stream.get_ref().1.peer_certificates().unwrap_or_default(),
+        }
+    }
 }
 
 impl AsyncRead for Stream {

@@ -9,7 +9,7 @@ use hyper::{
     body::{Body, Frame, Incoming, SizeHint},
     client::conn::http2::{Builder, SendRequest},
 };
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use std::{
     collections::HashMap,
@@ -22,7 +22,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::{Mutex as AsyncMutex, OwnedMutexGuard},
+    sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch},
     time::{Instant, timeout, timeout_at},
 };
 use tokio_rustls::TlsConnector;
@@ -35,6 +35,10 @@ pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Cache size at which addresses without a live connection are evicted.
 const MAX_CACHED_ADDRESSES: usize = 64;
+/// The HTTP/2 receive window of each stream between regions.
+pub const REGION_STREAM_WINDOW: u32 = 1 << 20;
+/// The HTTP/2 receive window of a connection between regions. It is the protocol's maximum, so that unread streams cannot stall the others.
+pub const REGION_CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 /// Transport security between agents.
 #[derive(Clone)]
@@ -131,6 +135,25 @@ enum Dialer {
     Security(Security),
     /// A fixed configuration, for an agent that has no credentials yet.
     Config(Arc<ClientConfig>),
+    /// The servers of another region.
+    Region(Arc<ClientConfig>, watch::Receiver<()>),
+}
+
+/// Spawns the tasks of a connection. With a receiver, they end when its sender is dropped, which closes the socket.
+#[derive(Clone)]
+struct Executor(Option<watch::Receiver<()>>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        let Some(mut open) = self.0.clone() else { return drop(tokio::spawn(task)) };
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = open.changed() => {}
+                () = task => {}
+            }
+        });
+    }
 }
 
 impl Channels {
@@ -142,6 +165,11 @@ impl Channels {
     /// Creates a pool that uses the caller's TLS configuration.
     pub fn with_config(config: Arc<ClientConfig>) -> Self {
         Self { dialer: Dialer::Config(config), slots: Arc::default() }
+    }
+
+    /// Creates a pool for the servers of another region. Dropping the sender of `open` cuts its connections, even those with open streams.
+    pub fn for_region(config: Arc<ClientConfig>, open: watch::Receiver<()>) -> Self {
+        Self { dialer: Dialer::Region(config, open), slots: Arc::default() }
     }
 
     /// Creates a pool with the same security that shares no connection with this one.
@@ -235,7 +263,7 @@ impl Channels {
     pub fn clock_lag(&self) -> Option<ClockLag> {
         match &self.dialer {
             Dialer::Security(security) => security.clock_lag(),
-            Dialer::Config(_) => None,
+            Dialer::Config(_) | Dialer::Region(..) => None,
         }
     }
 
@@ -253,15 +281,15 @@ impl Channels {
         // Disable Nagle's algorithm, so that small messages are not delayed.
         stream.set_nodelay(true)?;
         let (config, credentials) = match &self.dialer {
-            Dialer::Security(Security::Plain) => return start_http2(stream).await,
+            Dialer::Security(Security::Plain) => return start_http2(stream, &self.dialer).await,
             Dialer::Security(Security::Tls(credentials)) => (credentials.client_config(), Some(credentials)),
-            Dialer::Config(config) => (Arc::clone(config), None),
+            Dialer::Config(config) | Dialer::Region(config, _) => (Arc::clone(config), None),
         };
         let connected = TlsConnector::from(config).connect(floe_pki::server_name(), stream).await;
         if let (Err(_), Some(credentials)) = (&connected, credentials) {
             log_clock_lag(credentials);
         }
-        start_http2(connected.map_err(unwrap_peer_error)?).await
+        start_http2(connected.map_err(unwrap_peer_error)?, &self.dialer).await
     }
 }
 
@@ -278,8 +306,12 @@ fn unwrap_peer_error(error: io::Error) -> io::Error {
 }
 
 /// Performs the HTTP/2 handshake, and spawns a task that drives the connection until it ends.
-async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) -> io::Result<Sender> {
-    let mut builder = Builder::new(TokioExecutor::new());
+async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S, dialer: &Dialer) -> io::Result<Sender> {
+    let mut builder = Builder::new(Executor(None));
+    if let Dialer::Region(_, open) = dialer {
+        builder = Builder::new(Executor(Some(open.clone())));
+        builder.initial_stream_window_size(REGION_STREAM_WINDOW).initial_connection_window_size(REGION_CONNECTION_WINDOW);
+    }
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT).keep_alive_while_idle(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(async move {

@@ -75,7 +75,7 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
 impl<'a> GenericScheduler<'a, '_> {
     fn reconcile_group(&mut self, group_index: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) -> ReconcileResult<'a> {
         let Request { view, eval, now, .. } = *self.request;
-        let is_blocked = view.blocking_dependency(self.job, group).is_some();
+        let is_blocked = view.blocking_dependency(self.job, group).is_some() || view.awaits_region_turn(self.job);
         let inputs = Inputs {
             view,
             job: self.job,
@@ -97,7 +97,11 @@ impl<'a> GenericScheduler<'a, '_> {
 
     /// Stops the allocations of a group that was removed from the job.
     fn stop_removed_group(&mut self, allocs: &[&Arc<Allocation>]) {
-        for alloc in allocs.iter().filter(|a| !a.is_terminal()) {
+        // Until a multiregion rollout reaches this region, the earlier version still needs the group.
+        let view = self.request.view;
+        let is_held = view.awaits_region_turn(self.job);
+        let stays = |a: &Allocation| is_held && a.desired_transition.migrate != Some(true) && reconcile::lost_reason(view, a).is_none();
+        for alloc in allocs.iter().filter(|a| !a.is_terminal() && !stays(a)) {
             self.stop(alloc, descriptions::NOT_NEEDED);
             self.draft.explanation.count(&alloc.task_group, ChangeKind::Stop, 1);
         }
@@ -110,7 +114,9 @@ impl<'a> GenericScheduler<'a, '_> {
     /// Creates a deployment when a job version is first placed, or when an update has no deployment in progress.
     fn create_deployment(&mut self, results: &[(usize, &'a TaskGroup, ReconcileResult<'a>)]) {
         self.draft.deployment_id = self.deployment.active().map(|d| d.id.clone()).unwrap_or_default();
-        if !matches!(self.deployment, CurrentDeployment::None) {
+        // A multiregion deployment is created with its job version, and gets its groups here when its turn comes.
+        let multiregion = self.request.view.multiregion_deployment(self.job).filter(|d| d.is_active());
+        if !matches!(self.deployment, CurrentDeployment::None) || multiregion.is_some_and(|d| d.awaits_regions()) {
             return;
         }
         let needs_deployment = |group: &TaskGroup, results: &ReconcileResult<'_>| {
@@ -122,10 +128,11 @@ impl<'a> GenericScheduler<'a, '_> {
             .filter(|(_, g, n)| needs_deployment(g, n))
             .map(|(_, g, n)| (g.name.clone(), rollout::initial_group_state(g, n.desired_canaries)))
             .collect();
-        if groups.is_empty() {
-            return;
-        }
-        let mut deployment = rollout::new_deployment(self.ids.next_uuid().into(), self.job, self.request.eval.priority);
+        let mut deployment = match multiregion {
+            Some(deployment) => (**deployment).clone(),
+            None if groups.is_empty() => return,
+            None => rollout::new_deployment(self.ids.next_uuid().into(), self.job, self.request.eval.priority),
+        };
         deployment.task_groups = groups;
         deployment.running_description().clone_into(&mut deployment.status_description);
         self.draft.deployment_id = deployment.id.clone();

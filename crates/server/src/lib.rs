@@ -20,6 +20,7 @@
 //! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
 //! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
 //! | reporter ([`reports`]) | node reports | one log entry per batch |
+//! | federation ([`federation`]) | links, declared peers, requests from other regions | the federation port, each region's health, replication, multiregion rollouts |
 //! | HTTP ([`http`]) | requests | responses |
 //! | RPC ([`rpc`]) | requests from nodes, servers and joining machines | responses, streams of desired allocation sets |
 #![forbid(unsafe_code)]
@@ -30,6 +31,7 @@ mod autopilot;
 mod autoscaler;
 mod backup;
 mod csi;
+mod federation;
 pub mod floating_ip;
 mod hcloud;
 pub mod http;
@@ -56,6 +58,7 @@ mod worker;
 pub use audit::{AuditConfig, AuditLog};
 pub use autoscaler::{AutoscalerConfig, HcloudConfig, PrometheusConfig};
 pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
+pub use federation::{DeclaredPeer, FederationAddress};
 pub use nodes::SentAllocs;
 pub use problems::{HEARTBEAT as HEARTBEAT_RECEIVER, NotificationConfig, Receiver};
 pub use reload::{ReloadRequest, Reloads};

@@ -5,6 +5,7 @@ mod slots;
 mod socket;
 mod upload;
 
+use crate::federation;
 pub(crate) use activity::Activity;
 use activity::WatchedBody;
 use axum::{
@@ -14,7 +15,10 @@ use axum::{
     http::Version,
     response::Response,
 };
-use floe_rpc::{Acceptor, Caller, Stream};
+use floe_rpc::{
+    Acceptor, Caller, Stream,
+    channels::{REGION_CONNECTION_WINDOW, REGION_STREAM_WINDOW},
+};
 use hyper::body::Incoming;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -38,6 +42,8 @@ pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// Maximum number of HTTP/2 streams that a member may reset before they are accepted. Server RPCs have short timeouts, so hundreds are
 /// reset while a machine is stalled, and closing the connection would make that worse. Other callers get the default (20).
 const MAX_MEMBER_RESETS: usize = 10_000;
+/// Maximum number of concurrent requests on a connection from another region, which carries those of all users of one server.
+const MAX_REGION_STREAMS: u32 = 4_096;
 /// How long a client may take to send a request head.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long in-flight requests may take after shutdown starts.
@@ -151,7 +157,8 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
                 let activity = Activity::new(slot, stop.child_token());
                 let serve = async {
                     if let Some((stream, caller)) = stop.run_until_cancelled(handshake(stream, &acceptor, &activity)).await.flatten() {
-                        connection(stream, (caller, peer), router, Stopping(stop.clone()), activity.clone()).await;
+                        let region = acceptor.is_for_regions().then(|| Arc::new(federation::Connection::new(stream.peer_certificates())));
+                        connection(stream, (caller, peer, region), router, Stopping(stop.clone()), activity.clone()).await;
                     }
                 };
                 tokio::select! {
@@ -191,7 +198,10 @@ async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activ
     Ok(if activity.slot.is_authenticated() { response } else { response.map(|body| WatchedBody::wrap(body, activity)) })
 }
 
-async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Router, stopping: Stopping, activity: Arc<Activity>) {
+/// Who is at the other end of a connection. The last part is set on the federation port.
+type Origin = (Caller, Peer, Option<Arc<federation::Connection>>);
+
+async fn connection(stream: Stream, (caller, peer, region): Origin, router: Router, stopping: Stopping, activity: Arc<Activity>) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_HEADER_BYTES.max(8192) * 4);
     builder
@@ -202,11 +212,22 @@ async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Rout
     if matches!(caller, Caller::Member(_)) {
         builder.http2().max_pending_accept_reset_streams(MAX_MEMBER_RESETS);
     }
+    if region.is_some() {
+        builder
+            .http2()
+            .max_concurrent_streams(MAX_REGION_STREAMS)
+            .max_pending_accept_reset_streams(MAX_REGION_STREAMS as usize)
+            .initial_stream_window_size(REGION_STREAM_WINDOW)
+            .initial_connection_window_size(REGION_CONNECTION_WINDOW);
+    }
     let (socket, draining) = (Socket::new(stream, activity.clone()), activity.draining.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(stopping.clone());
         request.extensions_mut().insert(peer);
+        if let Some(region) = &region {
+            request.extensions_mut().insert(region.clone());
+        }
         request.extensions_mut().insert(activity.clone());
         respond(router.clone(), request, activity.clone())
     });

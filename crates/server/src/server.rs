@@ -6,6 +6,7 @@ use crate::{
     autopilot::LatestHealth,
     autoscaler::{self, AutoscalerConfig},
     backup::{SnapshotAgents, SnapshotConfig, SnapshotStatus},
+    federation::{self, Federation, FederationAddress},
     keyring::RootKeys,
     leader::{self, LeaderHandle},
     problems::{self, NotificationConfig},
@@ -41,6 +42,8 @@ pub struct ServerConfig {
     pub version: &'static str,
     /// The server's region.
     pub region: String,
+    /// The region from which ACL objects, namespaces and node pools are replicated, if any.
+    pub authoritative_region: Option<String>,
     /// The server's datacenter.
     pub datacenter: String,
     /// The port of the agent's HTTP API.
@@ -69,6 +72,7 @@ impl Default for ServerConfig {
             name: "floe".to_owned(),
             version: "",
             region: floe_model::ids::DEFAULT_REGION.to_owned(),
+            authoritative_region: None,
             datacenter: "dc1".to_owned(),
             http_port: floe_api::HTTP_PORT,
             workers: std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get),
@@ -129,9 +133,11 @@ struct Inner {
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
     floating_ip_warning: Mutex<Option<String>>,
+    replication_error: Mutex<Option<String>>,
     notifications: watch::Sender<Arc<NotificationConfig>>,
     uploads: OnceLock<Arc<Uploads>>,
     backups: Backups,
+    federation: Federation,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -152,6 +158,7 @@ impl Server {
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
         let (root_keys, plan_permits) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
         let inner = Inner {
+            federation: Federation::new(config.region.clone(), consensus.clone()),
             config,
             consensus,
             events,
@@ -167,6 +174,7 @@ impl Server {
             workers,
             providers: Default::default(),
             floating_ip_warning: Mutex::default(),
+            replication_error: Mutex::default(),
             notifications: watch::Sender::default(),
             uploads: OnceLock::new(),
             backups: Backups::default(),
@@ -228,6 +236,11 @@ impl Server {
         self.inner.floating_ip_warning.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The reason why this server, as the leader, cannot replicate from the authoritative region.
+    pub(crate) fn replication_error(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+        self.inner.replication_error.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn start_csi_attacher(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
@@ -236,6 +249,19 @@ impl Server {
     /// Starts running volume backups, restores and moves whenever this server leads. It reaches nodes through `agent`.
     pub fn start_volume_operations(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(volume_operations::run(self.clone(), agent)));
+    }
+
+    /// Starts the links with other regions, whose requests `agent` serves.
+    pub fn start_federation(&self, agent: crate::http::Agent, address: FederationAddress) {
+        let Inner { federation, stop, tasks, .. } = &*self.inner;
+        federation.configure(&agent.security, address);
+        tasks.spawn(federation::maintenance::run(self.clone(), agent));
+        tasks.spawn(federation::replication::run(self.clone(), stop.clone()));
+        tasks.spawn(federation::multiregion::run(self.clone(), stop.clone()));
+    }
+
+    pub(crate) fn federation(&self) -> &Federation {
+        &self.inner.federation
     }
 
     /// Replaces the backup repository. Work that has begun finishes with the old one.

@@ -87,6 +87,20 @@ pub enum AclRefusal {
     /// The table is at [`MAX_TOKENS`].
     #[error("there are {MAX_TOKENS} tokens already: delete some first")]
     TooManyTokens,
+    /// The object, which may also be a namespace or a node pool, belongs to the authoritative region.
+    #[error("{object} is replicated from region {region:?}: change it there, or use a global token")]
+    Replicated {
+        /// Its kind and name.
+        object: String,
+        /// The authoritative region.
+        region: String,
+    },
+    /// Replicated changes came from a region that is not linked, or is not the source of the existing replicas.
+    #[error("this region no longer replicates from region {0:?}")]
+    NotReplicating(String),
+    /// The table is at [`crate::replication::MAX_REPLICAS`].
+    #[error("the authoritative region sent more than {} objects", crate::replication::MAX_REPLICAS)]
+    TooManyReplicas,
 }
 
 impl State {

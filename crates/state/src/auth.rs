@@ -98,12 +98,6 @@ impl State {
         self.roles().find(|role| role.name == name)
     }
 
-    /// The names of a token's policies, including those of its roles.
-    pub fn policy_names(&self, token: &Token) -> Vec<String> {
-        let role_policies = token.roles.iter().filter_map(|id| self.role(id)).flat_map(|role| &role.policies);
-        token.policies.iter().chain(role_policies.map(|link| &link.name)).cloned().collect()
-    }
-
     /// All auth methods, in order of name.
     pub fn auth_methods(&self) -> impl Iterator<Item = &Arc<AuthMethod>> {
         self.auth_methods.values()

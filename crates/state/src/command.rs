@@ -284,6 +284,10 @@ pub enum Command {
     Uploads(Box<crate::uploads::UploadChange>),
     /// Changes a backup, restore or move of a volume, or records results.
     VolumeData(Box<crate::volume_operations::DataChange>),
+    /// Changes a link with another region, a federation token or a server's federation address.
+    Regions(Box<crate::regions::RegionChange>),
+    /// Changes the copies of the authoritative region's objects.
+    Replication(Box<crate::replication::ReplicationChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -307,6 +311,8 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
+            Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,
             Command::VolumeData(_) => VOLUME_BACKUPS_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.backup.is_some()) => VOLUME_BACKUPS_SINCE,
@@ -325,6 +331,8 @@ impl Command {
             Command::Auth(_) => crate::auth::AUTH,
             command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
             Command::Lock(_) => crate::locks::LOCKS,
+            Command::Replication(_) => crate::replication::REPLICATION,
+            Command::Regions(_) => crate::regions::REGIONS_SINCE,
             Command::RetainAllocs { .. } => crate::retained::RETAINED_ALLOCS,
             Command::Uploads(_) => floe_model::upload::UPLOADS_SINCE,
             Command::Problems(_) => floe_model::problem::PROBLEMS_SINCE,
@@ -417,8 +425,10 @@ impl Command {
             Command::Tenancy(_) => "tenancy",
             Command::Auth(_) => "auth",
             Command::Lock(_) => "lock",
+            Command::Replication(_) => "replication",
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
+            Command::Regions(_) => "regions",
             Command::VolumeData(_) => "volume-data",
             Command::MarkRestarting { .. } => "mark-restarting",
             Command::ExpireDisconnected { .. } => "expire-disconnected",
@@ -646,4 +656,7 @@ pub enum Refusal {
     /// A volume operation or hold prevents the change.
     #[error(transparent)]
     VolumeData(#[from] crate::volume_operations::DataRefusal),
+    /// A change to a region link or a federation token was refused.
+    #[error(transparent)]
+    Region(#[from] crate::regions::RegionRefusal),
 }

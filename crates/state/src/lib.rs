@@ -38,6 +38,8 @@
 //! | [`auth`] | roles, auth methods, binding rules and one-time tokens |
 //! | [`locks`] | locks on variables |
 //! | [`problems`] | problems, silences and queued notifications |
+//! | [`regions`] | links with other regions, and federation tokens |
+//! | [`replication`] | copies of the authoritative region's ACL objects, namespaces and node pools |
 //! | [`uploads`] | pushed images and Nix closures |
 //! | [`scaling`] | task group scaling |
 //! | [`machines`] | machines that the autoscaler created for node pools |
@@ -70,10 +72,13 @@ pub mod keyring;
 pub mod known_volumes;
 pub mod locks;
 pub mod machines;
+pub mod multiregion;
 mod node_trust;
 mod pack;
 pub mod plan;
 pub mod problems;
+pub mod regions;
+pub mod replication;
 mod repository_writers;
 pub mod requests;
 pub mod restore;

@@ -62,6 +62,8 @@ pub enum DeploymentAction {
     Fail,
     /// Sets the health of allocations. An unhealthy one fails the deployment.
     SetHealth(Vec<(AllocId, bool)>),
+    /// Advances a multiregion deployment.
+    Region(crate::multiregion::RegionStep),
 }
 
 /// What an operator does to a job version.
@@ -117,6 +119,16 @@ pub enum RolloutRefusal {
     /// Any other conflict over a host name or one of its paths.
     #[error("{0}")]
     Route(String),
+    /// The action does not fit the state of a multiregion rollout.
+    #[error("{0}")]
+    Multiregion(String),
+}
+
+impl RolloutChange {
+    /// Whether the change needs [`floe_model::multiregion::MULTIREGION_SINCE`].
+    pub(crate) fn is_multiregion(&self) -> bool {
+        matches!(self, RolloutChange::Deployment(_, DeploymentAction::Region(_)))
+    }
 }
 
 impl State {

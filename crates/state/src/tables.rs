@@ -20,6 +20,8 @@ use crate::{
     keyring::{EncryptedCa, WrappedKey, fingerprint},
     locks::Lock,
     node_trust::LegacyNodeTrust,
+    regions::{FederationServer, RegionLink, StoredRegionToken},
+    replication::{self, FormerReplicas, Replica, ReplicationSource},
     repository_writers::RepositoryWriters,
     requests::Request,
     restore::{Restored, Staging},
@@ -280,6 +282,38 @@ tables! {
         #[table(since = 14, backup = Replaced, redact = keep)]
         #[rows(RepositoryWriters, key = |_| ())]
         repository_writers: Option<Arc<RepositoryWriters>>,
+
+        /// Not in backups, like the next two tables: a restore must not revive a revoked link or a used token.
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(RegionLinks, RegionLink(String))]
+        #[rows(RegionLink, key = |row| row.name.clone())]
+        #[write(change = |row| Change::RegionLink(row.name.clone()), created = create_index)]
+        region_links: Rows<String, Arc<RegionLink>>,
+
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[topic(RegionTokens, RegionToken)]
+        #[rows(StoredRegionToken, key = |row| row.hash.clone())]
+        #[write(change = |_| Change::RegionToken)]
+        region_tokens: Rows<String, Arc<StoredRegionToken>>,
+
+        #[table(since = 14, backup = Excluded, redact = clear)]
+        #[rows(FederationServer, key = |row| row.endpoint.id.clone())]
+        federation_servers: Rows<String, Arc<FederationServer>>,
+
+        /// A backup has the replicas to tell their rows from own objects. A restore then brings them up to date from the cluster's.
+        #[table(since = 14, backup = Replaced, redact = clear)]
+        #[topic(Replicas, Replicas)]
+        #[rows(Replica, key = |row| row.object.key())]
+        #[write(change = |_| Change::Replicas)]
+        replicas: Rows<replication::Key, Arc<Replica>>,
+
+        #[table(since = 14, backup = Replaced, redact = clear)]
+        #[rows(ReplicationSource, key = |_| ())]
+        replication_source: Option<Arc<ReplicationSource>>,
+
+        #[table(since = 14, backup = Replaced, redact = clear)]
+        #[rows(FormerReplicas, key = |_| ())]
+        former_replicas: Option<Arc<FormerReplicas>>,
 
         // New tables go above this line.
     }

@@ -2,7 +2,7 @@
 
 use crate::State;
 use floe_model::{
-    Job, Namespace,
+    Allocation, Job, JobStatus, Namespace,
     ids::{ALL_NODE_POOL, DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
     scheduler_config::{PreemptionConfig, SchedulerConfig},
     tenancy::{NamespaceSpec, NodePool},
@@ -100,6 +100,37 @@ impl State {
             pools.entry(name).or_insert_with(implicit);
         }
         pools
+    }
+
+    fn live_jobs_reason(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
+        self.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "non-terminal jobs".to_owned())
+    }
+
+    /// What keeps a namespace from being deleted, if anything.
+    pub(crate) fn namespace_user(&self, name: &Namespace) -> Option<String> {
+        // The allocations of a purged job count as stopping even before the scheduler has marked them.
+        let is_stopping = |alloc: &Allocation| {
+            self.cluster_version() >= DELETE_WHILE_STOPPING && (alloc.is_terminal() || self.job(&alloc.job_key()).is_none())
+        };
+        let is_running = |alloc: &Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal() && !is_stopping(alloc);
+        self.live_jobs_reason(|job| job.namespace == *name)
+            .or_else(|| {
+                self.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("non-terminal allocations, such as {}", alloc.id))
+            })
+            .or_else(|| self.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
+            .or_else(|| self.csi_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.id)))
+            .or_else(|| self.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)))
+            .or_else(|| {
+                self.running_data_operations()
+                    .find(|o| o.volume.namespace == *name)
+                    .map(|o| format!("a running {} of {}", o.kind, o.volume))
+            })
+    }
+
+    /// What keeps a node pool from being deleted, if anything.
+    pub(crate) fn node_pool_user(&self, name: &str) -> Option<String> {
+        let nodes = self.nodes().any(|node| node.node_pool == name).then(|| "nodes".to_owned());
+        nodes.or_else(|| self.live_jobs_reason(|job| job.node_pool == name))
     }
 
     /// The cluster's scheduler settings.

@@ -20,6 +20,11 @@ export const tokenRejection = new Store("");
 /** Without a leader, reads fall back to the server's own copy of the state. */
 export const hasLeader = new Store(true);
 
+/** The region in the URL, or empty for the agent's own. Selecting another loads the page again, which drops all state. */
+export const region = new URLSearchParams(location.search).get("region") ?? "";
+/** The parameters of a request that is for the agent itself. */
+export const NO_REGION: object = { region: undefined };
+
 const TIMEOUT_MS = 30_000;
 
 type Method = "get" | "put" | "delete";
@@ -36,7 +41,7 @@ type Body<Op> = Op extends { requestBody?: infer Request } ? Sparse<Json<NonNull
 
 /** Fills the `{name}` parts of a route, and puts the other parameters into the query. */
 export function url(route: string, parameters: Parameters): string {
-  const rest = { ...parameters };
+  const rest: Parameters = { region: region || undefined, ...parameters };
   const path = route.replace(/\{(\w+)\}/g, (_, name: string) => {
     const value = String(rest[name]);
     rest[name] = undefined;
@@ -60,10 +65,14 @@ export async function send(target: string, init: RequestInit = {}, secret: strin
   }
   if (response.ok) return response;
   const message = (await response.text().catch(() => "")).trim() || `HTTP status ${response.status}`;
-  if (secret && secret === token.value && response.status === 403 && /^ACL token (expired|not found)/.test(message)) {
-    tokenRejection.set(message);
-  }
-  throw new ApiError(response.status, message);
+  const error = new ApiError(response.status, message);
+  // Another region's refusal does not end the session, which belongs to the agent's region.
+  if (secret && secret === token.value && isTokenRejection(error) && !/[?&]region=/.test(target)) tokenRejection.set(message);
+  throw error;
+}
+
+function isTokenRejection({ status, message }: ApiError): boolean {
+  return status === 403 && /^ACL token (expired|not found)/.test(message);
 }
 
 async function call<T>(method: string, route: string, parameters: unknown, body?: unknown): Promise<T> {

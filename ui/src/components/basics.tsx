@@ -2,8 +2,8 @@
 
 import type { ComponentChildren, VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { ApiError } from "../api/client";
-import { millis, relative, type Tone, timeOfDay, toneOf } from "../lib/format";
+import { type ApiError, region } from "../api/client";
+import { millis, quote, relative, type Tone, timeOfDay, toneOf } from "../lib/format";
 import { offlineSince } from "../state/live";
 import type { Resource } from "../state/resource";
 import { useParameter } from "../state/router";
@@ -114,7 +114,8 @@ export function Copy({ text, label }: { text: string; label: string }): VNode | 
   );
 }
 
-export function Command({ text }: { text: string }): VNode {
+export function Command({ text: command }: { text: string }): VNode {
+  const text = region && command.startsWith("floe ") ? `floe -region=${quote(region)}${command.slice("floe".length)}` : command;
   return (
     <span class="command">
       <code>{text}</code>
@@ -184,7 +185,7 @@ export function Choice({ parameter, options }: { parameter: string; options: [va
 export function Failure({ error }: { error: ApiError }): VNode {
   const title = error.status === 403 ? "Permission denied" : error.status === 404 ? "Not found" : "The request failed";
   // The API's advice about flags does not apply here.
-  const message = error.message.replace(/^Permission denied: this/, "This").replace(/; no token was given.*/, "");
+  const message = error.message.replace(/^Permission denied: this/, "This").replace(/; no token was given.*| \(-token, FLOE_TOKEN\)/, "");
   return (
     <Notice tone={error.status === 403 || error.status === 404 ? "idle" : "bad"}>
       <strong>{title}.</strong> {message} {error.status === 403 && <a href="/ui/sign-in">Sign in with another token</a>}

@@ -5,7 +5,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, hasLeader } from "../api/client";
 import { plural, type Tone, timeOfDay } from "../lib/format";
 import { ClusterContext, isSettled, useClusterSource } from "../state/cluster";
-import { connect, offlineSince, stream } from "../state/live";
+import { connect, offlineSince, regionFailure, stream } from "../state/live";
 import { useResource } from "../state/resource";
 import { namespace, navigate, route, segments, selectNamespace } from "../state/router";
 import { session, signOut } from "../state/session";
@@ -14,6 +14,7 @@ import { toast } from "./action";
 import { Ago, Badge, type Children, pageTitle } from "./basics";
 import { Icon, Logo } from "./icon";
 import { Palette } from "./palette";
+import { RegionSwitch } from "./region";
 import { SECTIONS } from "./sections";
 
 const STREAM_STATES: Record<typeof stream.value, [string, Tone]> = {
@@ -108,6 +109,7 @@ export function Shell({ children }: Children): VNode {
   const title = useStore(pageTitle);
   const message = useStore(toast);
   const lostAt = useStore(offlineSince);
+  const failure = useStore(regionFailure);
   const isLed = useStore(hasLeader);
   const streamState = useStore(stream);
   const cluster = useClusterSource(useStore(namespace));
@@ -179,10 +181,16 @@ export function Shell({ children }: Children): VNode {
           <button type="button" class="search" aria-label="Search" onClick={() => setSearching(true)}>
             <Icon name="search" /> <span class="wide">Search</span> <kbd class="wide">Ctrl K</kbd>
           </button>
+          <RegionSwitch />
           <NamespaceSwitch />
           <Badge text={status} tone={tone} />
         </header>
-        {(lostAt || !isLed) && (
+        {failure && (
+          <p class="banner" role="alert">
+            {failure}
+          </p>
+        )}
+        {!failure && (lostAt || !isLed) && (
           <p class="banner" role="alert">
             {lostAt
               ? `Connection lost. This page shows the state at ${timeOfDay(lostAt)}. Reconnecting…`

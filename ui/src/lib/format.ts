@@ -65,10 +65,14 @@ export function timeOfDay(ms: number): string {
 
 /** A command line that is safe to paste into a shell, whatever the names in it contain. */
 export function command(words: string, namespace: string, ...names: string[]): string {
-  const quote = (word: string): string => (/^[\w./:@=-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
   const scope = namespace && namespace !== "default" ? [`-namespace=${quote(namespace)}`] : [];
   const end = names.some((name) => name.startsWith("-")) ? ["--"] : [];
   return ["floe", words, ...scope, ...end, ...names.map(quote)].join(" ");
+}
+
+/** Quotes a word for a POSIX shell, if it needs that. */
+export function quote(word: string): string {
+  return /^[\w./:@=-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 }
 
 /** Removes terminal escape sequences and carriage returns. */

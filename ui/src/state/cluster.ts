@@ -2,7 +2,7 @@
 
 import { createContext } from "preact";
 import { useContext, useMemo } from "preact/hooks";
-import { asApiError, get } from "../api/client";
+import { asApiError, get, NO_REGION, region } from "../api/client";
 import type { NodeStub, Problem, Schemas } from "../api/types";
 import { assessJobs, criticalAllocs, type JobRow } from "../lib/health";
 import { type Resource, useResource } from "./resource";
@@ -17,6 +17,8 @@ export interface Cluster {
   /** The problems of the selected namespace, and those outside namespaces. */
   selectedProblems: Problem[];
   name?: string;
+  /** The region of the agent that serves the UI. */
+  agentRegion?: string;
 }
 
 export const ClusterContext = createContext<Cluster>({
@@ -69,8 +71,10 @@ export function useClusterSource(namespace: string): Cluster {
   const servers = useResource("", serverHealth, { everyMs: 5000 });
   const snapshots = useResource("", () => get("/v1/operator/snapshot/status", {}), { everyMs: 15_000 });
   // The name is optional, so a token that may not read the members does without it.
-  const members = useResource("", () => get("/v1/agent/members", {}));
-  const name = members.data?.Members.map((member) => member.Tags.cluster_name).find(Boolean);
+  const members = useResource("", () => get("/v1/agent/members", NO_REGION));
+  const agentRegion = members.data?.ServerRegion;
+  const shown = members.data?.Members.filter((member) => member.Tags.region === (region || agentRegion));
+  const name = shown?.map((member) => member.Tags.cluster_name).find(Boolean);
   const selectedProblems = problems.data?.filter((problem) => namespace === "*" || ["", namespace].includes(problem.Namespace)) ?? [];
-  return { jobs, nodes, servers, snapshots, problems, selectedProblems, name };
+  return { jobs, nodes, servers, snapshots, problems, selectedProblems, name, agentRegion };
 }

@@ -1,6 +1,6 @@
 // The connection to the agent: one event stream per visible tab, and a probe that notices a lost agent or leader.
 
-import { asApiError, chunks, hasLeader, send, url } from "../api/client";
+import { type ApiError, asApiError, chunks, hasLeader, region, send, token, url } from "../api/client";
 import type { Schemas, StreamEvent } from "../api/types";
 import { describe, type TimelineEntry } from "../lib/timeline";
 import { Store, sleep, visible } from "./store";
@@ -15,6 +15,8 @@ export const MAX_TIMELINE_ENTRIES = 1000;
 
 /** When the agent last responded, while it does not. */
 export const offlineSince = new Store<number | undefined>(undefined);
+/** Why the selected region cannot be shown, although the agent responds. */
+export const regionFailure = new Store("");
 /** Without a stream, pages are refreshed by polling. */
 export const stream = new Store<"connecting" | "open" | "denied">("connecting");
 /** The latest batch of events. An empty batch means that anything may have changed. */
@@ -24,6 +26,23 @@ export const timeline = new Store<TimelineEntry[]>([]);
 
 export function refreshAll(): void {
   changes.set([]);
+}
+
+function attempt(target: string): Promise<ApiError | undefined> {
+  return send(target, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) }).then(() => undefined, asApiError);
+}
+
+/** `error` is the result of the probe of the selected region. */
+async function explainRegion(error: ApiError | undefined): Promise<string> {
+  if (error && [502, 504].includes(error.status) && error.message.includes(region)) {
+    return `Region ${region} is unreachable. ${error.message}`;
+  }
+  if (!token.value || (error && error.status !== 403)) return "";
+  const refusal = await attempt(url("/v1/acl/token/self", {}));
+  if (refusal?.status !== 403) return "";
+  // If the agent's own region refuses the token too, this signs out.
+  await attempt("/v1/acl/token/self");
+  return `Your token is not valid in region ${region}. Sign in with a global token, or open the UI of a server in that region.`;
 }
 
 class Connection {
@@ -54,15 +73,18 @@ class Connection {
   }
 
   private async probe(): Promise<void> {
-    const error = await send("/v1/status/leader", { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) }).then(() => undefined, asApiError);
+    const error = await attempt(url("/v1/status/leader", {}));
+    const failure = region ? await explainRegion(error) : "";
     if (this.stopped.signal.aborted) return;
+    const hasRecovered = regionFailure.value !== "" && failure === "";
+    regionFailure.set(failure);
     const isLeaderless = error?.message.includes("No cluster leader") ?? false;
     if (error && !isLeaderless) {
       offlineSince.set(this.lastContact);
       this.reading.abort();
       return;
     }
-    const hasChanged = offlineSince.value !== undefined || hasLeader.value === isLeaderless;
+    const hasChanged = hasRecovered || offlineSince.value !== undefined || hasLeader.value === isLeaderless;
     this.lastContact = Date.now();
     offlineSince.set(undefined);
     hasLeader.set(!isLeaderless);

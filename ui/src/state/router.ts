@@ -1,5 +1,7 @@
 // The URL as state: pages, filters and the namespace.
 
+import { options } from "preact";
+import { region } from "../api/client";
 import type { JobKey, Problem } from "../api/types";
 import { Store, useStore } from "./store";
 
@@ -13,8 +15,22 @@ export function selectNamespace(name: string): void {
   setParameter("namespace", name === "*" ? "" : name);
 }
 
+/** The address of a page in the named region. */
+export function inRegion(href: string, name: string = region): string {
+  if (!name) return href;
+  const target = new URL(href, location.href);
+  target.searchParams.set("region", name);
+  return target.pathname + target.search + target.hash;
+}
+
+/** Opens the current section in another region, which does not have the object that this page shows. */
+export function selectRegion(name: string): void {
+  const [section = ""] = segments(route.value);
+  location.assign(inRegion(`/ui/${encodeURIComponent(section === "allocations" ? "jobs" : section)}`, name));
+}
+
 export function navigate(href: string): void {
-  history.pushState(null, "", href);
+  history.pushState(null, "", inRegion(href));
   route.set(new URL(location.href));
 }
 
@@ -64,6 +80,13 @@ export function problemLink({ ObjectType, ObjectID, JobID, Namespace }: Problem)
   return ObjectType === "server" || ObjectType === "cluster" ? "/ui/servers" : undefined;
 }
 
+// Every link has the region, also when it is copied or opened in another tab.
+const nextHook = options.vnode;
+options.vnode = (vnode): void => {
+  const props = vnode.props as { href?: unknown };
+  if (vnode.type === "a" && typeof props.href === "string" && props.href.startsWith("/ui/")) props.href = inRegion(props.href);
+  nextHook?.(vnode);
+};
 addEventListener("popstate", () => route.set(new URL(location.href)));
 document.addEventListener("click", (event) => {
   const link = event.target instanceof Element ? event.target.closest("a") : null;

@@ -145,6 +145,7 @@ wire! {
     /// Bind addresses in addition to loopback.
     pub(crate) struct AddressesBlock {
         "http" http: String,
+        "federation" federation: String,
     }
 
     /// Access control.
@@ -174,12 +175,14 @@ wire! {
     /// The addresses that this agent advertises.
     pub(crate) struct AdvertiseBlock {
         "rpc" rpc: String,
+        "federation" federation: String,
     }
 
     /// Ports to listen on; zero lets the kernel choose.
     pub(crate) struct PortsBlock {
         "http" http: Option<u16>,
         "rpc" rpc: Option<u16>,
+        "federation" federation: Option<u16>,
     }
 
     /// Server settings.
@@ -207,6 +210,8 @@ wire! {
         "root_key_rotation_threshold" root_key_rotation_threshold: Option<Nanos>,
         "root_key_gc_threshold" root_key_gc_threshold: Option<Nanos>,
         "oidc_issuer" oidc_issuer: String,
+        "authoritative_region" authoritative_region: String,
+        "federation" federation: super::federation::FederationBlock,
     }
 
     /// An alternative location for `server.retry_join`.

@@ -30,12 +30,6 @@ impl ApiClient {
         }
     }
 
-    /// Sets the region sent with requests. Servers of any other region reject them.
-    #[must_use]
-    pub fn in_region(self, region: Option<String>) -> Self {
-        Self { region, ..self }
-    }
-
     /// Dispatches a parameterized job. Without an idempotency token a random one makes retries safe.
     ///
     /// # Errors

@@ -38,6 +38,15 @@ wire! {
         "NextPeriodicLaunch" next_periodic_launch: Timestamp,
         "Warnings" warnings: String,
         "Index" index: u64,
+        /// The plan of each region, if a multiregion job was planned without naming a region. The other fields then describe the first.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        "Regions" regions: Vec<RegionPlan>,
+    }
+
+    /// The plan of a multiregion job in one region.
+    pub struct RegionPlan {
+        "Region" region: String,
+        "Plan" plan: JobPlanResponse,
     }
 
     /// The changes that the scheduler would make.

@@ -150,7 +150,7 @@ pub(crate) struct TokenArgs {
     /// Role to attach, by ID; may be repeated
     #[arg(long = "role-id", value_name = "ID")]
     pub(crate) role_ids: Vec<String>,
-    /// Mark the token as valid in all regions (floe has a single region)
+    /// Make the token valid in all regions that replicate from the authoritative one
     #[arg(long)]
     pub(crate) global: bool,
 }

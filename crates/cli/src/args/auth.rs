@@ -100,7 +100,7 @@ pub(crate) struct MethodArgs {
     /// Lifetime of the tokens that it issues, such as 8h
     #[arg(long, value_name = "DURATION", value_parser = Nanos::parse)]
     pub(crate) max_token_ttl: Option<Nanos>,
-    /// local (the default) or global; floe has a single region
+    /// local (the default) for tokens of one region, or global for tokens that replicate
     #[arg(long, value_name = "LOCALITY")]
     pub(crate) token_locality: Option<String>,
     /// Name of its tokens, with ${auth_method_type}, ${auth_method_name} and ${value.NAME}

@@ -10,6 +10,7 @@ pub(crate) enum ClusterCommand {
     Init(ClusterInitArgs),
     /// Install, upgrade, add and remove hosts over SSH until the cluster matches its flake
     #[command(after_help = "Exit code: 0 on success, 2 if -dry-run found changes, 1 on error.\n\
+        Regions are deployed one after another, the authoritative one first; -region selects one.\n\
         After an interruption, run it again. NIX_SSHOPTS adds options for ssh.")]
     Apply(ApplyArgs),
     /// Create the secrets that an inventory's hosts lack; apply does this by itself
@@ -20,7 +21,8 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.")]
     Check(InventoryArgs),
     /// Compare an inventory with the running cluster
-    #[command(after_help = "Exit code: 0 for no differences, 2 for differences, 1 on error.")]
+    #[command(after_help = "Exit code: 0 for no differences, 2 for differences, 1 on error.\n\
+        All regions of the inventory are compared, unless -region selects one.")]
     Diff(InventoryArgs),
     /// Show the steps that bring the cluster in line with an inventory, without running them
     #[command(after_help = "Exit code: 0 if there is a plan, even an empty one, 1 otherwise.\n\
@@ -51,7 +53,8 @@ pub(crate) struct ProjectArgs {
     /// Inventory file, or the directory that contains hosts.nix
     #[arg(value_name = "PATH", default_value = ".")]
     pub(crate) path: PathBuf,
-    /// Directory of the unencrypted secrets, outside the flake [default: ~/.floe-secrets/CLUSTER]
+    /// Directory of the unencrypted secrets, outside the flake; with several regions, its subdirectory CLUSTER [default:
+    /// ~/.floe-secrets/CLUSTER]
     #[arg(long, value_name = "DIR")]
     pub(crate) secrets_dir: Option<PathBuf>,
 }

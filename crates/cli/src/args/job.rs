@@ -166,6 +166,9 @@ pub(crate) struct JobStatusArgs {
 pub(crate) struct JobStopArgs {
     /// Job ID or prefix
     pub(crate) job: String,
+    /// Stop a multiregion job in all of its regions
+    #[arg(long)]
+    pub(crate) global: bool,
     /// Purge the job instead of keeping it as dead
     #[arg(long)]
     pub(crate) purge: bool,

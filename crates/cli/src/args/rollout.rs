@@ -98,7 +98,7 @@ pub(crate) enum DeploymentCommand {
         #[arg(long, value_name = "ALLOC")]
         unhealthy: Vec<String>,
     },
-    /// Unblock a multi-region deployment; always refused, because floe has none
+    /// Mark a blocked multiregion deployment as successful in its region
     Unblock(DeploymentTarget),
 }
 

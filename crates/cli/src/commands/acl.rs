@@ -1,15 +1,16 @@
 //! `floe acl ...`: policies and tokens.
 
+use super::replicated::print_table;
 use crate::{
     args::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs},
     files::read_text,
-    output::{self, columns, layout, pairs},
+    output::{self, layout, pairs},
 };
 use anyhow::{Context, bail};
 use floe_api::{
     ApiClient,
     client::escape,
-    types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken},
+    types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken, Listed},
 };
 use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
 use std::{path::Path, process::ExitCode};
@@ -53,13 +54,11 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
         }
         PolicyCommand::List { json } | PolicyCommand::Own { json } => {
             let list = if matches!(command, PolicyCommand::Own { .. }) { "/v1/acl/policy/self" } else { "/v1/acl/policies" };
-            let found: Vec<AclPolicyListStub> = client.get(list, &[]).await?.value;
+            let found: Vec<Listed<AclPolicyListStub>> = client.get(list, &[]).await?.value;
             if *json {
                 return output::json(&found);
             }
-            let header = ["Name", "Description"].map(output::bold).to_vec();
-            let rows = found.into_iter().map(|p| vec![p.name, p.description]);
-            output::line(columns(&std::iter::once(header).chain(rows).collect::<Vec<_>>()));
+            print_table(&["Name", "Description"], &found, |policy| vec![policy.name.clone(), policy.description.clone()]);
         }
         PolicyCommand::Info { name } => {
             let found: AclPolicy = client.get(&path(name), &[]).await?.value;
@@ -105,7 +104,7 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
             show_new(&token, *json)
         }
         TokenCommand::List { json } => {
-            let found: Vec<AclToken> = client.get("/v1/acl/tokens", &[]).await?.value;
+            let found: Vec<Listed<AclToken>> = client.get("/v1/acl/tokens", &[]).await?.value;
             if *json { output::json(&found) } else { list(&found) }
         }
         TokenCommand::Info { accessor, json } => show(&client.get(&path(accessor), &[]).await?.value, *json),
@@ -144,7 +143,7 @@ fn apply_flags(existing: AclToken, fields: &TokenArgs) -> AclToken {
     }
 }
 
-fn list(found: &[AclToken]) -> anyhow::Result<()> {
+fn list(found: &[Listed<AclToken>]) -> anyhow::Result<()> {
     let row = |t: &AclToken| {
         [
             ("Name", t.name.clone()),
@@ -157,7 +156,10 @@ fn list(found: &[AclToken]) -> anyhow::Result<()> {
         ]
     };
     let header = layout::pick("Name, Type, Policies, Accessor ID, Expires", "Name, Type, Global, Accessor ID, Expired");
-    output::line(layout::table(header, found.iter().map(row)));
+    let header: Vec<_> = header.split(", ").collect();
+    print_table(&header, found, |token| {
+        row(token).into_iter().filter(|(column, _)| header.contains(column)).map(|(_, cell)| cell).collect()
+    });
     Ok(())
 }
 

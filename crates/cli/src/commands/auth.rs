@@ -1,16 +1,21 @@
 //! `floe acl role`, `floe acl auth-method` and `floe acl binding-rule`.
 
+use super::replicated::print_table;
 use crate::{
     args::auth::{MethodArgs, MethodCommand, RoleArgs, RoleCommand, RuleArgs, RuleCommand},
-    output::{self, columns, pairs},
+    output::{self, pairs},
 };
 use anyhow::{Context, bail};
-use floe_api::{ApiClient, route::endpoint};
+use floe_api::{
+    ApiClient,
+    route::endpoint,
+    types::{AuthMethodListStub, Listed},
+};
 use floe_model::{
     acl::{AclRole, AuthMethod, AuthMethodConfig, BindingRule, MAX_RULES_BYTES, PolicyLink, TextDuration},
     wire,
 };
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 /// An object's fields as (heading, value) pairs.
 type Fields = Vec<(&'static str, String)>;
@@ -23,13 +28,18 @@ fn show<T: Serialize>(object: &T, json: bool, fields: fn(&T) -> Fields) -> anyho
     Ok(())
 }
 
-fn list<T: Serialize + Default>(objects: &[T], json: bool, fields: fn(&T) -> Fields) -> anyhow::Result<()> {
+async fn list<T: Serialize + DeserializeOwned + Default>(
+    client: &ApiClient,
+    path: &str,
+    json: bool,
+    fields: fn(&T) -> Fields,
+) -> anyhow::Result<()> {
+    let objects: Vec<Listed<T>> = client.get(path, &[]).await?.value;
     if json {
         return output::json(&objects);
     }
-    let header = fields(&T::default()).into_iter().map(|(heading, _)| output::bold(heading)).collect();
-    let rows = objects.iter().map(|object| fields(object).into_iter().map(|(_, value)| value).collect());
-    output::line(columns(&std::iter::once(header).chain(rows).collect::<Vec<_>>()));
+    let header: Vec<_> = fields(&T::default()).into_iter().map(|(heading, _)| heading).collect();
+    print_table(&header, &objects, |object| fields(object).into_iter().map(|(_, value)| value).collect());
     Ok(())
 }
 
@@ -80,7 +90,7 @@ pub(super) async fn role(client: &ApiClient, command: &RoleCommand) -> anyhow::R
             let role = apply_role_flags(if *no_merge { AclRole { id: old.id, name: old.name, ..AclRole::default() } } else { old }, fields);
             show(&client.call(endpoint::UpdateAclRole(role.id.clone()), &[], &role).await?.value, fields.output.json, role_fields)
         }
-        RoleCommand::List(output) => list(&client.call(endpoint::AclRoles, &[], &()).await?.value, output.json, role_fields),
+        RoleCommand::List(output) => list(client, "/v1/acl/roles", output.json, role_fields).await,
         RoleCommand::Info { role, by_name, output } => show(&find_role(client, role, *by_name).await?, output.json, role_fields),
         RoleCommand::Delete { role } => {
             client.call(endpoint::DeleteAclRole(find_role(client, role, false).await?.id), &[], &()).await?;
@@ -137,9 +147,12 @@ pub(super) async fn method(client: &ApiClient, command: &MethodCommand) -> anyho
                 .await
         }
         MethodCommand::Update { name, fields } => write_method(client, read(name).await?, fields).await,
-        MethodCommand::List(output) => list(&client.call(endpoint::AuthMethods, &[], &()).await?.value, output.json, |method| {
-            vec![("Name", method.name.clone()), ("Type", method.kind.clone()), ("Default", method.is_default.to_string())]
-        }),
+        MethodCommand::List(output) => {
+            list(client, "/v1/acl/auth-methods", output.json, |method: &AuthMethodListStub| {
+                vec![("Name", method.name.clone()), ("Type", method.kind.clone()), ("Default", method.is_default.to_string())]
+            })
+            .await
+        }
         MethodCommand::Info { name, output } => show(&read(name).await?, output.json, method_fields),
         MethodCommand::Delete { name } => {
             client.call(endpoint::DeleteAuthMethod(name.clone()), &[], &()).await?;
@@ -183,7 +196,7 @@ pub(super) async fn rule(client: &ApiClient, command: &RuleCommand) -> anyhow::R
             write_rule(client, BindingRule { auth_method: auth_method.clone(), ..BindingRule::default() }, fields).await
         }
         RuleCommand::Update { id, fields } => write_rule(client, read(id).await?, fields).await,
-        RuleCommand::List(output) => list(&client.call(endpoint::BindingRules, &[], &()).await?.value, output.json, rule_fields),
+        RuleCommand::List(output) => list(client, "/v1/acl/binding-rules", output.json, rule_fields).await,
         RuleCommand::Info { id, output } => show(&read(id).await?, output.json, rule_fields),
         RuleCommand::Delete { id } => {
             client.call(endpoint::DeleteBindingRule(id.clone()), &[], &()).await?;

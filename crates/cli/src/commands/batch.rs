@@ -132,7 +132,9 @@ fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> St
     let flag = client.namespace().map(|name| format!("-namespace {name} ")).unwrap_or_default();
     match next {
         Some(next) => format!("Next periodic launch: {next}"),
-        None if job.is_parameterized() && !job.stop => format!("Run it with: floe job dispatch {flag}{}", job.id),
+        None if job.is_parameterized() && !job.stop => {
+            format!("Run it with: floe job dispatch{} {flag}{}", output::region_flag(client.region()), job.id)
+        }
         None => "No launch is scheduled".to_owned(),
     }
 }

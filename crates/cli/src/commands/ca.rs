@@ -1,6 +1,6 @@
 //! `floe operator ca ...`.
 
-use crate::output::{self, columns};
+use crate::output::{self, REGION, columns};
 use floe_api::{ApiClient, types::AuthorityReply};
 use std::process::ExitCode;
 
@@ -47,10 +47,11 @@ pub(super) async fn rotate(client: &ApiClient, force: bool, cancel: bool) -> any
     let query = [("force", force), ("cancel", cancel)].into_iter().filter(|(_, given)| *given);
     let query: Vec<(&str, String)> = query.map(|(name, given)| (name, given.to_string())).collect();
     let _: serde_json::Value = client.put("/v1/operator/ca/rotate", &query, &()).await?.value;
+    let started = format!("CA rotation started; floe operator ca status{REGION} shows its progress");
     output::line(match (force, cancel) {
         (true, _) => "Advanced to the next step; skipped agents must rejoin (`floe operator reset -data-dir DIR`)",
         (_, true) => "CA rotation cancelled; the current CA stays active",
-        _ => "CA rotation started; floe operator ca status shows its progress",
+        _ => started.as_str(),
     });
     Ok(ExitCode::SUCCESS)
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     args::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector, VolumeWaitArgs},
-    output,
+    output::{self, REGION},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -111,7 +111,7 @@ async fn move_and_watch(client: &ApiClient, node: &Node, planned: &Moves<'_>, ar
     let moved = planned.run(client, VolumeWaitArgs { detach: args.detach, json: false }).await;
     if !matches!(moved, Ok(code) if code == ExitCode::SUCCESS) {
         output::note(&format!(
-            "Node {0} takes no allocations, so those that were stopped stay down. To start them there again, run `floe node drain -disable {0}`",
+            "Node {0} takes no allocations, so those that were stopped stay down. To start them there again, run `floe node drain{REGION} -disable {0}`",
             node.name
         ));
         return moved;

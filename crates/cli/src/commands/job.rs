@@ -1,9 +1,11 @@
 //! `floe job ...`.
 
+mod region;
 mod submit;
 mod unchanged;
 
-pub(super) use submit::{job_client, message_prefix, submit_all};
+pub(super) use region::{ensure_same_region, job_client, own_region};
+pub(super) use submit::{message_prefix, submit_all};
 
 use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source};
 use crate::{
@@ -47,9 +49,10 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
 async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow::Result<ExitCode> {
     let (mut errors, mut is_local) = (Vec::new(), false);
     for source in &sources {
-        let mut job = source.resolved_job(&job_client(&client, &source.job), Transfer::Skip).await?;
+        let target = job_client(&client, &source.job);
+        let mut job = source.resolved_job(&target, Transfer::Skip).await?;
         // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
-        let (warnings, error) = match client.validate_job(job.clone()).await {
+        let (warnings, error) = match target.validate_job(job.clone()).await {
             Ok(response) => (response.warnings, response.error),
             Err(ApiError::Unreachable { .. }) => {
                 is_local = true;
@@ -88,6 +91,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
         return Ok(ExitCode::SUCCESS);
     }
     super::problems::show_section(&problems);
+    super::multiregion::show_job(client, &job, args.verbose).await;
     if job.is_template() {
         return super::batch::show_parent(client, &job, args.verbose).await;
     }
@@ -294,6 +298,9 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     if id != args.job && !args.yes && !confirm_stop(&id)? {
         output::line("Cancelled");
         return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(code) = super::multiregion::stop(client, &id, args).await? {
+        return Ok(code);
     }
     let query = [("purge", args.purge.to_string()), ("no_shutdown_delay", args.no_shutdown_delay.to_string())];
     let response = client.stop_job(&id, &query).await?;

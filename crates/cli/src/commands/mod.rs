@@ -22,6 +22,7 @@ mod inspect;
 mod job;
 mod login;
 mod monitor;
+mod multiregion;
 mod network_status;
 mod node;
 mod node_meta;
@@ -32,6 +33,8 @@ mod problems;
 mod proxy;
 mod reasons;
 mod reconcile;
+mod region;
+mod replicated;
 mod resolve;
 mod rollout;
 mod scaling;
@@ -79,6 +82,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Proxy(args) => block_on(proxy::command(&client(global)?, &args)),
         Command::Image(command) => block_on(image::command(&client(global)?, &command)),
         Command::Context(command) => block_on(context::command(global, &command)),
+        Command::Region(command) => block_on(region::command(&client(global)?, command)),
         Command::Fmt(args) => fmt::command(&args),
         Command::Ui(args) => block_on(ui::command(global, &args)),
         Command::Up(args) => up::command(&args),

@@ -2,7 +2,7 @@
 
 use super::{alloc::CrashOutput, batch_outcome};
 use crate::output::{self, Progress};
-use floe_api::{ApiClient, types::AllocationListStub};
+use floe_api::{ApiClient, ApiError, types::AllocationListStub};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobType, Nanos,
     alloc::{TaskPhase, event},
@@ -33,11 +33,55 @@ pub(super) struct Monitor<'a> {
     /// Keys of the messages already printed, by allocation or deployment ID.
     printed: BTreeMap<String, BTreeSet<String>>,
     crashes: CrashOutput,
+    /// Put in front of reported lines.
+    prefix: String,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self { client, job: job.to_owned(), verbose, progress, printed: BTreeMap::new(), crashes: CrashOutput::default() }
+        Self {
+            client,
+            job: job.to_owned(),
+            verbose,
+            progress,
+            printed: BTreeMap::new(),
+            crashes: CrashOutput::default(),
+            prefix: String::new(),
+        }
+    }
+
+    pub(super) fn with_prefix(self, prefix: String) -> Self {
+        Self { prefix, ..self }
+    }
+
+    /// Prints a successful or a failed step.
+    pub(super) fn report(&mut self, is_ok: bool, message: &str) {
+        let message = format!("{}{message}", self.prefix);
+        if is_ok { self.progress.done(&message) } else { self.progress.failed(&message) }
+    }
+
+    /// Prints what is new about a deployment's placements and allocations, without waiting.
+    pub(super) async fn print_deployment_updates(&mut self, deployment: &Deployment, submit_index: u64) -> Result<(), ApiError> {
+        if deployment.is_unstarted() {
+            return Ok(());
+        }
+        let evals = self.client.job_evaluations(&self.job).await?;
+        for eval in evals.iter().filter(|eval| eval.deployment_id == deployment.id) {
+            for (group, metric) in &eval.failed_tg_allocs {
+                if self.printed.entry(deployment.id.to_string()).or_default().insert(format!("unplaced {group}")) {
+                    self.report(false, &format!("group {group:?}: allocations could not be placed:"));
+                    floe_scheduler::explain(metric, group).iter().for_each(|line| self.progress.println(&format!("    {line}")));
+                }
+            }
+        }
+        let allocs = self.client.job_allocations(&self.job, 0, QUERY_WAIT).await?.value;
+        for alloc in allocs.iter().filter(|alloc| alloc.job_version == deployment.job_version && alloc.modify_index >= submit_index) {
+            for (task, failed_at) in self.print_updates(alloc, submit_index) {
+                self.crashes.show(self.client, self.progress, alloc, &task, failed_at).await;
+            }
+        }
+        self.print_next_step(deployment);
+        Ok(())
     }
 
     /// Follows the evaluation until it completes, and then its allocations until they run.
@@ -152,11 +196,13 @@ impl<'a> Monitor<'a> {
 
     /// Prints, once, the command that the operator must run for a deployment to continue.
     fn print_next_step(&mut self, deployment: &Deployment) {
-        let id = self.id(deployment.id.as_str());
+        let (id, region) = (self.id(deployment.id.as_str()), output::region_flag(self.client.region()));
         let is_ready = deployment.task_groups.values().any(|g| g.needs_promotion() && g.healthy_allocs >= g.desired_canaries);
         let hint = match deployment.status {
-            DeploymentStatus::Paused => format!("  the deployment is paused; continue with: floe deployment resume {id}"),
-            _ if is_ready && deployment.needs_manual_promotion() => format!("  canaries await promotion: floe deployment promote {id}"),
+            DeploymentStatus::Paused => format!("  the deployment is paused; continue with: floe deployment resume{region} {id}"),
+            _ if is_ready && deployment.needs_manual_promotion() => {
+                format!("  canaries await promotion: floe deployment promote{region} {id}")
+            }
             _ => return,
         };
         if self.printed.entry(id).or_default().insert(hint.clone()) {
@@ -186,7 +232,8 @@ impl<'a> Monitor<'a> {
     fn summarize(&mut self, current: &[&AllocationListStub], others: &[&AllocationListStub]) -> Outcome {
         let outdated = others.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run && !a.client_status.is_terminal()).count();
         if outdated > 0 {
-            self.progress.failed(&format!("allocations still on an older version: {outdated}; see floe job status {}", self.job));
+            let region = output::region_flag(self.client.region());
+            self.progress.failed(&format!("allocations still on an older version: {outdated}; see floe job status{region} {}", self.job));
         } else if self.printed.is_empty() {
             self.progress.println("  no allocation was placed or updated");
         }
@@ -206,6 +253,12 @@ impl<'a> Monitor<'a> {
                 self.progress.failed(&format!("deployment {id} is {}: {}", deployment.status, deployment.status_description));
                 Outcome::Failure
             });
+        }
+        // Only `job run` follows all regions. Other commands have done their part when this region waits for the rest.
+        if let Some(deployment) = deployment.filter(|d| d.awaits_regions()) {
+            let id = self.id(deployment.id.as_str());
+            self.progress.done(&format!("deployment {id} is {}: {}", deployment.status, deployment.status_description));
+            return Some(Outcome::Success);
         }
         if let Some(deployment) = deployment {
             self.print_next_step(deployment);
@@ -284,7 +337,7 @@ impl<'a> Monitor<'a> {
             }
         }
         for (is_ok, message) in updates {
-            if is_ok { self.progress.done(&message) } else { self.progress.failed(&message) }
+            self.report(is_ok, &message);
         }
         failures
     }

@@ -12,7 +12,7 @@ use crate::{
 };
 use floe_api::{
     ApiClient,
-    types::{JobPlanResponse, PlannedRollout},
+    types::{JobPlanResponse, PlannedRollout, RegionPlan},
 };
 use floe_model::{
     Job, JobType,
@@ -47,6 +47,7 @@ async fn plan(client: ApiClient, sources: &[Source], args: &JobPlanArgs) -> anyh
         }
         if !args.diff {
             response.diff = None;
+            response.regions.iter_mut().for_each(|region| region.plan.diff = None);
         }
         if args.json_output {
             output::json(&response)?;
@@ -57,7 +58,10 @@ async fn plan(client: ApiClient, sources: &[Source], args: &JobPlanArgs) -> anyh
         }
         show(&client, &source.job, sources.len(), &mut response, args.verbose).await?;
         let selector = (sources.len() > 1 || !args.file.jobs.is_empty()).then_some(source.job.id.as_str());
-        show_submit_command(response.job_modify_index, selector, args);
+        // Each region has its own modify index.
+        if response.regions.is_empty() {
+            show_submit_command(response.job_modify_index, selector, args);
+        }
     }
     Ok(ExitCode::from(code))
 }
@@ -77,6 +81,8 @@ pub(super) async fn show_all(client: &ApiClient, sources: &[Source], verbose: bo
 async fn request(client: &ApiClient, source: &Source, job_count: usize) -> anyhow::Result<JobPlanResponse> {
     let client = job_client(client, &source.job);
     let job = source.resolved_job(&client, Transfer::Skip).await?;
+    // A multiregion job is submitted to all of its regions, so it is planned in all of them.
+    let client = if job.multiregion.is_some() { client.in_region(None) } else { client };
     client.plan_job(job, true).await.map_err(|error| match job_count {
         1 => error.into(),
         _ => anyhow::Error::from(error).context(format!("job {:?}", source.job.id.as_str())),
@@ -87,7 +93,19 @@ async fn request(client: &ApiClient, source: &Source, job_count: usize) -> anyho
 async fn show(client: &ApiClient, job: &Job, job_count: usize, response: &mut JobPlanResponse, verbose: bool) -> anyhow::Result<()> {
     let prefix = message_prefix(job, job_count);
     response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
-    super::unreachable::warn_for_job(&job_client(client, job), job.id.as_str()).await?;
+    let client = job_client(client, job);
+    if response.regions.is_empty() {
+        return show_region(&client, job, job_count, response, verbose).await;
+    }
+    for (position, RegionPlan { region, plan }) in response.regions.iter_mut().enumerate() {
+        output::line(output::bold(&format!("{}Region {region:?}", if position > 0 { "\n" } else { "" })));
+        show_region(&client.clone().in_region(Some(region.clone())), job, job_count, plan, verbose).await?;
+    }
+    Ok(())
+}
+
+async fn show_region(client: &ApiClient, job: &Job, job_count: usize, response: &mut JobPlanResponse, verbose: bool) -> anyhow::Result<()> {
+    super::unreachable::warn_for_job(client, job.id.as_str()).await?;
     count_whole_rollouts(response);
     if job_count > 1 && response.diff.is_none() {
         output::line(format!("Job: {:?}", job.id.as_str()));
@@ -104,7 +122,7 @@ pub(super) fn differs(response: &JobPlanResponse) -> bool {
 /// Whether registering the job would change it or any allocation.
 pub(super) fn has_changes(response: &JobPlanResponse) -> bool {
     let mut desired = response.annotations.iter().flat_map(|a| a.desired_tg_updates.values());
-    differs(response) || desired.any(|d| !d.is_noop())
+    differs(response) || desired.any(|d| !d.is_noop()) || response.regions.iter().any(|region| has_changes(&region.plan))
 }
 
 /// Counts the allocations that later steps of an update replace as replaced. The API counts them as ignored.
@@ -172,7 +190,11 @@ fn show_submit_command(index: u64, selector: Option<&str>, args: &JobPlanArgs) {
     output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
     let vars_hint = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
-    output::line(format!("\n{} job run -check-index {index} {selector}{file}{vars_hint}", layout::pick("  floe", "nomad")));
+    output::line(format!(
+        "\n{} job run -check-index {index}{} {selector}{file}{vars_hint}",
+        layout::pick("  floe", "nomad"),
+        output::REGION
+    ));
 }
 
 /// Formats update counts, as in `1 create, 3 create/destroy update (1 at a time)`.

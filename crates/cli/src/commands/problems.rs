@@ -3,7 +3,7 @@
 use super::resolve;
 use crate::{
     args::problems::{NotifyCommand, ProblemsArgs, SilenceArgs, SilenceCommand},
-    output::{self, columns},
+    output::{self, REGION, columns},
 };
 use anyhow::bail;
 use floe_api::{
@@ -80,7 +80,8 @@ fn show(problems: &[Problem]) {
         let (gap, silenced) = (if position == 0 { "" } else { "\n" }, if problem.silenced { ", silenced" } else { "" });
         let details = output::dim(&format!("({}, began {}{silenced})", problem.kind, output::ago(problem.start_time.0, now)));
         output::line(format!("{gap}{}: {} {details}", output::status(problem.severity.as_str()), output::bold(&headline(problem))));
-        let labelled = [("Check output: ", &problem.check_output), ("Next: ", &problem.next_step), ("$ ", &problem.command)];
+        let command = output::in_region(&problem.command);
+        let labelled = [("Check output: ", &problem.check_output), ("Next: ", &problem.next_step), ("$ ", &command)];
         for (label, text) in problem.cause.iter().map(|cause| ("", cause)).chain(labelled).filter(|(_, text)| !text.is_empty()) {
             output::line(format!("  {label}{text}"));
         }
@@ -113,7 +114,7 @@ pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> any
             let query = [("namespace", "*".to_owned()), ("prefix", id.clone())];
             let found = client.call(Silences, &query, &()).await?.value;
             let [silence] = found.as_slice() else {
-                bail!("{} active silences have the ID prefix {id:?}; see floe silence list", found.len())
+                bail!("{} active silences have the ID prefix {id:?}; see floe silence list{REGION}", found.len())
             };
             client.call(RemoveSilence(silence.id.clone()), &[], &()).await?;
             output::line(format!("Removed the silence of {}", scope(silence)));
@@ -141,7 +142,7 @@ async fn add_silence(client: &ApiClient, args: &SilenceArgs) -> anyhow::Result<(
         return output::json(&silence);
     }
     let (id, until) = (output::id(&silence.id, false), output::timestamp(silence.end_time.0));
-    output::line(format!("Silenced {} until {until}; end it sooner with floe silence remove {id}", scope(&silence)));
+    output::line(format!("Silenced {} until {until}; end it sooner with floe silence remove{REGION} {id}", scope(&silence)));
     Ok(())
 }
 

@@ -206,6 +206,11 @@ fn read_file(file: &Path, name: &str, shared: &mut SharedFiles, owner: &Owner) -
     }
     let mut sources = source::read_without_nix(file, &VariableArgs { hcl2_strict: true, ..VariableArgs::default() })?;
     for source in &mut sources {
+        let id = source.job.id.as_str();
+        anyhow::ensure!(
+            source.job.multiregion.is_none(),
+            "job {id:?}: job reconcile manages one region; submit a multiregion job with floe job run"
+        );
         owner.mark(&mut source.job)?;
     }
     Ok(sources)
@@ -357,6 +362,8 @@ impl Reconciler<'_> {
     /// Registers a job if it differs from the cluster's version.
     async fn submit(&self, id: &JobId, index: u64) -> Result<Outcome, StepError> {
         let Some((_, source)) = self.declared.jobs.get(id) else { return Err(StepError::Failed("its file was removed".to_owned())) };
+        // Pruning sees one region, so a job that was forwarded to another would never be stopped.
+        super::job::ensure_same_region(&self.client, &source.job).await.map_err(|error| StepError::Failed(format!("{error:#}")))?;
         let mut planned = self.client.plan_job(source.job.clone(), true).await?;
         if planned.job_modify_index != index {
             return Err(StepError::Conflict(format!("it keeps being modified concurrently (index {})", planned.job_modify_index)));

@@ -1,44 +1,19 @@
 //! `floe server ...`.
 
-use crate::{
-    args::ServerTokenArgs,
-    output::{self, layout},
-};
+mod members;
+
+pub(super) use members::members;
+
+use crate::{args::ServerTokenArgs, output};
 use anyhow::{Context, bail};
 use floe_api::{
     ApiClient,
-    types::{JoinTokenRequest, JoinTokenResponse, RaftConfiguration, ServerMembers},
+    types::{JoinTokenRequest, JoinTokenResponse},
 };
 use floe_model::Nanos;
 use floe_pki::BootstrapSecret;
 use std::{path::Path, process::ExitCode};
 use zeroize::Zeroizing;
-
-pub(super) async fn members(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
-    let members: ServerMembers = client.get("/v1/agent/members", &[]).await?.value;
-    if json {
-        output::json(&members.members)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let raft: RaftConfiguration = client.get("/v1/operator/raft/configuration", &[]).await?.value;
-    let rows = members.members.iter().map(|member| {
-        let tag = |name: &str| member.tags.get(name).cloned().unwrap_or_default();
-        [
-            ("Name", member.name.clone()),
-            ("Address", member.addr.clone()),
-            ("Port", member.port.to_string()),
-            ("Status", output::status(&member.status)),
-            ("Leader", raft.servers.iter().any(|s| s.leader && s.id == tag("id")).to_string()),
-            ("Raft Version", tag("raft_vsn")),
-            ("Build", tag("build")),
-            ("Datacenter", tag("dc")),
-            ("Region", tag("region")),
-        ]
-    });
-    let header = format!("Name, Address, Port, Status, Leader, {}Build, Datacenter, Region", layout::pick("", "Raft Version, "));
-    output::line(layout::table(&header, rows));
-    Ok(ExitCode::SUCCESS)
-}
 
 pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow::Result<ExitCode> {
     let ttl = Nanos::parse(&args.ttl).with_context(|| format!("-ttl {:?}", args.ttl))?;

@@ -2,7 +2,7 @@
 
 use crate::{
     args::ServiceInfoArgs,
-    output::{self, columns, layout, pairs},
+    output::{self, REGION, columns, layout, pairs},
 };
 use anyhow::bail;
 use floe_api::{ApiClient, Rows};
@@ -38,7 +38,7 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
         bail!("no instance of service {name:?} matches the filter");
     }
     if instances.is_empty() {
-        bail!("no service {name:?} found; floe service list shows all services");
+        bail!("no service {name:?} found; floe service list{REGION} shows all services");
     }
     let rows = instances.iter().map(|i| cells(i, verbose));
     if layout::is_nomad() && verbose {

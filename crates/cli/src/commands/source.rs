@@ -16,7 +16,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use floe_api::ApiClient;
 use floe_jobspec::{Files, Format, JobFile, JobFileError, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES};
 use floe_model::{Job, job::JobSubmission};
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 /// Prefixes of the environment variables that set job file variables.
 const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
@@ -136,9 +136,10 @@ impl<'a> SourceFile<'a> {
         for warning in &parsed.warnings {
             output::warning(&warning.to_string());
         }
-        // Anyone who can read a job can read its submission, which must not reveal the jobs of another namespace.
+        // Anyone who can read a job can read its submission, which must not reveal the jobs of another namespace or region.
+        let regions: BTreeSet<&str> = parsed.jobs.iter().filter_map(super::job::own_region).collect();
         let is_one_namespace = parsed.jobs.iter().zip(parsed.jobs.iter().skip(1)).all(|(a, b)| a.namespace == b.namespace);
-        let submission = is_one_namespace.then(|| JobSubmission {
+        let submission = (is_one_namespace && regions.len() <= 1).then(|| JobSubmission {
             source: self.text.clone(),
             format: parsed.format.as_str().to_owned(),
             variable_flags: self.variables.flags.clone(),

@@ -3,7 +3,7 @@
 use super::{resolve, source};
 use crate::{
     args::tenancy::{ListArgs, MembersArgs, NamespaceCommand, PoolCommand},
-    output::{self, columns, pairs},
+    output::{self, pairs},
 };
 use anyhow::{Context, anyhow, ensure};
 use floe_api::{
@@ -164,19 +164,18 @@ fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>)
     Ok(specs)
 }
 
-async fn list<T: DeserializeOwned + Serialize, const N: usize>(
+async fn list<T: DeserializeOwned + Serialize + Clone, const N: usize>(
     client: &ApiClient,
     path: &str,
     args: &ListArgs,
     header: [&str; N],
     row: impl Fn(T) -> [String; N],
 ) -> anyhow::Result<()> {
-    let items: Vec<T> = client.get(path, &[("filter", args.filter.clone().unwrap_or_default())]).await?.value;
+    let items: Vec<floe_api::types::Listed<T>> = client.get(path, &[("filter", args.filter.clone().unwrap_or_default())]).await?.value;
     if args.json {
         return output::json(&items);
     }
-    let rows: Vec<_> = std::iter::once(header.map(output::bold)).chain(items.into_iter().map(row)).map(Vec::from).collect();
-    output::line(columns(&rows));
+    super::replicated::print_table(&header, &items, |item| row(item.clone()).into());
     Ok(())
 }
 

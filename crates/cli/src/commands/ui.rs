@@ -21,7 +21,10 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
         Some(prefix) => resolve_page(&client, prefix).await?,
         None => client.namespace().map(|namespace| format!("?namespace={}", escape(namespace))).unwrap_or_default(),
     };
-    let secret = if args.authenticate { one_time_token(&client).await? } else { None };
+    // The UI signs in to the agent's own region, whichever it shows.
+    let secret = if args.authenticate { one_time_token(&client.clone().in_region(None)).await? } else { None };
+    let separator = if page.contains('?') { '&' } else { '?' };
+    let page = client.region().map_or_else(|| page.clone(), |region| format!("{page}{separator}region={}", escape(region)));
     // Put the token in the URL fragment: browsers do not send it, so it reaches no proxy log.
     let fragment = secret.map(|secret| format!("#ott={secret}")).unwrap_or_default();
     if !uses_proxy {

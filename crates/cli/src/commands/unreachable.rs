@@ -29,14 +29,15 @@ pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> R
         Err(error) if is_denied_or_missing(&error) => Vec::new(),
         claims => claims?,
     };
+    let region = output::region_flag(client.region());
     for alloc in stranded.iter().take(MAX_LISTED) {
         let alloc_claims = claims.iter().filter(|claim| claim.alloc_id == alloc.id);
         let deletions: String =
-            alloc_claims.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
+            alloc_claims.map(|claim| format!("`floe volume claim delete{region} {}` and ", output::id(&claim.id, false))).collect();
         let data = if deletions.is_empty() { "" } else { " without its data" };
         let restore = if deletions.is_empty() { "" } else { ". If its volume has a backup, use `floe volume restore -to-node` instead" };
         output::warning(&format!(
-            "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop {}`{restore}",
+            "{} may not be running, and waits for node {}, which is unreachable. To start it elsewhere{data}, run {deletions}`floe alloc stop{region} {}`{restore}",
             alloc.name,
             alloc.node_name,
             output::id(alloc.id.as_str(), false)

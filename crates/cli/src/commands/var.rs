@@ -5,7 +5,7 @@ mod file;
 use crate::{
     args::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
     files::read_bounded,
-    output::{self, columns},
+    output::{self, REGION, columns},
 };
 use anyhow::{Context, anyhow, bail};
 pub(super) use file::read_spec;
@@ -166,7 +166,7 @@ fn explain_conflict(error: ApiError) -> anyhow::Error {
         Ok(found) if found.lock.is_some() => anyhow!("the variable {:?} is locked: wait until its holder releases it", found.path),
         Ok(found) if found.modify_index == 0 => anyhow!("the variable {:?} does not exist, so the given index does not match", found.path),
         Ok(found) => anyhow!(
-            "the variable {:?} has a different modify index: {}. Review it (floe var get {0}) and pass that index as -check-index",
+            "the variable {:?} has a different modify index: {}. Review it (floe var get{REGION} {0}) and pass that index as -check-index",
             found.path,
             found.modify_index
         ),

@@ -4,11 +4,13 @@ pub(crate) mod diff;
 mod escape;
 pub(crate) mod layout;
 mod progress;
+mod region;
 mod table;
 pub(crate) mod template;
 
 pub(crate) use escape::{for_terminal, one_line};
 pub(crate) use progress::Progress;
+pub(crate) use region::{REGION, choose_region, in_region, region_flag};
 pub(crate) use table::{columns, pairs};
 
 use crate::args::Global;

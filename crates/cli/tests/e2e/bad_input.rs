@@ -82,7 +82,7 @@ fn unsupported_fields_are_rejected_by_name() {
             }
         };
         let base = || service("x", "exec sleep 10000");
-        assert_rejected(base().set(|j| j["Multiregion"] = json!({ "Regions": [{ "Name": "west" }] })), &["multiregion"]);
+        assert_rejected(base().set(|j| j["VaultNamespace"] = json!("west")), &["vault_namespace"]);
         assert_rejected(base().task(|t| t["Artifacts"] = json!([{ "GetterSource": "hg::http://x/y" }])), &["artifact"]);
         assert_rejected(base().task(|t| t["Schedule"] = json!({})), &["schedule"]);
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));

@@ -159,6 +159,59 @@ fn each_host_can_decrypt_only_its_own_secrets() {
 }
 
 #[test]
+fn regions_of_one_flake_share_a_secret_and_are_applied_in_order() {
+    world(|world| {
+        let example = include_str!("../../../../hosts/regions/hosts.nix");
+        world.file("site/flake.nix", "{ }");
+        world.file("site/hosts.nix", example);
+        assert!(cluster(world, &["check", "site"]).ok().contains("Region hel, federated with fsn"));
+        let plans = cluster(world, &["plan", "-fresh", "-json", "site"]).json();
+        assert_eq!([&plans["Regions"][0]["Region"], &plans["Regions"][1]["Servers"]], [&json!("fsn"), &json!(["hel-1"])]);
+        assert!(!cluster(world, &["plan", "-fresh", "-region", "hel", "site"]).ok().contains("fsn-1"));
+
+        cluster(world, &["secrets", "site", "-secrets-dir", "keys"]).ok();
+        let secret = read(world, "keys/shop-fsn/federation.fsn.hel");
+        assert!(secret.len() > 40 && secret == read(world, "keys/shop-hel/federation.fsn.hel"));
+        assert_ne!(read(world, "keys/shop-fsn/bootstrap-secret"), read(world, "keys/shop-hel/bootstrap-secret"));
+        let leak = world.file("site/notes", &secret);
+        cluster(world, &["secrets", "site", "-secrets-dir", "keys"]).fails(1, &["notes contains an unencrypted secret"]);
+        fs::remove_file(leak).unwrap();
+        world.file("keys/shop-hel/federation.fsn.hel", "another secret, which is not in the flake");
+        cluster(world, &["secrets", "site", "-secrets-dir", "keys"]).fails(1, &["region fsn", "the link to hel needs one secret"]);
+
+        // Without ssh on PATH, the first region fails before any host is contacted.
+        let assert_apply_fails = |args: &[&str], message: &str| {
+            let mut command = world.command(&[&["cluster", "apply", "site"], args].concat());
+            command.current_dir(world.dir()).env("HOME", world.dir()).env("PATH", "/nonexistent");
+            run(command).fails(1, &[message]);
+        };
+        assert_apply_fails(&["-region", "ash"], "-region ash: the inventory has no such region, only fsn, hel");
+        assert_apply_fails(&["-region", "hel", "-skip", "fsn-1"], "-skip fsn-1: region hel has no such host");
+        assert_apply_fails(&["-skip", "hel-2"], "region fsn (stopped before hel)");
+        world.file("site/hosts.nix", example.replace("authoritativeRegion = \"fsn\"", "authoritativeRegion = \"hel\""));
+        assert_apply_fails(&[], "region hel (stopped before fsn)");
+
+        // A link to another flake's region needs a secret from the operator, which only servers receive.
+        let key = world.dir().join("age-key").to_str().unwrap().to_owned();
+        run(world.program("age-keygen", &["-o", &key])).ok();
+        let recipient = run(world.program("age-keygen", &["-y", &key])).ok();
+        let host =
+            |role: &str, n: u8| format!(r#"{role} = {{ role = "{role}"; address = "10.0.0.{n}"; recipient = "{}"; }};"#, recipient.trim());
+        let settings = r#"name = "own"; region = "ash"; secrets = "agenix"; federation.peers.fsn.addresses = [ "192.0.2.1" ];"#;
+        world.file(
+            "site/hosts.nix",
+            format!("{{ cluster = {{ {settings} }}; hosts = {{ {} {} }}; }}", host("server", 1), host("client", 2)),
+        );
+        cluster(world, &["secrets", "site"]).fails(1, &["federation.ash.fsn, which does not exist: copy it from the other region"]);
+        world.file(".floe-secrets/own/federation.ash.fsn", &secret);
+        cluster(world, &["secrets", "site"]).ok();
+        let encrypted = world.dir().join("site/secrets/server/federation.ash.fsn.age");
+        assert_eq!(run(world.program("age", &["-d", "-i", &key, encrypted.to_str().unwrap()])).ok(), secret);
+        assert_eq!(file_names(&world.dir().join("site/secrets/client")), ["encrypted-for", "host-secret.age"]);
+    });
+}
+
+#[test]
 fn older_jobs_do_not_replace_newer_ones_and_doctor_reports_problems() {
     world(|world| {
         let key = world.dir().join("kek");

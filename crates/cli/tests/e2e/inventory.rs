@@ -6,6 +6,7 @@ use crate::{
     api::text,
     cluster::{fast_autopilot, leader, members, wait_voters},
     command::{Outcome, run},
+    regions::Region,
     world::{World, eventually, hosts::Host, world},
 };
 use serde_json::{Value, json};
@@ -77,6 +78,54 @@ fn every_command_reports_all_inventory_errors() {
         let out = offline(world, &["check", world.dir().join("many").to_str().unwrap()]);
         assert!(out.stdout.contains("1 server, none may fail"), "{out:#?}");
         out.fails(1, &["broken.nix:1:13"]);
+    });
+}
+
+/// Writes `hosts.nix`, `fsn.nix` and `hel.nix` as the guide lays them out, and returns their directory.
+fn write_regions(world: &World, authoritative: &str) -> String {
+    for (region, peer, number) in [("fsn", "hel", 1), ("hel", "fsn", 2)] {
+        let federation = format!("{{ authoritativeRegion = \"{authoritative}\"; peers.{peer} = {{ }}; }}");
+        let cluster = format!("{{ name = \"{region}\"; region = \"{region}\"; secrets = \"files\"; federation = {federation}; }}");
+        let host = format!("{{ address = \"10.77.0.{number}\"; role = \"both\"; }}");
+        world.file(&format!("regions/{region}.nix"), format!("{{ cluster = {cluster}; hosts.{region} = {host}; }}"));
+    }
+    let hosts = world.file("regions/hosts.nix", "{ regions = [ (import ./fsn.nix) (import ./hel.nix) ]; }");
+    hosts.parent().unwrap().to_str().unwrap().to_owned()
+}
+
+#[test]
+fn region_files_in_a_directory_are_checked_as_one_inventory() {
+    world(|world| {
+        let dir = write_regions(world, "fsn");
+        let out = offline(world, &["check", &dir]);
+        assert!(out.stderr.contains("fsn.nix: read as a part of"), "{out:#?}");
+        assert_eq!(out.ok(), offline(world, &["check", &format!("{dir}/hosts.nix")]).ok());
+        write_regions(world, "ash");
+        offline(world, &["check", &dir]).fails(1, &["hosts.nix cannot be used", "ash is neither this region nor a peer"]);
+    });
+}
+
+#[test]
+fn diff_compares_links_and_the_authoritative_region() {
+    world(|world| {
+        let (fsn, hel) = (Region::start(world, "fsn", Some("fsn")), Region::start(world, "hel", Some("fsn")));
+        hel.join(&fsn);
+        // The agents run at other addresses than declared, so this leaves out the differences of hosts.
+        let differences = |authoritative: &str| {
+            let out = fsn.floe(&["cluster", "diff", "-json", &write_regions(world, authoritative)]);
+            assert_eq!(out.code, Some(2), "{out:#?}");
+            let report: Value = serde_json::from_str(&out.stdout).unwrap();
+            let mut rows = Vec::new();
+            for region in report["Regions"].as_array().unwrap() {
+                let of_cluster = region["Differences"].as_array().unwrap().iter().filter(|d| d["Host"] == "-");
+                rows.extend(of_cluster.map(|d| format!("{} {}: {}", text(&region["Region"]), text(&d["What"]), text(&d["Running"]))));
+            }
+            rows
+        };
+        assert_eq!(differences("fsn"), [""; 0]);
+        assert_eq!(differences("hel"), ["hel authoritative region: fsn", "fsn authoritative region: fsn"]);
+        fsn.floe(&["region", "leave", "hel"]).ok();
+        assert_eq!(differences("fsn"), ["fsn link.hel: not linked", "hel link.fsn: not linked"]);
     });
 }
 

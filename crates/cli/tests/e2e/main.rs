@@ -110,6 +110,7 @@ mod ports;
 mod races;
 mod reconcile;
 mod recover;
+mod regions;
 mod reload;
 mod restart;
 mod rolling;

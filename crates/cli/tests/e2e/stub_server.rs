@@ -10,14 +10,14 @@ use std::{
     thread,
 };
 
-/// Serves bodyless requests one at a time until dropped.
+/// Serves requests one at a time until dropped.
 pub(crate) struct StubServer {
     address: SocketAddr,
     is_stopped: Arc<AtomicBool>,
 }
 
 impl StubServer {
-    /// Starts the server. `handler` maps a request's path and full head to a status and a body.
+    /// Starts the server. `handler` maps a request's path and full text to a status and a body.
     pub(crate) fn start(handler: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> Self {
         let (listener, is_stopped) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<AtomicBool>::default());
         let (address, stop_flag) = (listener.local_addr().unwrap(), is_stopped.clone());
@@ -45,9 +45,15 @@ impl Drop for StubServer {
     }
 }
 
+fn is_complete(request: &str) -> bool {
+    let Some((head, body)) = request.split_once("\r\n\r\n") else { return false };
+    let length = head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse().ok());
+    body.len() >= length.unwrap_or(0)
+}
+
 fn serve(mut stream: TcpStream, handler: &impl Fn(&str, &str) -> (u16, String)) -> std::io::Result<()> {
     let mut request = Vec::new();
-    while !request.ends_with(b"\r\n\r\n") {
+    while !is_complete(&String::from_utf8_lossy(&request)) {
         let mut chunk = [0; 4096];
         match stream.read(&mut chunk)? {
             0 => return Ok(()),

@@ -1,7 +1,10 @@
 //! Tests reading inventories without Nix: the shipped ones, invalid ones, and those that only Nix can evaluate.
 
 use crate::support::assert_golden;
-use floe_inventory::{DeclaredCluster, FileKind, ReadError, Role, Validation, check_data, check_file, file_kind};
+use floe_inventory::{
+    DeclaredCluster, FileKind, ReadError, Role, Validation, check_data, check_file, diff::diff_federation, file_kind, read::region_files,
+    running::RunningFederation,
+};
 use floe_nixlang::{Limits, MemoryFiles, eval_file};
 use std::fmt::Write;
 
@@ -25,12 +28,12 @@ fn check(text: &str) -> Result<Validation, ReadError> {
 fn declared(text: &str) -> DeclaredCluster {
     let validation = check(text).unwrap();
     assert_eq!(validation.errors, [""; 0]);
-    validation.declared.unwrap()
+    validation.regions[0].clone()
 }
 
 fn errors(text: &str) -> Vec<String> {
     let validation = check(text).unwrap();
-    assert!(validation.declared.is_none() && !validation.errors.is_empty(), "{text}");
+    assert!(validation.regions.is_empty() && !validation.errors.is_empty(), "{text}");
     validation.errors
 }
 
@@ -105,7 +108,7 @@ fn even_server_count_warns_and_all_fields_are_decoded() {
     )
     .unwrap();
     assert_eq!(validation.warnings, ["2 servers tolerate no more failures than 1"]);
-    let declared = validation.declared.unwrap();
+    let declared = validation.regions[0].clone();
     let (a, b) = (&declared.hosts["a"], &declared.hosts["b"]);
     assert_eq!((declared.endpoint(a).as_str(), declared.endpoint(b).as_str()), ("[fd00::1]:5000", "10.0.0.2:5000"));
     assert_eq!((a.role, b.role, a.pool(), b.pool(), a.class()), (Role::Server, Role::Both, "default", "fast", ""));
@@ -176,7 +179,7 @@ fn inventory_can_import_files_and_have_any_name() {
     let text = "{ cluster.name = import ./sub/name.nix; hosts.a = { address = \"10.0.0.1\"; role = \"both\"; }; }";
     let name = "my \"${hosts}\" \\ file.nix";
     let files = MemoryFiles::new([(name, text), ("sub/name.nix", "\"far\"")]).unwrap();
-    assert_eq!(check_file(name, &files).unwrap().declared.unwrap().cluster.name, "far");
+    assert_eq!(check_file(name, &files).unwrap().regions[0].cluster.name, "far");
 }
 
 #[test]
@@ -191,4 +194,45 @@ fn file_kinds_are_detected() {
     assert_eq!(kind("[ 1 ]"), Ok(FileKind::Other));
     assert!(matches!(kind("{ a = ; }"), Err(ReadError::Invalid(_))));
     assert!(matches!(kind("with import <nixpkgs> { }; mkShell { }"), Err(ReadError::NeedsNix(_))));
+}
+
+#[test]
+fn regions_are_ordered_for_an_upgrade_and_share_a_secret() {
+    let text = include_str!("../../../../hosts/regions/hosts.nix");
+    assert_eq!(file_kind("x.nix", &MemoryFiles::new([("x.nix", text)]).unwrap()), Ok(FileKind::Inventory));
+    let order = |text: &str| check(text).unwrap().regions.into_iter().map(|declared| declared.cluster.region).collect::<Vec<_>>();
+    assert_eq!(order(text), ["fsn", "hel"]);
+    assert_eq!(order(&text.replace("authoritativeRegion = \"fsn\"", "authoritativeRegion = \"hel\"")), ["hel", "fsn"]);
+    for (declared, other) in check(text).unwrap().regions.iter().zip(["hel", "fsn"]) {
+        let peers: Vec<_> = declared.cluster.peers().map(|(region, peer)| (region, peer.cluster.clone())).collect();
+        assert_eq!(peers, [(other, Some(format!("shop-{other}")))]);
+        assert_eq!(declared.cluster.federation_secrets().collect::<Vec<_>>(), [("federation.fsn.hel", "/etc/floe/federation.fsn.hel")]);
+    }
+}
+
+#[test]
+fn only_files_imported_as_regions_are_parts_of_an_inventory() {
+    let files = MemoryFiles::new([
+        ("hosts.nix", "{ regions = [ (import ./fsn.nix) (import ./hel.nix) ]; }"),
+        ("fsn.nix", "{ cluster.name = \"fsn\"; }"),
+        ("hel.nix", "{ cluster.name = \"hel\"; }"),
+        ("staging.nix", "import ./fsn.nix // { hosts = { }; }"),
+    ])
+    .unwrap();
+    assert_eq!(region_files("hosts.nix", &files), ["fsn.nix", "hel.nix"]);
+    assert_eq!(region_files("staging.nix", &files), [""; 0]);
+}
+
+#[test]
+fn missing_links_and_another_authoritative_region_are_differences() {
+    let fsn = declared(include_str!("../../../../hosts/regions/hosts.nix")).cluster.federation.unwrap();
+    let rows = |linked: &[&str], authoritative: Option<&str>| -> Vec<String> {
+        let linked = linked.iter().map(|region| (*region).to_owned()).collect();
+        let running = RunningFederation { linked, authoritative_region: authoritative.map(str::to_owned) };
+        diff_federation(&fsn, &running).iter().map(|d| format!("{}: {}, {}", d.what, d.declared, d.running)).collect()
+    };
+    assert_eq!(rows(&["ash", "hel"], Some("fsn")), [""; 0]);
+    assert_eq!(rows(&["ash"], Some("fsn")), ["link.hel: linked, not linked"]);
+    assert_eq!(rows(&["hel"], Some("hel")), ["authoritative region: fsn, hel"]);
+    assert_eq!(rows(&[], None), ["link.hel: linked, not linked", "authoritative region: fsn, -"]);
 }

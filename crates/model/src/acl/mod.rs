@@ -78,7 +78,7 @@ pub struct Token {
     /// The IDs of the token's roles. The token also gets the policies of these roles.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// Whether the token is valid in all regions. Only one region is supported so far.
+    /// Whether the token replicates to other regions while this region is the authoritative one.
     pub global: bool,
     /// Creation time.
     pub created: Timestamp,

@@ -22,7 +22,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         affinities,
         task_groups,
         update,
-        multiregion: _,
+        multiregion,
         spreads,
         periodic,
         parameterized_job,
@@ -73,6 +73,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
     }
     periodic.iter().for_each(|p| periodic_config(report, *job_type, p));
     parameterized_job.iter().for_each(|p| parameterized(report, *job_type, p));
+    multiregion.iter().for_each(|m| report.within("multiregion", |r| super::multiregion::multiregion(r, *job_type, m)));
     names::environment(report, "meta", meta);
     ui.iter().for_each(|u| report.within("ui", |r| ui_config(r, u)));
     groups(report, job, task_groups);

@@ -33,7 +33,6 @@ fn unsupported_fields_are_refused_by_name() {
     let t = "group \"front\" -> task \"server\" -> ";
     let s = "group \"front\" -> service \"front\" -> ";
     let table: &[UnsupportedCase<'_>] = &[
-        ("/Multiregion", json!({}), "", "multiregion: "),
         ("/Payload", json!("eA=="), "", "payload: "),
         ("/ParentID", json!("x"), "", "parent_id: "),
         ("/Dispatched", json!(true), "", "dispatched: "),

@@ -430,3 +430,21 @@ async fn clock_lag_is_detected_from_trusted_certificates() {
     assert_eq!(lagging.clock_lag(), None, "the clock was set");
     connect(other.client_config(), lagging.server_config()).await;
 }
+
+#[tokio::test]
+async fn regions_trust_each_others_servers_only_on_the_federation_port() {
+    let (fsn, hel) = (new_cluster(), new_cluster());
+    let (caller, server) = (agent(&fsn, "a", Role::Server), agent(&hel, "b", Role::Server));
+    let to_hel = || caller.federation_client_config(Some(trust(&[&hel])));
+    let (_, accepted) = connect(to_hel(), server.federation_server_config()).await;
+    let chain = accepted.get_ref().1.peer_certificates().unwrap();
+    assert_eq!(trust(&[&fsn]).verify_role(chain, Role::Server, after(Nanos::ZERO)).unwrap(), caller.me());
+
+    let client_of_hel = agent(&hel, "c", Role::Client).federation_server_config();
+    assert!(matches!(peer_error(handshake(to_hel(), client_of_hel).await.0), PeerError::WrongRole { .. }));
+    let same_id = agent(&new_ca(hel.cluster()), "d", Role::Server).federation_server_config();
+    assert!(matches!(peer_error(handshake(to_hel(), same_id).await.0), PeerError::UnknownCa { .. }));
+    assert!(matches!(peer_error(handshake(to_hel(), server.server_config()).await.1), PeerError::WrongCluster { .. }), "the RPC port");
+    let without_certificate = pinned_client_config(hel.fingerprint(), &TestClock::new().clock());
+    assert!(handshake(without_certificate, server.federation_server_config()).await.1.is_err());
+}

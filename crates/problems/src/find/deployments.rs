@@ -11,6 +11,8 @@ use floe_state::State;
 const ROLLBACK_SHOWN: Nanos = Nanos::from_hours(1);
 /// How long a deployment may wait for an operator.
 const OPERATOR_GRACE: Nanos = Nanos::from_mins(30);
+/// How long another region may hold a multiregion deployment, which covers a leader election there.
+const REGION_GRACE: Nanos = Nanos::from_secs(30);
 /// A deployment is stuck after this long without a change, or after its progress deadline if that is longer.
 const STALL_TIME: Nanos = Nanos::from_mins(15);
 
@@ -70,7 +72,17 @@ fn stuck(job: &Job, deployment: &Deployment, now: Timestamp) -> Option<Finding> 
     let groups = || deployment.task_groups.values();
     let are_canaries_healthy = groups().filter(|group| group.needs_promotion()).all(|group| group.healthy_allocs >= group.desired_canaries);
     let limit = groups().map(|group| group.progress_deadline).fold(STALL_TIME, Nanos::max);
-    if deployment.status == DeploymentStatus::Paused {
+    if let Some(reason) = deployment.hold_reason() {
+        let (next, verb) = match deployment.status {
+            DeploymentStatus::Blocked => ("Fix that region and run the job again, or unblock the deployment.", "unblock"),
+            _ => ("Fix that region and run the job again, or fail the deployment.", "status"),
+        };
+        let held = finding("is held").cause(format!("The rollout cannot continue: {reason}."));
+        Some(held.next(next, command(verb)).grace(REGION_GRACE))
+    } else if deployment.awaits_regions() {
+        // The region whose turn it is reports its own deployment.
+        None
+    } else if deployment.status == DeploymentStatus::Paused {
         Some(finding("is paused").cause("An operator paused it.").next("Resume it, or fail it.", command("resume")).grace(OPERATOR_GRACE))
     } else if deployment.needs_manual_promotion() && are_canaries_healthy {
         let waits = finding("waits for promotion").cause("Its canaries are healthy.");

@@ -10,9 +10,12 @@ mod deployments;
 mod ingress;
 mod machines;
 mod placement;
+mod regions;
+mod replication;
 mod volumes;
 
 pub use cluster::no_leader;
+pub use regions::{LinkedRegion, Regions};
 
 use crate::{Finding, Observations};
 use floe_model::{Job, Timestamp};
@@ -46,6 +49,8 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     let mut found = machines::check(state, observed);
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));
+    found.extend(regions::check(&observed.regions));
+    found.extend(replication::check(state, observed));
     found.extend(volumes::check(state, now));
     found
 }

@@ -43,7 +43,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) eval: &'a Evaluation,
     pub(crate) now: Timestamp,
     pub(crate) deployment: CurrentDeployment<'a>,
-    /// The group's `depends_on` is unmet.
+    /// The group's `depends_on` is unmet, or a multiregion rollout has not reached this region.
     pub(crate) waits_for_dependency: bool,
     /// The group stays on its previous job version, because it waits for a dependency or for its canaries to be promoted.
     pub(crate) is_update_held: bool,

@@ -10,7 +10,7 @@ use floe_state::{State, plan::DeploymentUpdate};
 /// The deployment of the job's current version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CurrentDeployment<'a> {
-    /// There is no deployment, or it succeeded or was cancelled.
+    /// There is no deployment in progress: it succeeded or was cancelled, or a multiregion one is about to start or has completed here.
     None,
     Active(&'a Deployment),
     Paused(&'a Deployment),
@@ -26,6 +26,7 @@ impl<'a> CurrentDeployment<'a> {
             Some(d) => match d.status {
                 DeploymentStatus::Failed => CurrentDeployment::Failed(d),
                 DeploymentStatus::Successful | DeploymentStatus::Cancelled => CurrentDeployment::None,
+                DeploymentStatus::Initializing | DeploymentStatus::Blocked if d.is_multiregion => CurrentDeployment::None,
                 DeploymentStatus::Paused | DeploymentStatus::Pending | DeploymentStatus::Blocked => CurrentDeployment::Paused(d),
                 DeploymentStatus::Running | DeploymentStatus::Initializing | DeploymentStatus::Unblocking => CurrentDeployment::Active(d),
             },

@@ -6,6 +6,7 @@
 //! | another server | its certificate, on the RPC port | everything: that server has already authorized the caller |
 //! | a client agent | its certificate, on the RPC port, and a header stating that it acts for itself | what it needs for its own node |
 //! | a task | its workload identity | reading its own variables and all services, plus its attached policies |
+//! | a caller in another region | see [`RegionCaller`] | its token's policies; everything for root of the authoritative region |
 //! | any other caller | a token, or none | the token's policies, or the `anonymous` policy |
 //!
 //! Every route declares its required permission ([`required_permission`]), so none can be overlooked. Lists are filtered to what the caller
@@ -16,6 +17,7 @@ use super::{
     blocking::linearizable,
     identity::{self, Verified},
     proxy::FORWARDED,
+    regions::RegionCaller,
     reply::Failure,
 };
 use crate::{Server, serve::Peer};
@@ -75,6 +77,11 @@ impl AccessControl {
     pub(crate) fn is_enabled(&self) -> bool {
         self.operator_hash.is_some()
     }
+
+    /// Whether `secret` identifies root on this machine.
+    pub(super) fn is_operator_token(&self, secret: &str) -> bool {
+        self.operator_hash.as_ref().is_some_and(|operator| *operator == hash(secret))
+    }
 }
 
 /// Hashes a token's secret. Servers store only the hash.
@@ -89,12 +96,23 @@ pub(super) struct RequestCredentials {
     /// The agent whose certificate authenticated the connection.
     member: Option<(Role, NodeId)>,
     as_node: bool,
+    /// The region that forwarded the request.
+    region: Option<RegionCaller>,
 }
 
 impl RequestCredentials {
     /// Whether a client agent sent or forwarded the request.
     pub(super) fn is_from_client(&self) -> bool {
-        matches!(self.member, Some((Role::Client, _)))
+        self.member_role() == Some(Role::Client) || self.region.as_ref().is_some_and(|caller| caller.is_via_client)
+    }
+
+    /// The role of the agent that sent or forwarded the request.
+    pub(super) fn member_role(&self) -> Option<Role> {
+        self.member.as_ref().map(|(role, _)| *role)
+    }
+
+    pub(super) fn token(&self) -> Option<&str> {
+        self.token.as_deref()
     }
 
     /// The token; empty if there is none.
@@ -102,9 +120,9 @@ impl RequestCredentials {
         self.token.clone().unwrap_or_default()
     }
 
-    /// Credentials that consist of only a token.
-    pub(super) fn from_token(token: &str) -> Self {
-        RequestCredentials { token: Some(token.to_owned()), member: None, as_node: false }
+    /// Credentials that consist of only a token, from the same region.
+    pub(super) fn with_token(&self, token: &str) -> Self {
+        RequestCredentials { token: Some(token.to_owned()), member: None, as_node: false, region: self.region.clone() }
     }
 
     pub(super) fn from_request(request: &Request) -> Self {
@@ -112,8 +130,8 @@ impl RequestCredentials {
             Some(Caller::Member(peer)) => Some((peer.role, peer.id.to_string().into())),
             Some(Caller::Trusted | Caller::Anonymous) | None => None,
         };
-        let headers = request.headers();
-        RequestCredentials { token: request_token(headers).map(str::to_owned), member, as_node: headers.contains_key(AS_NODE) }
+        let (headers, region) = (request.headers(), request.extensions().get::<RegionCaller>().cloned());
+        RequestCredentials { token: request_token(headers).map(str::to_owned), member, as_node: headers.contains_key(AS_NODE), region }
     }
 }
 
@@ -138,6 +156,9 @@ impl Principal {
     /// # Errors
     /// If the presented token is unknown, expired or otherwise invalid.
     pub(super) async fn authenticate(agent: &Agent, credentials: RequestCredentials) -> Result<Principal, Failure> {
+        if let Some(caller) = &credentials.region {
+            return Box::pin(caller.authenticate(agent, credentials.token())).await;
+        }
         match credentials.member {
             Some((Role::Server, _)) => Ok(Principal::Operator(None)),
             Some((Role::Client, node)) if credentials.as_node && agent.access.is_enabled() => Ok(Principal::Node(node)),
@@ -150,9 +171,7 @@ impl Principal {
     /// # Errors
     /// If the token is unknown, expired or otherwise invalid.
     pub(super) async fn from_token(agent: &Agent, token: Option<&str>) -> Result<Principal, Failure> {
-        let Some(operator) = &agent.access.operator_hash else { return Ok(Principal::Operator(None)) };
-        let hash = token.map(hash);
-        if hash.as_ref() == Some(operator) {
+        if !agent.access.is_enabled() || token.is_some_and(|token| agent.access.is_operator_token(token)) {
             return Ok(Principal::Operator(None));
         }
         let Some(server) = &agent.server else { return Ok(Principal::Unknown) };
@@ -160,7 +179,15 @@ impl Principal {
             let Verified { state, workload, .. } = identity::verify(server, token).await?;
             return Ok(Principal::Workload(Arc::new(state.workload_permissions(&workload)), Arc::new(workload)));
         }
-        let Some(hash) = hash else { return Ok(Self::with_policies(&server.view(), &[ANONYMOUS.to_owned()], None)) };
+        Self::from_acl_token(server, token).await
+    }
+
+    /// Resolves a stored ACL token, or the absence of one, whether or not ACLs are enabled.
+    ///
+    /// # Errors
+    /// If the token is unknown or expired.
+    pub(super) async fn from_acl_token(server: &Server, token: Option<&str>) -> Result<Principal, Failure> {
+        let Some(hash) = token.map(hash) else { return Ok(Self::with_policies(&server.view(), &[ANONYMOUS.to_owned()], None)) };
         let (state, token) = find_token(server, &hash).await?;
         if token.is_expired(server.now()) {
             return Err(forbidden("ACL token expired"));
@@ -168,7 +195,7 @@ impl Principal {
         Ok(if token.kind == TokenKind::Management {
             Principal::Operator(Some(token))
         } else {
-            Self::with_policies(&state, &state.policy_names(&token), Some(token))
+            Principal::User(Arc::new(state.token_permissions(&token)), Some(token))
         })
     }
 
@@ -457,8 +484,11 @@ impl Principal {
     }
 }
 
-/// Whether the caller is on this machine or is a cluster member.
+/// Whether the caller is on this machine or is a cluster member. Another region is neither, even on loopback.
 pub(super) fn is_local_or_member(request: &Request) -> bool {
+    if request.extensions().get::<RegionCaller>().is_some() {
+        return false;
+    }
     let is_member = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(_)));
     is_member || request.extensions().get::<Peer>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback())
 }

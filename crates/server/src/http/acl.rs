@@ -5,6 +5,7 @@ use super::{
     access::{Principal, hash},
     page::{Key, Order, Row},
     reply::{Failure, Reply},
+    shared_objects::{check_may_be_global, listed},
 };
 use axum::http::StatusCode;
 use floe_api::types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclRoleLink, AclToken};
@@ -17,7 +18,7 @@ use floe_model::{
     },
     wire,
 };
-use floe_state::{Change, Command, State, Table, acl::AclChange, auth::AuthChange};
+use floe_state::{Change, Command, State, Table, acl::AclChange, auth::AuthChange, replication::Kind};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -62,7 +63,10 @@ pub(crate) fn to_api_token(state: &State, token: &Token) -> AclToken {
 pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
     let rows = |state: &State| Ok(state.policies().filter(|p| ctx.matches_prefix(&p.name)).cloned().collect());
-    ctx.list(&[Table::AclPolicies], Order::Id, rows, |_, policy: &Arc<Policy>| AclPolicyListStub::from(&**policy)).await
+    ctx.list(&[Table::AclPolicies], Order::Id, rows, |state, policy: &Arc<Policy>| {
+        listed(state, Kind::Policy, &policy.name, AclPolicyListStub::from(&**policy))
+    })
+    .await
 }
 
 pub(super) async fn policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -83,17 +87,19 @@ pub(super) async fn own_policies(ctx: &Ctx) -> Result<Reply, Failure> {
     let own: Vec<_> = match &ctx.principal {
         // For compatibility, this path still returns a policy named "self" if one exists.
         Principal::Operator(_) if state.policy("self").is_some() => return policy(ctx, "self".to_owned()).await,
-        Principal::Operator(_) => state.policies().collect(),
+        Principal::Operator(_) => state.policies().map(|policy| &**policy).collect(),
         Principal::User(_, Some(token)) => {
-            let names = state.policy_names(token);
-            state.policies().filter(|policy| names.contains(&policy.name)).collect()
+            let mut policies = state.token_policies(token);
+            policies.sort_by_key(|policy| (&policy.name, policy.modify_index));
+            policies.dedup();
+            policies
         }
-        Principal::Workload(_, workload) => state.policies().filter(|policy| workload.has_policy(policy)).collect(),
+        Principal::Workload(_, workload) => state.policies().map(|policy| &**policy).filter(|policy| workload.has_policy(policy)).collect(),
         Principal::User(_, None) | Principal::Node(_) | Principal::Unknown => {
             return Err(Failure::text(StatusCode::FORBIDDEN, "ACL token not found"));
         }
     };
-    let stubs: Vec<_> = own.into_iter().map(|policy| AclPolicyListStub::from(&**policy)).collect();
+    let stubs: Vec<_> = own.into_iter().map(AclPolicyListStub::from).collect();
     Reply::read(&stubs, ctx.meta(state.table_index(Table::AclPolicies))?)
 }
 
@@ -133,8 +139,13 @@ pub(super) async fn delete_policy(ctx: &Ctx, name: String) -> Result<Reply, Fail
 
 pub(super) async fn tokens(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
-    let rows = |state: &State| Ok(state.tokens().filter(|t| ctx.matches_prefix(&t.accessor)).cloned().collect());
-    ctx.list(&[Table::AclTokens], Order::Id, rows, |state, token: &Arc<Token>| to_api_token(state, token)).await
+    let only_global = ctx.query.flag("global").map_err(Failure::bad)?;
+    let rows =
+        |state: &State| Ok(state.tokens().filter(|t| ctx.matches_prefix(&t.accessor) && (t.global || !only_global)).cloned().collect());
+    ctx.list(&[Table::AclTokens], Order::Id, rows, |state, token: &Arc<Token>| {
+        listed(state, Kind::Token, &token.hash, to_api_token(state, token))
+    })
+    .await
 }
 
 pub(super) async fn token(ctx: &Ctx, accessor: String) -> Result<Reply, Failure> {
@@ -165,6 +176,7 @@ pub(super) async fn create_token(ctx: &Ctx) -> Result<Reply, Failure> {
     if !request.accessor_id.is_empty() || !request.secret_id.is_empty() {
         return Err(Failure::bad("the servers generate a new token's AccessorID and SecretID: omit them"));
     }
+    check_locality(ctx, &request)?;
     let now = ctx.server()?.now();
     let token =
         Token { created: now, expires: expiration_time(&request, now)?, ..token_from_request(request, &ctx.current_state().await?)? };
@@ -185,7 +197,8 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
         given => given.parse().map_err(|_| Failure::bad("invalid acl token"))?,
     };
     let (name, created) = ("Bootstrap Token".to_owned(), ctx.server()?.now());
-    let token = Token { name, kind: TokenKind::Management, global: true, created, ..Token::default() };
+    let global = crate::federation::replication::upstream(ctx.server()?).is_none();
+    let token = Token { name, kind: TokenKind::Management, global, created, ..Token::default() };
     create(ctx, token, secret, AclChange::Bootstrap).await
 }
 
@@ -218,6 +231,9 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
     if !request.secret_id.is_empty() && hash(&request.secret_id) != old.hash {
         return Err(Failure::bad("a token's SecretID cannot be changed: create a new token"));
     }
+    if !old.global {
+        check_locality(ctx, &request)?;
+    }
     let token = Token { accessor: accessor.clone(), ..token_from_request(request, &state)? };
     let index = change(ctx, AclChange::UpdateToken(token)).await?;
     let state = ctx.server()?.view();
@@ -233,6 +249,7 @@ async fn import_token(ctx: &Ctx, state: &State, accessor: String, request: AclTo
     if request.kind == TokenKind::Management {
         return Err(Failure::bad("cannot upload management tokens: create one instead"));
     }
+    check_locality(ctx, &request)?;
     let uuid = |text: &str| text.parse::<Uuid>().ok().filter(|uuid| uuid.to_string() == text);
     let (Some(_), Some(secret), true) = (uuid(&accessor), uuid(&request.secret_id), accessor != request.secret_id) else {
         return Err(Failure::bad("AccessorID and SecretID must be two different UUIDs in lower case"));
@@ -247,6 +264,11 @@ pub(super) async fn delete_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
     require_acls(ctx)?;
     let index = change(ctx, AclChange::DeleteToken { accessor }).await?;
     Reply::written(&(), index)
+}
+
+/// Refuses a global token in a region that could not make it valid anywhere else.
+fn check_locality(ctx: &Ctx, request: &AclToken) -> Result<(), Failure> {
+    if request.global { check_may_be_global(ctx.server()?, "global tokens", "omit -global for a token of this region") } else { Ok(()) }
 }
 
 /// Validates a request and builds the token that it describes.

@@ -38,7 +38,6 @@ struct ResolvedAction {
 /// Runs a job action through [`exec::handle`], in the requested allocation or else the newest running one.
 pub(super) async fn run(agent: Agent, mut request: Request, id: String, grant: Grant) -> Result<Response, Failure> {
     let query = Query::parse(request.uri().query().unwrap_or("")).map_err(Failure::bad)?;
-    super::check_region(&agent, query.get("region"))?;
     if query.flag("ws_handshake").map_err(Failure::bad)? {
         return Err(Failure::bad("not supported yet: ws_handshake for actions; send the token in a header"));
     }

@@ -39,7 +39,8 @@ impl Ctx {
         unknown_fields: &[String],
     ) -> Result<Vec<String>, Failure> {
         let state = if floe_admission::needs_current_state(job) { self.current_state().await? } else { self.server()?.view() };
-        let mut warnings = self.admit(operation, Some(job), unknown_fields, &state)?;
+        let mut warnings = Vec::from_iter(self.override_job_region(job));
+        warnings.extend(self.admit(operation, Some(job), unknown_fields, &state)?);
         warnings.extend(volumes::data_left_behind(self, job).await?);
         Ok(warnings)
     }

@@ -2,6 +2,7 @@
 
 use super::{
     Agent, Ctx, builds, proxy,
+    regions::members::{region_names, remote_members},
     reply::{Failure, Reply},
 };
 use crate::server::Server;
@@ -33,10 +34,10 @@ pub(super) fn servers(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) fn regions(ctx: &Ctx) -> Result<Reply, Failure> {
-    Reply::plain(&[ctx.server()?.config().region.as_str()])
+    Reply::plain(&region_names(ctx.server()?))
 }
 
-/// Lists the servers. Liveness comes from the leader; without one, this server reports which peers respond.
+/// Lists the servers of all regions. Liveness comes from the leader; without one, this server reports which peers respond.
 pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
@@ -53,7 +54,7 @@ pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
         member.tags = peer_tags.cloned().into_iter().flatten().chain(member.tags).collect();
         AgentMember { status, ..member }
     });
-    let members = members.collect();
+    let members = members.chain(remote_members(server)).collect();
     Reply::plain(&ServerMembers {
         server_name: server.config().name.clone(),
         server_region: server.config().region.clone(),
@@ -69,20 +70,42 @@ fn liveness(peer: &Peer, health: Option<&Health<String>>, responded: bool) -> &'
 
 fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
     let config = server.config();
-    let (host, port) = peer.address.rpc.rsplit_once(':').unwrap_or((&peer.address.rpc, ""));
+    let mut member = to_member(&MemberInfo {
+        id: peer.id.as_str(),
+        name: &peer.address.name,
+        region: &config.region,
+        datacenter: &config.datacenter,
+        rpc_address: &peer.address.rpc,
+        build: version,
+    });
+    // The newest command version that this member has reported to support.
+    member.tags.insert("cluster_version".to_owned(), peer.address.supported_version().to_string());
+    member
+}
+
+/// What is known about a server of any region.
+pub(super) struct MemberInfo<'s> {
+    pub(super) id: &'s str,
+    pub(super) name: &'s str,
+    pub(super) region: &'s str,
+    pub(super) datacenter: &'s str,
+    pub(super) rpc_address: &'s str,
+    pub(super) build: &'s str,
+}
+
+pub(super) fn to_member(info: &MemberInfo<'_>) -> AgentMember {
+    let (host, port) = info.rpc_address.rsplit_once(':').unwrap_or((info.rpc_address, ""));
     let tag = |k: &str, v: &str| (k.to_owned(), v.to_owned());
     AgentMember {
-        name: format!("{}.{}", peer.address.name, config.region),
+        name: format!("{}.{}", info.name, info.region),
         addr: host.trim_matches(['[', ']']).to_owned(),
         port: port.parse().unwrap_or(0),
         tags: StringMap::from([
             tag("role", "nomad"),
-            tag("region", &config.region),
-            tag("dc", &config.datacenter),
-            tag("id", peer.id.as_str()),
-            tag("build", version),
-            // The newest command version that this member has reported to support.
-            tag("cluster_version", &peer.address.supported_version().to_string()),
+            tag("region", info.region),
+            tag("dc", info.datacenter),
+            tag("id", info.id),
+            tag("build", info.build),
             tag("port", port),
             tag("raft_vsn", "3"),
         ]),

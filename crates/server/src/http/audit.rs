@@ -3,6 +3,7 @@
 use super::{
     Agent,
     access::{Principal, TargetNamespace},
+    regions::RegionCaller,
 };
 use crate::{AuditLog, serve::Peer};
 use axum::{extract::Request, http::StatusCode};
@@ -56,6 +57,9 @@ impl Record {
             if let Some(Caller::Member(agent)) = request.extensions().get::<Caller>() {
                 record.set("via", agent.id);
             }
+            if let Some(caller) = request.extensions().get::<RegionCaller>() {
+                record.set("from_region", &caller.region);
+            }
         }
         record
     }
@@ -91,6 +95,12 @@ impl Record {
     /// Attaches the shared target namespace. Its value is read when the request ends, because the handler may still set it.
     pub(super) fn namespace(&mut self, namespace: &TargetNamespace) {
         self.namespace = namespace.clone();
+    }
+
+    /// Records the region that the request is forwarded to, or that it is served here after all.
+    pub(super) fn target_region(&mut self, region: Option<&str>) {
+        self.fields.remove("to_region");
+        self.set("to_region", region.unwrap_or_default());
     }
 
     /// Records the allocation and port that a proxied connection reached.

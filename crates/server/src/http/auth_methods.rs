@@ -5,6 +5,7 @@ use super::{
     acl::{path_id, require_acls},
     page::{Key, Order, Row},
     reply::{Failure, Reply},
+    shared_objects::{check_may_be_global, listed},
     variables,
 };
 use crate::sso::{binding, jwt, provider};
@@ -13,7 +14,7 @@ use floe_model::{
     StringMap,
     acl::{AuthMethod, BindingRule, MAX_RULES_BYTES, REDACTED_SECRET},
 };
-use floe_state::{Change, State, Table, auth::AuthChange};
+use floe_state::{Change, State, Table, auth::AuthChange, replication::Kind};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
@@ -51,14 +52,15 @@ fn inherit_if_unset<T: Clone + Default + PartialEq>(field: &mut T, old: &T) {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
     let rows = |state: &State| Ok(state.auth_methods().filter(|method| ctx.matches_prefix(&method.name)).cloned().collect());
-    ctx.list(&[Table::AuthMethods], Order::Id, rows, |_, method: &Arc<AuthMethod>| AuthMethodListStub {
+    let stub = |method: &AuthMethod| AuthMethodListStub {
         name: method.name.clone(),
         kind: method.kind.clone(),
         is_default: method.is_default,
         create_index: method.create_index,
         modify_index: method.modify_index,
-    })
-    .await
+    };
+    ctx.list(&[Table::AuthMethods], Order::Id, rows, |state, row: &Arc<AuthMethod>| listed(state, Kind::AuthMethod, &row.name, stub(row)))
+        .await
 }
 
 pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -78,6 +80,13 @@ pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         inherit_if_unset(&mut method.config, &old.config);
     }
     check_method(&method).map_err(Failure::bad)?;
+    let is_global = |method: &AuthMethod| method.token_locality == "global";
+    if is_global(&method) && !state.auth_method(&method.name).is_some_and(|old| is_global(old)) {
+        // An own method that becomes identical to the authoritative region's is adopted, which resolves their conflict.
+        if state.replica(Kind::AuthMethod, &method.name).is_none() {
+            check_may_be_global(server, "auth methods that issue global tokens", "use -token-locality local")?;
+        }
+    }
     let (key, name) = (method.secret_key(), method.name.clone());
     let secret = match method.config.client_secret.as_str() {
         REDACTED_SECRET if state.variable(&key).is_none() => return Err(Failure::bad("OIDCClientSecret is redacted: give the real one")),
@@ -114,7 +123,10 @@ pub(super) async fn delete(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
 pub(super) async fn rules(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
     let rows = |state: &State| Ok(state.binding_rules().filter(|rule| ctx.matches_prefix(&rule.id)).cloned().collect());
-    ctx.list(&[Table::BindingRules], Order::Id, rows, |_, rule: &Arc<BindingRule>| rule.clone()).await
+    ctx.list(&[Table::BindingRules], Order::Id, rows, |state, rule: &Arc<BindingRule>| {
+        listed(state, Kind::BindingRule, &rule.id, rule.clone())
+    })
+    .await
 }
 
 pub(super) async fn rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -29,7 +29,8 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     let pending_ids = pending(&state, members.iter().map(|m| m.id.as_str())).unwrap_or_default();
     let name = |id: &str| {
         let server = members.iter().find(|m| m.id.as_str() == id).map(|m| (m.address.name.clone(), "server"));
-        server.or_else(|| state.node(&id.into()).map(|node| (node.name.clone(), "client"))).unwrap_or_default()
+        let region = id.strip_prefix(floe_control::rotation::REGION_PREFIX).map(|name| (name.to_owned(), "region"));
+        server.or(region).or_else(|| state.node(&id.into()).map(|node| (node.name.clone(), "client"))).unwrap_or_default()
     };
     let pending = pending_ids.into_iter().map(|id| {
         let (name, role) = name(&id);

@@ -14,16 +14,18 @@ use super::{
     files::failure,
     grant::Grant,
     proxy,
+    regions::RegionCaller,
     reply::Failure,
+    socket::{Socket, Upgrade, close},
 };
 use crate::serve::Peer;
 use axum::{
     body::{Body, Bytes},
     extract::{
-        FromRequestParts, Request,
-        ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code},
+        Request,
+        ws::{CloseFrame, Message, close_code},
     },
-    http::{HeaderValue, Method, StatusCode, header, request::Parts},
+    http::{HeaderValue, Method, StatusCode, header},
     response::Response,
 };
 use floe_api::{
@@ -48,12 +50,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const INPUT_BUFFER: usize = 16;
 /// How long a user may take to send the handshake frame, if one is expected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a refused user to close the connection.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the node may take to start the process.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum length of a WebSocket close reason.
-const MAX_REASON_BYTES: usize = 120;
 /// Header that identifies the caller to the node.
 const CALLER_HEADER: &str = "x-floe-asked-by";
 
@@ -77,32 +75,26 @@ pub(super) async fn handle(
     if !handshake {
         check_exec(&agent, &grant.principal, &alloc)?;
     }
-    let (mut parts, body) = request.into_parts();
-    super::check_region(&agent, query.get("region"))?;
-    let forwarded = parts.headers.contains_key(proxy::FORWARDED);
-    let exec = parse(&query, alloc, caller(&parts, forwarded))?;
-    if parts.method == Method::POST && forwarded {
-        let input = decode_frames(body).filter_map(|frame| std::future::ready(frame.ok())).boxed();
+    let forwarded = request.headers().contains_key(proxy::FORWARDED);
+    let exec = parse(&query, alloc, caller(&request, forwarded))?;
+    if request.method() == Method::POST && forwarded {
+        let input = decode_frames(request.into_body()).filter_map(|frame| std::future::ready(frame.ok())).boxed();
         return Ok(frames_response(exec_local(&agent, exec, input).await?));
     }
-    let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await.map_err(|refusal| {
-        let detail = format!("this endpoint requires a websocket (use floe alloc exec): {}", refusal.body_text());
-        Failure::text(refusal.status(), detail)
-    })?;
-    let upgrade = upgrade.max_message_size(MAX_EXEC_FRAME_BYTES).max_frame_size(MAX_EXEC_FRAME_BYTES);
+    let upgrade = Upgrade::from_request(request, "floe alloc exec").await?;
     let (input_tx, input) = mpsc::channel(INPUT_BUFFER);
     let input = stream::unfold(input, |mut input| async move { Some((input.recv().await?, input)) }).boxed();
     if handshake {
-        return Ok(upgrade.on_upgrade(move |socket| run_handshake(socket, agent, (exec, grant, record), (input_tx, input))));
+        return Ok(upgrade.accept(move |socket| run_handshake(socket, agent, (exec, grant, record), (input_tx, input))));
     }
     if agent.server.as_ref().is_some_and(|server| server.view().alloc(&exec.alloc).is_none()) {
         // Upgrade anyway, because Nomad's clients expect this error in a close frame.
         let message = format!("Unknown allocation {:?}", exec.alloc.as_str());
-        return Ok(upgrade.on_upgrade(async move |socket| close(socket, &message).await));
+        return Ok(upgrade.accept(async move |socket| close(socket, &message).await));
     }
     // Start before the upgrade, so that a failure is an ordinary HTTP error.
     let output = start(&agent, exec, input).await?;
-    Ok(upgrade.on_upgrade(move |socket| relay(socket, input_tx, output, grant)))
+    Ok(upgrade.accept(move |socket| relay(socket, input_tx, output, grant)))
 }
 
 fn parse(query: &Query, alloc: AllocId, caller: String) -> Result<ExecRequest, Failure> {
@@ -114,9 +106,12 @@ fn parse(query: &Query, alloc: AllocId, caller: String) -> Result<ExecRequest, F
     Ok(ExecRequest { alloc, task, command, terminal: query.flag("tty").map_err(Failure::bad)?, asked_by: caller })
 }
 
-fn caller(parts: &Parts, forwarded: bool) -> String {
-    let from_header = parts.headers.get(CALLER_HEADER).filter(|_| forwarded).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    from_header.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
+fn caller(request: &Request, forwarded: bool) -> String {
+    if let Some(caller) = request.extensions().get::<RegionCaller>() {
+        return format!("a user in region {}", caller.region);
+    }
+    let from_header = request.headers().get(CALLER_HEADER).filter(|_| forwarded).and_then(|value| value.to_str().ok()).map(str::to_owned);
+    from_header.unwrap_or_else(|| request.extensions().get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
 }
 
 /// Starts the command on the allocation's node.
@@ -196,26 +191,31 @@ fn decode_frames<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futur
     })
 }
 
-/// Authenticates the user from the first frame, `{"version":1,"auth_token":"..."}`, because browsers cannot set headers. Without a token in
-/// the frame, the request headers apply.
+/// Reads the token, if any, from the first frame: `{"version":1,"auth_token":"..."}`.
+pub(super) async fn read_handshake(socket: &mut Socket) -> Result<Option<String>, Failure> {
+    let hello = match tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.next()).await {
+        Ok(Some(Ok(Message::Text(text)))) => serde_json::from_str::<serde_json::Value>(&text).ok(),
+        _ => None,
+    };
+    let hello = hello.filter(|hello| hello.get("version").and_then(serde_json::Value::as_i64) == Some(1));
+    let hello = hello.ok_or_else(|| Failure::bad("the first frame must be {\"version\":1,\"auth_token\":\"...\"}"))?;
+    Ok(hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty()).map(str::to_owned))
+}
+
+/// Authenticates the user from the first frame, because browsers cannot set headers. Without a token in the frame, the request headers apply.
 async fn run_handshake(
-    mut socket: WebSocket,
+    mut socket: Socket,
     agent: Agent,
     (exec, grant, mut record): (ExecRequest, Grant, super::audit::Record),
     (input_tx, input): (mpsc::Sender<ExecInput>, BoxStream<'static, ExecInput>),
 ) {
-    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.recv()).await.ok().flatten();
-    let hello = match first {
-        Some(Ok(Message::Text(text))) => serde_json::from_str::<serde_json::Value>(&text).ok(),
-        _ => None,
+    let presented = match read_handshake(&mut socket).await {
+        Ok(token) => token,
+        Err(failure) => return close(socket, &failure.to_string()).await,
     };
-    let Some(hello) = hello.filter(|hello| hello.get("version").and_then(serde_json::Value::as_i64) == Some(1)) else {
-        return close(socket, "the first frame must be {\"version\":1,\"auth_token\":\"...\"}").await;
-    };
-    let presented = hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty());
     let allowed = async {
         let mut grant = match presented {
-            Some(token) => grant.with_token(token).await?,
+            Some(token) => grant.with_token(&token).await?,
             None => grant,
         };
         record.caller(&agent, &grant.principal);
@@ -234,23 +234,8 @@ async fn run_handshake(
     }
 }
 
-/// Closes a WebSocket with an error message.
-pub(super) async fn close(mut socket: WebSocket, message: &str) {
-    let mut end = message.len().min(MAX_REASON_BYTES);
-    while !message.is_char_boundary(end) {
-        end -= 1;
-    }
-    let reason = message.get(..end).unwrap_or_default().into();
-    let closed = async {
-        // The send fails if the user has already disconnected.
-        let _ = socket.send(Message::Close(Some(CloseFrame { code: close_code::ERROR, reason }))).await;
-        while let Some(Ok(_)) = socket.recv().await {}
-    };
-    drop(tokio::time::timeout(CLOSE_TIMEOUT, closed).await);
-}
-
 /// Relays frames until the process exits, or the user disconnects or loses permission. Dropping the streams ends the process.
-async fn relay(socket: WebSocket, input_tx: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
+async fn relay(socket: Socket, input_tx: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
     let (mut to_user, mut from_user) = socket.split();
     let idle = IdleTimer::default();
     let failure = {

@@ -67,7 +67,7 @@ impl Grant {
 
     /// Re-authenticates the request with a token that arrived after its headers.
     pub(super) async fn with_token(self, token: &str) -> Result<Self, Failure> {
-        Self::authenticate(&self.agent, (RequestCredentials::from_token(token), self.is_local_or_member), self.route, self.query).await
+        Self::authenticate(&self.agent, (self.credentials.with_token(token), self.is_local_or_member), self.route, self.query).await
     }
 
     /// Whether the route is one that every workload identity may use, or that every node may use for `client.consul_api`.
@@ -111,7 +111,7 @@ impl Grant {
     /// Waits until the caller's permissions change. Fails if they no longer cover the request.
     pub(super) async fn changed(&mut self) -> Result<(), Failure> {
         let Some(server) = self.agent.server.clone().filter(|_| self.is_revocable()) else { return std::future::pending().await };
-        let mut topics = vec![Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)];
+        let mut topics = vec![Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles), Topic::Table(Table::Replicas)];
         topics.extend(self.principal.token().map(|token| Topic::Row(Change::Token(token.accessor.clone()))));
         let can_expire =
             matches!(self.principal, Principal::Workload(..)) || self.principal.token().is_some_and(|token| token.expires.is_some());

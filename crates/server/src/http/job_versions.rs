@@ -38,13 +38,19 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let mut job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
     // The caller's permissions and the current namespace rules must allow what the old version uses.
     ctx.check_mounts(&job)?;
-    let warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?.join("\n");
+    let mut warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?;
+    // Version numbers and stable versions may differ between regions, so each region is reverted on its own.
+    job.leave_rollout();
+    if job.regions().nth(1).is_some() {
+        warnings.push(format!("the multiregion job changes only in region {:?}; its other regions keep their versions", job.region));
+    }
+    let warnings = warnings.join("\n");
     let submission = state.submission(&key, version).map(|source| (**source).clone());
     let register = RegisterJob { job: Box::new(job), submission, enforce_index: Some(current.job_modify_index), eval_priority: None };
     let (index, outcome) = ctx.write(Command::RegisterJob(register)).await?;
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
     let eval_create_index = if eval_id.is_empty() { 0 } else { index };
-    Reply::written(&JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index }, index)
+    Reply::written(&JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index, regions: Vec::new() }, index)
 }
 
 pub(super) async fn set_stable(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -3,6 +3,7 @@
 use super::{
     Ctx,
     access::Principal,
+    multiregion,
     page::Order,
     reply::{Failure, Reply},
 };
@@ -72,38 +73,81 @@ pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, p
     Ok(job)
 }
 
+/// Warnings about a request as a whole: its unknown fields, if admission will not see them, and a namespace that its job overrides.
+pub(super) fn request_warnings(ctx: &Ctx, job: &Job, unknown: &[String]) -> Vec<String> {
+    let ignored = ctx.query.get("namespace").filter(|requested| !["", "*", job.namespace.as_str()].contains(requested));
+    let namespace = ignored.map(|requested| {
+        format!(
+            "the job's Namespace {:?} overrides namespace {requested:?} of the request: leave it empty to use the latter",
+            job.namespace
+        )
+    });
+    unknown.iter().map(|path| format!("unknown field {path} was ignored")).chain(namespace).collect()
+}
+
 pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobRegisterRequest>()?;
-    let request = decoded.value;
-    let mut job = submitted_job(ctx, request.job, request.namespace, path_id)?;
+    let mut request = decoded.value;
+    let job = submitted_job(ctx, request.job.take(), request.namespace.clone(), path_id)?;
+    let is_multiregion = job.regions().next().is_some();
+    let mut warnings = request_warnings(ctx, &job, if is_multiregion { &decoded.unknown } else { &[] });
+    request.job = Some(job);
+    if is_multiregion {
+        return Box::pin(multiregion::register(ctx, request, warnings)).await;
+    }
+    let (command, admitted) = admit_registration(ctx, request, &decoded.unknown).await?;
+    let requested = (*command.job).clone();
+    warnings.extend(admitted);
+    if let Some(stored) = ctx.server()?.view().job(&requested.key()) {
+        warnings.extend(multiregion::removed_block(&requested, stored));
+    }
+    let written = ctx.write(Command::RegisterJob(command)).await?;
+    let response = register_response(ctx, &requested, written, warnings)?;
+    Reply::written(&response, response.index)
+}
+
+/// Admits a job for this region. Returns the command that stores it, and warnings.
+pub(super) async fn admit_registration(
+    ctx: &Ctx,
+    request: JobRegisterRequest,
+    unknown: &[String],
+) -> Result<(RegisterJob, Vec<String>), Failure> {
+    let mut job = request.job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     if request.preserve_counts {
         floe_admission::preserve_counts(&mut job, &ctx.server()?.view());
     }
     if request.preserve_resources {
         floe_admission::preserve_resources(&mut job, &ctx.current_state().await?);
     }
-    let mut warnings = ctx.admit_submitted(Operation::Register, &mut job, &decoded.unknown).await?;
+    let warnings = ctx.admit_submitted(Operation::Register, &mut job, unknown).await?;
     if let Principal::User(_, Some(token)) | Principal::Operator(Some(token)) = &ctx.principal {
         job.nomad_token_id.clone_from(&token.accessor);
     }
-    let requested = job.clone();
     let command = RegisterJob {
         job: Box::new(job),
         submission: request.submission,
         enforce_index: request.enforce_index.then_some(request.job_modify_index),
         eval_priority: (request.eval_priority > 0).then_some(request.eval_priority),
     };
-    let (index, outcome) = ctx.write(Command::RegisterJob(command)).await?;
+    Ok((command, warnings))
+}
+
+pub(super) fn register_response(
+    ctx: &Ctx,
+    requested: &Job,
+    (index, outcome): (u64, Outcome),
+    mut warnings: Vec<String>,
+) -> Result<JobRegisterResponse, Failure> {
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
-    warnings.extend(scaled_count_warnings(&requested, &ctx.server()?.view()));
-    let response = JobRegisterResponse {
+    warnings.extend(scaled_count_warnings(requested, &ctx.server()?.view()));
+    Ok(JobRegisterResponse {
         eval_create_index: if eval_id.is_empty() { 0 } else { index },
         eval_id,
         job_modify_index,
         warnings: warnings.join("\n"),
         index,
-    };
-    Reply::written(&response, index)
+        regions: Vec::new(),
+    })
 }
 
 /// Warns about scaled groups whose current count differs from the count in the submitted job.
@@ -166,28 +210,47 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     ctx.read(Change::Job(key.clone()), "job", |state| state.job(&key).map(|j| (j.modify_index, super::scaling::with_policies(j)))).await
 }
 
+/// The parameters of a request to stop a job.
+#[derive(Clone, Copy)]
+pub(super) struct StopOptions {
+    pub(super) purge: bool,
+    pub(super) no_shutdown_delay: bool,
+    /// Zero for the job's priority.
+    pub(super) eval_priority: u64,
+}
+
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let purge = ctx.query.flag("purge").map_err(Failure::bad)?;
     let no_shutdown_delay = ctx.query.flag("no_shutdown_delay").map_err(Failure::bad)?;
-    // `global` stops the job in all regions, and a cluster has only one.
-    ctx.query.flag("global").map_err(Failure::bad)?;
+    let is_global = ctx.query.flag("global").map_err(Failure::bad)?;
     let key = ctx.job_key(&id);
     if purge {
         ctx.check_capability(&key.namespace, Capability::PurgeJob)?;
     }
-    let command = match ctx.query.number("eval_priority").map_err(Failure::bad)?.unwrap_or(0) {
+    let eval_priority = ctx.query.number("eval_priority").map_err(Failure::bad)?.unwrap_or(0);
+    if eval_priority > MAX_EVAL_PRIORITY {
+        return Err(Failure::bad(format!("eval_priority must be between 1 and {MAX_EVAL_PRIORITY}")));
+    }
+    let options = StopOptions { purge, no_shutdown_delay, eval_priority };
+    let stored = if is_global { ctx.current_state().await?.job(&key).cloned() } else { None };
+    // A child job inherits the block, but exists only in the region that launched it.
+    if let Some(job) = stored.filter(|job| job.multiregion.is_some() && job.parent_id.is_empty()) {
+        return Box::pin(multiregion::stop(ctx, &job, options)).await;
+    }
+    let response = stop_here(ctx, key, options).await?;
+    Reply::written(&response, response.index)
+}
+
+/// Stops a job in this region. A missing job is not an error.
+pub(super) async fn stop_here(ctx: &Ctx, key: JobKey, options: StopOptions) -> Result<JobDeregisterResponse, Failure> {
+    let StopOptions { purge, no_shutdown_delay, eval_priority } = options;
+    let command = match eval_priority.cast_signed() {
         0 => Command::DeregisterJob { key, purge, no_shutdown_delay },
-        priority @ ..=MAX_EVAL_PRIORITY => Command::Rollout(Box::new(RolloutChange::DeregisterJob {
-            key,
-            purge,
-            no_shutdown_delay,
-            eval_priority: priority.cast_signed(),
-        })),
-        _ => return Err(Failure::bad(format!("eval_priority must be between 1 and {MAX_EVAL_PRIORITY}"))),
+        eval_priority => Command::Rollout(Box::new(RolloutChange::DeregisterJob { key, purge, no_shutdown_delay, eval_priority })),
     };
     match ctx.delete(command).await? {
         (index, Some(outcome)) => deregister_response(outcome, index),
-        (index, None) => Reply::written(&JobDeregisterResponse { index, ..JobDeregisterResponse::default() }, index),
+        (index, None) => Ok(JobDeregisterResponse { index, ..JobDeregisterResponse::default() }),
     }
 }
 
@@ -199,13 +262,13 @@ pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         Command::EvaluateJob { key }
     };
     let (index, outcome) = ctx.write(command).await?;
-    deregister_response(outcome, index)
+    Reply::written(&deregister_response(outcome, index)?, index)
 }
 
 /// Builds the response to both stop and evaluate, which have the same shape.
-fn deregister_response(outcome: Outcome, index: u64) -> Result<Reply, Failure> {
+fn deregister_response(outcome: Outcome, index: u64) -> Result<JobDeregisterResponse, Failure> {
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
-    Reply::written(&JobDeregisterResponse { eval_id, eval_create_index: index, job_modify_index, index }, index)
+    Ok(JobDeregisterResponse { eval_id, eval_create_index: index, job_modify_index, index })
 }
 
 pub(super) async fn summary(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

@@ -7,17 +7,20 @@ use super::{
     Ctx, acl,
     blocking::linearizable,
     reply::{Failure, Reply},
+    shared_objects::{check_may_be_global, issues_global_tokens},
 };
+use crate::federation::replication;
 use crate::sso::{
     binding::Identity,
     jwt::{self, Rejection},
     provider::{MAX_AGE, MIN_AGE, Provider, check_url},
+    redemption::{self, AuthorizationCode, ProviderTokens, RedeemError},
 };
 use axum::http::StatusCode;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use floe_api::types::{LoginRequest, OidcAuthUrl, OidcRequest};
 use floe_model::acl::{AuthMethod, Token};
-use floe_state::{Command, State, acl::AclChange};
+use floe_state::{Command, State, acl::AclChange, replication::Kind};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::{sync::Arc, time::Duration};
@@ -43,6 +46,10 @@ impl<'c> Login<'c> {
         let state = linearizable(ctx.server()?).await?;
         let method = state.auth_method(name).filter(|method| method.kind == kind).cloned();
         let method = method.ok_or_else(|| Failure::bad(format!("{kind} auth method {name:?} not found: see floe acl auth-method list")))?;
+        // Such a login is forwarded, unless the method arrived after the request did.
+        if issues_global_tokens(&state, name) {
+            check_may_be_global(ctx.server()?, "this method's tokens", "try again")?;
+        }
         Ok(Self { ctx, state, method })
     }
 
@@ -71,11 +78,17 @@ impl<'c> Login<'c> {
         result.map_err(rejected)
     }
 
-    async fn client_secret(&self) -> Result<String, Failure> {
-        let Some(row) = self.state.variable(&self.method.secret_key()) else { return Ok(String::new()) };
-        let items =
-            super::read_items(self.ctx.server()?, row).await.map_err(|reason| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
-        Ok(items.into_values().next().unwrap_or_default())
+    /// Redeems the code in the region that has the method's client secret.
+    async fn redeem(&self, code: AuthorizationCode) -> Result<ProviderTokens, Failure> {
+        let (server, has_secret) = (self.ctx.server()?, !self.method.config.client_secret.is_empty());
+        let redeemed = match self.state.replicated_from(Kind::AuthMethod, &self.method.name).filter(|_| has_secret) {
+            Some(region) => replication::redeem(server, region, code).await,
+            None => redemption::redeem(server, &self.state, code).await,
+        };
+        redeemed.map_err(|error| match error {
+            RedeemError::Rejected(reason) => rejected(reason),
+            RedeemError::Unavailable(reason) => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason),
+        })
     }
 
     async fn issue(&self, claims: &Value) -> Result<Reply, Failure> {
@@ -88,10 +101,13 @@ impl<'c> Login<'c> {
         let token = Token {
             accessor: Uuid::new_v4().to_string(),
             name: identity.token_name(method).map_err(Failure::bad)?,
-            global: method.token_locality == "global",
+            global: method.token_locality == "global" && replication::upstream(self.ctx.server()?).is_none(),
             created: now,
             expires: Some(now.plus(method.max_token_ttl.0)),
-            ..identity.bind(method, &self.state).ok_or_else(unmatched)?
+            ..identity
+                .bind(method, &self.state)
+                .map_err(|conflict| Failure::text(StatusCode::FORBIDDEN, conflict))?
+                .ok_or_else(unmatched)?
         };
         let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         tracing::info!(method = method.name, subject, accessor = token.accessor, "issuing a token for a login");
@@ -138,18 +154,17 @@ pub(super) async fn complete_oidc(ctx: &Ctx) -> Result<Reply, Failure> {
     if !request.issuer.is_empty() && request.issuer != provider.discovery.issuer {
         return Err(rejected("the redirect came from another issuer"));
     }
-    let mut fields = vec![
-        ("grant_type", "authorization_code".to_owned()),
-        ("code", request.code.clone()),
-        ("redirect_uri", request.redirect_uri.clone()),
-    ];
-    fields.extend(config.enable_pkce.then(|| ("code_verifier", derive_secret("verifier", &request))));
-    let tokens = provider.redeem(config, &login.client_secret().await?, fields).await.map_err(rejected)?;
-    let text = |name: &str| tokens.get(name).and_then(Value::as_str).unwrap_or_default();
-    let mut claims = login.verify(text("id_token")).await?;
+    let code = AuthorizationCode {
+        method: login.method.name.clone(),
+        code: request.code.clone(),
+        redirect_uri: request.redirect_uri.clone(),
+        verifier: config.enable_pkce.then(|| derive_secret("verifier", &request)),
+    };
+    let tokens = login.redeem(code).await?;
+    let mut claims = login.verify(&tokens.id_token).await?;
     check_id_token(&claims, &config.client_id, &derive_secret("nonce", &request)).map_err(rejected)?;
     if !config.disable_user_info && !provider.discovery.userinfo_endpoint.is_empty() {
-        let user = provider.user_info(config, text("access_token")).await.map_err(provider_failed)?;
+        let user = provider.user_info(config, &tokens.access_token).await.map_err(provider_failed)?;
         claims = with_user_info(claims, user).ok_or_else(|| rejected("the user info is for another subject"))?;
     }
     login.issue(&claims).await

@@ -41,6 +41,7 @@ mod logs;
 mod metadata;
 mod metrics;
 mod monitor;
+mod multiregion;
 mod nodes;
 mod nulls;
 mod one_time;
@@ -51,6 +52,8 @@ mod page;
 mod plan;
 mod problems;
 pub(crate) mod proxy;
+mod region_links;
+pub(crate) mod regions;
 mod reply;
 mod request_id;
 mod roles;
@@ -60,7 +63,9 @@ mod scheduler_config;
 mod search;
 mod service_proxy;
 mod services;
+mod shared_objects;
 mod snapshot;
+mod socket;
 mod statuses;
 pub(crate) mod task_api;
 mod tenancy;
@@ -97,6 +102,7 @@ use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
 use nulls::Nulls;
+use regions::{RegionCaller, Routed};
 use reply::{Failure, Reply};
 use std::{
     sync::{Arc, OnceLock, RwLock},
@@ -163,6 +169,8 @@ pub(crate) struct Ctx {
     pub(crate) request_id: Option<RequestId>,
     /// Whether another agent forwarded the request to this one.
     pub(crate) forwarded: bool,
+    /// The region that forwarded the request, if any.
+    pub(crate) from_region: Option<String>,
     /// Whether the caller is a Go program, and therefore written for Nomad.
     is_go_client: bool,
     principal: Principal,
@@ -183,25 +191,24 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     if let Some(response) = health_probe(&agent, uri.path()) {
         return Ok(response);
     }
-    let route = Route::parse(method, uri.path()).map_err(|error| match error {
-        RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("no such path: {}", uri.path())),
-        RouteError::MethodNotAllowed => {
-            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
-        }
-        RouteError::NotSupportedYet => {
-            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
-        }
-    })?;
-    let route = csi::refine_route(route, &request)?;
+    let route = parse_route(method, &request)?;
     record.route(&route);
     let required = required_permission(&route);
     let query = Query::parse(&consul::query(&uri));
     let lenient_query = query.clone().unwrap_or_default();
     // Record the namespace only on a server. A client agent forwards requests without reading them, so it cannot know the namespace.
     record.namespace(&agent.server.as_ref().map(|server| required.namespace(&server.view(), &lenient_query)).unwrap_or_default());
-    let grant = Grant::authenticate(&agent, Grant::origin(&request), route.clone(), lenient_query).await?;
+    let request = match regions::route_by_query(&agent, request, (&route, &lenient_query), record).await? {
+        Routed::Here(request) => request,
+        Routed::Answered(response) => return Ok(response),
+    };
+    let grant = Grant::authenticate(&agent, Grant::origin(&request), route.clone(), lenient_query.clone()).await?;
     let principal = grant.principal.clone();
     record.caller(&agent, &principal);
+    let from_region = request.extensions().get::<RegionCaller>().map(|caller| caller.region.clone());
+    if from_region.is_some() {
+        regions::check_inbound(&route, &lenient_query, &principal)?;
+    }
     let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
     if let (Some(connection), Principal::Operator(_) | Principal::User(_, Some(_)) | Principal::Workload(..)) = (&connection, &principal) {
         connection.authenticate();
@@ -248,18 +255,48 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
         return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }
-    check_region(&agent, query.get("region"))?;
-    let request_line = format!("{} {uri}\n", request.method());
+    let request_line = format!("{} {}\n", request.method(), request.uri());
     let credentials = RequestCredentials::from_request(&request);
     let forwarded = request.headers().contains_key(proxy::FORWARDED);
     let nulls = Nulls::for_request(request.headers(), &route);
-    let body = read_body(request.into_body(), route.max_body()).await?;
+    let (parts, body) = request.into_parts();
+    let body = read_body(body, route.max_body()).await?;
     record.body(&route, &body);
     let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
     let is_go_client = nulls == Nulls::All;
-    let ctx = Ctx { agent, query, credentials, body, request_id, forwarded, is_go_client, principal, capability, namespace, received };
+    let ctx = Ctx {
+        agent,
+        query,
+        credentials,
+        body,
+        request_id,
+        forwarded,
+        from_region,
+        is_go_client,
+        principal,
+        capability,
+        namespace,
+        received,
+    };
+    if let Some(response) = regions::route_by_content(&ctx, &route, &parts, record).await? {
+        return Ok(response);
+    }
     respond(ctx, route, grant, nulls).await
+}
+
+fn parse_route(method: Method, request: &Request) -> Result<Route, Failure> {
+    let uri = request.uri();
+    let route = Route::parse(method, uri.path()).map_err(|error| match error {
+        RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("no such path: {}", uri.path())),
+        RouteError::MethodNotAllowed => {
+            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
+        }
+        RouteError::NotSupportedYet => {
+            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
+        }
+    })?;
+    csi::refine_route(route, request)
 }
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
@@ -285,18 +322,6 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> 
         if !grant.refresh().await? {
             return Ok(grant.end_on_revocation(reply?.into_response(pretty)));
         }
-    }
-}
-
-/// Refuses a request for any region other than this cluster's, which is the only one.
-fn check_region(agent: &Agent, requested: Option<&str>) -> Result<(), Failure> {
-    let own = agent.server.as_ref().map(|s| s.config().region.as_str());
-    match (requested, own) {
-        (Some(requested), Some(own)) if !requested.is_empty() && requested != own => {
-            let message = format!("No path to region: this server only serves {own:?}, but {requested:?} was requested");
-            Err(Failure::text(StatusCode::GATEWAY_TIMEOUT, message))
-        }
-        _ => Ok(()),
     }
 }
 

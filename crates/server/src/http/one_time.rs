@@ -42,7 +42,9 @@ pub(super) async fn create(ctx: &Ctx) -> Result<Reply, Failure> {
         Principal::Operator(None) if !ctx.credentials.is_from_client() => {
             let (created, name) = (server.now(), format!("session of root on {}", server.config().name));
             let (accessor, expires) = (Uuid::new_v4().to_string(), Some(created.plus(ROOT_SESSION_TTL)));
-            let token = Token { accessor, name, kind: TokenKind::Management, created, expires, ..Token::default() };
+            // Root on the authoritative region may act in the others, so its session can too.
+            let global = crate::federation::replication::is_authoritative(server);
+            let token = Token { accessor, name, kind: TokenKind::Management, global, created, expires, ..Token::default() };
             let token = acl::store(ctx, token, Uuid::new_v4(), |token| Command::Acl(Box::new(AclChange::CreateToken(token)))).await?;
             (token.accessor_id, token.secret_id)
         }

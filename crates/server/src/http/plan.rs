@@ -1,7 +1,7 @@
 //! `job plan`: runs the scheduler against a copy of the state, without writing anything.
 
 use super::{
-    Ctx, jobs,
+    Ctx, jobs, multiregion,
     reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
@@ -21,8 +21,24 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobPlanRequest>()?;
     let JobPlanRequest { job, diff, namespace, .. } = decoded.value;
-    let mut job = jobs::submitted_job(ctx, job, namespace, Some(id))?;
-    let warnings = ctx.admit_submitted(Operation::Plan, &mut job, &decoded.unknown).await?;
+    let job = jobs::submitted_job(ctx, job, namespace, Some(id))?;
+    if job.regions().next().is_some() {
+        let warnings = jobs::request_warnings(ctx, &job, &decoded.unknown);
+        return Box::pin(multiregion::plan(ctx, job, diff, warnings)).await;
+    }
+    let mut warnings = jobs::request_warnings(ctx, &job, &[]);
+    if let Some(stored) = ctx.server()?.view().job(&job.key()).filter(|stored| stored.multiregion.is_some()) {
+        warnings.extend(multiregion::removed_block(&Job { region: stored.region.clone(), ..job.clone() }, stored));
+    }
+    let mut response = plan_here(ctx, job, diff, &decoded.unknown).await?;
+    warnings.extend(response.warnings.lines().map(str::to_owned));
+    response.warnings = warnings.join("\n");
+    Reply::read(&response, ctx.meta(response.index)?)
+}
+
+/// Plans a job in this region.
+pub(super) async fn plan_here(ctx: &Ctx, mut job: Job, diff: bool, unknown: &[String]) -> Result<JobPlanResponse, Failure> {
+    let warnings = ctx.admit_submitted(Operation::Plan, &mut job, unknown).await?;
     let server = ctx.server()?;
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, server.plan_permits().acquire()).await;
     let _permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
@@ -33,7 +49,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let victims = preview.preempted.values().flatten().filter_map(|id| state.alloc(id));
     let visible = victims.filter(|alloc| ctx.check_capability(&alloc.namespace, floe_model::acl::Capability::ReadJob).is_ok());
     let preempted_allocs = visible.map(|alloc| (&**alloc).into()).collect();
-    let response = JobPlanResponse {
+    Ok(JobPlanResponse {
         job_modify_index: preview.current.as_ref().map_or(0, |stored| stored.job_modify_index),
         diff: diff.then(|| preview.diff()),
         annotations: Some(PlanAnnotations {
@@ -47,8 +63,8 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),
         warnings: warnings.join("\n"),
         index: meta.index,
-    };
-    Reply::read(&response, meta)
+        regions: Vec::new(),
+    })
 }
 
 /// Describes the updates that take more than one step, by group.

@@ -179,7 +179,7 @@ fn from_refusal(refusal: &Refusal) -> Failure {
         }
         Refusal::Tenancy(floe_state::tenancy::TenancyRefusal::NotFound(object)) => Failure::not_found(object),
         Refusal::Upload(floe_state::uploads::UploadRefusal::NotFound(object)) => Failure::not_found(object),
-        Refusal::Launch(_) | Refusal::Tenancy(_) | Refusal::Upload(_) => Failure::bad(refusal),
+        Refusal::Launch(_) | Refusal::Tenancy(_) | Refusal::Upload(_) | Refusal::Region(_) => Failure::bad(refusal),
         Refusal::VolumeData(DataRefusal::NotFound(_)) => Failure::text(StatusCode::NOT_FOUND, refusal.to_string()),
         Refusal::VolumeData(DataRefusal::Forbidden(_)) => Failure::text(StatusCode::FORBIDDEN, refusal.to_string()),
         Refusal::VolumeData(DataRefusal::Busy { .. } | DataRefusal::Stale(_)) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),

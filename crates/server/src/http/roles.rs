@@ -5,9 +5,10 @@ use super::{
     acl::{path_id, require_acls},
     page::{Key, Order, Row},
     reply::{Failure, Reply},
+    shared_objects::listed,
 };
 use floe_model::acl::AclRole;
-use floe_state::{Change, Command, Outcome, State, Table, auth::AuthChange};
+use floe_state::{Change, Command, Outcome, State, Table, auth::AuthChange, replication::Kind};
 use std::sync::Arc;
 
 const ROLE: &str = "ACL role";
@@ -32,7 +33,7 @@ impl Ctx {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
     let rows = |state: &State| Ok(state.roles().filter(|role| ctx.matches_prefix(&role.id)).cloned().collect());
-    ctx.list(&[Table::AclRoles], Order::Id, rows, |_, role: &Arc<AclRole>| role.clone()).await
+    ctx.list(&[Table::AclRoles], Order::Id, rows, |state, role: &Arc<AclRole>| listed(state, Kind::Role, &role.id, role.clone())).await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

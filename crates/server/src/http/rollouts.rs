@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use floe_api::types::{DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse};
 use floe_state::{
     Command, Outcome,
+    multiregion::RegionStep,
     rollout::{DeploymentAction, RolloutChange},
 };
 use std::collections::BTreeMap;
@@ -60,12 +61,14 @@ pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> 
     apply(ctx, id, DeploymentAction::SetHealth(verdicts.into_iter().collect())).await
 }
 
-/// Always fails, because only multi-region deployments are ever blocked, and federation is not supported.
 pub(super) async fn unblock(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let status = ctx.current_state().await?.deployment(&id.into()).ok_or_else(|| Failure::not_found("deployment"))?.status;
-    Err(Failure::bad(format!(
-        "the deployment is {status}, not blocked: only multi-region deployments block, and federation is not supported"
-    )))
+    let state = ctx.current_state().await?;
+    let deployment = state.deployment(&id.as_str().into()).ok_or_else(|| Failure::not_found("deployment"))?;
+    if !deployment.is_multiregion {
+        return Err(Failure::bad(format!("the deployment is {}, not blocked: only multiregion deployments block", deployment.status)));
+    }
+    check_active(ctx, &id, "unblock")?;
+    apply(ctx, id, DeploymentAction::Region(RegionStep::Unblock)).await
 }
 
 async fn apply(ctx: &Ctx, id: String, action: DeploymentAction) -> Result<Reply, Failure> {

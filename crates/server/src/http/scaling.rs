@@ -160,7 +160,7 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::ScaleJob(Box::new(request))).await?;
     let (eval_id, job_modify_index) = jobs::job_outcome(outcome)?;
     let eval_create_index = if eval_id.is_empty() { 0 } else { index };
-    let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index };
+    let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index, regions: Vec::new() };
     Reply::written(&response, index)
 }
 

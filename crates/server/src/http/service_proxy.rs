@@ -6,12 +6,20 @@
 //!
 //! Each hop has its own connection, so a slow reader holds back only its own sender. An empty message ends one direction.
 
-use super::{Agent, audit::Record, blocking::linearizable, exec::close, grant::Grant, proxy, reply::Failure};
+use super::{
+    Agent,
+    audit::Record,
+    blocking::linearizable,
+    grant::Grant,
+    proxy,
+    reply::Failure,
+    socket::{Socket, Upgrade, close},
+};
 use axum::{
     body::{Body, Bytes},
     extract::{
-        FromRequestParts, Request,
-        ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code},
+        Request,
+        ws::{CloseFrame, Message, close_code},
     },
     http::StatusCode,
     response::{IntoResponse, Response},
@@ -19,7 +27,7 @@ use axum::{
 use floe_api::{
     Query,
     client::escape,
-    node::{ByteStream, MAX_EXEC_FRAME_BYTES, PROXY_PING_INTERVAL},
+    node::{ByteStream, PROXY_PING_INTERVAL},
     rpc,
 };
 use floe_model::{
@@ -67,7 +75,6 @@ pub(super) async fn handle(
     grant: Grant,
     record: &mut Record,
 ) -> Result<Response, Failure> {
-    super::check_region(agent, query.get("region"))?;
     let server = agent.server.as_ref().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent is not a server"))?;
     let (namespace, port) = (query.namespace(), query.get("port").filter(|port| !port.is_empty()));
     if namespace == "*" {
@@ -82,15 +89,11 @@ pub(super) async fn handle(
     if query.flag("check").map_err(Failure::bad)? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let (mut parts, _) = request.into_parts();
-    let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await.map_err(|refusal| {
-        Failure::text(refusal.status(), format!("this endpoint requires a websocket (use floe proxy): {}", refusal.body_text()))
-    })?;
+    let upgrade = Upgrade::from_request(request, "floe proxy").await?;
     // Connect before the upgrade, so that a failure is an ordinary HTTP error.
     let (chosen, connection) = connect_to_any(agent, service, &found).await?;
     record.destination(&chosen.alloc, chosen.target.address.port());
-    let upgrade = upgrade.max_message_size(MAX_EXEC_FRAME_BYTES).max_frame_size(MAX_EXEC_FRAME_BYTES);
-    Ok(upgrade.on_upgrade(move |socket| relay(socket, connection, grant)))
+    Ok(upgrade.accept(move |socket| relay(socket, connection, grant)))
 }
 
 /// The healthy instances that have the port, in random order. As in DNS, a warning status does not exclude an instance.
@@ -159,7 +162,7 @@ async fn connect(agent: &Agent, Candidate { alloc, node, target }: &Candidate) -
 }
 
 /// Relays data until the user disconnects or loses permission, or the service's connection breaks.
-async fn relay(socket: WebSocket, Connection { input, output }: Connection, grant: Grant) {
+async fn relay(socket: Socket, Connection { input, output }: Connection, grant: Grant) {
     let (mut to_user, mut from_user) = socket.split();
     let input_ended = CancellationToken::new();
     let reason = tokio::select! {

@@ -4,6 +4,7 @@ use super::{
     Ctx,
     page::{Key, Order, Row},
     reply::{Failure, Reply},
+    shared_objects::listed,
 };
 use floe_api::types::{JobListStub, NodeListStub};
 use floe_model::{
@@ -12,7 +13,7 @@ use floe_model::{
     ids::ALL_NODE_POOL,
     tenancy::{NamespaceSpec, NodePool, decode},
 };
-use floe_state::{Command, State, Table, tenancy::TenancyChange};
+use floe_state::{Command, State, Table, replication::Kind, tenancy::TenancyChange};
 use std::sync::Arc;
 
 /// The tables that node pools are derived from. Includes nodes, because a node creates its pool implicitly by naming it.
@@ -50,7 +51,10 @@ fn sees_namespace(ctx: &Ctx, name: &Namespace) -> bool {
 pub(super) async fn namespaces(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows =
         |state: &State| Ok(state.namespaces().filter(|n| ctx.matches_prefix(n.name.as_str()) && sees_namespace(ctx, &n.name)).collect());
-    ctx.list(&[Table::Namespaces], Order::Id, rows, |_, namespace: &Arc<NamespaceSpec>| namespace.clone()).await
+    ctx.list(&[Table::Namespaces], Order::Id, rows, |state, row: &Arc<NamespaceSpec>| {
+        listed(state, Kind::Namespace, row.name.as_str(), row.clone())
+    })
+    .await
 }
 
 pub(super) async fn namespace(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -87,7 +91,7 @@ fn find_pool(state: &State, name: &str) -> Result<Arc<NodePool>, Failure> {
 pub(super) async fn pools(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_visible = |pool: &Arc<NodePool>| ctx.matches_prefix(&pool.name) && check_pool(ctx, &pool.name, PoolCapability::Read).is_ok();
     let rows = |state: &State| Ok(state.node_pools().into_values().filter(is_visible).collect());
-    ctx.list(POOL_TABLES, Order::Id, rows, |_, pool: &Arc<NodePool>| pool.clone()).await
+    ctx.list(POOL_TABLES, Order::Id, rows, |state, pool: &Arc<NodePool>| listed(state, Kind::NodePool, &pool.name, pool.clone())).await
 }
 
 pub(super) async fn pool(ctx: &Ctx, name: String) -> Result<Reply, Failure> {

@@ -5,6 +5,7 @@
 mod deliver;
 pub(crate) mod hostnames;
 pub(crate) mod probe;
+mod regions;
 
 pub use deliver::HEARTBEAT;
 pub(crate) use deliver::send_test;
@@ -178,6 +179,8 @@ impl Monitor<'_> {
             snapshots,
             floating_ip,
             receiver_errors: shared.receiver_errors.clone(),
+            regions: regions::observe(self.server),
+            replication_error: self.server.replication_error().clone(),
             ..Observations::default()
         }
     }

@@ -51,6 +51,11 @@ impl Activity {
         self.slot.authenticate();
     }
 
+    /// Closes the connection without finishing its requests.
+    pub(crate) fn close(&self) {
+        self.slot.closed.cancel();
+    }
+
     pub(super) fn note_request(&self) {
         self.has_requested.store(true, Relaxed);
         self.note_progress();
@@ -74,7 +79,7 @@ impl Activity {
             let has_requested = self.has_requested.load(Relaxed);
             if has_requested && self.slot.is_authenticated() {
                 // Stop watching an authenticated connection. The HTTP/1 header timeout and HTTP/2 keepalives still apply.
-                return std::future::pending().await;
+                return self.slot.closed.cancelled().await;
             }
             age_secs = age_secs.saturating_add(1);
             if age_secs == AUTH_GRACE_SECS {

@@ -5,7 +5,10 @@ use floe_model::{
     StringMap,
     acl::{AuthMethod, BindingRule, MAX_TEXT_BYTES, Token, TokenKind},
 };
-use floe_state::State;
+use floe_state::{
+    State,
+    replication::{Kind, ReplicaStatus},
+};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,13 +74,25 @@ impl Identity {
     }
 
     /// Builds a token with the roles and policies that the method's binding rules grant, or returns `None` if they grant nothing. A rule
-    /// that cannot be evaluated is skipped.
-    pub(crate) fn bind(&self, method: &AuthMethod, state: &State) -> Option<Token> {
+    /// that cannot be evaluated is skipped. A replicated rule binds only replicated roles and policies.
+    ///
+    /// # Errors
+    /// If a replicated rule names a role or policy that conflicts with one of this region. Skipping it could drop a denial.
+    pub(crate) fn bind(&self, method: &AuthMethod, state: &State) -> Result<Option<Token>, String> {
         let mut token = Token::default();
         for rule in state.binding_rules().filter(|rule| rule.auth_method == method.name && self.matches(&rule.selector) == Ok(true)) {
             let Ok(name) = self.bind_name(rule) else { continue };
+            if let Some(region) = state.replicated_from(Kind::BindingRule, &rule.id).filter(|_| rule.bind_type != "management") {
+                let kind = if rule.bind_type == "role" { Kind::Role } else { Kind::Policy };
+                let Some(replica) = state.replica_named(kind, &name) else { continue };
+                if replica.status == ReplicaStatus::Conflict {
+                    return Err(format!(
+                        "this login needs the {kind} {name:?} of region {region:?}, but this region has its own: see floe problems"
+                    ));
+                }
+            }
             match rule.bind_type.as_str() {
-                "management" => return Some(Token { kind: TokenKind::Management, ..Token::default() }),
+                "management" => return Ok(Some(Token { kind: TokenKind::Management, ..Token::default() })),
                 "role" => token.roles.extend(state.role_named(&name).map(|role| role.id.clone())),
                 _ => token.policies.extend(state.policy(&name).map(|policy| policy.name.clone())),
             }
@@ -86,7 +101,7 @@ impl Identity {
             names.sort();
             names.dedup();
         }
-        (!token.roles.is_empty() || !token.policies.is_empty()).then_some(token)
+        Ok((!token.roles.is_empty() || !token.policies.is_empty()).then_some(token))
     }
 }
 

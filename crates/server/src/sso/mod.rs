@@ -3,4 +3,5 @@
 pub(crate) mod binding;
 pub(crate) mod jwt;
 pub(crate) mod provider;
+pub(crate) mod redemption;
 mod signatures;

@@ -19,6 +19,7 @@ mod nomad_clients;
 mod objects;
 mod plan;
 mod problems;
+mod regions;
 mod revocation;
 mod rollouts;
 mod route_table;

@@ -4,14 +4,17 @@ use super::writer::Writer;
 use crate::{
     acl::{AclChange, AclRefusal, MAX_POLICIES, MAX_TOKENS},
     command::{Outcome, Refusal},
+    replication::{Kind, Object},
 };
 use floe_model::acl::{Policy, Token};
 
 impl Writer<'_> {
     pub(super) fn acl(&mut self, change: &AclChange) -> Result<Outcome, Refusal> {
         match change {
+            AclChange::PutPolicy(policy) if self.is_replicated_as(&Object::Policy(policy.clone().into())) => {}
             AclChange::PutPolicy(policy) => self.write_policy(policy)?,
             AclChange::DeletePolicy { name } => {
+                self.check_own(Kind::Policy, name)?;
                 if self.remove::<Policy>(name).is_none() {
                     return Err(AclRefusal::PolicyNotFound(name.clone()).into());
                 }
@@ -21,6 +24,7 @@ impl Writer<'_> {
             AclChange::Bootstrap(token) => self.create_token(token)?,
             AclChange::UpdateToken(update) => {
                 let old = self.state.token(&update.accessor).ok_or(AclRefusal::TokenNotFound)?;
+                self.check_own(Kind::Token, &old.hash)?;
                 let Token { name, kind, policies, roles, global, .. } = update.clone();
                 let token = Token { name, kind, policies, roles, global, ..(**old).clone() };
                 self.check_token_policies(&token)?;
@@ -28,13 +32,16 @@ impl Writer<'_> {
             }
             AclChange::DeleteToken { accessor } => {
                 let hash = self.state.token(accessor).ok_or(AclRefusal::TokenNotFound)?.hash.clone();
+                self.check_own(Kind::Token, &hash)?;
                 self.remove::<Token>(&hash);
             }
         }
+        self.resolve_conflicts();
         Ok(Outcome::Done)
     }
 
     fn write_policy(&mut self, policy: &Policy) -> Result<(), AclRefusal> {
+        self.check_own(Kind::Policy, &policy.name)?;
         if self.state.policy(&policy.name).is_none() && self.state.acl_policies.len() >= MAX_POLICIES {
             return Err(AclRefusal::TooManyPolicies);
         }
@@ -43,7 +50,9 @@ impl Writer<'_> {
     }
 
     pub(super) fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
+        self.check_own(Kind::Token, &token.hash)?;
         let expired = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
+        let expired = expired.filter(|hash| self.state.is_own(Kind::Token, hash));
         for hash in expired.collect::<Vec<_>>() {
             self.remove::<Token>(&hash);
         }

@@ -4,6 +4,7 @@ use super::writer::Writer;
 use crate::{
     auth::{AuthChange, AuthRefusal, MAX_AUTH_OBJECTS, OneTimeToken},
     command::{Outcome, Refusal},
+    replication::Kind,
 };
 use floe_model::{
     Sealed,
@@ -25,6 +26,23 @@ fn check_capacity(kind: &str, count: usize) -> Result<(), AuthRefusal> {
 
 impl Writer<'_> {
     pub(super) fn auth(&mut self, change: &AuthChange) -> Result<Outcome, Refusal> {
+        match change {
+            AuthChange::PutRole(AclRole { id, .. }) | AuthChange::DeleteRole(id) => self.check_own(Kind::Role, id)?,
+            AuthChange::PutMethod(method, _) => self.check_own(Kind::AuthMethod, &method.name)?,
+            AuthChange::DeleteMethod(name) => self.check_own(Kind::AuthMethod, name)?,
+            AuthChange::PutRule(rule) => {
+                self.check_own(Kind::BindingRule, &rule.id)?;
+                self.check_own(Kind::AuthMethod, &rule.auth_method)?;
+            }
+            AuthChange::DeleteRule(id) => self.check_own(Kind::BindingRule, id)?,
+            AuthChange::ImportToken(_) | AuthChange::CreateOneTime(_) | AuthChange::UseOneTime(_) => {}
+        }
+        let outcome = self.change_auth(change)?;
+        self.resolve_conflicts();
+        Ok(outcome)
+    }
+
+    fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, Refusal> {
         match change {
             AuthChange::PutRole(role) => return Ok(Outcome::Id(self.put_role(role.clone())?)),
             AuthChange::PutRule(rule) => return Ok(Outcome::Id(self.put_rule(rule.clone())?)),

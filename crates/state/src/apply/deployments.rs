@@ -5,7 +5,9 @@ use crate::{
     command::{Outcome, Refusal},
     plan::SYSTEM_DEPLOYMENTS,
 };
-use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, deployment::DeploymentStatus};
+use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, deployment::DeploymentStatus, multiregion::BLOCKED};
+
+pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
 
 impl Writer<'_> {
     /// Updates a deployment's health counts after one of its allocations changed. A new health result triggers an evaluation for the next
@@ -21,7 +23,7 @@ impl Writer<'_> {
         if new.deployment_id.is_empty() || (healthy == 0 && !health_changed) {
             return;
         }
-        let Some(deployment) = self.state.deployment(&new.deployment_id).filter(|d| d.is_active()) else { return };
+        let Some(deployment) = self.state.deployment(&new.deployment_id).filter(|d| d.is_active() && !d.awaits_regions()) else { return };
         let mut deployment = (**deployment).clone();
         let Some(group) = deployment.task_groups.get_mut(&new.task_group) else { return };
         group.healthy_allocs += healthy;
@@ -48,6 +50,11 @@ impl Writer<'_> {
             return self.eval_deployment(&planned.job_key(), planned.id.clone());
         }
         let mut deployment = (**current).clone();
+        if deployment.is_multiregion && deployment.status == DeploymentStatus::Initializing {
+            deployment.task_groups.clone_from(&planned.task_groups);
+            deployment.status = DeploymentStatus::Running;
+            deployment.status_description.clone_from(&planned.status_description);
+        }
         for (name, group) in &mut deployment.task_groups {
             group.desired_total = planned.task_groups.get(name).map_or(group.desired_total, |planned| planned.desired_total);
             group.desired_canaries = planned.task_groups.get(name).map_or(group.desired_canaries, |planned| planned.desired_canaries);
@@ -61,7 +68,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes an active deployment with updated counts, and marks it successful if it is complete. Returns whether it is complete.
+    /// Writes an active deployment with updated counts, and marks it successful if it is complete, or blocked if it must wait for other
+    /// regions. Returns whether it is complete.
     pub(super) fn put_deployment_progress(&mut self, mut deployment: Deployment) -> bool {
         self.auto_promote(&mut deployment);
         let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
@@ -69,13 +77,18 @@ impl Writer<'_> {
         // both are available.
         let complete =
             deployment.is_complete() && !self.has_duplicate_names(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
+        let blocks = deployment.is_multiregion;
         if complete {
-            deployment.status = DeploymentStatus::Successful;
-            "Deployment completed successfully".clone_into(&mut deployment.status_description);
+            let (status, description) =
+                if blocks { (DeploymentStatus::Blocked, BLOCKED) } else { (DeploymentStatus::Successful, SUCCESSFUL) };
+            deployment.status = status;
+            description.clone_into(&mut deployment.status_description);
         }
         self.put_deployment(deployment);
         if complete {
-            self.mark_stable(&key, version);
+            if !blocks {
+                self.mark_stable(&key, version);
+            }
             if self.has_duplicate_names(&key, |_| true) {
                 self.eval_deployment(&key, id);
             }
@@ -83,7 +96,7 @@ impl Writer<'_> {
         complete
     }
 
-    fn mark_stable(&mut self, key: &JobKey, version: u64) {
+    pub(super) fn mark_stable(&mut self, key: &JobKey, version: u64) {
         if let Some(job) = self.state.job(key).filter(|j| j.version == version && !j.stable) {
             let mut job = (**job).clone();
             job.stable = true;

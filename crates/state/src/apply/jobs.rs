@@ -27,13 +27,17 @@ impl Writer<'_> {
         if let Some(current) = &current {
             self.preserve_counts(&mut job, current);
         }
-        let unchanged = |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old);
+        let joins_rollout = |old: &Job| job.rollout_id().is_some_and(|id| old.rollout_id() != Some(id));
+        let unchanged =
+            |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old) && !joins_rollout(old);
         let job = match current.as_ref().filter(unchanged) {
             // Registering an unchanged job only re-evaluates it. Its modify index stays, so that earlier reads remain current.
             Some(old) => old.clone(),
             None => {
                 self.set_server_fields(&mut job, current.as_deref());
-                self.put_job(job)
+                let job = self.put_job(job);
+                self.begin_region_rollout(&job, request.eval_priority);
+                job
             }
         };
         if let Some(submission) = &request.submission {
@@ -66,15 +70,17 @@ impl Writer<'_> {
         job.status = JobStatus::Pending;
         job.status_description.clear();
         job.stable = false;
+        // The copies of a rollout have the same version in all regions, by which clients match their deployments.
+        let shared_version = job.rollout_id().map_or(0, |_| job.version);
         match current {
             None => {
                 job.create_index = self.index;
-                job.version = 0;
+                job.version = shared_version;
             }
             Some(old) => {
                 job.create_index = old.create_index;
                 job.status = old.status;
-                job.version = old.version + 1;
+                job.version = shared_version.max(old.version + 1);
             }
         }
     }

@@ -20,11 +20,14 @@ mod jobs;
 mod keyring;
 mod locks;
 mod machines;
+mod multiregion;
 mod node_problems;
 mod nodes;
 mod plans;
 mod preemption;
 mod problems;
+mod regions;
+mod replication;
 mod restore;
 mod rollout;
 mod scaling;
@@ -128,9 +131,11 @@ impl Writer<'_> {
             Command::Acl(change) => self.acl(change),
             Command::Auth(change) => self.auth(change),
             Command::Lock(change) => self.lock(change),
+            Command::Replication(change) => self.replicate(change),
             Command::Problems(change) => Ok(self.change_problems(change)),
             Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),
             Command::VolumeData(change) => Ok(self.change_volume_data(change)?),
+            Command::Regions(change) => Ok(self.change_regions(change).map(|()| Outcome::Done)?),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

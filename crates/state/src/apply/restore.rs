@@ -50,6 +50,7 @@ impl Writer<'_> {
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         self.keep_volume_locations(&before);
+        self.keep_replicas(&before);
         Ok(Outcome::Restored(self.state.restored.clone()))
     }
 }

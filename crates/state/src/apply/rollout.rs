@@ -4,12 +4,14 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal, RegisterJob},
+    multiregion::RegionStep,
     rollout::{DEPLOYMENT_RETRIES, DeploymentAction, ROLLOUTS, RolloutChange, RolloutRefusal},
 };
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Evaluation, Job, JobKey, JobType, Timestamp,
     change, dependency,
     deployment::{DeploymentState, DeploymentStatus},
+    multiregion::FAILED_BY_PEER,
 };
 use std::collections::BTreeSet;
 
@@ -59,7 +61,18 @@ impl Writer<'_> {
             return Err(RolloutRefusal::Finished(deployment.status.to_string()).into());
         }
         let (key, mut reverted_to) = (deployment.job_key(), None);
+        let is_idle = deployment.is_multiregion && !matches!(deployment.status, DeploymentStatus::Running | DeploymentStatus::Paused);
         match action {
+            DeploymentAction::Pause(_) | DeploymentAction::SetHealth(_) if is_idle => {
+                let reason = format!("the deployment is {}: this action needs one that is running or paused", deployment.status);
+                return Err(RolloutRefusal::Multiregion(reason).into());
+            }
+            DeploymentAction::Region(step) => {
+                reverted_to = self.apply_region_step(deployment, step)?;
+                if matches!(step, RegionStep::Wait(_)) {
+                    return Ok(Outcome::Deployment { eval_id: EvalId::default(), reverted_to });
+                }
+            }
             DeploymentAction::Promote(groups) => {
                 self.promote(&mut deployment, groups)?;
                 self.put_deployment_progress(deployment);
@@ -198,7 +211,11 @@ impl Writer<'_> {
     pub(super) fn set_deployment_status(&mut self, mut deployment: Deployment, status: DeploymentStatus, description: &str) -> Option<u64> {
         let has_failed =
             |g: &DeploymentState| description == FAILED_BY_OPERATOR || g.healthy_allocs < g.desired_total || g.needs_promotion();
-        let reverts = status == DeploymentStatus::Failed && deployment.task_groups.values().any(|g| g.auto_revert && has_failed(g));
+        let fails_whole_region =
+            deployment.is_multiregion && (description == FAILED_BY_OPERATOR || description.starts_with(FAILED_BY_PEER));
+        let reverts = status == DeploymentStatus::Failed
+            && (deployment.task_groups.values().any(|g| g.auto_revert && has_failed(g))
+                || (fails_whole_region && self.job_has_auto_revert(&deployment)));
         let version = (deployment.job_create_index, deployment.job_version);
         let job = self
             .state
@@ -220,6 +237,7 @@ impl Writer<'_> {
         let stable = self.state.job_versions(&key).into_iter().find(|job| job.stable && !job.stop && job.version < current.version);
         let stable = stable.ok_or("the job has no stable version")?;
         let mut job = Job { version_tag: None, ..(*stable).clone() };
+        job.leave_rollout();
         self.preserve_counts(&mut job, current);
         if !change::spec_changed(&job, current) {
             return Err(format!("stable version {} is identical", stable.version));

@@ -22,6 +22,10 @@ impl Writer<'_> {
         let (mut eval_id, mut job_modify_index) = (EvalId::default(), current.job_modify_index);
         if let Some(count) = request.count {
             self.check_count(&current, group, count)?;
+            if self.state.awaits_region_turn(&current) {
+                let reason = "the job's multiregion rollout failed before it reached this region: run or revert the job first";
+                return Err(crate::rollout::RolloutRefusal::Multiregion(reason.to_owned()).into());
+            }
             let mut job = (*current).clone();
             job.task_groups.iter_mut().filter(|g| g.name == request.group).for_each(|g| g.count = Some(count));
             (job.job_modify_index, job_modify_index) = (self.index, self.index);

@@ -3,10 +3,11 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    tenancy::{DELETE_WHILE_STOPPING, MAX_ENTRIES, TenancyChange, TenancyRefusal},
+    replication::{Kind, Object},
+    tenancy::{MAX_ENTRIES, TenancyChange, TenancyRefusal},
 };
 use floe_model::{
-    Allocation, Job, JobStatus, Namespace,
+    Namespace,
     ids::{ALL_NODE_POOL, DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
@@ -14,6 +15,24 @@ use floe_model::{
 
 impl Writer<'_> {
     pub(super) fn tenancy(&mut self, change: &TenancyChange) -> Result<Outcome, Refusal> {
+        let (kind, name, object) = match change {
+            TenancyChange::PutNamespace(row) => (Kind::Namespace, row.name.as_str(), Some(Object::Namespace(row.clone().into()))),
+            TenancyChange::DeleteNamespace(name) => (Kind::Namespace, name.as_str(), None),
+            TenancyChange::PutNodePool(row) => (Kind::NodePool, row.name.as_str(), Some(Object::NodePool(row.clone().into()))),
+            TenancyChange::DeleteNodePool(name) => (Kind::NodePool, name.as_str(), None),
+            TenancyChange::SetScheduler { .. } => return self.change_tenancy(change),
+        };
+        if object.is_some_and(|object| self.is_replicated_as(&object)) {
+            return Ok(Outcome::Done);
+        }
+        self.check_own(kind, name)?;
+        let outcome = self.change_tenancy(change)?;
+        self.release_orphan(kind, name);
+        self.resolve_conflicts();
+        Ok(outcome)
+    }
+
+    fn change_tenancy(&mut self, change: &TenancyChange) -> Result<Outcome, Refusal> {
         let modify_index = self.index;
         match change {
             TenancyChange::PutNamespace(namespace) => {
@@ -41,11 +60,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    fn live_jobs_reason(&self, matches: impl Fn(&Job) -> bool) -> Option<String> {
-        self.state.jobs().any(|job| job.status != JobStatus::Dead && matches(job)).then(|| "non-terminal jobs".to_owned())
-    }
-
-    fn delete_namespace(&mut self, name: &Namespace) -> Result<(), TenancyRefusal> {
+    pub(super) fn delete_namespace(&mut self, name: &Namespace) -> Result<(), TenancyRefusal> {
         let object = format!("namespace {name:?}");
         if *name == DEFAULT_NAMESPACE {
             return Err(TenancyRefusal::BuiltIn(object, "deleted".to_owned()));
@@ -53,29 +68,10 @@ impl Writer<'_> {
         if !self.state.namespaces.contains_key(name) {
             return Err(TenancyRefusal::NotFound(object));
         }
-        let state = &*self.state;
-        // The allocations of a purged job count as stopping even before the scheduler has marked them.
-        let is_stopping = |alloc: &Allocation| {
-            state.cluster_version() >= DELETE_WHILE_STOPPING && (alloc.is_terminal() || state.job(&alloc.job_key()).is_none())
-        };
-        let is_running = |alloc: &Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal() && !is_stopping(alloc);
-        let user = self
-            .live_jobs_reason(|job| job.namespace == *name)
-            .or_else(|| {
-                state.allocs().find(|alloc| is_running(alloc)).map(|alloc| format!("non-terminal allocations, such as {}", alloc.id))
-            })
-            .or_else(|| state.variables().find(|v| v.key.namespace == *name).map(|v| format!("variable {:?}", v.key.path)))
-            .or_else(|| state.csi_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.id)))
-            .or_else(|| state.host_volumes().find(|v| v.namespace == *name).map(|v| format!("volume {:?}", v.name)))
-            .or_else(|| {
-                state
-                    .running_data_operations()
-                    .find(|o| o.volume.namespace == *name)
-                    .map(|o| format!("a running {} of {}", o.kind, o.volume))
-            });
-        if let Some(user) = user {
+        if let Some(user) = self.state.namespace_user(name) {
             return Err(TenancyRefusal::InUse(object, user));
         }
+        let state = &*self.state;
         // Purge the namespace's dead jobs, because scaling or evaluating one could start it again.
         let dead: Vec<_> = state.jobs().filter(|job| job.namespace == *name).map(|job| job.key()).collect();
         for key in &dead {
@@ -91,11 +87,10 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn delete_node_pool(&mut self, name: &str) -> Result<(), TenancyRefusal> {
+    pub(super) fn delete_node_pool(&mut self, name: &str) -> Result<(), TenancyRefusal> {
         check_not_built_in(name)?;
         let object = format!("node pool {name:?}");
-        let nodes = self.state.nodes().any(|node| node.node_pool == name).then(|| "nodes".to_owned());
-        if let Some(user) = nodes.or_else(|| self.live_jobs_reason(|job| job.node_pool == name)) {
+        if let Some(user) = self.state.node_pool_user(name) {
             return Err(TenancyRefusal::InUse(object, user));
         }
         if !self.state.node_pools.contains_key(name) {

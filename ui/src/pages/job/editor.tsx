@@ -2,7 +2,7 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
-import { get, ignore, put } from "../../api/client";
+import { get, ignore, put, region } from "../../api/client";
 import type { Job, Schemas } from "../../api/types";
 import { announce, useTask } from "../../components/action";
 import { Badge, Card, Copy, Failure, Loaded, Notice, Page } from "../../components/basics";
@@ -12,7 +12,7 @@ import { explainPlacement } from "../../lib/diagnose";
 import type { Tone } from "../../lib/format";
 import { type Draft, draftOf, EXAMPLE, parseDraft } from "../../lib/source";
 import { useResource } from "../../state/resource";
-import { links, namespace, navigate } from "../../state/router";
+import { inRegion, links, namespace, navigate } from "../../state/router";
 import { DeclaredNotice, OWNER_KEY } from "./actions";
 import { scope } from "./details";
 
@@ -35,14 +35,20 @@ interface Planned {
   plan: Schemas["JobPlanResponse"];
 }
 
+/** A job's own region overrides the selected one, as in the CLI. */
+function regionOf(job: Job): { region?: string } {
+  return job.Region && job.Region !== "global" && !job.Multiregion ? { region: job.Region } : {};
+}
+
 async function planDraft(draft: Draft, original: Job | undefined): Promise<Planned> {
   const { job, format } = await parseDraft(draft);
   job.Namespace ||= original?.Namespace ?? (namespace.value === "*" ? "default" : namespace.value);
-  const existing = await get("/v1/job/{id}", scope(job)).catch(ignore(403, 404));
+  const target = { ...scope(job), ...regionOf(job) };
+  const existing = await get("/v1/job/{id}", target).catch(ignore(403, 404));
   // Without the owner's mark, the next reconcile would refuse to update the job.
   const owner = existing?.Meta?.[OWNER_KEY];
   if (owner) job.Meta = { ...job.Meta, [OWNER_KEY]: owner };
-  const plan = await put("/v1/job/{id}/plan", scope(job), { Job: job, Diff: true });
+  const plan = await put("/v1/job/{id}/plan", target, { Job: job, Diff: true });
   return { job, existing, plan, submission: { Source: draft.source, Variables: draft.variables, Format: format } };
 }
 
@@ -75,13 +81,15 @@ function GroupUpdates({ group, annotations }: { group: string; annotations: Sche
 
 function PlanResult({ planned: { job, existing, plan }, original }: { planned: Planned; original?: Job }): VNode {
   const annotations = plan.Annotations;
-  const isSame = original?.ID === job.ID && original.Namespace === job.Namespace;
+  const isMoved = regionOf(job).region !== undefined && job.Region !== original?.Region;
+  const isSame = original?.ID === job.ID && original.Namespace === job.Namespace && !isMoved;
   return (
     <>
       {!isSame && existing && <DeclaredNotice job={existing} />}
       {!isSame && (
         <Notice tone={existing ? "warn" : "info"}>
-          This {existing ? "replaces the existing" : "creates the"} job {job.ID} in namespace {job.Namespace}.
+          This {existing ? "replaces the existing" : "creates the"} job {job.ID} in namespace {job.Namespace}
+          {regionOf(job).region && ` of region ${job.Region}`}.
         </Notice>
       )}
       {isSame && existing && existing.JobModifyIndex !== original.JobModifyIndex && (
@@ -111,9 +119,15 @@ function Editor({ initial, original, onCancel }: { initial: Draft; original?: Jo
   const plan = (): Promise<void> => task.run(async () => setResult({ draft, planned: await planDraft(draft, original) }));
   const run = ({ job, submission, plan: { JobModifyIndex } }: Planned): Promise<void> =>
     task.run(async () => {
-      await put("/v1/jobs", { namespace: job.Namespace }, { Job: job, Submission: submission, EnforceIndex: true, JobModifyIndex });
+      await put(
+        "/v1/jobs",
+        { namespace: job.Namespace, ...regionOf(job) },
+        { Job: job, Submission: submission, EnforceIndex: true, JobModifyIndex },
+      );
       announce("The job was submitted.");
-      navigate(links.job(job.ID, job.Namespace));
+      const [page, own] = [links.job(job.ID, job.Namespace), regionOf(job).region];
+      if (own && own !== (region || original?.Region)) location.assign(inRegion(page, own));
+      else navigate(page);
     });
   return (
     <div class="columns even">

@@ -31,7 +31,7 @@ routes! {
     SetAllocationHealth(id): Put "/v1/deployment/allocation-health/{id}", Deployment(Cap::SetAllocHealth), Server,
         types::DeploymentAllocHealthRequest => types::DeploymentUpdateResponse, [idempotent], rollouts::set_health(id).await;
 
-    /// Unblock a multi-region deployment. Always refused, because floe has none.
+    /// Mark a blocked multiregion deployment as successful in this region.
     UnblockDeployment(id): Put "/v1/deployment/unblock/{id}", Deployment(Cap::UnblockDeployment), Server,
         () => types::DeploymentUpdateResponse, [], rollouts::unblock(id).await;
 }

@@ -31,10 +31,10 @@ routes! {
         [idempotent, max_body(crate::MAX_JOB_BODY_BYTES)],
         jobs::register(Some(id)).await;
 
-    /// Stop a job. Parameters: `purge`, `no_shutdown_delay`, `eval_priority`.
+    /// Stop a job. Parameters: `purge`, `no_shutdown_delay`, `eval_priority`, and `global` for all regions of a multiregion job.
     DeleteJob(id): Delete "/v1/job/{id*}", Namespace(Cap::DeregisterJob), Server,
         () => types::JobDeregisterResponse,
-        [idempotent, query("purge:bool no_shutdown_delay:bool eval_priority:int")],
+        [idempotent, query("purge:bool no_shutdown_delay:bool eval_priority:int global:bool")],
         jobs::stop(id).await;
 
     /// Preview the changes and placements of a job update.

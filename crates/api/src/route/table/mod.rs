@@ -60,6 +60,8 @@ mod agent;
 #[macro_use]
 mod raft;
 #[macro_use]
+mod region_links;
+#[macro_use]
 mod operator;
 
 // In the order of the API reference.
@@ -88,5 +90,6 @@ collect! {[
     identity
     agent
     raft
+    region_links
     operator
 ] []}

@@ -6,10 +6,14 @@ use crate::{
     output,
 };
 use anyhow::{Context, anyhow, bail};
-use floe_inventory::{FileKind, ReadError, Validation, check_data, check_file, file_kind};
+use floe_inventory::{FileKind, ReadError, Validation, check_data, check_file, file_kind, read::region_files};
 use floe_jobspec::Files as _;
 use floe_nixlang::NixPath;
-use std::{fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
 
 /// Maximum number of .nix files in an inventory directory.
 const MAX_FILES: usize = 256;
@@ -29,7 +33,13 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
         return Ok(vec![load(path)]);
     }
     let mut found = Vec::new();
-    for file in nix_files(path)? {
+    let files = nix_files(path)?;
+    let parts = region_parts(&files);
+    for file in files {
+        if let Some(whole) = parts.get(&file) {
+            output::note(&format!("{}: read as a part of {}", file.display(), whole.display()));
+            continue;
+        }
         match kind(&file) {
             Ok(FileKind::Inventory) => found.push(load(&file)),
             Ok(FileKind::Other) => output::note(&format!("{}: skipped: it has neither cluster nor hosts", file.display())),
@@ -51,8 +61,21 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Inventory>> {
     Ok(found)
 }
 
+/// Maps each file that is imported as a region to the inventory that imports it.
+fn region_parts(files: &[PathBuf]) -> BTreeMap<PathBuf, PathBuf> {
+    // `kind` reports a file that cannot be opened.
+    let imports = |file: &Path| open(file).map(|(name, dir)| region_files(&name, &dir)).unwrap_or_default();
+    let mut parts = BTreeMap::new();
+    for file in files {
+        parts.extend(imports(file).into_iter().map(|part| (file.with_file_name(part), file.clone())));
+    }
+    // A list of regions stays an inventory of its own, even if another file imports it.
+    parts.retain(|part, _| imports(part).is_empty());
+    parts
+}
+
 /// Lists a directory's .nix files, sorted by name. Subdirectories, which hold the hosts' hardware configuration, are skipped.
-fn nix_files(dir: &Path) -> anyhow::Result<Vec<std::path::PathBuf>> {
+fn nix_files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let context = || format!("list directory {}", dir.display());
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).with_context(context)? {

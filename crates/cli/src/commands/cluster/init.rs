@@ -5,7 +5,7 @@ use super::{
     secrets::{SecretKind, SecretStore},
 };
 use crate::{
-    args::{ClusterInitArgs, ClusterTemplate, ProjectArgs, SecretsTool},
+    args::{ClusterInitArgs, ClusterTemplate, SecretsTool},
     files, output,
 };
 use anyhow::{Context, bail, ensure};
@@ -53,7 +53,7 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     // Issue host secrets now only without encryption. With agenix or sops-nix, the inventory is incomplete until it lists the hosts' public
     // keys.
     if args.secrets == SecretsTool::Files {
-        let project = Project::open(&ProjectArgs { path: dir.clone(), secrets_dir: None })?;
+        let project = Project::open_first(&dir)?;
         project.declared.hosts.values().try_for_each(|host| store.issue_host_secret(host, false).map(drop))?;
     }
     let recipients = if args.secrets == SecretsTool::Files { "" } else { ", each with its recipient" };

@@ -1,6 +1,5 @@
 //! A cluster's flake, and the check that it contains no secrets.
 
-use crate::args::ProjectArgs;
 use anyhow::{Context, bail};
 use floe_inventory::DeclaredCluster;
 use floe_pki::{BootstrapSecret, HostSecret, JoinToken};
@@ -12,23 +11,42 @@ use std::{
 /// Larger files are not searched for secrets.
 const MAX_SEARCHED_BYTES: usize = 1 << 20;
 
-/// An inventory and its enclosing flake.
+/// One region of an inventory, and the enclosing flake.
 pub(super) struct Project {
     /// The directory of `flake.nix`.
     pub(super) flake: PathBuf,
     /// The directory of the inventory.
     pub(super) root: PathBuf,
     pub(super) declared: DeclaredCluster,
+    /// Whether the inventory has other regions too.
+    pub(super) is_one_of_several: bool,
 }
 
 impl Project {
-    pub(super) fn open(args: &ProjectArgs) -> anyhow::Result<Self> {
-        let file = if args.path.is_dir() { args.path.join("hosts.nix") } else { args.path.clone() };
-        let (_, declared) = super::load_single(&file)?;
+    /// Opens the named region, or all regions in the order of an upgrade.
+    pub(super) fn open(path: &Path, region: Option<&str>) -> anyhow::Result<Vec<Self>> {
+        let file = if path.is_dir() { path.join("hosts.nix") } else { path.to_owned() };
+        let (_, regions) = super::load_single(&file)?;
+        let is_one_of_several = regions.len() > 1;
         let file = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
         let flake = file.ancestors().skip(1).find(|dir| dir.join("flake.nix").is_file());
         let flake = flake.with_context(|| format!("{} is not in a flake: create one with floe cluster init", file.display()))?;
-        Ok(Self { flake: flake.to_owned(), root: file.parent().unwrap_or(flake).to_owned(), declared })
+        let root = file.parent().unwrap_or(flake);
+        let project = |declared| Self { flake: flake.to_owned(), root: root.to_owned(), declared, is_one_of_several };
+        Ok(super::select(regions, region)?.into_iter().map(project).collect())
+    }
+
+    pub(super) fn open_first(path: &Path) -> anyhow::Result<Self> {
+        Self::open(path, None)?.into_iter().next().context("invariant: a valid inventory has a region")
+    }
+
+    pub(super) fn region(&self) -> &str {
+        &self.declared.cluster.region
+    }
+
+    /// Adds the region's name to an error, if the inventory has several.
+    pub(super) fn name_region(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.is_one_of_several { error.context(format!("region {}", self.region())) } else { error }
     }
 
     /// Fails if the flake contains a floe secret or one of the `known` strings, because Nix would copy it into the world-readable store.
@@ -52,6 +70,15 @@ impl Project {
             }
         }
         Ok(())
+    }
+}
+
+/// Fails if a flag names a host that is in none of the selected regions.
+pub(super) fn check_host_names(projects: &[Project], flag: &str, names: &[String]) -> anyhow::Result<()> {
+    match (names.iter().find(|name| projects.iter().all(|project| !project.declared.hosts.contains_key(*name))), projects) {
+        (Some(name), [only]) if only.is_one_of_several => bail!("{flag} {name}: region {} has no such host", only.region()),
+        (Some(name), _) => bail!("{flag} {name}: the inventory has no such host"),
+        (None, _) => Ok(()),
     }
 }
 

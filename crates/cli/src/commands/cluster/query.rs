@@ -1,14 +1,16 @@
-//! Queries the servers and nodes of a running cluster.
+//! Queries the servers, nodes and links of a running cluster.
 
 use crate::commands::operator;
 use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError, RPC_ADDRESS_ATTRIBUTE, Rows,
+    regions::RegionStatus,
     types::{NodeListStub, ServerHealth},
 };
-use floe_inventory::{Node, RunningCluster, Server};
+use floe_inventory::{Node, RunningCluster, Server, running::RunningFederation};
 use floe_model::{StringMap, scaling::PoolScaling};
 use futures::{StreamExt, TryStreamExt};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Number of nodes fetched concurrently.
@@ -18,11 +20,10 @@ pub(super) const SCALING_POOLS: &str = "/v1/scaling/pools";
 /// HTTP statuses with which a server without node autoscaling responds to [`SCALING_POOLS`].
 pub(super) const UNKNOWN_ROUTE: [u16; 2] = [404, 501];
 
-/// Queries the cluster through a server agent. Also returns the attributes of each live node, by name.
-pub(super) async fn running_cluster(client: &ApiClient) -> anyhow::Result<(RunningCluster, BTreeMap<String, StringMap>)> {
+/// Queries the cluster in `region` through a server agent. Also returns the attributes of each live node, by name.
+pub(super) async fn running_cluster(client: &ApiClient, region: String) -> anyhow::Result<(RunningCluster, BTreeMap<String, StringMap>)> {
     let health = operator::fetch_health(client).await.context("query server health (requires a server agent and a cluster leader)")?;
     let servers = health.servers.into_iter().map(to_server).collect();
-    let regions: Vec<String> = client.get("/v1/regions", &[]).await?.value;
     let stubs = client.nodes(Rows::default()).await?;
     let pools = match client.get(SCALING_POOLS, &[]).await {
         Err(ApiError::Refused { status, .. }) if UNKNOWN_ROUTE.contains(&status) => Vec::new(),
@@ -33,7 +34,36 @@ pub(super) async fn running_cluster(client: &ApiClient) -> anyhow::Result<(Runni
     let found: Vec<Option<(Node, StringMap)>> = requests.try_collect().await?;
     let (nodes, attributes): (Vec<Node>, Vec<StringMap>) = found.into_iter().flatten().unzip();
     let attributes = nodes.iter().zip(attributes).filter(|(node, _)| node.is_live()).map(|(node, all)| (node.name.clone(), all)).collect();
-    Ok((RunningCluster { region: regions.into_iter().next(), servers, nodes }, attributes))
+    Ok((RunningCluster { region: Some(region), servers, nodes }, attributes))
+}
+
+/// The region of the agent itself, whichever region the client selects.
+pub(super) async fn agent_region(client: &ApiClient) -> anyhow::Result<String> {
+    let config = client.agent_self().await?.config;
+    Ok(config.get("Region").and_then(Value::as_str).context("the agent does not report its region")?.to_owned())
+}
+
+/// Queries the links and the authoritative region of `region`, which `client` selects.
+pub(super) async fn running_federation(client: &ApiClient, region: &str) -> anyhow::Result<RunningFederation> {
+    let linked = links(client).await?.into_iter().map(|link| link.name).collect();
+    let config = client.agent_self().await?.config;
+    let authoritative = if config.get("Region").is_some_and(|own| own == region) {
+        let server = config.get("Server").filter(|server| server.get("Enabled") == Some(&Value::Bool(true)));
+        let setting = server.and_then(|server| server.get("AuthoritativeRegion")?.as_str());
+        setting.context("this agent does not report the authoritative region: query a server (-address URL)")?.to_owned()
+    } else {
+        // An agent describes only itself, but its region learns the setting over the link.
+        let link = links(&client.clone().in_region(None)).await?.into_iter().find(|link| link.name == region);
+        link.with_context(|| format!("the agent has no link to region {region}"))?.authoritative_region
+    };
+    Ok(RunningFederation { linked, authoritative_region: Some(authoritative).filter(|name| !name.is_empty()) })
+}
+
+/// Lists the links, without declared peers that have not joined.
+async fn links(client: &ApiClient) -> anyhow::Result<Vec<RegionStatus>> {
+    let regions = client.get::<Vec<RegionStatus>>("/v1/operator/regions", &[]).await;
+    let regions = regions.context("list the links (requires a management token, and servers that support regions)")?.value;
+    Ok(regions.into_iter().filter(|region| region.linked).collect())
 }
 
 /// Drops autoscaled nodes: they are in no inventory, and only the autoscaler may remove them.

@@ -2,7 +2,10 @@
 
 use super::{files::Inventory, generations::Generation};
 use crate::output::{self, columns};
-use floe_inventory::{DeclaredCluster, Difference, Host, Plan, Step, diff::NONE};
+use floe_inventory::{
+    DeclaredCluster, Difference, Host, Plan, Step,
+    diff::{NONE, REGION},
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -19,9 +22,14 @@ pub(super) fn validation(inventory: &Inventory) {
         Err(error) => return output::error(error),
     };
     validation.warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
-    match &validation.declared {
-        Some(declared) => summary(file, declared),
-        None => output::error(&anyhow::anyhow!(invalid_message(file, &validation.errors))),
+    if !validation.errors.is_empty() {
+        output::error(&anyhow::anyhow!(invalid_message(file, &validation.errors)));
+    }
+    for (n, declared) in validation.regions.iter().enumerate() {
+        if n > 0 {
+            output::line("");
+        }
+        summary(file, declared);
     }
 }
 
@@ -34,6 +42,10 @@ fn summary(file: &str, declared: &DeclaredCluster) {
     }));
     output::line(columns(&rows));
     output::line(format!("\n{}", describe_tolerance(declared)));
+    let peers: Vec<&str> = declared.cluster.peers().map(|(region, _)| region).collect();
+    if !peers.is_empty() {
+        output::line(format!("Region {}, federated with {}", declared.cluster.region, peers.join(", ")));
+    }
 }
 
 /// Describes the server count, the failure tolerance and the client count.
@@ -75,11 +87,11 @@ impl<'a> From<&'a Host> for HostJson<'a> {
     }
 }
 
+/// An inventory of several regions has one entry for each.
 pub(super) fn validation_json(inventories: &[Inventory]) -> Value {
-    let to_json = |i: &Inventory| match &i.validation {
+    let to_json = |i: &Inventory, declared: Option<&DeclaredCluster>| match &i.validation {
         Err(error) => json!({ "File": i.file, "Usable": false, "Errors": [error.to_string()], "Warnings": [], "Hosts": [] }),
         Ok(validation) => {
-            let declared = validation.declared.as_ref();
             let hosts: Vec<HostJson<'_>> = declared.iter().flat_map(|d| d.hosts.values()).map(HostJson::from).collect();
             json!({
                 "File": i.file,
@@ -94,7 +106,11 @@ pub(super) fn validation_json(inventories: &[Inventory]) -> Value {
             })
         }
     };
-    json!({ "Inventories": inventories.iter().map(to_json).collect::<Vec<_>>() })
+    let entries = |i: &Inventory| match i.validation.as_ref().map(|validation| validation.regions.as_slice()) {
+        Ok([]) | Err(_) => vec![to_json(i, None)],
+        Ok(regions) => regions.iter().map(|declared| to_json(i, Some(declared))).collect(),
+    };
+    json!({ "Inventories": inventories.iter().flat_map(entries).collect::<Vec<_>>() })
 }
 
 pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differences: &[Difference]) {
@@ -105,7 +121,10 @@ pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differ
     rows.extend(differences.iter().map(|d| vec![d.host.clone(), d.what.clone(), d.declared.clone(), d.running.clone()]));
     output::line(columns(&rows));
     let count = pluralize(differences.len(), "difference");
-    output::note(&format!("{count} between {file} and the cluster at {address}; floe cluster plan shows the steps to apply"));
+    // A plan has no steps for federation.
+    let is_federation = declared.cluster.federation.is_some() && differences.iter().all(|d| d.host == NONE && d.what != REGION);
+    let next = if is_federation { "deploy the inventory, and see floe region list" } else { "floe cluster plan shows the steps to apply" };
+    output::note(&format!("{count} between {file} and the cluster at {address}; {next}"));
 }
 
 pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference], generations: &[Generation]) -> Value {

@@ -130,8 +130,21 @@ pub(super) fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<
         servers.trust = Trust::File(file);
     }
     let namespace = global.namespace.clone().or_else(|| env("NAMESPACE")).or(context.namespace);
-    let region = global.region.clone().or_else(|| std::env::var("FLOE_REGION").ok().filter(|_| is_env_used));
-    Ok(servers.client((namespace, context.token), shared_failover)?.stale(global.stale).in_region(region))
+    let client = servers.client((namespace, context.token), shared_failover)?.stale(global.stale);
+    crate::output::choose_region(global.region.as_deref());
+    let region = global.region.clone().or_else(|| EnvVars::Floe.get("REGION").filter(|_| is_env_used));
+    Ok(match (region, env("REGION")) {
+        // Every task has NOMAD_REGION, and may use a cluster that is not linked to its own.
+        (None, Some(region)) => client.in_region_if_federated(region, warn_of_ignored_region),
+        (region, _) => client.in_region(region),
+    })
+}
+
+fn warn_of_ignored_region(requested: &str, own: &str) {
+    // A task whose job was stored without a region has the default name.
+    if requested != floe_model::ids::DEFAULT_REGION {
+        crate::output::warning(&format!("ignoring NOMAD_REGION={requested}: this cluster is region {own:?}, and is linked to no other"));
+    }
 }
 
 /// Builds a client for exactly this context. Its SSH connection ends when it is dropped.

@@ -41,8 +41,22 @@ enum Upload {
 }
 
 /// Sets `config.closure` of Nix tasks, and replaces images from the store with their `images.floe` references. `client` must be in the job's
-/// namespace.
+/// namespace. A multiregion job's uploads go to each of its regions.
 pub(in crate::commands) async fn attach_uploads(client: &ApiClient, job: &mut Job, transfer: Transfer) -> anyhow::Result<()> {
+    let submitted = job.clone();
+    if submitted.regions().next().is_none() {
+        return attach_in_region(client, job, transfer).await;
+    }
+    for (position, region) in submitted.regions().enumerate() {
+        let (client, mut copy) = (client.clone().in_region(Some(region.to_owned())), submitted.clone());
+        attach_in_region(&client, &mut copy, transfer).await.with_context(|| format!("region {region:?}"))?;
+        anyhow::ensure!(position == 0 || copy == *job, "region {region:?} needs other uploads than the job's first region");
+        *job = copy;
+    }
+    Ok(())
+}
+
+async fn attach_in_region(client: &ApiClient, job: &mut Job, transfer: Transfer) -> anyhow::Result<()> {
     let store = nix::store_dir();
     // Check all tasks before sending anything.
     let mut pending = Vec::new();

@@ -1,7 +1,10 @@
 //! The `floe doctor` checks that need only the HTTP API.
 
 use super::{CheckResult, Finding, borrow_result, finding};
-use crate::{commands::operator, output};
+use crate::{
+    commands::operator,
+    output::{self, REGION},
+};
 use floe_api::{
     ApiClient, ApiError, CLOCK_TAG, INGRESS_WARNINGS_TAG, REQUESTED_NAME_ATTRIBUTE, Rows, SNAPSHOT_TAG, nixos,
     types::{AgentHealth, AgentMember, OperatorHealthReply, ServerMembers},
@@ -63,7 +66,7 @@ fn quorum_findings(health: &OperatorHealthReply) -> Vec<Finding> {
     let unhealthy = health.servers.iter().filter(|server| !server.healthy).map(|server| {
         finding(
             format!("server {} is unhealthy; {} more may fail", server.name, health.failure_tolerance),
-            format!("start its agent, or remove it: floe operator raft remove-peer -peer-id {}", server.id),
+            format!("start its agent, or remove it: floe operator raft remove-peer{REGION} -peer-id {}", server.id),
         )
     });
     let even = floe_control::autopilot::even_voters_warning(health.voters.len()).map(|warning| finding(warning, "add or remove a server"));
@@ -73,7 +76,11 @@ fn quorum_findings(health: &OperatorHealthReply) -> Vec<Finding> {
 impl Cluster {
     pub(super) async fn read(client: &ApiClient) -> Self {
         let before = output::now_nanos();
-        let members = client.get::<ServerMembers>("/v1/agent/members", &[]).await.map(|response| response.value.members).map_err(explain);
+        let members = client.get::<ServerMembers>("/v1/agent/members", &[]).await.map_err(explain).map(|response| {
+            let ServerMembers { mut members, server_region, .. } = response.value;
+            members.retain(|member| member.tags.get("region").is_none_or(|region| *region == server_region));
+            members
+        });
         let window = before..=output::now_nanos();
         let nodes = async {
             let stubs = client.nodes(Rows::default()).await?;
@@ -88,7 +95,9 @@ impl Cluster {
 
     pub(super) fn nodes(&self) -> CheckResult {
         let not_ready = borrow_result(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
-        let fix = |node: &Node| format!("run floe doctor there; if it is gone for good: floe node revoke {} && floe system gc", node.id);
+        let fix = |node: &Node| {
+            format!("run floe doctor there; if it is gone for good: floe node revoke{REGION} {} && floe system gc{REGION}", node.id)
+        };
         let not_ready = not_ready.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
         let unhealthy =
             borrow_result(&self.nodes)?.iter().filter(|node| node.status == NodeStatus::Ready && !node.status_description.is_empty());

@@ -29,7 +29,10 @@ impl LocalAgent {
         let is_loopback = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
         let is_local = is_loopback && !client.address().contains("ssh://");
         ensure!(is_local, "the agent is on another machine: run floe doctor there");
-        let config = client.agent_self().await.map(|agent| agent.config).unwrap_or_default();
+        let config = client.clone().in_region(None).agent_self().await.map(|agent| agent.config).unwrap_or_default();
+        if let (Some(requested), Some(own)) = (client.region(), config.get("Region").and_then(|region| region.as_str())) {
+            ensure!(requested == own, "this machine is in region {own:?}: run floe doctor in region {requested:?}");
+        }
         let data_dir = config.get("DataDir").and_then(|dir| dir.as_str()).unwrap_or("/var/lib/floe").into();
         Ok(Self { data_dir, is_server: config.pointer("/Server/Enabled").is_some_and(|enabled| *enabled == true) })
     }

@@ -22,7 +22,7 @@ pub(super) async fn check(client: &ApiClient, checks: &[Check]) -> CheckResult {
     let has_failed = |name: &str| checks.iter().any(|check| check.name == name && !check.findings.is_empty());
     let problems = all(client).await.map_err(explain)?.into_iter().filter(|problem| !direct_check(problem).is_some_and(has_failed));
     let describe = |problem: Problem| {
-        let command = if problem.command.is_empty() { String::new() } else { format!(" ({})", problem.command) };
+        let command = if problem.command.is_empty() { String::new() } else { format!(" ({})", crate::output::in_region(&problem.command)) };
         finding(format!("{}. {}", headline(&problem), problem.cause.join(" ")), format!("{}{command}", problem.next_step))
     };
     Ok(problems.map(describe).collect())

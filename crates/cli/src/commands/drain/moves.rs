@@ -3,7 +3,7 @@
 use super::pinned::pins;
 use crate::{
     commands::volume::Moves,
-    output::{self, quote},
+    output::{self, REGION, quote},
 };
 use floe_api::{ApiClient, ApiError, Rows, route::endpoint, types::VolumeSelector};
 use floe_model::{Node, NodeStatus, host_volume::VolumeClaim, node::SchedulingEligibility, volume_operation::VolumeKind};
@@ -57,12 +57,14 @@ pub(super) async fn offer(client: &ApiClient, node: &Node) {
     let source = quote(&node.name);
     let mut commands: Vec<String> = by_alloc
         .iter()
-        .map(|((namespace, _), names)| format!("floe volume move -namespace {namespace} -node {source} {} {target}", names.join(" ")))
+        .map(|((namespace, _), names)| {
+            format!("floe volume move{REGION} -namespace {namespace} -node {source} {} {target}", names.join(" "))
+        })
         .collect();
     commands.sort();
     commands.dedup();
     output::note(&format!(
-        "The data stays on node {} unless you move it:\n  {}\nOr move all of it as part of the drain:\n  floe node drain -enable -move-volumes \
+        "The data stays on node {} unless you move it:\n  {}\nOr move all of it as part of the drain:\n  floe node drain{REGION} -enable -move-volumes \
          {target} {source}",
         node.name,
         commands.join("\n  ")

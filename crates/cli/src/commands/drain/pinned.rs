@@ -1,6 +1,6 @@
 //! Warns about pinned allocations: those that a drain cannot move, because their data is on the node.
 
-use crate::output;
+use crate::output::{self, REGION};
 use floe_api::{ApiClient, ApiError, Rows};
 use floe_model::{
     Allocation, Node, NodeId,
@@ -24,7 +24,7 @@ pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation>
     for (alloc, volume, claim) in &found {
         output::warning(&format!(
             "{} ({}) cannot move: its data is in {volume} on this node. It runs until the drain's deadline, if there is one, and starts again \
-             when the node is eligible. Use -force to stop it now, or `floe volume claim delete -namespace {} {}` to move it without its data",
+             when the node is eligible. Use -force to stop it now, or `floe volume claim delete{REGION} -namespace {} {}` to move it without its data",
             alloc.name,
             output::id(alloc.id.as_str(), false),
             alloc.namespace,
@@ -44,7 +44,7 @@ pub(super) async fn report_stopped(client: &ApiClient, node: &Node, pinned: &[Al
     let allocs = or_warn(client.node_allocations(node.id.as_str()).await);
     let was_moved = |alloc: &&Allocation| alloc.desired_transition.migrate == Some(true) && pinned.iter().any(|p| p.id == alloc.id);
     for alloc in allocs.iter().filter(was_moved).filter(|alloc| alloc.next_allocation.is_empty()) {
-        output::warning(&format!("{} is stopped until you run `floe node eligibility -enable {}`", alloc.name, node.name));
+        output::warning(&format!("{} is stopped until you run `floe node eligibility{REGION} -enable {}`", alloc.name, node.name));
     }
 }
 

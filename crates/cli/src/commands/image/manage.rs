@@ -4,7 +4,7 @@ use super::name::ImageName;
 use crate::{
     args::image::ImageListArgs,
     commands::tenancy::add_namespace_column,
-    output::{self, columns},
+    output::{self, REGION, columns},
 };
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, route::endpoint, uploads::UploadListStub};
@@ -87,7 +87,7 @@ fn resolve<'a>(uploads: &'a [UploadListStub], target: &str) -> anyhow::Result<(&
     let matches: Vec<_> = uploads.iter().filter(|u| prefix.len() >= MIN_PREFIX_DIGITS && digits(&u.digest).starts_with(prefix)).collect();
     match matches.as_slice() {
         [upload] => Ok((upload, None)),
-        [] => bail!("no image {target:?} found; give NAME:TAG or a digest from floe image list -all"),
+        [] => bail!("no image {target:?} found; give NAME:TAG or a digest from floe image list{REGION} -all"),
         several => {
             bail!("prefix {target:?} matches several digests: {}", several.iter().map(|u| short(&u.digest)).collect::<Vec<_>>().join(", "))
         }

@@ -1,12 +1,13 @@
 //! Submits the jobs of one file and follows them.
 
-use super::{INDEX_MISMATCH_PREFIX, unchanged};
+use super::{INDEX_MISMATCH_PREFIX, job_client, own_region, unchanged};
 use crate::{
     args::JobRunArgs,
     commands::{
         batch,
         deploy::Transfer,
         monitor::{Monitor, Outcome},
+        multiregion,
         source::{self, Source},
     },
     output::{self, Progress, layout},
@@ -29,13 +30,6 @@ struct Submitted<'a> {
     response: JobRegisterResponse,
 }
 
-/// A client for the namespace that `job` is submitted to.
-pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
-    let client = client.in_namespace(job.namespace.as_str());
-    client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
-    client
-}
-
 /// Names the job in front of a message, if it is one of several.
 pub(crate) fn message_prefix(job: &Job, job_count: usize) -> String {
     if job_count > 1 { format!("job {:?}: ", job.id.as_str()) } else { String::new() }
@@ -47,6 +41,12 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
         source::only(&sources, "-check-index")?;
     }
     for source in &mut sources {
+        if let Some((own, selected)) = own_region(&source.job).zip(client.region()).filter(|(own, selected)| own != selected) {
+            crate::output::warning(&format!(
+                "job {:?} goes to region {own:?}, which it names, and not to {selected:?}",
+                source.job.id.as_str()
+            ));
+        }
         source.job = source.resolved_job(&job_client(client, &source.job), Transfer::Send).await?;
     }
     if sources.len() > 1 {
@@ -63,6 +63,9 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
         response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
         if layout::is_nomad() && (args.detach || source.job.is_template()) {
             progress.println("Job registration successful");
+        } else if !response.regions.is_empty() {
+            let regions: Vec<&str> = response.regions.iter().map(|registered| registered.region.as_str()).collect();
+            progress.done(&format!("job {:?} submitted to {}", source.job.id.as_str(), regions.join(", ")));
         } else {
             progress.done(&format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index));
         }
@@ -111,18 +114,21 @@ fn explain_index_mismatch(error: ApiError) -> anyhow::Error {
 async fn follow_all(submitted: &[Submitted<'_>], args: &JobRunArgs, progress: &mut Progress) -> anyhow::Result<ExitCode> {
     let is_several = submitted.len() > 1;
     let mut failed: Vec<&Job> = Vec::new();
-    for next in submitted.iter().filter(|next| !next.job.is_template() && !next.response.eval_id.is_empty()) {
-        let id = next.job.id.as_str();
+    let has_eval = |next: &Submitted<'_>| !next.response.eval_id.is_empty() || !next.response.regions.is_empty();
+    for next in submitted.iter().filter(|next| !next.job.is_template() && has_eval(next)) {
+        let (id, region) = (next.job.id.as_str(), output::region_flag(next.client.region()));
         if is_several {
             progress.println(&output::bold(&format!("Job {id:?}")));
         }
         let outcome = if let Some(dependency) = failed.iter().find(|other| source::depends_on(next.job, other)) {
             // A dependency has no deadline, so following this job might never end.
-            progress.failed(&format!("not followed: it depends on job {:?}; see floe job status {id}", dependency.id.as_str()));
+            progress.failed(&format!("not followed: it depends on job {:?}; see floe job status{region} {id}", dependency.id.as_str()));
             Outcome::Failure
+        } else if !next.response.regions.is_empty() {
+            multiregion::follow(&next.client, next.job, &next.response.regions, args.verbose, progress).await
         } else if is_several && next.client.job(id).await?.job_modify_index > next.response.job_modify_index {
             // The monitor follows the latest version, and would report a rollback that happened in the meantime as a success.
-            progress.failed(&format!("the job was rolled back or changed again; see floe job status {id}"));
+            progress.failed(&format!("the job was rolled back or changed again; see floe job status{region} {id}"));
             Outcome::Failure
         } else {
             follow(next, args, progress).await?
@@ -139,7 +145,7 @@ async fn follow_all(submitted: &[Submitted<'_>], args: &JobRunArgs, progress: &m
 async fn follow(submitted: &Submitted<'_>, args: &JobRunArgs, progress: &mut Progress) -> anyhow::Result<Outcome> {
     let Submitted { client, job, response } = submitted;
     let outcome = Monitor::new(client, job.id.as_str(), args.verbose, progress).follow(response.eval_id.as_str()).await?;
-    let image_hints = unchanged::image_hints(job);
+    let image_hints = unchanged::image_hints(client, job);
     if outcome == Outcome::Success && !image_hints.is_empty() && unchanged::kept_all_allocations(client, job.id.as_str(), response).await? {
         image_hints.iter().for_each(|hint| progress.println(&format!("  {hint}")));
     }

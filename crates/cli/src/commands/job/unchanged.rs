@@ -5,7 +5,7 @@ use floe_model::{AllocClientStatus, Job, Nanos, Task, Value, ids::DEFAULT_NAMESP
 use std::collections::BTreeSet;
 
 /// One hint for each of the job's images whose content can change while its name stays the same.
-pub(super) fn image_hints(job: &Job) -> BTreeSet<String> {
+pub(super) fn image_hints(client: &ApiClient, job: &Job) -> BTreeSet<String> {
     let is_default = job.namespace.is_empty() || job.namespace.as_str() == DEFAULT_NAMESPACE;
     let target = if is_default { job.id.to_string() } else { format!("-namespace {} {}", job.namespace, job.id) };
     let hint = |task: &Task| {
@@ -17,7 +17,7 @@ pub(super) fn image_hints(job: &Job) -> BTreeSet<String> {
         let tag = image.rsplit('/').next()?.split_once(':').map_or("latest", |(_, tag)| tag);
         let is_checked_at_start = tag == "latest" || task.config.get("force_pull") == Some(&Value::Bool(true));
         let advice = if is_checked_at_start {
-            format!("run `floe job restart {target}`")
+            format!("run `floe job restart{} {target}`", crate::output::region_flag(client.region()))
         } else {
             "use a new tag, or set force_pull = true".to_owned()
         };

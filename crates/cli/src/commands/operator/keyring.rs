@@ -2,7 +2,7 @@
 
 use crate::{
     args::{KeyringCommand, KeyringRotateArgs},
-    output::{self, columns},
+    output::{self, REGION, columns},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -90,8 +90,8 @@ async fn remove(client: &ApiClient, id: &str, force: bool) -> anyhow::Result<Exi
     let found: Vec<&RootKeyMeta> = keys.iter().filter(|key| !id.is_empty() && key.key_id.starts_with(id)).collect();
     let key = match found.as_slice() {
         [key] => key,
-        [] => bail!("no root key matches prefix {id:?}; floe operator root keyring list shows all keys"),
-        _ => bail!("{} root keys match prefix {id:?}; use a longer prefix (floe operator root keyring list -verbose)", found.len()),
+        [] => bail!("no root key matches prefix {id:?}; floe operator root keyring list{REGION} shows all keys"),
+        _ => bail!("{} root keys match prefix {id:?}; use a longer prefix (floe operator root keyring list{REGION} -verbose)", found.len()),
     };
     let query: &[(&str, String)] = if force { &[("force", "true".to_owned())] } else { &[] };
     client.delete(&format!("/v1/operator/keyring/key/{}", key.key_id), query).await?;

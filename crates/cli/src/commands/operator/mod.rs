@@ -7,7 +7,7 @@ pub(super) mod snapshot;
 
 use crate::{
     args::{AddPeerArgs, PeerArgs},
-    output::{self, columns},
+    output::{self, REGION, columns},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -45,7 +45,7 @@ fn warn_if_even(voters: usize) {
 async fn check_voter_count(client: &ApiClient) {
     match client.get::<RaftConfiguration>("/v1/operator/raft/configuration", &[]).await {
         Ok(raft) => warn_if_even(raft.value.servers.len()),
-        Err(error) => output::warning(&format!("failed to list the current voters ({error}); see: floe operator raft list-peers")),
+        Err(error) => output::warning(&format!("failed to list the current voters ({error}); see: floe operator raft list-peers{REGION}")),
     }
 }
 
@@ -57,7 +57,7 @@ fn query(args: &PeerArgs) -> Vec<(&'static str, String)> {
 pub(super) async fn remove_peer(client: &ApiClient, args: &PeerArgs) -> anyhow::Result<ExitCode> {
     let query = query(args);
     if query.is_empty() {
-        bail!("specify the server with -peer-id or -peer-address; floe operator raft list-peers shows both");
+        bail!("specify the server with -peer-id or -peer-address; floe operator raft list-peers{REGION} shows both");
     }
     client.delete("/v1/operator/raft/peer", &query).await?;
     output::line("Removed the server");

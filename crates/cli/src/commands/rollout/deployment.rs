@@ -3,7 +3,7 @@
 use super::{EXIT_NOT_STARTED, follow, json, table};
 use crate::{
     args::rollout::{DeploymentCommand, DeploymentTarget, FollowArgs, OutputArgs},
-    commands::resolve,
+    commands::{multiregion, resolve},
     output::{self, columns, layout, pairs},
 };
 use floe_api::{
@@ -21,7 +21,9 @@ pub(crate) async fn command(client: &ApiClient, command: &DeploymentCommand) -> 
     match command {
         DeploymentCommand::List { filter, show } => list_all(client, filter.clone(), *show).await,
         DeploymentCommand::Status { deployment: None, show, .. } => list_all(client, None, *show).await,
-        DeploymentCommand::Status { deployment: Some(prefix), monitor: false, show, .. } => status(&find(client, prefix).await?, *show),
+        DeploymentCommand::Status { deployment: Some(prefix), monitor: false, show, .. } => {
+            status_with_regions(client, &find(client, prefix).await?, *show).await
+        }
         DeploymentCommand::Status { deployment: Some(prefix), wait, show, .. } => monitor(client, prefix, *wait, *show).await,
         DeploymentCommand::Promote { target, group } => {
             promote(client, &find(client, &target.deployment).await?, group, target.follow).await
@@ -33,6 +35,7 @@ pub(crate) async fn command(client: &ApiClient, command: &DeploymentCommand) -> 
         DeploymentCommand::Unblock(target) => {
             let deployment = find(client, &target.deployment).await?;
             let response = client.call(endpoint::UnblockDeployment(deployment.id.to_string()), &[], &()).await?.value;
+            report(&deployment, "unblocked", target.follow.verbose);
             follow(client, deployment.job_id.as_str(), &response.eval_id, target.follow).await
         }
     }
@@ -94,13 +97,13 @@ async fn set_health(client: &ApiClient, prefix: &str, healthy: &[String], unheal
 
 async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: OutputArgs) -> anyhow::Result<ExitCode> {
     let mut deployment = find(client, prefix).await?;
-    status(&deployment, show)?;
+    status_with_regions(client, &deployment, show).await?;
     while deployment.is_active() {
         let query = [("index", deployment.modify_index.to_string()), ("wait", wait.to_string())];
         let latest = client.call(endpoint::Deployment(deployment.id.to_string()), &query, &()).await?.value;
         if latest != deployment {
             output::line("");
-            status(&latest, show)?;
+            status_with_regions(client, &latest, show).await?;
         }
         deployment = latest;
     }
@@ -128,6 +131,14 @@ pub(super) fn list(deployments: &[Deployment], show: OutputArgs) -> anyhow::Resu
     Ok(ExitCode::SUCCESS)
 }
 
+async fn status_with_regions(client: &ApiClient, deployment: &Deployment, show: OutputArgs) -> anyhow::Result<ExitCode> {
+    let code = status(deployment, show)?;
+    if !show.json {
+        multiregion::show_deployment(client, deployment, show.verbose).await?;
+    }
+    Ok(code)
+}
+
 pub(super) fn status(deployment: &Deployment, show: OutputArgs) -> anyhow::Result<ExitCode> {
     if show.json {
         return json(deployment);
@@ -151,6 +162,9 @@ pub(crate) fn describe(deployment: &Deployment, verbose: bool) -> String {
 /// Prints each group's progress. Columns for canaries and rollbacks appear only if a group uses them.
 pub(crate) fn show_groups(deployment: &Deployment) {
     let groups = &deployment.task_groups;
+    if deployment.is_multiregion && groups.is_empty() {
+        return;
+    }
     let (reverts, canaries) = (groups.values().any(|g| g.auto_revert), groups.values().any(|g| g.desired_canaries > 0));
     let unset = layout::pick("-", "N/A");
     let cells = |name: &str, g: &DeploymentState| {

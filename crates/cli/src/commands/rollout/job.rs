@@ -4,7 +4,7 @@ use super::{deployment, follow, json, restart, table};
 use crate::{
     args::rollout::{JobListing, JobRolloutCommand, JobTarget, TagCommand},
     commands::resolve,
-    output,
+    output::{self, REGION},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
@@ -51,7 +51,8 @@ async fn revert(client: &ApiClient, target: &JobTarget, to: &str) -> anyhow::Res
     let versions = client.job_versions(&id, false).await?.versions;
     let numbered = versions.iter().find(|job| job.version.to_string() == to);
     let tagged = versions.iter().find(|job| job.version_tag.as_ref().is_some_and(|tag| tag.name == to));
-    let job = numbered.or(tagged).with_context(|| format!("job {id:?} has no version or tag {to:?}; floe job history lists them"))?;
+    let job =
+        numbered.or(tagged).with_context(|| format!("job {id:?} has no version or tag {to:?}; floe job history{REGION} lists them"))?;
     let request = JobRevertRequest { job_version: Some(job.version), ..JobRevertRequest::default() };
     let response = client.call(endpoint::RevertJob(id.clone()), &[], &request).await?.value;
     response.warnings.lines().for_each(output::warning);

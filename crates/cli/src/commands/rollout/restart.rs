@@ -4,7 +4,7 @@ use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
     commands::resolve,
-    output,
+    output::{self, REGION},
 };
 use anyhow::{Context, bail, ensure};
 use floe_api::{
@@ -117,7 +117,7 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
                 && (!alloc.job_type.is_system() || new.node_id == alloc.node_id)
         };
         let status = all.iter().find(|new| new.previous_allocation == alloc.id || is_replacement(new)).map(|new| new.client_status);
-        ensure!(status.is_some() || !unplaced, "its replacement could not be placed; see floe eval status {eval_id}");
+        ensure!(status.is_some() || !unplaced, "its replacement could not be placed; see floe eval status{REGION} {eval_id}");
         ensure!(!matches!(status, Some(AllocClientStatus::Failed | AllocClientStatus::Lost)), "its replacement failed");
         Ok(matches!(status, Some(AllocClientStatus::Running | AllocClientStatus::Complete)))
     })

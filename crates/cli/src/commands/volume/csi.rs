@@ -3,7 +3,7 @@
 use crate::{
     args::{PluginCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
     commands::{resolve, tenancy::add_namespace_column},
-    output::{self, columns, pairs},
+    output::{self, REGION, columns, pairs},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -128,7 +128,7 @@ pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyh
         bail!("volume {id:?} is not attached to node {node}");
     }
     client.call(endpoint::DetachCsiVolume(id.clone()), &[("node", node.to_string())], &()).await?;
-    output::line(format!("Volume {id:?} is being detached; floe volume status shows the progress"));
+    output::line(format!("Volume {id:?} is being detached; floe volume status{REGION} shows the progress"));
     Ok(())
 }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
     files::write_atomic,
-    output::{self, columns, pairs, quote},
+    output::{self, REGION, columns, pairs, quote},
 };
 use anyhow::{anyhow, bail};
 use floe_api::{
@@ -102,7 +102,7 @@ async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow
         let is_csi = csi::list(client, &[("prefix", volume.clone())]).await.is_ok_and(|found| !found.is_empty());
         let local = if is_csi { Vec::new() } else { overview::list(client).await.unwrap_or_default() };
         if !(Query { name: volume, node: None, kind: None }).matches(&local).is_empty() {
-            bail!("{volume:?} is not a CSI volume, and only those have snapshots: use `floe volume backup {}`", quote(volume));
+            bail!("{volume:?} is not a CSI volume, and only those have snapshots: use `floe volume backup{REGION} {}`", quote(volume));
         }
     }
     csi::snapshot(client, command).await
@@ -112,7 +112,7 @@ async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Re
     let all = overview::list(client).await?;
     if is_csi(client, query, &all).await? {
         if force {
-            bail!("-force is for host volumes: use floe volume deregister -force");
+            bail!("-force is for host volumes: use floe volume deregister{REGION} -force");
         }
         let id = csi::find(client, query.name).await?;
         client.call(endpoint::DeleteCsiVolume(id.clone()), &[], &()).await?;

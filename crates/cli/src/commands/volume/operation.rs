@@ -6,7 +6,7 @@ use super::text::{ago, describe, header, namespace_flag, node_name, selection, t
 use crate::{
     args::{VolumeOperationCommand, VolumeWaitArgs},
     commands::{resolve, tenancy::add_namespace_column},
-    output::{self, Progress, columns, pairs},
+    output::{self, Progress, REGION, columns, pairs},
 };
 use anyhow::Context;
 use floe_api::{
@@ -53,7 +53,7 @@ pub(super) fn start_error(error: ApiError) -> anyhow::Error {
         ApiError::BadAnswer { .. } => true,
     };
     let error = anyhow::Error::from(error);
-    if is_in_doubt { error.context("the operation may have started; see floe volume operation list") } else { error }
+    if is_in_doubt { error.context(format!("the operation may have started; see floe volume operation list{REGION}")) } else { error }
 }
 
 /// Reports new operations, and follows them unless `wait.detach` is set.
@@ -73,7 +73,9 @@ pub(super) async fn started(client: &ApiClient, operations: &[Operation], wait: 
 
 fn next_steps(client: &ApiClient, operation: &Operation) -> String {
     let id = namespace_flag(client, &operation.namespace) + &output::id(&operation.id, false);
-    format!("Follow it with `floe volume operation status -monitor {id}`, or stop it with `floe volume operation cancel {id}`")
+    format!(
+        "Follow it with `floe volume operation status{REGION} -monitor {id}`, or stop it with `floe volume operation cancel{REGION} {id}`"
+    )
 }
 
 /// Follows operations to their end, and reports each. Succeeds if all are complete.
@@ -231,7 +233,7 @@ fn unchanged(operation: &Operation) -> String {
             format!("The {} and its earlier backups are unchanged.", describe(source))
         }
         Some(source) if is_in_place(operation) && !operation.warning.is_empty() => {
-            format!("`floe volume status` shows whether {} is held. You can run the command again.", describe(source))
+            format!("`floe volume status{REGION}` shows whether {} is held. You can run the command again.", describe(source))
         }
         Some(source) => format!("The data is still in {}. You can run the command again.", describe(source)),
         None => "No volume was replaced. You can run the command again.".to_owned(),
@@ -261,7 +263,7 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
         Some(_) if is_in_place(operation) => "Its previous content is deleted, and its allocations start again.".to_owned(),
         Some(old) if is_left_behind(client, operation, old).await => format!(
             "Its allocations start there. The old copy stays on node {}, where nothing can mount it. When you no longer need it, run:\n  \
-             floe volume delete {}{}",
+             floe volume delete{REGION} {}{}",
             node_name(old),
             namespace_flag(client, &operation.namespace),
             selection(old)

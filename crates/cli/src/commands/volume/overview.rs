@@ -3,7 +3,7 @@
 use super::text::{ago, header, node_name, or_dash, selection, time_and_age};
 use crate::{
     commands::tenancy::add_namespace_column,
-    output::{self, columns, pairs},
+    output::{self, REGION, columns, pairs},
 };
 use anyhow::bail;
 use floe_api::{
@@ -78,7 +78,7 @@ impl Query<'_> {
             ([only], _) => Ok(Some(only)),
             ([], None) if may_be_dynamic => Ok(None),
             ([], None) => bail!("no {} volume {:?} found", self.kind.unwrap_or_default(), self.name),
-            ([], Some(node)) => bail!("no volume {:?} found on node {node:?}; floe volume status lists the volumes", self.name),
+            ([], Some(node)) => bail!("no volume {:?} found on node {node:?}; floe volume status{REGION} lists the volumes", self.name),
             (many, _) => {
                 let lines: Vec<String> = many.iter().map(|found| candidate(found)).collect();
                 bail!("{:?} matches {} volumes; use the ID, or one of these:\n  {}", self.name, many.len(), lines.join("\n  "))

@@ -19,6 +19,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> DeclaredCluster
         secrets: None,
         host_secret_file: None,
         ssh_keys: Vec::new(),
+        federation: None,
     };
     DeclaredCluster { cluster, hosts: hosts.into_iter().map(|h| (h.name.clone(), h)).collect() }
 }

@@ -73,7 +73,8 @@ impl CrashOutput {
         if lines.is_empty() {
             return progress.println(&format!("  task {task:?} of {id} wrote no output"));
         }
-        progress.println(&format!("  last output of task {task:?} (for more: floe logs {id} {task}):"));
+        let region = output::region_flag(client.region());
+        progress.println(&format!("  last output of task {task:?} (for more: floe logs{region} {id} {task}):"));
         for (_, line) in &lines {
             let text = String::from_utf8_lossy(&line.bytes);
             let mut chars = text.trim_end().chars();

@@ -8,7 +8,7 @@ use super::{
     reader::{Line, Options, Reader, Source, is_not_started, status},
     scope::Scope,
 };
-use crate::output;
+use crate::output::{self, REGION};
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, node::LogKind, types::AllocationListStub};
 use floe_model::{AllocClientStatus, Timestamp};
@@ -182,7 +182,7 @@ impl<'a> Merger<'a> {
         let (client, job) = (self.client, scope.job.as_str());
         let (allocs, index) = scope.allocations(client, 0).await?;
         if allocs.is_empty() && !self.options.follow {
-            bail!("job {job:?} has no allocation; see floe job status {job}");
+            bail!("job {job:?} has no allocation; see floe job status{REGION} {job}");
         }
         if let Some(task) = self.task {
             let spec = client.job(job).await?;

@@ -4,26 +4,28 @@
 mod activate;
 mod health;
 mod install;
+mod regions;
 mod report;
 mod run;
 mod silence;
 mod tools;
 mod volumes;
 
+pub(super) use regions::command;
+
 use super::{
-    init::EXAMPLE_KEY,
     project::Project,
     remote::{Locks, Probe, Remote, RemoteApi, probe_all},
     secrets::{self, SecretStore, Upload},
 };
 use crate::args::ApplyArgs;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use floe_inventory::{
-    DeclaredCluster, Host,
+    Host,
     deploy::{DeployError, Deployment, Facts, Machine, Step, Target, deploy},
 };
 use report::Reporter;
-use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 use tools::Nix;
 
 /// Number of planning attempts before a possibly transient error is reported.
@@ -41,29 +43,23 @@ struct Prepared<'a> {
     is_first_start: bool,
 }
 
-/// The context of one `floe cluster apply` run.
+/// The context of one `floe cluster apply` run in one region.
 struct Apply<'a> {
     args: &'a ApplyArgs,
     project: &'a Project,
-    store: SecretStore,
+    store: &'a SecretStore,
     /// The declared hosts that are not skipped.
     hosts: Vec<&'a Host>,
     api: RemoteApi<'a>,
     report: &'a Reporter,
 }
 
-pub(super) fn command(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let report = Reporter::new(args.json);
-    apply(args, &report).inspect_err(|error| report.error(error))
-}
-
-fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
-    let project = Project::open(&args.project)?;
-    let (declared, store) = (&project.declared, SecretStore::for_project(&project, &args.project)?);
-    check_arguments(declared, args)?;
+/// Deploys one region. Returns whether its plan had any steps.
+fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, report: &Reporter) -> anyhow::Result<bool> {
+    let declared = &project.declared;
     let hosts: Vec<&Host> = declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
     let servers: Vec<&Host> = hosts.iter().copied().filter(|host| host.role.is_server()).collect();
-    let apply = Apply { args, project: &project, store, hosts, api: RemoteApi::new(servers.clone()), report };
+    let apply = Apply { args, project, store, hosts, api: RemoteApi::new(servers.clone()), report };
 
     let probes = apply.probe()?;
     let mut locks = Locks::acquire(servers.iter().copied().filter(|_| !args.dry_run))?;
@@ -81,27 +77,13 @@ fn apply(args: &ApplyArgs, report: &Reporter) -> anyhow::Result<ExitCode> {
     report.plan(&prepared.machines, steps, prepared.is_first_start);
     apply.check_volumes(steps)?;
     if args.dry_run || steps.is_empty() {
-        return Ok(if steps.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::EXIT_DIFFERENT) });
+        return Ok(!steps.is_empty());
     }
     report::confirm(steps, args.yes, &args.erase)?;
     apply.copy_systems(&prepared)?;
     let mut run = || run::StepRunner { apply: &apply, prepared: &prepared }.run_all(&mut locks);
     if prepared.is_first_start { run() } else { silence::during(&servers, run) }?;
-    report.finished(&declared.cluster.name);
-    Ok(ExitCode::SUCCESS)
-}
-
-fn check_arguments(declared: &DeclaredCluster, args: &ApplyArgs) -> anyhow::Result<()> {
-    super::check_host_names(declared, "-skip", &args.skip)?;
-    super::check_host_names(declared, "-erase", &args.erase)?;
-    if let Some(host) = args.abandon_volumes.iter().find(|host| declared.hosts.contains_key(*host)) {
-        anyhow::bail!("-abandon-volumes {host}: the flag is for removed hosts, and this one is in the inventory");
-    }
-    ensure!(args.timeout > args.min_healthy_time, "-timeout must be longer than -min-healthy-time, or every host would be rolled back");
-    ensure!(args.drain_deadline > floe_model::Nanos::ZERO, "-drain-deadline must be above zero");
-    let has_example = declared.cluster.ssh_keys.iter().any(|key| key.contains(EXAMPLE_KEY));
-    ensure!(!has_example, "cluster.sshKeys has the template's placeholder, which would lock you out: replace it with your public key");
-    Ok(())
+    Ok(true)
 }
 
 impl Apply<'_> {
@@ -118,6 +100,7 @@ impl Apply<'_> {
         let mut written = if is_new { self.store.create_shared()? } else { Vec::new() };
         let is_on_a_host = |path: &str| probes.values().any(|probe| probe.digests.contains_key(path));
         written.extend(self.store.create_for_backup(self.project, is_on_a_host)?);
+        written.extend(self.store.create_for_federation(self.project, &self.args.project, is_on_a_host)?);
         written.extend(self.store.update_encrypted(self.project)?);
         written.iter().for_each(|path| self.report.preparing("secrets", &format!("wrote {}", path.display())));
         Ok(())

@@ -91,8 +91,24 @@ impl Reporter {
         }
     }
 
-    pub(super) fn finished(&self, cluster: &str) {
-        self.print(&json!({ "Event": "finished" }), &format!("\nThe cluster {cluster} matches the inventory"));
+    /// Announces the region that the following events belong to.
+    pub(super) fn region(&self, region: &str) {
+        self.print(&json!({ "Event": "region", "Region": region }), &format!("\n{}", output::bold(&format!("Region {region}"))));
+    }
+
+    /// Reports the state of the link from `region` to `peer`.
+    pub(super) fn link(&self, region: &str, peer: &str, problem: Option<&str>) {
+        let event = json!({ "Event": "link", "Region": region, "Peer": peer, "Up": problem.is_none(), "Message": problem });
+        let state = problem.map_or_else(|| "up".to_owned(), |problem| format!("not up: {problem}"));
+        self.print(&event, &format!("The link from {region} to {peer} is {state}"));
+    }
+
+    pub(super) fn finished(&self, clusters: &[&str]) {
+        let subject = match clusters {
+            [cluster] => format!("cluster {cluster} matches"),
+            _ => format!("clusters {} match", clusters.join(", ")),
+        };
+        self.print(&json!({ "Event": "finished" }), &format!("\nThe {subject} the inventory"));
     }
 
     /// Emits the error as a JSON event. It is also printed as text in either mode.

@@ -10,7 +10,10 @@ use floe_api::problems::SilenceRequest;
 use floe_inventory::Host;
 use floe_model::Nanos;
 use std::{
-    sync::mpsc::{self, Receiver, RecvTimeoutError},
+    sync::{
+        Mutex, PoisonError,
+        mpsc::{self, Receiver, RecvTimeoutError},
+    },
     time::{Duration, Instant},
 };
 use tokio::{
@@ -25,6 +28,11 @@ const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
 /// Interval between attempts to add or renew. Servers that were too old may accept a silence later in the same run.
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 const REMOVE_ATTEMPTS: u32 = 3;
+
+/// The servers of a region, and the ID of its silence.
+type Silenced = (Vec<Host>, watch::Receiver<Option<String>>);
+/// The region that is being deployed. One signal handler serves all regions of a run.
+static CURRENT: Mutex<Option<Silenced>> = Mutex::new(None);
 
 /// Runs `work` under a cluster-wide silence. The caller must hold the servers' locks, because the silences of other runs are removed.
 pub(super) fn during<T>(servers: &[&Host], work: impl FnOnce() -> T) -> T {
@@ -103,6 +111,9 @@ fn path(id: &str) -> String {
 /// On SIGINT or SIGTERM, asks every server to remove the silence and exits at once: waiting would let the deployment continue meanwhile.
 /// SIGHUP is left alone, so that `nohup` works.
 fn remove_on_signal(servers: Vec<Host>, id: watch::Receiver<Option<String>>) -> std::io::Result<()> {
+    if CURRENT.lock().unwrap_or_else(PoisonError::into_inner).replace((servers, id)).is_some() {
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut interrupt, mut terminate) = {
         let _context = runtime.enter();
@@ -115,7 +126,9 @@ fn remove_on_signal(servers: Vec<Host>, id: watch::Receiver<Option<String>>) -> 
                 _ = terminate.recv() => SignalKind::terminate(),
             }
         });
-        if let Some(id) = id.borrow().as_deref() {
+        if let Some((servers, id)) = &*CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
+            && let Some(id) = id.borrow().as_deref()
+        {
             for error in servers.iter().filter_map(|host| Remote(host).delete_in_background(&path(id)).err()) {
                 output::warning(&format!("notifications may stay silenced for up to {LIFETIME}: {error:#}"));
             }

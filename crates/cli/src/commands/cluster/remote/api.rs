@@ -6,6 +6,7 @@ use crate::commands::cluster::query;
 use anyhow::{Context, anyhow, bail};
 use floe_api::{
     problems::SilenceRequest,
+    regions::RegionStatus,
     types::{AgentHealth, AgentSelf, AllocationListStub, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply, VolumeOverview},
 };
 use floe_inventory::{Host, RunningCluster};
@@ -175,8 +176,8 @@ impl<'a> RemoteApi<'a> {
     /// Queries the servers, and the nodes that the autoscaler did not create.
     pub(crate) fn running_cluster(&self) -> anyhow::Result<RunningCluster> {
         self.try_servers(|host| {
-            let [health, regions, stubs, pools] =
-                get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes", query::SCALING_POOLS])?;
+            let [health, agent, stubs, pools] =
+                get(host, ["/v1/operator/autopilot/health", "/v1/agent/self", "/v1/nodes", query::SCALING_POOLS])?;
             let pools: Vec<_> = if query::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
             let view =
                 ClusterView { health: health.json()?, nodes: query::without_autoscaled(stubs.json()?, &pools), ..ClusterView::default() };
@@ -186,8 +187,13 @@ impl<'a> RemoteApi<'a> {
             let node = |(stub, full): (&NodeListStub, &Response)| anyhow::Ok(query::to_node(stub.clone(), &full.json()?));
             anyhow::ensure!(full.len() == view.nodes.len(), "{}: the list of nodes is incomplete", host.name);
             let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
-            Ok(RunningCluster { region: regions.json::<Vec<String>>()?.pop(), nodes, ..view.servers() })
+            Ok(RunningCluster { region: agent.json::<AgentSelf>()?.member.tags.get("region").cloned(), nodes, ..view.servers() })
         })
+    }
+
+    /// Lists the linked regions, as one server sees them.
+    pub(crate) fn regions(&self) -> anyhow::Result<Vec<RegionStatus>> {
+        self.try_servers(|host| get(host, ["/v1/operator/regions"]).and_then(|[regions]| regions.json()))
     }
 
     /// Sends a write request. It must be idempotent, because it is retried on the next server after an error.

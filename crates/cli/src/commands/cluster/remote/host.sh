@@ -115,7 +115,7 @@ put() {
   done
   sync
   # The agent reads copies of these secrets. If this fails, the unit retries, and the activation reports it.
-  for kind in notification backup; do
+  for kind in notification backup federation; do
     systemctl try-restart floe-$kind-secrets.service 2>/dev/null || true
   done
 }

@@ -6,17 +6,22 @@
 //!                         hcloud-token        servers; created by the operator
 //!                         NAME                servers, if cluster.notifications names it; created by the operator
 //!                         backup-*            the hosts, with cluster.backup; see the `backup` module
+//!                         federation.A.B      servers of the regions A and B; see the `federation` module
 //!                         HOST.host-secret    that host
 //!                         HOST.wireguard-key  that host; created by the operator
 //! ```
 
 mod backup;
 mod encrypt;
+mod federation;
 mod upload;
 
 pub(super) use upload::{Upload, copy, probe_paths, stage};
 
-use super::{project::Project, remote::probe_all};
+use super::{
+    project::{Project, check_host_names},
+    remote::probe_all,
+};
 use crate::{
     args::{ProjectArgs, SecretsArgs},
     files, output,
@@ -48,6 +53,8 @@ pub(crate) enum SecretKind<'a> {
     Notification(&'a str),
     /// The backup repository's password, SSH key or credentials, by name.
     Backup(&'a str),
+    /// The secret of a link between two regions, by name.
+    Federation(&'a str),
 }
 
 impl<'a> SecretKind<'a> {
@@ -58,13 +65,13 @@ impl<'a> SecretKind<'a> {
             SecretKind::Keyring => "keyring-key",
             SecretKind::Wireguard => "wireguard-key",
             SecretKind::Hcloud => "hcloud-token",
-            SecretKind::Notification(name) | SecretKind::Backup(name) => name,
+            SecretKind::Notification(name) | SecretKind::Backup(name) | SecretKind::Federation(name) => name,
         }
     }
 
     /// Whether a running agent picks up a new or changed secret of this kind.
     pub(crate) fn needs_no_restart(self) -> bool {
-        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_))
+        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_) | SecretKind::Federation(_))
     }
 }
 
@@ -82,7 +89,8 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
     let notifications = cluster.notification_secrets.iter().filter(|_| is_server);
     let notifications = notifications.map(|(name, path)| (SecretKind::Notification(name), path.as_str()));
     let backup = cluster.backup_secrets(host.role).map(|(name, path)| (SecretKind::Backup(name), path));
-    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).chain(backup).collect()
+    let federation = cluster.federation_secrets().filter(|_| is_server).map(|(name, path)| (SecretKind::Federation(name), path));
+    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).chain(backup).chain(federation).collect()
 }
 
 /// The secrets directory on the operator's machine.
@@ -107,10 +115,18 @@ impl SecretStore {
         Ok(Self { dir })
     }
 
+    /// Locates the store of a cluster in a project's inventory. With several regions, `-secrets-dir` has one directory for each cluster.
+    fn of_cluster(name: &str, project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
+        let given = args.secrets_dir.as_ref().map(|dir| if project.is_one_of_several { dir.join(name) } else { dir.clone() });
+        Self::locate(given.as_deref(), name, &project.flake)
+    }
+
     /// Locates a project's store, and checks that its flake contains no secrets.
     pub(super) fn for_project(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
-        let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
-        let keys = [store.read(SecretKind::Keyring, "")?, store.read(backup::PASSWORD, "")?, store.read(backup::SSH_KEY, "")?];
+        let store = Self::of_cluster(&project.declared.cluster.name, project, args)?;
+        let federation = project.declared.cluster.federation_secrets().map(|(name, _)| SecretKind::Federation(name));
+        let kinds = [SecretKind::Keyring, backup::PASSWORD, backup::SSH_KEY].into_iter().chain(federation);
+        let keys = kinds.map(|kind| store.read(kind, "")).collect::<anyhow::Result<Vec<_>>>()?;
         let texts = keys.iter().flatten().filter_map(|key| std::str::from_utf8(key).ok()).map(str::trim);
         project.ensure_no_secrets(&texts.filter(|text| text.len() >= MIN_SEARCHED_BYTES).collect::<Vec<_>>())?;
         Ok(store)
@@ -119,9 +135,12 @@ impl SecretStore {
     pub(super) fn path(&self, kind: SecretKind<'_>, host: &str) -> PathBuf {
         match kind {
             SecretKind::Host | SecretKind::Wireguard => self.dir.join(format!("{host}.{}", kind.name())),
-            SecretKind::Bootstrap | SecretKind::Keyring | SecretKind::Hcloud | SecretKind::Notification(_) | SecretKind::Backup(_) => {
-                self.dir.join(kind.name())
-            }
+            SecretKind::Bootstrap
+            | SecretKind::Keyring
+            | SecretKind::Hcloud
+            | SecretKind::Notification(_)
+            | SecretKind::Backup(_)
+            | SecretKind::Federation(_) => self.dir.join(kind.name()),
         }
     }
 
@@ -139,6 +158,10 @@ impl SecretStore {
             backup::PASSWORD | backup::SSH_KEY => "restore it from your backup or from a host; floe cluster secrets creates a new one",
             SecretKind::Backup(_) => {
                 "put NAME=value lines there: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD"
+            }
+            SecretKind::Federation(_) => {
+                "copy it from the other region's secrets directory or servers; for a new link, create it with openssl rand -base64 32, and \
+                 give it to both regions"
             }
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
@@ -210,21 +233,27 @@ pub(super) fn has_encrypted(project: &Project) -> bool {
 }
 
 /// `floe cluster secrets`.
-pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
-    let project = Project::open(&args.project)?;
-    let (store, declared) = (SecretStore::for_project(&project, &args.project)?, &project.declared);
+pub(super) fn command(args: &SecretsArgs, region: Option<&str>) -> anyhow::Result<ExitCode> {
+    let projects = Project::open(&args.project.path, region)?;
+    check_host_names(&projects, "-renew", &args.renew)?;
+    projects.iter().try_for_each(|project| create_all(project, args).map_err(|error| project.name_region(error)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn create_all(project: &Project, args: &SecretsArgs) -> anyhow::Result<()> {
+    let (store, declared) = (SecretStore::for_project(project, &args.project)?, &project.declared);
     let delivery =
         declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
-    super::check_host_names(declared, "-renew", &args.renew)?;
-    let mut written = if has_encrypted(&project) { Vec::new() } else { store.create_shared()? };
-    written.extend(store.create_for_backup(&project, |_| false)?);
+    let mut written = if has_encrypted(project) { Vec::new() } else { store.create_shared()? };
+    written.extend(store.create_for_backup(project, |_| false)?);
+    written.extend(store.create_for_federation(project, &args.project, |_| false)?);
     for host in declared.hosts.values() {
         if store.issue_host_secret(host, args.renew.contains(&host.name))? {
             written.push(store.path(SecretKind::Host, &host.name));
-            written.extend(encrypt::write(&store, &project, host)?);
+            written.extend(encrypt::write(&store, project, host)?);
         }
     }
-    written.extend(store.update_encrypted(&project)?);
+    written.extend(store.update_encrypted(project)?);
     written.iter().for_each(|path| output::line(format!("Wrote {}", path.display())));
     if args.copy {
         copy_all(&store, declared)?;
@@ -233,7 +262,7 @@ pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
     } else if delivery != SecretDelivery::Files {
         output::note("if the flake is a Git repository, git add the encrypted files");
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn copy_all(store: &SecretStore, declared: &DeclaredCluster) -> anyhow::Result<()> {

@@ -30,7 +30,7 @@ fn forbidden_paths<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Itera
         .flatten()
         .chain(cluster.notification_secrets.values())
         .map(String::as_str)
-        .chain(backup.map(|(_, path)| path))
+        .chain(backup.chain(cluster.federation_secrets()).map(|(_, path)| path))
         .filter(move |_| !is_server)
 }
 
@@ -65,7 +65,11 @@ impl SecretStore {
                     self.path(kind, &host.name).display()
                 ),
                 (
-                    SecretKind::Bootstrap | SecretKind::Hcloud | SecretKind::Notification(_) | SecretKind::Backup(_),
+                    SecretKind::Bootstrap
+                    | SecretKind::Hcloud
+                    | SecretKind::Notification(_)
+                    | SecretKind::Backup(_)
+                    | SecretKind::Federation(_),
                     Some(local),
                     Some(remote),
                 ) => local != *remote,

@@ -1,0 +1,36 @@
+//! The region and namespace that a job is sent to.
+
+use anyhow::{Context, ensure};
+use floe_api::{ApiClient, route::endpoint};
+use floe_model::{Job, ids};
+
+/// The region that a job asks for. The default name asks for none, and a multiregion job's `region` is set by the servers.
+pub(crate) fn own_region(job: &Job) -> Option<&str> {
+    Some(job.region.as_str()).filter(|name| job.multiregion.is_none() && !["", ids::DEFAULT_REGION].contains(name))
+}
+
+/// A client for the region and namespace that `job` is submitted to. The job's own override those of the flags.
+pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
+    let client = client.in_namespace(job.namespace.as_str());
+    client.narrow_namespace(ids::DEFAULT_NAMESPACE);
+    match own_region(job) {
+        Some(region) => client.in_region(Some(region.to_owned())),
+        None => client,
+    }
+}
+
+/// Fails if `job` asks for another region than the one that serves the requests of `client`.
+pub(crate) async fn ensure_same_region(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
+    let Some(wanted) = own_region(job) else { return Ok(()) };
+    let mut regions = client.call(endpoint::Regions, &[], &()).await?.value;
+    let served = match (client.region(), regions.pop()) {
+        (Some(region), _) => region.to_owned(),
+        (None, Some(only)) if regions.is_empty() => only,
+        (None, _) => {
+            let members = client.call(endpoint::AgentMembers, &[], &()).await;
+            members.context("read the agent's region (-region names it)")?.value.server_region
+        }
+    };
+    ensure!(wanted == served, "the job is for region {wanted:?}, but this command manages region {served:?}");
+    Ok(())
+}
