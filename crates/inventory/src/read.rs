@@ -76,9 +76,10 @@ pub enum FileKind {
 /// If the file is not valid Nix, or its outermost expression cannot be evaluated.
 pub fn file_kind(name: &str, files: &dyn Files) -> Result<FileKind, ReadError> {
     let root = format!(
-        "let file = import {}; in
+        "let file = import {};
+             hasRegions = builtins.isList (file.regions or null) && builtins.any (r: r ? hosts || r ? cluster) file.regions; in
          if builtins.isFunction file then \"function\"
-         else if builtins.isAttrs file && (file ? hosts || file ? cluster || file ? regions) then \"inventory\" else \"other\"",
+         else if builtins.isAttrs file && (file ? hosts || file ? cluster || hasRegions) then \"inventory\" else \"other\"",
         nix_path(name)
     );
     let kind = evaluate(&root, &OverlayFiles { files, data: "" }).map_err(|e| read_error(&e, false))?;

@@ -52,7 +52,7 @@ async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow
         let target = job_client(&client, &source.job);
         let mut job = source.resolved_job(&target, Transfer::Skip).await?;
         // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
-        let (warnings, error) = match target.validate_job(job.clone()).await {
+        let (warnings, error) = match client.validate_job(job.clone()).await {
             Ok(response) => (response.warnings, response.error),
             Err(ApiError::Unreachable { .. }) => {
                 is_local = true;

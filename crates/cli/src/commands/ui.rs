@@ -23,6 +23,10 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
     };
     // The UI signs in to the agent's own region, whichever it shows.
     let secret = if args.authenticate { one_time_token(&client.clone().in_region(None)).await? } else { None };
+    if client.region().is_some() {
+        // The first request decides whether NOMAD_REGION applies. The page reports an agent or region that does not respond.
+        drop(client.call(endpoint::Regions, &[], &()).await);
+    }
     let separator = if page.contains('?') { '&' } else { '?' };
     let page = client.region().map_or_else(|| page.clone(), |region| format!("{page}{separator}region={}", escape(region)));
     // Put the token in the URL fragment: browsers do not send it, so it reaches no proxy log.

@@ -191,6 +191,8 @@ fn file_kinds_are_detected() {
     assert_eq!(kind(include_str!("../../../../templates/default/flake.nix")), Ok(FileKind::Other));
     assert_eq!(kind(include_str!("../../../../templates/default/common.nix")), Ok(FileKind::Function));
     assert_eq!(kind("{ lib, pkgs, ... }: { }"), Ok(FileKind::Function));
+    assert_eq!(kind(r#"{ regions = [ "fsn1" ]; }"#), Ok(FileKind::Other));
+    assert_eq!(kind("{ regions = [ { hosts = { }; } ]; }"), Ok(FileKind::Inventory));
     assert_eq!(kind("[ 1 ]"), Ok(FileKind::Other));
     assert!(matches!(kind("{ a = ; }"), Err(ReadError::Invalid(_))));
     assert!(matches!(kind("with import <nixpkgs> { }; mkShell { }"), Err(ReadError::NeedsNix(_))));

@@ -36,6 +36,9 @@ fn commands_reach_the_region_of_the_flag_the_environment_or_the_job() {
         // Without links, NOMAD_REGION does not stop a script, but the other two still guard it.
         let ignored = floe_with(world, &fsn, &[("NOMAD_REGION", "hel")], &["job", "status"]);
         assert!(ignored.code == Some(0) && ignored.stderr.contains("ignoring NOMAD_REGION=hel"), "{ignored:?}");
+        assert!(!floe_with(world, &fsn, &[("NOMAD_REGION", "hel")], &["ui", "-show-url"]).ok().contains("region="));
+        // Validation does not need the job's region.
+        fsn.floe(&["job", "validate", &job_file(world, &service("away", "true").set(|j| j["Region"] = json!("hel")))]).ok();
         floe_with(world, &fsn, &[("FLOE_REGION", "hel")], &["job", "status"]).fails(1, &["No path to region", "hel"]);
         fsn.floe(&["server", "members", "-region", "hel"]).fails(1, &["No path to region", "hel"]);
         fsn.join(&hel);
