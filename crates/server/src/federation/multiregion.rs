@@ -5,7 +5,7 @@ use super::PeerRegion;
 use crate::Server;
 use floe_control::multiregion::{self, Rollout};
 use floe_model::{JobKey, multiregion::Progress};
-use floe_state::Table;
+use floe_state::{Table, Topic};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -42,24 +42,18 @@ pub(crate) async fn serve(server: &Server, peer: &PeerRegion, body: &[u8]) -> Re
 
 pub(crate) async fn run(server: Server, stop: CancellationToken) {
     stop.run_until_cancelled(async {
-        // The index of the deployment table when it last had no rollout.
-        let mut idle_at = None;
-        let mut silent = BTreeSet::new();
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if !server.is_leader() {
-                continue;
-            }
-            let rollouts = {
-                let view = server.view();
-                let index = Some(view.table_index(Table::Deployments));
-                let rollouts = if index == idle_at { Vec::new() } else { multiregion::active(&view) };
-                idle_at = index.filter(|_| rollouts.is_empty());
-                rollouts
-            };
+        let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::Deployments)]);
+        let (mut leadership, mut silent) = (server.consensus().leadership(), BTreeSet::new());
+        while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+            let rollouts = multiregion::active(&server.view());
             for batch in rollouts.chunks(MAX_QUERIES) {
                 advance(&server, batch, &mut silent).await;
             }
+            // A rollout begins with a new deployment, so an idle server has nothing to poll.
+            if rollouts.is_empty() && changes.changed().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
     .await;
