@@ -111,6 +111,9 @@ impl Failure {
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        self.reason
+    }
     pub(crate) fn into_message(self) -> String {
         self.message
     }

@@ -194,7 +194,9 @@ fn any_agent_lists_and_reaches_the_regions() {
         assert_eq!(format!("{}:{}", text(&remote["Addr"]), text(&remote["Tags"]["port"])), hel.server.rpc());
 
         assert_eq!(api.get("/v1/agent/self?region=hel")["config"]["Region"], "fsn");
-        assert_fails(&api.send(Request::new("PUT", "/v1/agent/reload?region=hel")), 400, "in region \"fsn\", not \"hel\"");
+        for agent in [&api, &client] {
+            assert_fails(&agent.send(Request::new("PUT", "/v1/agent/reload?region=hel")), 400, "in region \"fsn\", not \"hel\"");
+        }
         assert_fails(&api.send(Request::get("/v1/jobs?region=mars")), 504, "No path to region");
 
         // A client agent's restrictions apply in the other region too.

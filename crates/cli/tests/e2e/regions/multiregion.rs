@@ -169,6 +169,9 @@ fn a_refusal_in_one_region_changes_nothing_in_any() {
         let body = |names: &[&str]| json!({ "Job": periodic.clone().set(|j| j["Multiregion"] = regions(names)).json() });
         assert_eq!(fsn.api().put("/v1/jobs", &body(&["fsn", "hel"]))["Regions"][1]["Region"], "hel");
         assert_contains(text(&fsn.api().put("/v1/jobs", &body(&["fsn"]))["Warnings"]), &["no longer lists region \"hel\""]);
+        // A global stop that names the dropped region concerns the copy that was left there.
+        fsn.api().send(Request::new("DELETE", "/v1/job/nightly?global=true&region=hel"));
+        assert_eq!(fsn.api().get("/v1/job/nightly")["Stop"], false);
 
         let mut misplaced = body(&["fsn"]);
         misplaced["Job"]["Namespace"] = json!("default");

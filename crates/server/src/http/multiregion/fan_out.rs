@@ -2,6 +2,7 @@
 
 use crate::http::{Ctx, reply::Failure};
 use axum::http::{Method, StatusCode};
+use floe_api::{REASON_HEADER, Reason};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Maximum size of another region's response.
@@ -17,10 +18,11 @@ pub(super) async fn call<R: DeserializeOwned>(
     let body = body.map(serde_json::to_vec).transpose().map_err(Failure::bad)?.unwrap_or_default();
     let response = ctx.in_region(region, method, path, body.into()).await?;
     let status = response.status();
+    let reason = response.headers().get(REASON_HEADER).and_then(|value| Reason::parse(value.to_str().ok()?));
     let unreadable = |error: String| Failure::text(StatusCode::BAD_GATEWAY, format!("read the response: {error}"));
     let bytes = axum::body::to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await.map_err(|error| unreadable(error.to_string()))?;
     if !status.is_success() {
-        return Err(Failure::text(status, String::from_utf8_lossy(&bytes).trim_end()));
+        return Err(Failure::text(status, String::from_utf8_lossy(&bytes).trim_end()).with_reason(reason));
     }
     serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))
 }
@@ -60,7 +62,7 @@ impl<'a, T> Results<'a, T> {
     /// The results of a read. Any failure fails it, with the first failed region's status and `consequence` as the last line.
     pub(super) fn all(self, consequence: &str) -> Result<Vec<(&'a str, T)>, Failure> {
         let Some(status) = self.failed.first().map(|(_, failure)| failure.status()) else { return Ok(self.succeeded) };
-        Err(Failure::text(status, format!("{}\n{consequence}", self.errors()).trim_end()))
+        Err(Failure::text(status, format!("{}\n{consequence}", self.errors()).trim_end()).with_reason(self.doubt()))
     }
 
     /// The results of a write. A failure also names the regions in which the job was `done`, and the `remedy`.
@@ -69,7 +71,13 @@ impl<'a, T> Results<'a, T> {
             return self.all("");
         }
         let regions = list(self.succeeded.iter().map(|(region, _)| *region));
-        Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{}\nthe job was {done} in {regions}; {remedy}", self.errors())))
+        let message = format!("{}\nthe job was {done} in {regions}; {remedy}", self.errors());
+        Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message).with_reason(self.doubt()))
+    }
+
+    /// Keeps an unknown outcome in any region visible, so that a caller with an idempotency token retries.
+    fn doubt(&self) -> Option<Reason> {
+        self.failed.iter().filter_map(|(_, failure)| failure.reason()).find(|reason| *reason == Reason::InDoubt)
     }
 
     fn errors(&self) -> String {
@@ -128,6 +136,15 @@ mod tests {
         let failure = partial.all_written("registered", "run it again").err();
         let expected = "regions \"hel\", \"ash\": no leader\nthe job was registered in region \"fsn\"; run it again";
         assert_eq!(failure.map(|f| (f.status(), f.into_message())), Some((StatusCode::INTERNAL_SERVER_ERROR, expected.to_owned())));
+    }
+
+    #[test]
+    fn an_unknown_outcome_in_one_region_is_reported() {
+        for other in [None, Some("no leader")] {
+            let mut results = results(&[("fsn", other)]);
+            results.push("hel", Err(Failure::bad("link broke").with_reason(Some(Reason::InDoubt))));
+            assert_eq!(results.all_written("registered", "run it again").err().and_then(|f| f.reason()), Some(Reason::InDoubt));
+        }
     }
 
     #[test]

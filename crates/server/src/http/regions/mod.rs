@@ -37,7 +37,7 @@ pub(super) use inbound::check_inbound;
 pub(crate) use inbound::serve;
 use relay::{Outbound, Payload};
 use serde_json::Value;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 /// Names the region that a refused request belongs to. It comes with status 421.
 const HOME_HEADER: &str = "x-floe-home-region";
@@ -89,7 +89,9 @@ fn job_request(route: &Route, body: &[u8]) -> JobRequest {
 fn spans_regions(server: &Server, route: &Route, query: &Query, body: &[u8]) -> bool {
     match route {
         Route::DeleteJob(id) if query.flag("global") == Ok(true) => {
-            server.view().job(&JobKey::new(query.namespace().as_str(), id.as_str())).is_some_and(|job| job.multiregion.is_some())
+            // A job of the same name in a region that this copy does not list is another job, and so is each region's periodic run.
+            let is_same = |job: &Arc<Job>| job.parent_id.is_empty() && job.regions().any(|listed| Some(listed) == requested_region(query));
+            server.view().job(&JobKey::new(query.namespace().as_str(), id.as_str())).is_some_and(is_same)
         }
         _ => job_request(route, body).job.is_some_and(|job| job.multiregion.is_some()),
     }
@@ -116,7 +118,13 @@ pub(super) async fn route_by_query(
     (route, query): (&Route, &Query),
     record: &mut Record,
 ) -> Result<Routed, Failure> {
-    let (Some(server), Some(region)) = (&agent.server, requested_region(query)) else { return Ok(Routed::Here(request)) };
+    let Some(region) = requested_region(query) else { return Ok(Routed::Here(request)) };
+    let Some(server) = &agent.server else {
+        if let Some(own) = client_region(agent).filter(|own| own != region && is_agent_local(route, query)) {
+            check_local_request(route, &own, region)?;
+        }
+        return Ok(Routed::Here(request));
+    };
     let own = &server.config().region;
     if region == own {
         return Ok(Routed::Here(request));
@@ -130,8 +138,19 @@ pub(super) async fn route_by_query(
     if !is_agent_local(route, query) {
         return Box::pin(forward(Origin { agent, server, route, query }, region, request, record)).await;
     }
+    check_local_request(route, own, region).map(|()| Routed::Here(request))
+}
+
+/// The region in a client agent's configuration. The default name says nothing, because a client may omit the setting.
+fn client_region(agent: &Agent) -> Option<String> {
+    let config = agent.config.read().unwrap_or_else(PoisonError::into_inner);
+    config.get("Region")?.as_str().filter(|region| *region != floe_model::ids::DEFAULT_REGION).map(str::to_owned)
+}
+
+/// Refuses a change to this agent that names another region.
+fn check_local_request(route: &Route, own: &str, region: &str) -> Result<(), Failure> {
     if route.spec().method == floe_api::Method::Get {
-        return Ok(Routed::Here(request));
+        return Ok(());
     }
     Err(Failure::bad(format!("this request would change the agent that receives it, which is in region {own:?}, not {region:?}")))
 }
