@@ -99,7 +99,7 @@ impl StepRunner<'_> {
     }
 
     fn start_guard(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
-        secrets::copy(&self.apply.store, host, self.uploads(host)?)?;
+        secrets::copy(self.apply.store, host, self.uploads(host)?)?;
         let mode = if activation.reboot { "boot" } else { "switch" };
         let seconds = (self.timeout() + GUARD_GRACE).as_secs().to_string();
         // Request a restart if the new system would not cause one itself: an agent reads its secrets only when it starts.

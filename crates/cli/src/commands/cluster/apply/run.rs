@@ -113,7 +113,7 @@ impl StepRunner<'_> {
         let facts = probe()?;
         ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
         let disko_script = self.prepared.disko_scripts.get(name).context("invariant: an installation has a disk layout")?;
-        let extra = secrets::stage(&self.apply.store, host, self.uploads(host)?)?;
+        let extra = secrets::stage(self.apply.store, host, self.uploads(host)?)?;
         install::run(&self.apply.project.flake, host, disko_script, &machine.target.system.path, extra.path())?;
         let has_booted = || match probe() {
             Ok(facts) if facts.is_installed => Ok(()),
