@@ -44,8 +44,9 @@ impl Reporter {
 
     /// Queues the latest status of every allocation again.
     pub fn resend_all(&self) {
-        let latest: Vec<AllocUpdate> = lock(&self.latest).values().cloned().collect();
-        self.requeue(latest);
+        // Keep the lock, so that no older status is queued behind a newer one that was sent in between.
+        let latest = lock(&self.latest);
+        self.requeue(latest.values().cloned().collect());
         self.wake.notify_one();
     }
 

@@ -103,8 +103,13 @@ impl World {
     pub(crate) async fn run_node(self: Rc<Self>, number: usize) {
         let Some(sim_node) = self.nodes.get(number).cloned() else { return };
         let mut next_heartbeat: Option<Instant> = None;
+        let mut generation = self.generation.get();
         while !self.is_done.get() {
             sleep(Duration::from_millis(100 + self.random_below(300))).await;
+            if std::mem::replace(&mut generation, self.generation.get()) != generation {
+                // A recovery stops all servers, and a node that cannot open its stream reports all allocations again.
+                sim_node.unreported.borrow_mut().extend(sim_node.allocs.borrow().keys().cloned());
+            }
             let Some(server) = self.pick(&self.agents()).filter(|_| sim_node.is_alive.get()) else {
                 next_heartbeat = if sim_node.is_alive.get() { next_heartbeat } else { None };
                 continue;

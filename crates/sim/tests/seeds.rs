@@ -74,6 +74,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (400_379, "two plans of one evaluation were in flight at once while the cluster version was still 1"),
     (30_086, "simulation bug: a message sent before a recovery was attributed to the recovered cluster"),
     (2_397_507_023, "after a restore, a new deployment never counted the allocations of the cancelled one"),
+    (1_013_814_479, "a status report that a recovery had lost was never repeated"),
 ];
 
 fn env_number(name: &str) -> Option<u64> {

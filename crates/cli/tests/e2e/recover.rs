@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     api::text,
     cluster::{fast_autopilot, job_ids, members, three_servers, wait_voters, write, write_retrying},
-    job::web,
+    job::{batch, web},
     world::{World, eventually, world},
 };
 use serde_json::json;
@@ -22,6 +22,32 @@ fn last_entry(output: &str) -> (u64, u64) {
     let entry = output.lines().find_map(|l| l.strip_prefix("Last entry")).unwrap().split_whitespace().next().unwrap();
     let (term, index) = entry.split_once('-').unwrap();
     (term.parse().unwrap(), index.parse().unwrap())
+}
+
+#[test]
+fn a_status_that_the_survivors_lack_is_reported_again() {
+    world(|world| {
+        let server = world.agent("s").server_only().start();
+        let client = world.agent("c").client_of(&server).start();
+        let job = batch("once", "exec sleep 1000").restarts(0, 0).group(|g| g["ReschedulePolicy"] = json!({ "Attempts": 0 }));
+        let alloc = server.api().run_one(&job);
+        let (state, lagging) = (server.data().join("server"), server.data().join("lagging"));
+        server.kill();
+        crate::command::run(world.program("cp", &["-a", state.to_str().unwrap(), lagging.to_str().unwrap()])).ok();
+        server.start();
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(client.task_pid(&alloc, "t")), nix::sys::signal::Signal::SIGKILL).unwrap();
+        server.api().wait_status(&alloc, "failed");
+
+        // The earlier copy stands for a survivor that the last entries did not reach.
+        server.kill();
+        let refusals = || client.log().matches("the stream of desired allocations broke").count();
+        let before = refusals();
+        eventually("the node finds no server", || (refusals() >= before + 2).then_some(()));
+        fs::remove_dir_all(&state).unwrap();
+        fs::rename(&lagging, &state).unwrap();
+        server.start();
+        server.api().wait_status(&alloc, "failed");
+    });
 }
 
 #[test]

@@ -188,7 +188,10 @@ impl Inner {
         }
         let ((desired_tx, desired_updates), known_indexes) =
             (mpsc::channel(DESIRED_UPDATES_CAPACITY), watch::Sender::new(registry.indexes()));
-        tasks.spawn(link.clone().watch_desired(desired_tx, known_indexes.subscribe(), registered.subscribe(), stop.clone()));
+        // A recovery from lost quorum stops all servers, and can lose reports that they had acknowledged.
+        let statuses = reporter.clone();
+        let on_refused = move || statuses.resend_all();
+        tasks.spawn(link.clone().watch_desired(desired_tx, known_indexes.subscribe(), registered.subscribe(), on_refused, stop.clone()));
         let (components, collector, registry) = (components.clone(), self.collector.clone(), registry.clone());
         let table = AllocTable {
             components,
