@@ -82,6 +82,25 @@ impl Connection {
 
     /// Sends a request. Returns `None` if the connection broke or could not be established.
     pub(crate) async fn send(&mut self, method: &str, path: &str, content_type: &str, body: Vec<u8>) -> Option<Reply> {
+        let (sender, response) = self.start(method, path, content_type, body).await?;
+        let reply = Self::read(response).await?;
+        self.sender = Some(sender);
+        Some(reply)
+    }
+
+    /// Sends a GET request and discards the body as it arrives. Returns its size in bytes, or `None` if the request failed.
+    #[allow(dead_code, reason = "not every benchmark has large responses")]
+    pub(crate) async fn download(&mut self, path: &str) -> Option<usize> {
+        let (sender, response) = self.start("GET", path, "application/json", Vec::new()).await?;
+        let (mut body, mut bytes) = (response.status().is_success().then(|| response.into_body())?, 0);
+        while let Some(frame) = body.frame().await {
+            bytes += frame.ok()?.data_ref().map_or(0, Bytes::len);
+        }
+        self.sender = Some(sender);
+        Some(bytes)
+    }
+
+    async fn start(&mut self, method: &str, path: &str, content_type: &str, body: Vec<u8>) -> Option<(Sender, Response<Incoming>)> {
         // Take the sender out, so that a request cancelled mid-response does not leave an unusable connection behind.
         let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
@@ -102,9 +121,7 @@ impl Connection {
             Protocol::Http2 => request.uri(format!("http://{}{path}", self.address)).header("te", "trailers"),
         };
         let response = sender.send(request.body(Full::new(body.into())).ok()?).await.ok()?;
-        let reply = Self::read(response).await?;
-        self.sender = Some(sender);
-        Some(reply)
+        Some((sender, response))
     }
 
     async fn read(response: Response<Incoming>) -> Option<Reply> {

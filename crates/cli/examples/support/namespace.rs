@@ -1,6 +1,9 @@
 //! Runs a benchmark in a private network namespace, and locates the binary under test.
 
-use std::{path::PathBuf, process::Command};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 /// Environment variable that is set inside the namespace.
 const INNER: &str = "FLOE_BENCH_INNER";
@@ -8,10 +11,15 @@ const INNER: &str = "FLOE_BENCH_INNER";
 /// Re-executes this program with `args` in new namespaces. Returns only in the re-executed process. Requires the floe binary that `./dev
 /// bench` builds.
 pub(crate) fn enter(args: &[String]) {
+    enter_for(&floe(), args);
+}
+
+/// Like [`enter`], for a benchmark of the binary `program`.
+pub(crate) fn enter_for(program: &Path, args: &[String]) {
     if std::env::var_os(INNER).is_some() {
         return;
     }
-    assert!(floe().exists(), "{} does not exist: run this with ./dev bench", floe().display());
+    assert!(program.exists(), "{} does not exist: run this with ./dev bench", program.display());
     let in_namespace = ["--net", "--mount", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"];
     let exe = std::env::current_exe().expect("this program has a path");
     let status = Command::new("unshare").args(in_namespace).arg(exe).args(args).env(INNER, "1").status();
