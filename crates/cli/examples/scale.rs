@@ -18,7 +18,7 @@ mod cluster;
 mod connection;
 #[path = "scale/events.rs"]
 mod events;
-#[path = "scale/fingerprint.rs"]
+#[path = "support/fingerprint.rs"]
 mod fingerprint;
 #[path = "scale/fleet.rs"]
 mod fleet;
@@ -35,6 +35,8 @@ mod prober;
 mod run;
 #[path = "support/sandbox.rs"]
 mod sandbox;
+#[path = "support/usage.rs"]
+mod usage;
 
 use anyhow::{anyhow, ensure};
 use clap::Parser;

@@ -1,19 +1,18 @@
 //! Simulated floe clients. Each joins, registers, sends heartbeats and watches its allocations over its own TLS connection.
 
-use crate::subject::Api;
-use floe_api::rpc::{self, Heartbeat, Join, Joined, Lease, RegisterNode, WatchDesired};
-use floe_model::{Node, NodeId, NodeStatus, Timestamp, msgpack};
-use floe_pki::{Clock, Credentials, JoinToken, Keypair, Trust, pinned_client_config};
+use crate::{
+    fingerprint,
+    subject::{Api, RPC},
+};
+use floe_api::rpc::{self, Heartbeat, Lease, RegisterNode, WatchDesired};
+use floe_model::{Node, NodeId, NodeStatus, msgpack};
 use floe_rpc::Channels;
-use floe_state::command::CLUSTER_VERSION;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::task::JoinSet;
-
-const RPC: &str = "127.0.0.1:4647";
 
 /// Joins and registers a simulated node, and adds its heartbeat task to `nodes`. The task ends if the node loses its connection.
 pub(crate) async fn connect(api: &mut Api, nodes: &mut JoinSet<()>) {
@@ -30,16 +29,15 @@ pub(crate) async fn connect(api: &mut Api, nodes: &mut JoinSet<()>) {
     });
 }
 
+/// Registers a node with room for `slots` allocations, which is never heard from again.
+pub(crate) async fn register_silent(api: &mut Api, number: usize, slots: i64) {
+    let (node_id, channels) = join(api, &fingerprint::name(number)).await;
+    call(&channels, rpc::REGISTER, &RegisterNode { node: fingerprint::node(node_id, number, slots) }).await;
+}
+
 async fn join(api: &mut Api, name: &str) -> (NodeId, Channels) {
-    let created = api.json("PUT", "/v1/operator/join-token", json!({ "Role": "client" })).await;
-    let token = created["Token"].as_str().unwrap().to_owned();
-    let clock = Clock::new(|| Timestamp(UNIX_EPOCH.elapsed().unwrap().as_nanos().try_into().unwrap()));
-    let pinned = Channels::with_config(pinned_client_config(token.parse::<JoinToken>().unwrap().fingerprint(), &clock));
-    let key = Keypair::generate();
-    let request = Join { token, server: false, request: key.request(&name.parse().unwrap()), version: CLUSTER_VERSION };
-    let joined: Joined = read(call(&pinned, rpc::JOIN, &request).await).await;
-    let (id, trust) = (key.id().to_string().into(), Trust::new(joined.authorities.into_iter().map(Into::into).collect()).unwrap());
-    (id, Channels::with_config(Credentials::new(key, joined.certificate.into(), trust, clock).unwrap().client_config()))
+    let (id, credentials) = crate::join::join(RPC, &api.join_token().await, name).await.unwrap();
+    (id, Channels::with_config(credentials.client_config()))
 }
 
 async fn call(channels: &Channels, path: &str, body: &impl Serialize) -> Incoming {

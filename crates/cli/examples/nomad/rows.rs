@@ -2,26 +2,34 @@
 
 use crate::{
     nodes,
-    subject::{AgentUnderTest, Api, open_requests, wait_until},
+    subject::{AgentUnderTest, Api, Kind, open_requests, run_wrk, wait_until},
 };
 use serde_json::{Value, json};
 use std::{
     fs,
+    path::Path,
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tokio::{task::JoinSet, time::sleep};
 
-pub(crate) const SCENARIOS: [&str; 7] = ["idle", "write", "read", "tasks", "nodes", "dispatch", "events"];
+pub(crate) const SCENARIOS: [&str; 10] = ["idle", "write", "read", "wrk", "allocs", "tasks", "short", "nodes", "dispatch", "events"];
 const DISPATCH_CLIENTS: usize = 10;
 
 /// Runs one of [`SCENARIOS`], with counts and durations divided by `divisor`. Returns labelled results.
-pub(crate) async fn measure(scenario: &str, subject: AgentUnderTest, divisor: u16) -> Vec<(String, f64)> {
+pub(crate) async fn measure(scenario: &str, program: &Path, kind: Kind, divisor: u16) -> Vec<(String, f64)> {
+    let subject = match scenario {
+        "allocs" | "short" => AgentUnderTest::start_server(program, kind).await,
+        _ => AgentUnderTest::start(program, kind).await,
+    };
     let mut run = Run { subject, divisor, api: Api::new(), writes: 0, results: Vec::new() };
     match scenario {
         "idle" => run.idle().await,
         "write" => run.write().await,
         "read" => run.read().await,
+        "wrk" => run.wrk().await,
+        "allocs" => run.allocs().await,
         "tasks" => run.tasks().await,
+        "short" => run.short().await,
         "nodes" => run.nodes().await,
         "dispatch" => run.dispatch().await,
         "events" => run.events().await,
@@ -30,25 +38,25 @@ pub(crate) async fn measure(scenario: &str, subject: AgentUnderTest, divisor: u1
     run.results
 }
 
-struct Run {
-    subject: AgentUnderTest,
+pub(crate) struct Run {
+    pub(crate) subject: AgentUnderTest,
     divisor: u16,
-    api: Api,
+    pub(crate) api: Api,
     /// Counter that makes each write differ from the previous one.
     writes: u64,
     results: Vec<(String, f64)>,
 }
 
 impl Run {
-    fn count(&self, full: usize) -> usize {
+    pub(crate) fn count(&self, full: usize) -> usize {
         full.div_ceil(self.divisor.into())
     }
 
-    fn seconds(&self, full: u64) -> Duration {
+    pub(crate) fn seconds(&self, full: u64) -> Duration {
         Duration::from_secs(full) / u32::from(self.divisor)
     }
 
-    fn record(&mut self, label: impl Into<String>, value: f64) {
+    pub(crate) fn record(&mut self, label: impl Into<String>, value: f64) {
         self.results.push((label.into(), value));
     }
 
@@ -101,15 +109,32 @@ impl Run {
         self.record("  slowdown", watched / baseline);
     }
 
-    async fn read(&mut self) {
+    /// Submits jobs without allocations, and returns their number.
+    async fn submit_idle_jobs(&mut self) -> usize {
         let count = self.count(1000);
         for number in 0..count {
             self.api.call("PUT", "/v1/jobs", job(&format!("job-{number}"), 0, "true")).await;
         }
         let none_pending = |evals: Value| evals.as_array().unwrap().iter().all(|eval| eval["Status"] != "pending");
         wait_until("the evaluations", async || none_pending(self.api.json("GET", "/v1/evaluations", Value::Null).await)).await;
+        count
+    }
+
+    async fn read(&mut self) {
+        let count = self.submit_idle_jobs().await;
         self.time("read a job", "GET", "/v1/job/job-0", |_| Value::Null).await;
         self.time(&format!("list {count} jobs"), "GET", "/v1/jobs", |_| Value::Null).await;
+    }
+
+    /// Records the inverse of the throughput, so that it is a cost like the other results.
+    async fn wrk(&mut self) {
+        let count = self.submit_idle_jobs().await;
+        for (label, path) in [("read a job".to_owned(), "/v1/job/job-0"), (format!("list {count} jobs"), "/v1/jobs")] {
+            let (cpu, period) = (self.subject.cpu_time(), self.seconds(10).max(Duration::from_secs(1)));
+            let (requests, per_second) = run_wrk(path, period);
+            self.record(format!("{label} under wrk (ms per 1000 requests)"), 1e6 / per_second);
+            self.record("  agent CPU (ms per 1000 requests)", milliseconds(self.subject.cpu_time() - cpu) * 1000.0 / requests);
+        }
     }
 
     async fn tasks(&mut self) {
@@ -185,7 +210,7 @@ impl Run {
     }
 }
 
-fn milliseconds(duration: Duration) -> f64 {
+pub(crate) fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
@@ -193,7 +218,7 @@ fn variable(number: u64) -> Value {
     json!({ "Items": { "key": number.to_string() } })
 }
 
-fn job(id: &str, count: usize, script: &str) -> Value {
+pub(crate) fn job(id: &str, count: usize, script: &str) -> Value {
     let task = json!({
         "Name": "t", "Driver": "raw_exec", "KillSignal": "SIGKILL", "Config": { "command": "/bin/sh", "args": ["-c", script] },
         "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 }, "Resources": { "CPU": 100, "MemoryMB": 32 },

@@ -1,8 +1,9 @@
-//! The agent under test: floe or Nomad, running as a combined server and client with on-disk state.
+//! The agent under test: floe or Nomad, with on-disk state.
 
 use crate::{
     connection::{Connection, Protocol},
     process::Process,
+    usage,
 };
 use hyper::body::Bytes;
 use serde_json::{Value, json};
@@ -14,34 +15,98 @@ use std::{
 use tokio::{io::AsyncWriteExt, net::TcpStream, task::JoinSet};
 
 const HTTP: &str = "127.0.0.1:4646";
+pub(crate) const RPC: &str = "127.0.0.1:4647";
 const TOKEN_FILE: &str = "/run/floe/tokens/4646";
 /// Timeout for every request and wait.
 const DEADLINE: Duration = Duration::from_secs(90);
 
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Floe,
+    Nomad,
+}
+
 pub(crate) struct AgentUnderTest {
+    pub(crate) kind: Kind,
     process: Process,
     dir: tempfile::TempDir,
     program: PathBuf,
 }
 
 impl AgentUnderTest {
-    pub(crate) async fn start(program: &Path, is_nomad: bool) -> Self {
+    /// Starts a combined server and client.
+    pub(crate) async fn start(program: &Path, kind: Kind) -> Self {
         let _absent = fs::remove_file(TOKEN_FILE);
+        let subject = Self::spawn(program, kind, |_, _| {});
+        Self::wait_for_nodes(1).await;
+        subject
+    }
+
+    /// Starts a server that keeps silent nodes ready for an hour.
+    pub(crate) async fn start_server(program: &Path, kind: Kind) -> Self {
+        let _absent = fs::remove_file(TOKEN_FILE);
+        let subject = Self::spawn(program, kind, |config, _| {
+            config["client"] = json!({ "enabled": false });
+            config["server"]["heartbeat_grace"] = json!("1h");
+        });
+        Self::wait_for_nodes(0).await;
+        subject
+    }
+
+    /// Starts a client of this server, with room for `slots` allocations of 100 MHz.
+    pub(crate) async fn start_client(&self, number: usize, slots: i64) -> Self {
+        let token = match self.kind {
+            Kind::Floe => Some(Api::new().join_token().await),
+            Kind::Nomad => None,
+        };
+        Self::spawn(&self.program, self.kind, |config, dir| {
+            config.as_object_mut().unwrap().retain(|key, _| key != "server" && key != "keyring");
+            config["name"] = json!(format!("client-{number}"));
+            config["ports"] = json!({ "http": 5000 + 2 * number, "rpc": 5001 + 2 * number });
+            config["client"]["servers"] = json!([RPC]);
+            config["client"]["cpu_total_compute"] = json!(slots * 100);
+            config["client"]["memory_total_mb"] = json!(slots * 128);
+            config["client"]["disk_total_mb"] = json!(slots * 600);
+            if let Some(token) = token {
+                fs::write(dir.join("token"), token).unwrap();
+                config["join_token_file"] = json!(dir.join("token"));
+            }
+        })
+    }
+
+    /// `adjust` gets the configuration of a combined agent, and a directory for files.
+    fn spawn(program: &Path, kind: Kind, adjust: impl FnOnce(&mut Value, &Path)) -> Self {
         // Avoid /tmp, where fsync may be a no-op.
         let dir = tempfile::tempdir_in("/var/tmp").unwrap();
-        let mut config = if is_nomad { nomad_config() } else { floe_config(program, &dir.path().join("kek")) };
+        let mut config = match kind {
+            Kind::Floe => floe_config(program, &dir.path().join("kek")),
+            Kind::Nomad => nomad_config(),
+        };
         config["data_dir"] = json!(dir.path().join("data"));
+        adjust(&mut config, dir.path());
         let file = dir.path().join("agent.json");
         fs::write(&file, config.to_string()).unwrap();
         let args = ["CHECKPOINT_DISABLE=1", program.to_str().unwrap(), "agent", "-log-level", "error", "-config", file.to_str().unwrap()];
-        let subject = Self { process: Process::start("env", args.map(str::to_owned).into()), dir, program: program.to_owned() };
-        wait_until("the node to be ready", async || {
+        Self { kind, process: Process::start("env", args.map(str::to_owned).into()), dir, program: program.to_owned() }
+    }
+
+    /// Waits until the server responds and has `count` ready nodes.
+    pub(crate) async fn wait_for_nodes(count: usize) {
+        let ready = |nodes: Vec<Value>| nodes.iter().filter(|node| node["Status"] == "ready").count();
+        wait_until(&format!("{count} ready nodes"), async || {
             let response = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
-            response
-                .is_some_and(|response| serde_json::from_slice::<Value>(&response.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
+            response.is_some_and(|response| serde_json::from_slice(&response.body).is_ok_and(|nodes| ready(nodes) == count))
         })
         .await;
-        subject
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    /// The size of the data directory.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        usage::disk_bytes(&self.dir.path().join("data"))
     }
 
     /// The `/proc` directories of the agent and its per-task helpers, which run the same program in this network namespace.
@@ -62,11 +127,7 @@ impl AgentUnderTest {
     }
 
     pub(crate) fn cpu_time(&self) -> Duration {
-        let cpu_time_of = |dir: &PathBuf| {
-            let pid = nix::unistd::Pid::from_raw(dir.file_name()?.to_str()?.parse().ok()?);
-            nix::time::clock_getcpuclockid(pid).and_then(nix::time::clock_gettime).ok().map(Duration::from)
-        };
-        self.processes().iter().filter_map(cpu_time_of).sum()
+        self.processes().iter().filter_map(|dir| dir.file_name()?.to_str()?.parse().ok()).map(usage::cpu_time).sum()
     }
 }
 
@@ -127,6 +188,34 @@ impl Api {
     pub(crate) async fn json(&mut self, method: &str, path: &str, body: Value) -> Value {
         serde_json::from_slice(&self.call(method, path, body).await).unwrap()
     }
+
+    /// Reads a response without keeping it. Returns its size in bytes.
+    pub(crate) async fn download(&mut self, path: &str) -> u64 {
+        tokio::time::timeout(DEADLINE, self.0.download(path)).await.ok().flatten().unwrap_or_else(|| panic!("GET {path} failed"))
+    }
+
+    /// Creates a token with which a client joins floe.
+    pub(crate) async fn join_token(&mut self) -> String {
+        self.json("PUT", "/v1/operator/join-token", json!({ "Role": "client" })).await["Token"].as_str().unwrap().to_owned()
+    }
+}
+
+/// Requests `path` over 16 connections for `period`. Returns the number of requests, and the requests per second.
+pub(crate) fn run_wrk(path: &str, period: Duration) -> (f64, f64) {
+    let mut wrk = std::process::Command::new("wrk");
+    wrk.args(["--threads", "1", "--connections", "16", "--timeout", "30", "--duration", &period.as_secs().to_string()]);
+    if let Ok(token) = fs::read_to_string(TOKEN_FILE) {
+        wrk.args(["--header", &format!("X-Nomad-Token: {token}")]);
+    }
+    let output = wrk.arg(format!("http://{HTTP}{path}")).output().expect("wrk is installed");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !text.contains("Non-2xx") && !text.contains("Socket errors"), "{output:?}");
+    let number_in = |marker: &str| {
+        let line = text.lines().find(|line| line.contains(marker));
+        line.and_then(|line| line.split_whitespace().find_map(|word| word.parse::<f64>().ok()))
+            .unwrap_or_else(|| panic!("wrk printed {text}"))
+    };
+    (number_in(" requests in "), number_in("Requests/sec:"))
 }
 
 /// Sends each GET request on its own connection and discards the response in a background task, which exits when the response ends.

@@ -1,15 +1,14 @@
 //! The server processes, their resource usage and their HTTP API.
 
-use crate::connection::{Connection, Protocol};
-use anyhow::{Context, ensure};
-use nix::{
-    time::{clock_getcpuclockid, clock_gettime},
-    unistd::Pid,
+use crate::{
+    connection::{Connection, Protocol},
+    usage,
 };
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use std::{
     fs::{self, File},
-    os::unix::fs::{MetadataExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command},
     time::Duration,
@@ -41,18 +40,6 @@ fn http_port(server: usize) -> usize {
 
 pub(crate) fn rpc_address(server: usize) -> String {
     format!("127.0.0.1:{}", http_port(server) + 1)
-}
-
-/// The CPU time of a process, or zero if it is gone.
-pub(crate) fn cpu_time(pid: u32) -> Duration {
-    clock_getcpuclockid(Pid::from_raw(pid.cast_signed())).and_then(clock_gettime).map(Duration::from).unwrap_or_default()
-}
-
-/// A field of a process's `/proc/PID/status`, in MiB, or zero if it is gone.
-pub(crate) fn memory_mib(pid: u32, field: &str) -> f64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.split_whitespace().next()?.parse::<f64>().ok());
-    kib.unwrap_or_default() / 1024.0
 }
 
 /// Polls until `is_done`. The caller bounds the wait.
@@ -143,25 +130,20 @@ impl Server {
     }
 
     /// The process ID, or zero after a kill.
-    fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
 
     pub(crate) fn cpu_time(&self) -> Duration {
-        self.earlier_cpu + self.child.as_ref().map(|child| cpu_time(child.id())).unwrap_or_default()
+        self.earlier_cpu + self.child.as_ref().map(|child| usage::cpu_time(child.id())).unwrap_or_default()
     }
 
     pub(crate) fn memory_mib(&self, field: &str) -> f64 {
-        memory_mib(self.pid(), field)
-    }
-
-    /// Resets `VmHWM`, the peak resident memory, to the current value.
-    pub(crate) fn reset_peak(&self) -> anyhow::Result<()> {
-        fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").context("reset a server's peak memory")
+        usage::memory_mib(self.pid(), field)
     }
 
     pub(crate) fn data_mib(&self) -> f64 {
-        disk_bytes(&self.dir.join("data")) as f64 / f64::from(1 << 20)
+        usage::mib(usage::disk_bytes(&self.dir.join("data")))
     }
 
     pub(crate) fn log_tail(&self) -> String {
@@ -175,11 +157,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-fn disk_bytes(path: &Path) -> u64 {
-    let children: u64 = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path())).sum();
-    children + fs::symlink_metadata(path).map_or(0, |metadata| metadata.blocks() * 512)
 }
 
 impl Api {
@@ -207,7 +184,7 @@ impl Api {
     }
 
     /// Reads a response without keeping it. Returns its size in bytes.
-    pub(crate) async fn download(&mut self, path: &str) -> anyhow::Result<usize> {
+    pub(crate) async fn download(&mut self, path: &str) -> anyhow::Result<u64> {
         self.connection.download(path).await.with_context(|| format!("GET {path} failed"))
     }
 

@@ -4,7 +4,7 @@ use crate::{
     cluster::{Api, poll},
     row,
     run::Run,
-    seconds_row,
+    seconds_row, usage,
 };
 use anyhow::ensure;
 use floe_consensus::config::{LOG_ENTRIES_KEPT, SNAPSHOT_ENTRIES};
@@ -15,7 +15,6 @@ use std::{sync::atomic::Ordering::Relaxed, time::Instant};
 /// A linearizable read that succeeds once the jobs are submitted.
 const READ: &str = "/v1/job/service-0000";
 const UPDATED_JOBS: usize = 10;
-const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Event {
@@ -65,7 +64,7 @@ impl Run {
         let (before, start) = (server.memory_mib("VmRSS"), Instant::now());
         let bytes = Api::new(leader).download(path).await?;
         seconds_row(&format!("until the {name} is read"), start.elapsed());
-        row("its size (MiB)", format!("{:.1}", bytes as f64 / MIB));
+        row("its size (MiB)", format!("{:.1}", usage::mib(bytes)));
         row("growth of the leader's peak memory (MiB)", format!("{:.1}", server.memory_mib("VmHWM") - before));
         Ok(())
     }

@@ -2,12 +2,13 @@
 
 use crate::{
     Options,
-    cluster::{Api, Cluster, Server, cpu_time, memory_mib, poll},
+    cluster::{Api, Cluster, Server, poll},
     fingerprint::{TASK_DISK_MB, TASK_MEMORY_MB, TASK_MHZ},
     fleet::Fleet,
     node::TASK,
     prober::{self, Prober},
     row, seconds_row, server_row, spawn_runtime,
+    usage::{cpu_time, memory_mib, reset_peak},
 };
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -54,7 +55,7 @@ impl Run {
         for server in &mut self.cluster.servers {
             // A failed phase may have left it down.
             server.start()?;
-            server.reset_peak()?;
+            reset_peak(server.pid())?;
         }
         let (pid, stop) = (std::process::id(), CancellationToken::new());
         let (own_cpu, server_cpu): (_, Vec<_>) = (cpu_time(pid), self.cluster.servers.iter().map(Server::cpu_time).collect());

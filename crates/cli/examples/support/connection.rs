@@ -90,11 +90,11 @@ impl Connection {
 
     /// Sends a GET request and discards the body as it arrives. Returns its size in bytes, or `None` if the request failed.
     #[allow(dead_code, reason = "not every benchmark has large responses")]
-    pub(crate) async fn download(&mut self, path: &str) -> Option<usize> {
+    pub(crate) async fn download(&mut self, path: &str) -> Option<u64> {
         let (sender, response) = self.start("GET", path, "application/json", Vec::new()).await?;
         let (mut body, mut bytes) = (response.status().is_success().then(|| response.into_body())?, 0);
         while let Some(frame) = body.frame().await {
-            bytes += frame.ok()?.data_ref().map_or(0, Bytes::len);
+            bytes += frame.ok()?.data_ref().map_or(0, Bytes::len) as u64;
         }
         self.sender = Some(sender);
         Some(bytes)

@@ -24,6 +24,11 @@ impl Process {
         *self.child.lock().unwrap() = Some(child.expect("the program is installed"));
     }
 
+    #[allow(dead_code, reason = "not every benchmark inspects its processes")]
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.lock().unwrap().as_ref().expect("the process is running").id()
+    }
+
     /// Kills the process with SIGKILL.
     pub(crate) fn kill(&self) {
         if let Some(mut child) = self.child.lock().unwrap().take() {

@@ -64,7 +64,7 @@ pub(crate) fn node(id: NodeId, number: usize, slots: i64) -> Node {
     ];
     node.attributes.extend(ATTRIBUTES.map(|(key, value)| (key.to_owned(), value.to_owned())));
     node.attributes.extend(varying.map(|(key, value)| (key.to_owned(), value)));
-    for driver in ["docker", "podman", "exec", "nix"] {
+    for driver in ["docker", "podman", "exec", "nix", "raw_exec"] {
         let (health_description, update_time) = ("Healthy".to_owned(), floe_node::clock::now());
         let info = DriverInfo { detected: true, healthy: true, health_description, update_time, ..DriverInfo::default() };
         node.drivers.insert(driver.to_owned(), info);
