@@ -146,6 +146,13 @@ impl Server {
         usage::mib(usage::disk_bytes(&self.dir.join("data")))
     }
 
+    /// The indexes of the snapshot files that are newer than `index`.
+    pub(crate) fn snapshots_after(&self, index: u64) -> Vec<u64> {
+        let files = fs::read_dir(self.dir.join("data/server/snapshots")).into_iter().flatten().flatten();
+        let index_of = |file: fs::DirEntry| file.file_name().to_str()?.strip_suffix(".snap")?.split_once('-')?.0.parse::<u64>().ok();
+        files.filter_map(index_of).filter(|found| *found > index).collect()
+    }
+
     pub(crate) fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();

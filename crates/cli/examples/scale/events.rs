@@ -7,7 +7,6 @@ use crate::{
     seconds_row, usage,
 };
 use anyhow::ensure;
-use floe_consensus::config::{LOG_ENTRIES_KEPT, SNAPSHOT_ENTRIES};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use std::{sync::atomic::Ordering::Relaxed, time::Instant};
@@ -15,6 +14,8 @@ use std::{sync::atomic::Ordering::Relaxed, time::Instant};
 /// A linearizable read that succeeds once the jobs are submitted.
 const READ: &str = "/v1/job/service-0000";
 const UPDATED_JOBS: usize = 10;
+/// The size of the variables that fill the log.
+const FILLER_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Event {
@@ -88,20 +89,29 @@ impl Run {
         let (leader, start) = (self.cluster.leader().await, Instant::now());
         let follower = (leader + 1) % self.options.servers;
         self.cluster.servers[follower].kill();
-        // Write until the leader has dropped the log entries that the follower lacks.
-        let target = Api::new(leader).applied_index().await? + LOG_ENTRIES_KEPT + 2 * SNAPSHOT_ENTRIES;
+        let killed_at = Api::new(leader).applied_index().await?;
         let write = async |writer: usize| {
             let mut api = Api::new(leader);
-            for number in 0..128 {
-                api.put(&format!("/v1/var/filler/{writer}"), &json!({ "Items": { "number": number.to_string() } })).await?;
+            for number in 0..16 {
+                let items = json!({ "Items": { "number": format!("{number:0FILLER_BYTES$}") } });
+                api.put(&format!("/v1/var/filler/{writer}"), &items).await?;
             }
             anyhow::Ok(())
         };
-        while Api::new(leader).applied_index().await? < target {
-            try_join_all((0..32).map(&write)).await?;
-        }
+        // The log reaches back to the previous snapshot, so two new ones drop the entries that the follower lacks.
+        let snapshots = loop {
+            try_join_all((0..8).map(&write)).await?;
+            let snapshots = self.cluster.servers[leader].snapshots_after(killed_at);
+            if snapshots.len() >= 2 {
+                break snapshots;
+            }
+        };
         seconds_row("until a stopped follower needs a snapshot", start.elapsed());
-        self.catch_up(follower).await
+        self.catch_up(follower).await?;
+        let sent = [snapshots, self.cluster.servers[leader].snapshots_after(killed_at)].concat();
+        let has_received = self.cluster.servers[follower].snapshots_after(killed_at).iter().any(|index| sent.contains(index));
+        ensure!(has_received, "the follower caught up from the log, not from a snapshot");
+        Ok(())
     }
 
     /// Starts a killed server, and waits until it has applied what the leader has now.
