@@ -2,8 +2,13 @@
 
 use crate::error::{Context, SystemError};
 use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
+
+const PATH: &str = "/proc/thread-self/mountinfo";
 
 /// One line of `mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,9 +31,23 @@ pub(crate) struct MountInfo {
 impl MountInfo {
     /// All mounts, in creation order.
     pub(crate) fn all() -> Result<Vec<Self>, SystemError> {
-        let path = "/proc/thread-self/mountinfo";
-        let text = std::fs::read_to_string(path).context(|| format!("read {path}"))?;
+        let text = fs::read_to_string(PATH).context(|| format!("read {PATH}"))?;
         Ok(text.lines().filter_map(Self::parse).collect())
+    }
+
+    /// The mount with this ID. Later mounts, such as the secrets of a thousand tasks, are not read.
+    pub(crate) fn find(id: &str) -> Result<Option<Self>, SystemError> {
+        let operation = || format!("read {PATH}");
+        let mut lines = BufReader::new(File::open(PATH).context(operation)?).lines();
+        let line = lines.find(|line| !line.as_ref().is_ok_and(|line| line.split(' ').next() != Some(id)));
+        Ok(line.transpose().context(operation)?.as_deref().and_then(Self::parse))
+    }
+
+    /// The ID of the mount that an open file is on.
+    pub(crate) fn id_of(file: &impl AsRawFd) -> Result<Option<String>, SystemError> {
+        let path = format!("/proc/self/fdinfo/{}", file.as_raw_fd());
+        let fdinfo = fs::read_to_string(&path).context(|| format!("read {path}"))?;
+        Ok(fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(|id| id.trim().to_owned()))
     }
 
     /// Whether it receives mount events from a master.

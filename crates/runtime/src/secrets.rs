@@ -63,14 +63,14 @@ pub fn remove_private_mount(dir: &Path) -> Result<(), SystemError> {
 
 /// Whether the topmost mount at `dir` is a private bind mount of itself. A mount made by an operator has a different source.
 fn is_private_mount(dir: &Path) -> Result<bool, SystemError> {
-    let all = MountInfo::all()?;
-    let Some(top) = all.iter().rfind(|m| m.point == dir) else { return Ok(false) };
+    let id = MountInfo::id_of(&fs::File::open(dir).context(|| format!("open {}", dir.display()))?)?;
+    let Some(top) = id.map_or(Ok(None), |id| MountInfo::find(&id))?.filter(|m| m.point == dir) else { return Ok(false) };
     let underlying_path = |parent: &MountInfo| -> Option<PathBuf> {
         let inside = dir.strip_prefix(&parent.point).ok()?;
         Some(if inside.as_os_str().is_empty() { parent.root.clone() } else { parent.root.join(inside) })
     };
-    let parent = all.iter().find(|m| m.id == top.parent);
-    Ok(top.propagation.is_empty() && parent.is_some_and(|p| p.device == top.device && underlying_path(p).as_ref() == Some(&top.root)))
+    let parent = MountInfo::find(&top.parent)?;
+    Ok(top.propagation.is_empty() && parent.is_some_and(|p| p.device == top.device && underlying_path(&p).as_ref() == Some(&top.root)))
 }
 
 /// Mounts an owner-only, `noexec` tmpfs of at most `bytes` on an existing directory, unless it is already mounted. Returns whether the

@@ -2,11 +2,7 @@
 //!
 //! The classification is based on the file system type. Only the shim can attempt a mapping, and its result is authoritative.
 
-use crate::{
-    error::{Context, SystemError},
-    mountinfo::MountInfo,
-    spec::TaskSpec,
-};
+use crate::{error::SystemError, mountinfo::MountInfo, spec::TaskSpec};
 use std::{
     fs::{self, File},
     os::{
@@ -65,10 +61,8 @@ impl MountTable {
 
     /// The mount that an open file is on.
     pub(crate) fn of(&self, file: &impl AsRawFd) -> Result<Option<&MountInfo>, SystemError> {
-        let path = format!("/proc/self/fdinfo/{}", file.as_raw_fd());
-        let fdinfo = fs::read_to_string(&path).context(|| format!("read {path}"))?;
-        let id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-        Ok(self.0.iter().find(|mount| Some(mount.id.as_str()) == id))
+        let id = MountInfo::id_of(file)?;
+        Ok(self.0.iter().find(|mount| Some(&mount.id) == id.as_ref()))
     }
 
     /// The topmost mount at each mount point below a canonical path, outer ones first.

@@ -282,7 +282,7 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
     let cgroup = handle.as_ref().map(|handle| handle.cgroup.clone()).or_else(from_task).map(Cgroup::new).transpose()?;
     // The task's processes may start to exit as soon as the shim dies, so track them first.
     let mut tracked = TrackedProcesses::default();
-    cgroup.iter().for_each(|cgroup| cgroup.track(&mut tracked));
+    cgroup.iter().for_each(|cgroup| _ = cgroup.track(&mut tracked));
     if let Some(shim) = handle.as_ref().map(|handle| handle.shim.open()).transpose()?.flatten() {
         // Kill the shim first, because it could be about to start a process.
         process::send_signal(shim.as_fd(), Signal::KILL)?;

@@ -143,9 +143,12 @@ impl Cgroup {
         (protection::protected_bytes(&root.join(&self.path)) > 0).then(|| root.join(parent))
     }
 
-    /// Moves a process into the cgroup. Children that it forks later inherit the cgroup.
-    pub(crate) fn join(&self, pid: u32) -> Result<(), SystemError> {
-        self.member_dirs().iter().try_for_each(|dir| write_procs(dir, pid))
+    /// Moves this process, which must have a single thread, into the cgroup. Children that it forks later inherit the cgroup.
+    pub(crate) fn join(&self) -> Result<(), SystemError> {
+        // A thread that moves only itself needs no global lock. Moving a process stops every fork and exit on the host for milliseconds.
+        let name = if matches!(self.layout, Layout::V1 { .. }) { "tasks" } else { "cgroup.procs" };
+        let join = |file: PathBuf| fs::write(&file, "0").context(|| format!("move the process into {}", file.display()));
+        self.member_dirs().iter().try_for_each(|dir| join(dir.join(name)))
     }
 
     /// The directories whose `cgroup.procs` list a member process.
@@ -223,15 +226,17 @@ impl Cgroup {
         !pids.is_empty()
     }
 
-    /// Adds the cgroup's current processes to `tracked`.
-    pub(crate) fn track(&self, tracked: &mut TrackedProcesses) {
-        for pid in self.processes() {
+    /// Adds the cgroup's current processes to `tracked`. Returns whether there were any.
+    pub(crate) fn track(&self, tracked: &mut TrackedProcesses) -> bool {
+        let pids = self.processes();
+        for &pid in &pids {
             if let Entry::Vacant(new) = tracked.0.entry(pid)
                 && let Ok(Some(pidfd)) = process::pidfd_open(pid)
             {
                 new.insert(pidfd);
             }
         }
+        !pids.is_empty()
     }
 
     /// Sends SIGKILL repeatedly until all processes in the cgroup and in `tracked` are gone. `reap` is called between rounds, so that a
@@ -241,11 +246,7 @@ impl Cgroup {
     /// If processes remain after [`KILL_TIMEOUT`].
     pub(crate) fn kill_all(&self, mut tracked: TrackedProcesses, mut reap: impl FnMut()) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
-        loop {
-            self.track(&mut tracked);
-            if !self.kill_once() {
-                break;
-            }
+        while self.track(&mut tracked) && self.kill_once() {
             reap();
             if Instant::now() >= deadline {
                 let remaining = self.processes();
@@ -348,7 +349,10 @@ fn kill_pid(pid: i32) {
 }
 
 fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
-    let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+    let text = match fs::read_to_string(dir.join("cgroup.procs")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        text => text.unwrap_or_default(),
+    };
     pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
     for child in child_dirs(dir) {
         collect_processes(&child, pids);
@@ -361,11 +365,12 @@ fn child_dirs(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn remove_tree(dir: &Path) -> io::Result<()> {
-    child_dirs(dir).iter().try_for_each(|child| remove_tree(child))?;
-    match fs::remove_dir(dir) {
+    let remove = || match fs::remove_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
-    }
+    };
+    // Few cgroups have children, and listing one costs more than removing it.
+    remove().or_else(|_| child_dirs(dir).iter().try_for_each(|child| remove_tree(child)).and_then(|()| remove()))
 }
 
 #[cfg(test)]

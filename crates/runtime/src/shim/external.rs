@@ -20,7 +20,7 @@ use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal as UnixSignal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::unistd::{ForkResult, fork, getpid, pipe2, setsid};
+use nix::unistd::{ForkResult, fork, pipe2, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::{RunningTask, SHIM_OOM_SCORE, StartError, set_oom_score};
@@ -136,7 +136,7 @@ fn set_up_proxy(plan: &Plan<'_>) -> Result<SignalFd, SystemError> {
     set_oom_score(SHIM_OOM_SCORE);
     let all = SigSet::all();
     all.thread_set_mask().context(|| "block signals")?;
-    plan.cgroup.join(getpid().as_raw().unsigned_abs())?;
+    plan.cgroup.join()?;
     SignalFd::with_flags(&all, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).context(|| "create a signal descriptor")
 }
 

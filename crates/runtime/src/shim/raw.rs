@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::unistd::{
-    ForkResult, Gid, Uid, chdir, dup2_stderr, dup2_stdin, dup2_stdout, execve, fork, getpid, pipe2, setgid, setgroups, setsid, setuid,
+    ForkResult, Gid, Uid, chdir, dup2_stderr, dup2_stdin, dup2_stdout, execve, fork, pipe2, setgid, setgroups, setsid, setuid,
 };
 
 use super::init::reset_signals;
@@ -102,7 +102,7 @@ fn exec_program(plan: &Plan<'_>) -> Failure {
 fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
     setsid().context(|| "start a session")?;
     reset_signals();
-    plan.cgroup.join(getpid().as_raw().unsigned_abs())?;
+    plan.cgroup.join()?;
     dup2_stdin(plan.stdin.as_fd())
         .and_then(|()| dup2_stdout(plan.stdout.as_fd()))
         .and_then(|()| dup2_stderr(plan.stderr.as_fd()))

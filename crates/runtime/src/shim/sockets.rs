@@ -51,7 +51,7 @@ fn become_caller(call: &Call<'_>, spec: &TaskSpec, cgroup: &Cgroup) -> io::Resul
     }
     // Processes of the task must not be able to inspect this copy of the shim.
     nix::sys::prctl::set_dumpable(false)?;
-    cgroup.join(std::process::id()).map_err(io::Error::other)?;
+    cgroup.join().map_err(io::Error::other)?;
     setns(network, CloneFlags::CLONE_NEWNET)?;
     // The caller's capabilities are valid only in its own user namespace.
     if user.metadata()?.ino() != fs::metadata("/proc/self/ns/user")?.ino() {

@@ -224,7 +224,7 @@ fn supervise(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
 /// Enters the task and forks the program. Returns the child's PID; its exec may still fail.
 fn enter_and_fork(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
     let is_container = plan.spec.driver != Driver::RawExec;
-    plan.session.join(getpid().as_raw().unsigned_abs())?;
+    plan.session.join()?;
     plan.session.join_parent_in_other_hierarchies(getpid().as_raw().unsigned_abs())?;
     super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
     if let Some(privileges) = &plan.privileges {
