@@ -378,6 +378,7 @@ client {
   # netns_dir                   = "/run/floe/netns"
   # cgroup_parent               = "floe.slice"
 
+  # gc_max_allocs = 1000 # finished allocations that keep their directories; by default there is no limit
   # gc_disk_usage_threshold = 80 # percent; above it, directories of terminal allocations are deleted
 
   # max_kill_timeout = "30s" # upper bound for a task's kill_timeout

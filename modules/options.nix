@@ -276,6 +276,9 @@ in
       drainOnShutdown =
         maybe duration "10m"
           "Deadline for draining this node before a shutdown or reboot. The node becomes eligible again when it returns. If null, tasks end with the host.";
+      gcMaxAllocs =
+        maybe types.ints.unsigned 1000
+          "Number of finished allocations whose directories and logs this node keeps. If null or 0, they stay until the servers garbage-collect them or the disk fills up.";
       maxKillTimeout =
         maybe duration "5m"
           "Upper limit for a task's `kill_timeout`, the time it has to exit after its kill signal. The agent's default is 30 seconds.";

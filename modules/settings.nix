@@ -129,6 +129,7 @@ let
       all_namespaces = if client.consulApi.allNamespaces then true else null;
     };
     drain_on_shutdown.deadline = client.drainOnShutdown;
+    gc_max_allocs = client.gcMaxAllocs;
     max_kill_timeout = client.maxKillTimeout;
     advertise_ip = place client.advertiseAddress;
     reserved = {

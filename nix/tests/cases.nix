@@ -341,6 +341,7 @@ in
           openDynamicPorts = true;
           rawExec = true;
           drainOnShutdown = "5m";
+          gcMaxAllocs = 200;
           maxKillTimeout = "2m";
           advertiseAddress.interface = "enp7s0";
         };
@@ -362,6 +363,7 @@ in
             meta.rack = "r1";
             raw_exec = true;
             drain_on_shutdown.deadline = "5m";
+            gc_max_allocs = 200;
             max_kill_timeout = "2m";
             advertise_ip = "{{ GetInterfaceIP \"enp7s0\" }}";
             reserved = {

@@ -25,6 +25,9 @@
   # Beyond this size, journald deletes the oldest entries of tasks and system alike.
   services.journald.extraConfig = "SystemMaxUse=2G";
 
+  # Each client keeps the files and logs of this many finished allocations, and those of each group's last failures.
+  services.floe.client.gcMaxAllocs = lib.mkIf config.services.floe.client.enable 1000;
+
   # Lets `nix` tasks refer to flakes, such as nixpkgs#hello.
   nix.settings.experimental-features = [
     "nix-command"

@@ -22,6 +22,7 @@ use tokio::{
 pub(super) const RELOADABLE: &[&str] = &[
     "backup",
     "client.drain_on_shutdown",
+    "client.gc_max_allocs",
     "client.host_volume",
     "client.log_forward",
     "client.meta",

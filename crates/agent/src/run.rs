@@ -541,13 +541,15 @@ fn reloadable_config(config: &AgentConfig, data_dir: &std::path::Path) -> Reload
         meta: client.meta.clone(),
         host_volumes: config.host_volumes.clone(),
         backup: config.backup_repository(data_dir),
+        gc_max_allocs: client.gc_max_allocs.and_then(|max| usize::try_from(max).ok()).unwrap_or(0),
         log_forwarders: config.log_forwarders.clone(),
     }
 }
 
 fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
     let config = shared.config;
-    let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = reloadable_config(config, shared.data_dir.path());
+    let ReloadableConfig { node_class, meta, host_volumes, backup, gc_max_allocs, log_forwarders } =
+        reloadable_config(config, shared.data_dir.path());
     let client = &config.file.client;
     let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
     let remote_api = config.api.as_ref().filter(|_| config.server);
@@ -594,6 +596,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         host_volumes_dir: config.host_volumes_dir.clone(),
         host_volume_plugin_dir: config.host_volume_plugin_dir.clone(),
         gc_disk_percent: client.gc_disk_usage_threshold.unwrap_or(DEFAULT_GC_DISK_PERCENT),
+        gc_max_allocs,
         max_kill_timeout: client.max_kill_timeout.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT),
         host_view: client.chroot_env.iter().map(|(source, target)| (source.into(), target.into())).collect(),
         cgroup_parent: or_default(&client.cgroup_parent, floe_runtime::DEFAULT_CGROUP_PARENT),

@@ -94,13 +94,13 @@ impl AllocTable {
     }
 
     async fn apply(&mut self, desired: Desired) {
-        let known = self
-            .registry
-            .read()
-            .iter()
-            .map(|(id, e)| (id.clone(), KnownAlloc { alloc_modify_index: e.alloc.alloc_modify_index, is_finished: e.runner.is_finished() }))
-            .collect();
-        for op in reconcile(&known, desired) {
+        let changed: Vec<AllocId> = desired.changed.iter().map(|alloc| alloc.id.clone()).collect();
+        let unlisted: Vec<AllocId> = self.known_indexes.borrow().keys().filter(|id| !desired.allocs.contains_key(*id)).cloned().collect();
+        let known = changed.iter().chain(&unlisted).filter_map(|id| {
+            let Entry { alloc, runner } = self.registry.get(id)?;
+            Some((id.clone(), KnownAlloc { alloc_modify_index: alloc.alloc_modify_index, is_finished: runner.is_finished() }))
+        });
+        for op in reconcile(&known.collect(), desired) {
             match op {
                 AllocOp::Run(alloc) => self.start(alloc),
                 AllocOp::Update(alloc) => self.update(alloc).await,
@@ -110,7 +110,8 @@ impl AllocTable {
                 AllocOp::Purge(id) => self.purge(id),
             }
         }
-        self.known_indexes.send_replace(self.registry.indexes());
+        let indexes = changed.into_iter().filter_map(|id| Some((id.clone(), self.registry.get(&id)?.alloc.alloc_modify_index)));
+        self.known_indexes.send_modify(|known| known.extend(indexes));
     }
 
     fn start(&self, alloc: Arc<Allocation>) {
@@ -141,10 +142,10 @@ impl AllocTable {
             wanted.2.iter().any(|(wanted_name, mode)| wanted_name == name && mode.conflicts_with(*held_mode))
         };
         let has_conflict = |a: &Allocation| {
-            ports(a).iter().any(|p| wanted.0.contains(p))
-                || devices(a).iter().any(|d| wanted.1.contains(d))
-                || volumes(a).iter().any(volume_conflicts)
-                || cores(a).iter().any(|c| wanted.3.contains(c))
+            (!wanted.0.is_empty() && ports(a).iter().any(|p| wanted.0.contains(p)))
+                || (!wanted.1.is_empty() && devices(a).iter().any(|d| wanted.1.contains(d)))
+                || (!wanted.2.is_empty() && volumes(a).iter().any(volume_conflicts))
+                || (!wanted.3.is_empty() && cores(a).iter().any(|c| wanted.3.contains(c)))
         };
         let blockers =
             others.filter(|e| ancestors.contains(&e.alloc.id) || new.preempted_allocations.contains(&e.alloc.id) || has_conflict(&e.alloc));
@@ -208,6 +209,7 @@ impl AllocTable {
 
     /// Removes an allocation and its directories, stopping it first if it is still running.
     fn purge(&self, id: AllocId) {
+        self.known_indexes.send_modify(|known| _ = known.remove(&id));
         let Some(entry) = self.registry.get(&id) else { return };
         let (components, registry, forwarders) = (self.components.clone(), self.registry.clone(), self.collector.forwarders.clone());
         tokio::spawn(async move {

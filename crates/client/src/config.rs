@@ -86,6 +86,8 @@ pub struct ClientConfig {
     pub task_api: tokio::sync::mpsc::Sender<crate::task_api::TaskConnection>,
     /// The disk usage in percent above which the directories of terminal allocations are garbage-collected.
     pub gc_disk_percent: u8,
+    /// How many finished allocations keep their directories; 0 sets no limit.
+    pub gc_max_allocs: usize,
     /// The drivers that the node offers.
     pub driver_filter: crate::drivers::filter::DriverFilter,
     /// The port on which the agent serves Consul's catalog API, if it does.
@@ -135,6 +137,8 @@ pub struct ReloadableConfig {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// See [`ClientConfig::backup`].
     pub backup: Option<floe_restic::Repository>,
+    /// See [`ClientConfig::gc_max_allocs`].
+    pub gc_max_allocs: usize,
     /// See [`ClientConfig::log_forwarders`].
     pub log_forwarders: BTreeMap<String, LogForwarder>,
 }

@@ -83,24 +83,26 @@ impl Deferred {
 pub(crate) struct Db {
     writes: mpsc::Sender<Write>,
     deferred: Arc<Mutex<Deferred>>,
+    state: Arc<Mutex<Option<LocalState>>>,
     is_failing: Arc<AtomicBool>,
 }
 
 /// The database file. It is closed after a failed write, and reopened for the next.
 struct Database {
     path: PathBuf,
-    state: Option<LocalState>,
+    state: Arc<Mutex<Option<LocalState>>>,
     is_failing: Arc<AtomicBool>,
 }
 
 impl Database {
     /// Commits the changes. After a failed write, it commits even an empty batch, to find out whether the disk works again.
     fn write(&mut self, changes: &[&Change]) -> Result<(), DbError> {
-        if changes.is_empty() && self.state.is_some() {
+        let mut open = lock(&self.state);
+        if changes.is_empty() && open.is_some() {
             return Ok(());
         }
-        let state = self.state.take().map_or_else(|| LocalState::reopen(&self.path), Ok);
-        let written = state.and_then(|state| apply(&state, changes).map(|()| self.state = Some(state)));
+        let state = open.take().map_or_else(|| LocalState::reopen(&self.path), Ok);
+        let written = state.and_then(|state| apply(&state, changes).map(|()| *open = Some(state)));
         let written = written.map_err(|error| DbError(floe_errors::chain(&error)));
         match (&written, self.is_failing.swap(written.is_err(), Ordering::Relaxed)) {
             (Err(error), false) => tracing::error!(%error, "failed to write the client state; retrying"),
@@ -119,9 +121,10 @@ impl Db {
         let deferred = Arc::new(Mutex::new(Deferred::default()));
         let waiting = deferred.clone();
         let is_failing = Arc::new(AtomicBool::new(false));
-        let database = Database { path: state.path().to_owned(), state: Some(state), is_failing: is_failing.clone() };
+        let (path, state) = (state.path().to_owned(), Arc::new(Mutex::new(Some(state))));
+        let database = Database { path, state: state.clone(), is_failing: is_failing.clone() };
         std::thread::Builder::new().name("client-state".to_owned()).spawn(move || run(database, inbox, &waiting))?;
-        Ok(Db { writes, deferred, is_failing })
+        Ok(Db { writes, deferred, state, is_failing })
     }
 
     /// Whether the last write failed. The next write, including [`Db::flush`], tries the disk again.
@@ -135,6 +138,17 @@ impl Db {
         let (reply, response) = oneshot::channel();
         self.writes.send((changes, reply)).await.map_err(|_| closed())?;
         response.await.map_err(|_| closed())?
+    }
+
+    /// Reads the committed statuses of these allocations.
+    pub(crate) async fn statuses(&self, ids: Vec<AllocId>) -> Result<Vec<AllocUpdate>, DbError> {
+        let state = self.state.clone();
+        let read = move || {
+            let open = lock(&state);
+            let state = open.as_ref().ok_or_else(|| "the client's state is closed after a failed write".to_owned())?;
+            ids.iter().filter_map(|id| state.status(id).transpose()).collect::<Result<_, _>>().map_err(|e| floe_errors::chain(&e))
+        };
+        tokio::task::spawn_blocking(read).await.map_err(|e| e.to_string()).flatten().map_err(DbError)
     }
 
     /// Waits until all earlier [`Db::write_deferred`] changes are durable.
@@ -155,9 +169,9 @@ impl Db {
     }
 }
 
-fn lock(deferred: &Mutex<Deferred>) -> MutexGuard<'_, Deferred> {
-    // Poisoning is harmless: each critical section is a single move, so a panic cannot leave the queue half updated.
-    deferred.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Poisoning is harmless: each change is a single move, so a panic cannot leave the value half updated.
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, deferred: &Mutex<Deferred>) {

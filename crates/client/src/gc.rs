@@ -1,14 +1,21 @@
-//! Removes the directories of terminal allocations, on request or to free space. Otherwise they stay until the servers purge the allocation.
+//! Removes the directories of terminal allocations, on request, to free space or to limit their number. Otherwise they stay until the
+//! servers purge the allocation.
 //!
-//! Only the directories are removed. The allocation stays in the registry and the database for as long as the servers know it, or the node
-//! could mistake it for one that it has never run.
+//! Only the directories are removed. A record of the allocation stays in the registry and the database for as long as the servers know it,
+//! or the node could mistake it for one that it has never run.
 
+pub(crate) mod archive;
+mod limit;
 pub(crate) mod trim;
 
 use crate::{
+    db::Db,
     forward,
     host::Host,
-    registry::{Entry, Registry},
+    registry::{
+        Entry, Registry,
+        archived::{Dir, is_over_limit},
+    },
     secrets,
 };
 use floe_api::node::NodeError;
@@ -18,8 +25,12 @@ use floe_node::{paths::NodePaths, report::Reporter};
 use std::{
     collections::BTreeMap,
     fs, io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicUsize},
+    time::Duration,
 };
+
+/// How often finished allocations are archived and counted.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The garbage collector of allocation directories.
 pub(crate) struct Collector {
@@ -28,11 +39,25 @@ pub(crate) struct Collector {
     pub(crate) forwarders: Forwarders,
     pub(crate) reporter: Reporter,
     pub(crate) dirs_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The reason for each collection since the agent started. It is also saved to a file, but that can fail on a full disk.
+    pub(crate) db: Db,
+    /// `client.gc_max_allocs`; 0 sets no limit.
+    pub(crate) max_allocs: AtomicUsize,
+    /// The reason for each collection until it is saved to a file, which can fail on a full disk.
     pub(crate) reasons: Mutex<BTreeMap<AllocId, String>>,
 }
 
 impl Collector {
+    /// Keeps finished allocations from piling up in memory and on disk. Runs until it is cancelled.
+    pub(crate) async fn sweep(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            if let Err(error) = archive::archive_finished(&self).await.and(limit::enforce(&self).await) {
+                // The database has logged the failure, and the node reports it as a problem.
+                tracing::debug!(%error, "failed to archive finished allocations; retrying");
+            }
+        }
+    }
+
     /// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one).
     pub(crate) async fn flush_logs(&self, only: Option<&AllocId>) {
         forward::flush(&self.forwarders, &self.registry, only).await;
@@ -44,9 +69,13 @@ impl Collector {
         let selected = self.record_reason(only.as_ref(), reason);
         let removed = collect(self.registry.clone(), self.host.paths.clone(), only).await;
         let (paths, reason) = (self.host.paths.clone(), reason.to_owned());
-        let saved = tokio::task::spawn_blocking(move || selected.iter().try_for_each(|id| save_reason(&paths, id, &reason))).await;
-        if let Err(error) = saved.map_err(io::Error::other).flatten() {
-            tracing::warn!(%error, "failed to save the reason for a garbage collection");
+        let save = move || selected.iter().try_for_each(|id| save_reason(&paths, id, &reason)).map(|()| selected);
+        match tokio::task::spawn_blocking(save).await.map_err(io::Error::other).flatten() {
+            Ok(saved) => {
+                let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+                saved.iter().for_each(|id| drop(reasons.remove(id)));
+            }
+            Err(error) => tracing::warn!(%error, "failed to save the reason for a garbage collection"),
         }
         removed
     }
@@ -69,11 +98,10 @@ impl Collector {
 
     /// Records why the directory of `only`, or of all terminal allocations, is about to be removed. Returns those allocations.
     fn record_reason(&self, only: Option<&AllocId>, reason: &str) -> Vec<AllocId> {
-        let entries = self.registry.read();
+        let mut selected = self.registry.finished_ids();
+        selected.retain(|id| only.is_none_or(|only| only == id) && self.host.paths.alloc(id).root.exists());
         let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
-        reasons.retain(|id, _| entries.contains_key(id));
-        let selected = entries.iter().filter(|(id, entry)| only.is_none_or(|only| only == *id) && entry.runner.is_finished());
-        let selected: Vec<_> = selected.filter(|(id, _)| self.host.paths.alloc(id).root.exists()).map(|(id, _)| id.clone()).collect();
+        reasons.retain(|id, _| self.registry.get(id).is_some());
         reasons.extend(selected.iter().map(|id| (id.clone(), reason.to_owned())));
         selected
     }
@@ -94,11 +122,11 @@ impl Collector {
         }
         let recorded = self.reasons.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
         let saved = || fs::read_to_string(self.host.paths.gc_reason(id)).ok().filter(|reason| !reason.is_empty());
-        Some(match recorded.or_else(saved) {
+        Some(match recorded.or_else(saved).or_else(|| is_over_limit(&entry.alloc).then(|| limit::REASON.to_owned())) {
             Some(reason) => format!("the directory of allocation {id} was garbage-collected because {reason}"),
             None => format!(
                 "allocation {id} never started, or its directory was garbage-collected before the agent restarted, on request or because of \
-                 client.gc_disk_usage_threshold"
+                 client.gc_disk_usage_threshold or client.gc_max_allocs"
             ),
         })
     }
@@ -128,11 +156,15 @@ async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) ->
             }
             vec![id]
         }
-        None => registry.read().iter().filter(|(_, entry)| entry.runner.is_finished()).map(|(id, _)| id.clone()).collect(),
+        None => registry.finished_ids(),
     };
-    tokio::task::spawn_blocking(move || remove(&paths, &terminal))
-        .await
-        .map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
+    let remove = move || {
+        let removed = remove(&paths, &terminal);
+        let gone: Vec<_> = terminal.into_iter().filter(|id| !paths.alloc(id).root.exists()).collect();
+        registry.set_dirs(&gone, Dir::Absent);
+        removed
+    };
+    tokio::task::spawn_blocking(remove).await.map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
 }
 
 /// Removes as many as possible, and returns the first error.

@@ -11,6 +11,8 @@
 //! | driver monitor ([`drivers`]) | the host's executables and external drivers, every ten seconds | node updates |
 //! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | network repairs, node updates |
 //! | disk monitors ([`disk_monitor`]) | free space, the allocations' usage | directories removed, allocations stopped, node health |
+//! | sweeper ([`gc`]) | finished allocations, every second | small records in their place; directories over the limit removed |
+//! | status resender ([`gc`]) | registrations, recoveries of the servers | the stored statuses of archived allocations, as reports |
 //! | image collector ([`node`]) | a timer | unused images removed |
 //! | log forwarder (`floe-forward`), one per configured destination | the tasks' log files | log lines, sent to the destination |
 //! | probe ([`runner`]), one per service check | the service's responses | check results, for the runner |

@@ -1,7 +1,7 @@
 //! The client's metrics, with Nomad's names and labels. Usage is measured when it is scraped.
 
 use crate::{
-    registry::{Entry, Registry},
+    registry::{Entry, Registry, archived::Dir},
     usage::Sampler,
 };
 use floe_api::node::{HostStats, ResourceUsage, Sample};
@@ -52,6 +52,7 @@ pub(crate) fn client_samples(node: &Node, registry: &Registry, reporter: &Report
             _ => &mut pending,
         } += 1.0;
     }
+    terminal += registry.archived().values().filter(|record| record.dir != Dir::OverLimit).count() as f64;
     let free = node.capacity().minus(allocated);
     labelled(
         &node_labels(node, &[]),

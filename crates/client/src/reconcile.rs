@@ -62,7 +62,9 @@ pub(crate) fn reconcile(known: &BTreeMap<AllocId, KnownAlloc>, desired: Desired)
             Some(_) => {}
         }
     }
-    let purged = known.keys().filter(|id| !desired.allocs.contains_key(*id)).cloned().map(AllocOp::Purge);
+    // A lagging server omits an allocation that it has not heard of yet. Once purged, it would run again when that server lists it.
+    let is_stale = |k: &KnownAlloc| k.is_finished && desired.index < k.alloc_modify_index;
+    let purged = known.iter().filter(|(id, k)| !desired.allocs.contains_key(*id) && !is_stale(k)).map(|(id, _)| AllocOp::Purge(id.clone()));
     stops.into_iter().chain(purged).chain(runs).collect()
 }
 
@@ -125,6 +127,12 @@ mod tests {
         assert_eq!(kinds(&known(true), vec![alloc("a", 6, stopped)]), Vec::<&str>::new());
         assert_eq!(kinds(&known(true), vec![alloc("a", 6, |a| a.desired_transition.retain = true)]), ["retain"]);
         assert_eq!(kinds(&known(true), vec![]), ["forget"]);
+    }
+
+    #[test]
+    fn a_lagging_server_does_not_purge_a_finished_allocation() {
+        let ops = |index| reconcile(&known(true), Desired { index, ..Desired::default() });
+        assert_eq!((ops(4), ops(5)), (vec![], vec![AllocOp::Purge("a".into())]));
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! The node's allocations, and the handles through which other parts reach their runners.
 
+pub(crate) mod archived;
+
 use crate::events::{Event, send};
+use archived::{Archived, Dir};
 use floe_api::node::{ActError, ActRequest, AllocChecks};
 use floe_model::{AllocId, Allocation};
 use floe_node::paths::NodePaths;
 use floe_runtime::TaskProcess;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -21,31 +24,70 @@ pub(crate) struct Entry {
     pub(crate) runner: RunnerHandle,
 }
 
-/// The shared map of this node's allocations.
+/// The shared map of this node's allocations. Each is either an entry or archived; `entries` is always locked first.
 #[derive(Clone, Default)]
 pub(crate) struct Registry {
     entries: Arc<RwLock<BTreeMap<AllocId, Entry>>>,
+    archived: Arc<RwLock<BTreeMap<AllocId, Archived>>>,
 }
 
 impl Registry {
-    pub(crate) fn get(&self, id: &AllocId) -> Option<Entry> {
-        self.read().get(id).cloned()
+    pub(crate) fn new(archived: BTreeMap<AllocId, Archived>) -> Self {
+        Registry { entries: Arc::default(), archived: Arc::new(RwLock::new(archived)) }
     }
-    pub(crate) fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<AllocId, Entry>> {
+    /// Looks up an allocation. An archived one is returned as its stub.
+    pub(crate) fn get(&self, id: &AllocId) -> Option<Entry> {
+        let stub = || Some(Entry { alloc: Arc::new(self.archived().get(id)?.to_stub(id)), runner: RunnerHandle::already_finished() });
+        self.read().get(id).cloned().or_else(stub)
+    }
+    pub(crate) fn archived(&self) -> RwLockReadGuard<'_, BTreeMap<AllocId, Archived>> {
+        self.archived.read().unwrap_or_else(PoisonError::into_inner)
+    }
+    /// The allocations that are not archived.
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, BTreeMap<AllocId, Entry>> {
         self.entries.read().unwrap_or_else(PoisonError::into_inner)
     }
     pub(crate) fn insert(&self, entry: Entry) {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner).insert(entry.alloc.id.clone(), entry);
+        let mut entries = write(&self.entries);
+        write(&self.archived).remove(&entry.alloc.id);
+        entries.insert(entry.alloc.id.clone(), entry);
     }
     pub(crate) fn remove(&self, id: &AllocId) {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner).remove(id);
+        let mut entries = write(&self.entries);
+        write(&self.archived).remove(id);
+        entries.remove(id);
+    }
+    /// Replaces an entry with its record. Returns false if the allocation was changed or removed in the meantime.
+    pub(crate) fn archive(&self, alloc: &Arc<Allocation>, record: Archived) -> bool {
+        let mut entries = write(&self.entries);
+        let is_current = entries.get(&alloc.id).is_some_and(|entry| Arc::ptr_eq(&entry.alloc, alloc));
+        if is_current {
+            write(&self.archived).insert(alloc.id.clone(), record);
+            entries.remove(&alloc.id);
+        }
+        is_current
+    }
+    /// Records the removal of these allocations' directories, for those that are archived.
+    pub(crate) fn set_dirs(&self, ids: &[AllocId], dir: Dir) {
+        let mut archived = write(&self.archived);
+        for id in ids {
+            archived.get_mut(id).into_iter().filter(|record| record.dir == Dir::Present).for_each(|record| record.dir = dir);
+        }
+    }
+    /// All finished allocations, including the archived ones.
+    pub(crate) fn finished_ids(&self) -> Vec<AllocId> {
+        let (entries, archived) = (self.read(), self.archived());
+        entries.iter().filter(|(_, entry)| entry.runner.is_finished()).map(|(id, _)| id).chain(archived.keys()).cloned().collect()
     }
     /// The chain of allocations that this one replaces, newest first, as far as this node knows it.
     pub(crate) fn ancestors(&self, alloc: &Allocation) -> Vec<AllocId> {
-        let entries = self.read();
-        let previous = |id: &AllocId| Some(entries.get(id)?.alloc.previous_allocation.clone());
+        let (entries, archived) = (self.read(), self.archived());
+        let previous = |id: &AllocId| match entries.get(id) {
+            Some(entry) => Some(entry.alloc.previous_allocation.clone()),
+            None => archived.get(id)?.previous.as_deref().cloned(),
+        };
         let chain = std::iter::successors(Some(alloc.previous_allocation.clone()), previous);
-        chain.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
+        chain.take_while(|id| !id.is_empty()).take(entries.len() + archived.len() + 1).collect()
     }
     /// Returns the allocation that holds the ephemeral disk data of `id`. That is `id` itself, or a local replacement that was stopped
     /// while taking over the data. The servers do not know when that has happened.
@@ -58,8 +100,14 @@ impl Registry {
     }
     /// The `alloc_modify_index` of each allocation.
     pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
-        self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
+        let (entries, archived) = (self.read(), self.archived());
+        let archived = archived.iter().map(|(id, record)| (id.clone(), record.alloc_modify_index));
+        entries.iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).chain(archived).collect()
     }
+}
+
+fn write<T>(map: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    map.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A handle to a runner.

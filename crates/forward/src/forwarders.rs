@@ -149,13 +149,19 @@ impl Forwarders {
         self.lock().values().map(|forwarder| forwarder.progress.borrow().status.clone()).collect()
     }
 
+    /// Whether every forwarder has sent all logs of a terminal allocation.
+    pub fn has_sent(&self, alloc: &AllocId) -> bool {
+        self.lock().values().all(|forwarder| forwarder.progress.borrow().finished.contains(alloc))
+    }
+
     /// Waits up to `limit` until every forwarder has sent all logs of the given terminal allocations. Returns `false` on timeout.
     pub async fn wait_until_sent(&self, allocs: &[AllocId], limit: Duration) -> bool {
         let all: Vec<_> = self.lock().values().map(|forwarder| forwarder.progress.clone()).collect();
         let sent = async {
             for mut progress in all {
                 // A stopped forwarder sends nothing more, so there is nothing to wait for.
-                let _ = progress.wait_for(|progress| allocs.iter().all(|id| progress.finished.contains(id))).await;
+                let is_sent = |progress: &Progress, id| progress.finished.contains(id) || self.allocations.outputs(id).is_none();
+                let _ = progress.wait_for(|progress| allocs.iter().all(|id| is_sent(progress, id))).await;
             }
         };
         timeout(limit, sent).await.is_ok()

@@ -17,10 +17,10 @@ pub mod uploads;
 
 use floe_model::Allocation;
 
-/// The names of an allocation's tasks.
+/// The names of an allocation's tasks. Without a job, they are those of its task states.
 pub fn task_names(alloc: &Allocation) -> Vec<String> {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
-    group.map(|g| g.tasks.iter().map(|t| t.name.clone()).collect()).unwrap_or_default()
+    group.map_or_else(|| alloc.task_states.keys().cloned().collect(), |g| g.tasks.iter().map(|t| t.name.clone()).collect())
 }
 
 /// A random number from 0 to 1000. It only has to keep many tasks from starting in lockstep.

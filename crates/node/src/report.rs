@@ -42,6 +42,11 @@ impl Reporter {
         lock(&self.latest).get(id).map(|report| report.client_status)
     }
 
+    /// The last report about an allocation.
+    pub fn latest(&self, id: &AllocId) -> Option<AllocUpdate> {
+        lock(&self.latest).get(id).cloned()
+    }
+
     /// Queues the latest status of every allocation again.
     pub fn resend_all(&self) {
         // Keep the lock, so that no older status is queued behind a newer one that was sent in between.
@@ -50,7 +55,7 @@ impl Reporter {
         self.wake.notify_one();
     }
 
-    /// Drops the cached status of a purged allocation.
+    /// Drops the cached status of an allocation. A queued report is still sent.
     pub fn remove(&self, id: &AllocId) {
         lock(&self.latest).remove(id);
     }

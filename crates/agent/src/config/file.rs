@@ -264,6 +264,7 @@ wire! {
         "drain_on_shutdown" drain_on_shutdown: Option<DrainOnShutdownBlock>,
         "log_forward" log_forward: BTreeMap<String, LogForwardBlock>,
         "gc_disk_usage_threshold" gc_disk_usage_threshold: Option<u8>,
+        "gc_max_allocs" gc_max_allocs: Option<i64>,
         "max_kill_timeout" max_kill_timeout: Option<Nanos>,
         "chroot_env" chroot_env: BTreeMap<String, String>,
         "host_volumes_dir" host_volumes_dir: String,

@@ -180,6 +180,7 @@ fn invalid_settings_are_rejected() {
     assert!(error("memory_total_mb = 0").contains("memory_total_mb must be more than 0"));
     assert!(error("min_dynamic_port = 32001").contains("are not a valid range"));
     assert!(error("gc_disk_usage_threshold = 101").contains("use 0 to 100 percent"));
+    assert!(error("gc_max_allocs = -1").contains("or 0 for no limit"));
     assert!(error("max_kill_timeout = \"0s\"").contains("use more than 0s"));
     assert!(error("chroot_env = { \"/etc\" = \"/etc/\" }").contains("contains the machine's keys"));
     assert!(error("chroot_env = { \"/srv\" = \"/tmp\" }").contains("has its own \"/tmp\""));

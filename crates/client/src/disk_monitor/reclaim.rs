@@ -5,7 +5,7 @@ use super::{POLL_INTERVAL, pressure::Evictor, retained::RetainedLogs};
 use crate::{
     gc::{Collector, trim},
     host::Host,
-    registry::Entry,
+    registry::{Entry, archived::Dir},
 };
 use floe_model::{AllocClientStatus, AllocId, Allocation};
 use floe_storage::disk::Space;
@@ -101,15 +101,17 @@ enum Stage {
 /// The oldest terminal allocation of the earliest stage that still has a directory. Sticky disks are excluded, because a successor may need
 /// their data; the servers retain an allocation only after that need has ended.
 fn next_to_collect(Collector { host, registry, reporter, .. }: &Collector) -> Option<(Stage, AllocId)> {
-    let entries = registry.read();
+    let (entries, archived) = (registry.read(), registry.archived());
     let is_needed = |alloc: &Allocation| floe_storage::disk::is_sticky(alloc) && !alloc.is_retained();
     let is_collectable = |e: &&Entry| e.runner.is_finished() && !is_needed(&e.alloc) && host.paths.alloc(&e.alloc.id).root.exists();
     let has_failed = |a: &Allocation| a.is_retained() || a.is_unhealthy() || reporter.status(&a.id) == Some(AllocClientStatus::Failed);
-    let stage = |e: &Entry| match has_failed(&e.alloc) {
+    let stage = |id: &AllocId, has_failed: bool| match has_failed {
         false => Stage::Other,
-        true if trim::is_trimmed(&host.paths.alloc(&e.alloc.id)) => Stage::LogsOfFailure,
+        true if trim::is_trimmed(&host.paths.alloc(id)) => Stage::LogsOfFailure,
         true => Stage::FilesOfFailure,
     };
-    let (stage, _, id) = entries.values().filter(is_collectable).map(|e| (stage(e), e.alloc.create_time, &e.alloc.id)).min()?;
+    let whole = entries.values().filter(is_collectable).map(|e| (&e.alloc.id, has_failed(&e.alloc), e.alloc.create_time));
+    let archived = archived.iter().filter(|(_, a)| a.dir == Dir::Present).map(|(id, a)| (id, a.failed_group.is_some(), a.create_time));
+    let (stage, _, id) = whole.chain(archived).map(|(id, has_failed, created)| (stage(id, has_failed), created, id)).min()?;
     Some((stage, id.clone()))
 }

@@ -18,7 +18,10 @@ use crate::{
 use floe_model::{AllocId, NodeId, Timestamp};
 use floe_storage::{operations::VolumeOperations, volumes::Provisioner};
 use floe_store::LocalError;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -92,7 +95,8 @@ impl Client {
 
     /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn reload(&self, config: ReloadableConfig) {
-        let ReloadableConfig { node_class, meta, host_volumes, backup, log_forwarders } = config;
+        let ReloadableConfig { node_class, meta, host_volumes, backup, gc_max_allocs, log_forwarders } = config;
+        self.inner.collector.max_allocs.store(gc_max_allocs, Ordering::Relaxed);
         self.inner.volume_operations.configure(backup);
         self.inner.collector.forwarders.configure(&log_forwarders);
         self.inner.metadata.configure(meta);

@@ -5,7 +5,7 @@ use crate::{
     components::Components,
     config::ClientConfig,
     db::DynamicMetadata,
-    registry::{Entry, Registry, RunnerHandle},
+    registry::{Entry, Registry, RunnerHandle, archived::Archived},
     runner::{RecoveredAlloc, Runner},
     steps::remove_scratch,
     task::{process::to_exit, render::RenderRecord},
@@ -30,7 +30,9 @@ use std::{
 /// The state loaded from the database.
 pub(super) struct SavedState {
     pub(super) identity: NodeIdentity,
+    /// The allocations that are not archived.
     pub(super) allocs: Vec<Allocation>,
+    pub(super) archived: BTreeMap<AllocId, Archived>,
     handles: BTreeMap<AllocId, BTreeMap<String, TaskHandle>>,
     networks: BTreeMap<AllocId, Attachment>,
     statuses: BTreeMap<AllocId, floe_model::alloc::AllocUpdate>,
@@ -52,7 +54,7 @@ impl SavedState {
     }
 }
 
-pub(super) fn load_state(state: &LocalState, node_id: Option<&NodeId>) -> Result<SavedState, StartError> {
+pub(super) fn load_state(state: &LocalState, paths: &NodePaths, node_id: Option<&NodeId>) -> Result<SavedState, StartError> {
     let identity = match state.identity()? {
         Some(identity) if node_id.is_some_and(|id| *id != identity.node_id) => {
             let current = node_id.cloned().unwrap_or_default();
@@ -66,15 +68,20 @@ pub(super) fn load_state(state: &LocalState, node_id: Option<&NodeId>) -> Result
             fresh
         }
     };
-    let allocs = state.allocations()?;
-    let (mut handles, mut rendered) = (BTreeMap::new(), BTreeMap::new());
+    let (mut allocs, mut archived) = (Vec::new(), BTreeMap::new());
+    state.for_each_allocation(|alloc| match Archived::from_stub(&alloc, || paths.alloc(&alloc.id).root.exists()) {
+        Some(record) => drop(archived.insert(alloc.id, record)),
+        None => allocs.push(alloc),
+    })?;
+    let (mut handles, mut rendered, mut statuses) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for alloc in &allocs {
+        statuses.extend(state.status(&alloc.id)?.map(|status| (alloc.id.clone(), status)));
         handles.insert(alloc.id.clone(), state.task_handles(&alloc.id)?);
         rendered.insert(alloc.id.clone(), state.rendered(&alloc.id)?);
     }
-    let (networks, statuses, volumes) = (state.networks()?, state.statuses()?, state.volumes()?);
+    let (networks, volumes) = (state.networks()?, state.volumes()?);
     let metadata = state.metadata()?.unwrap_or_default();
-    Ok(SavedState { identity, allocs, handles, networks, statuses, rendered, volumes, metadata })
+    Ok(SavedState { identity, allocs, archived, handles, networks, statuses, rendered, volumes, metadata })
 }
 
 /// Kills the shims of allocations that are not in the database, because their agent crashed before persisting them.

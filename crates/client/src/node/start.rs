@@ -14,7 +14,7 @@ use crate::{
     disk_monitor, drivers,
     events::{Event, send},
     exec, fingerprint, forward, fs,
-    gc::Collector,
+    gc::{Collector, archive},
     host::Host,
     metadata::Metadata,
     networking,
@@ -37,7 +37,7 @@ use floe_storage::{
 };
 use floe_store::{DataDir, LocalState};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often unused images are garbage-collected.
@@ -110,7 +110,7 @@ impl Client {
             host_volumes,
             dirs_lock: Arc::default(),
         });
-        let registry = Registry::default();
+        let registry = Registry::new(std::mem::take(&mut saved.archived));
         restore::resume_all(&components, &registry, saved, &lost_networks).await;
         // Tasks with reserved cores may have exited since the previous agent stopped.
         tokio::task::spawn_blocking(move || processes.cores.rebalance());
@@ -139,8 +139,8 @@ impl Client {
         inner.spawn_monitors(Fingerprints { devices, volumes, drivers });
         inner.spawn_server_sync(stop_requests);
         inner.spawn_networking(background);
-        inner.spawn_collectors();
         inner.collector.forwarders.configure(&inner.components.host.config.log_forwarders);
+        inner.spawn_collectors();
         Ok(Client { inner: Arc::new(inner) })
     }
 }
@@ -177,9 +177,14 @@ impl Inner {
         let Components { host, link, reporter, values, .. } = &**components;
         // Until the first heartbeat succeeds, count the node as disconnected since now.
         let (lease, lease_expiry) = watch::channel(clock::now());
-        let statuses = reporter.clone();
+        let (statuses, is_resend_due) = (reporter.clone(), Arc::new(Notify::new()));
+        self.spawn(archive::resend_statuses(components.clone(), registry.clone(), is_resend_due.clone()));
+        let resend = move || {
+            statuses.resend_all();
+            is_resend_due.notify_one();
+        };
         // Resend all statuses after registering: servers that did not know the node may also lack the statuses of its allocations.
-        let on_registered = move || statuses.resend_all();
+        let on_registered = resend.clone();
         link_tasks.spawn(link.clone().run_heartbeats(host.node.subscribe(), on_registered, (registered.clone(), lease), stop_link.clone()));
         link_tasks.spawn(reporter.clone().run(link.clone(), stop_link.clone()));
         tasks.spawn(values.clone().sync_with_servers(link.clone(), stop.clone()));
@@ -188,10 +193,15 @@ impl Inner {
         }
         let ((desired_tx, desired_updates), known_indexes) =
             (mpsc::channel(DESIRED_UPDATES_CAPACITY), watch::Sender::new(registry.indexes()));
-        // A recovery from lost quorum stops all servers, and can lose reports that they had acknowledged.
-        let statuses = reporter.clone();
-        let on_refused = move || statuses.resend_all();
-        tasks.spawn(link.clone().watch_desired(desired_tx, known_indexes.subscribe(), registered.subscribe(), on_refused, stop.clone()));
+        // A recovery from lost quorum can lose reports that the servers had acknowledged.
+        let on_reports_lost = resend;
+        tasks.spawn(link.clone().watch_desired(
+            desired_tx,
+            known_indexes.subscribe(),
+            registered.subscribe(),
+            on_reports_lost,
+            stop.clone(),
+        ));
         let (components, collector, registry) = (components.clone(), self.collector.clone(), registry.clone());
         let table = AllocTable {
             components,
@@ -221,6 +231,7 @@ impl Inner {
         self.spawn(
             async move { csi.release_terminated(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await },
         );
+        self.spawn(self.collector.clone().sweep());
         tasks.spawn(disk_monitor::enforce_limits(components.host.clone(), self.registry.clone(), stop.clone()));
         tasks.spawn(disk_monitor::reclaim_space(self.collector.clone(), stop.clone()));
         self.spawn(components.closures.clone().collect_garbage(components.host.config.images.pulls.retention.delay));
@@ -238,7 +249,7 @@ async fn open_state(config: &ClientConfig, paths: &NodePaths, data_dir: &DataDir
     }
     let state = LocalState::open(data_dir)?;
     recovery::prepare(&state, data_dir.path(), config.node_id.as_ref()).await?;
-    let saved = restore::load_state(&state, config.node_id.as_ref())?;
+    let saved = restore::load_state(&state, paths, config.node_id.as_ref())?;
     let db = Db::start(state).map_err(|source| StartError::Io { operation: "start the client state thread".to_owned(), source })?;
     restore::reap_orphans(paths, &saved).await;
     crate::steps::unmount_orphaned_shares(paths, saved.allocs.iter().filter(|a| !saved.is_terminal(a)).map(|a| a.id.clone()).collect())
@@ -278,10 +289,11 @@ async fn volume_operations(components: &Components, registry: &Registry, dirs: V
     VolumeOperations::new(context, host.config.backup.clone()).await
 }
 
-fn collector(Components { host, dirs_lock, reporter, .. }: &Components, registry: &Registry) -> Collector {
+fn collector(Components { host, dirs_lock, reporter, db, .. }: &Components, registry: &Registry) -> Collector {
     let forwarders = forward::forwarders(registry.clone(), host.paths.clone(), (host.node.subscribe(), host.config.region.clone()));
     let (registry, reporter, dirs_lock) = (registry.clone(), reporter.clone(), dirs_lock.clone());
-    Collector { host: host.clone(), registry, forwarders, reporter, dirs_lock, reasons: Default::default() }
+    let max_allocs = host.config.gc_max_allocs.into();
+    Collector { host: host.clone(), registry, forwarders, reporter, dirs_lock, db: db.clone(), max_allocs, reasons: Default::default() }
 }
 
 /// Forwards Consul registration failures to the runners of the affected allocations, unless they have finished.

@@ -293,7 +293,7 @@ impl Runner {
             node_id: self.components.host.node().id.clone(),
             client_status,
             client_description,
-            task_states: self.machine.task_states(),
+            task_states: self.machine.task_states().into(),
             deployment_status: self.machine.health(),
             network_status: self.network_status(),
             service_values: self.services.values.clone(),

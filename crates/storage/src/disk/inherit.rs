@@ -68,7 +68,7 @@ fn group(alloc: &Allocation) -> Option<&TaskGroup> {
 
 /// The directories that a sticky disk preserves: `alloc/data` and each task's `local`.
 pub(super) fn sticky_dirs(alloc: &Allocation) -> Vec<PathBuf> {
-    let task_dirs = group(alloc).into_iter().flat_map(|g| &g.tasks).map(|t| Path::new(&file_name(&t.name)).join("local"));
+    let task_dirs = floe_node::task_names(alloc).into_iter().map(|task| Path::new(&file_name(&task)).join("local"));
     std::iter::once(PathBuf::from("alloc/data")).chain(task_dirs).collect()
 }
 

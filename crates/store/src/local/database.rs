@@ -159,6 +159,11 @@ impl Store {
         Ok(rows)
     }
 
+    /// Passes each row to `visit`, without holding all of them in memory.
+    pub(super) fn for_each<V: DeserializeOwned>(&self, name: &'static str, mut visit: impl FnMut(V)) -> Result<(), LocalError> {
+        self.scan(name, None, |key, body| self.decode(name, key, body).map(&mut visit))
+    }
+
     /// Every row whose first key part is `first`, with the second part of its key.
     pub(super) fn rows_with_prefix<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
         let mut rows = Vec::new();

@@ -106,6 +106,14 @@ impl LocalState {
         Ok(self.store.all(ALLOCATIONS)?.into_iter().map(|(_, row)| row).collect())
     }
 
+    /// Passes each allocation to `visit`, without holding all of them in memory.
+    ///
+    /// # Errors
+    /// When a record cannot be read.
+    pub fn for_each_allocation(&self, visit: impl FnMut(Allocation)) -> Result<(), LocalError> {
+        self.store.for_each(ALLOCATIONS, visit)
+    }
+
     /// One allocation.
     ///
     /// # Errors
@@ -160,6 +168,14 @@ impl LocalState {
     /// When the record cannot be read, or is not an `M`.
     pub fn metadata<M: DeserializeOwned>(&self) -> Result<Option<M>, LocalError> {
         self.store.get(METADATA, ("", ""))
+    }
+
+    /// The last reported status of one allocation.
+    ///
+    /// # Errors
+    /// When the record cannot be read.
+    pub fn status(&self, id: &AllocId) -> Result<Option<AllocUpdate>, LocalError> {
+        self.store.get(STATUSES, (id.as_str(), ""))
     }
 
     /// The last reported status of each allocation.
