@@ -25,7 +25,7 @@
 //! | [`VOLUME_COPY`] + node, operation and [`VolumeRead`] | a stream of bytes | a stream of bytes |
 //! | [`VOLUME_COPY_HERE`] + [`ReadVolume`], from a server | a stream of bytes | a stream of bytes |
 //! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
-//! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
+//! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`DesiredFrame`] or [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
 //! | [`CATALOG_APPLIED`] | [`CatalogApplied`] | empty |
@@ -56,7 +56,7 @@ pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WIT
 pub use connect::{CONNECT, MAY_CONNECT, MayConnect, PROXY};
 pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
 pub use enroll::{ENROLL, Enroll};
-use floe_model::{AllocId, Allocation, HostVolume, Node, NodeId, alloc::AllocUpdate};
+use floe_model::{AllocId, Allocation, HostVolume, Job, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};
 use serde::{Deserialize, Serialize};
@@ -378,6 +378,29 @@ pub struct WatchDesired {
     pub index: u64,
     /// The server-side index of each allocation that the node already has, so that unchanged ones are not sent again.
     pub known: BTreeMap<AllocId, u64>,
+    /// The node reads [`DesiredFrame`]. Otherwise each frame is a whole [`Desired`].
+    pub incremental: bool,
+}
+
+/// The response header of [`DESIRED`] with the ID of the Raft cluster. It changes with a recovery from quorum loss, which can lose reports.
+pub const CLUSTER_HEADER: &str = "x-floe-cluster";
+
+floe_model::wire! {
+    /// One frame of an update: a job, an allocation, or the end of the update. A [`Desired`] also decodes as the end of an update.
+    pub struct DesiredFrame {
+        /// The job of the allocations that follow in this update.
+        "job" job: Option<Box<Job>>,
+        /// An allocation that is new to the node or newer than its copy, without its job and its placement metrics.
+        "alloc" alloc: Option<Box<Allocation>>,
+        /// See [`Desired::index`].
+        "index" index: u64,
+        /// See [`Desired::allocs`]. If it is absent, the list of the previous update applies, with this update's changes.
+        "allocs" allocs: Option<BTreeMap<AllocId, u64>>,
+        /// See [`Desired::changed`].
+        "changed" changed: Vec<Allocation>,
+        /// The allocations that have left the list.
+        "removed" removed: Vec<AllocId>,
+    }
 }
 
 /// The allocations assigned to a node, as of an index.

@@ -82,7 +82,7 @@ impl Link {
         let server = self.servers.first().ok_or(LinkError::NoServer { operation })?;
         let channels = self.servers.channels();
         let invalid = |cause: String| LinkError::InvalidResponse { operation, server: server.clone(), cause };
-        let body = rmp_serde::to_vec_named(body).map_err(|e| invalid(e.to_string()))?;
+        let body = floe_model::msgpack::to_vec(body).map_err(|e| invalid(e.to_string()))?;
         let request = Request::post(channels.uri(&server, path)).body(Full::new(Bytes::from(body))).map_err(|e| invalid(e.to_string()))?;
         let response = channels.call(&server, request, timeout).await.map_err(|e| {
             self.servers.mark_failed(&server);
@@ -168,8 +168,9 @@ impl Link {
     /// Opens a stream of frames.
     pub async fn subscribe(&self, operation: &'static str, path: &str, body: &impl Serialize) -> Result<Subscription, LinkError> {
         let (server, response) = self.post(operation, path, body).await?;
+        let cluster = response.headers().get(rpc::CLUSTER_HEADER).and_then(|id| id.to_str().ok()).map(str::to_owned);
         let chunks = response.into_body().into_data_stream();
-        Ok(Subscription { operation, server, servers: self.servers.clone(), chunks, deframer: Deframer::default() })
+        Ok(Subscription { operation, server, cluster, servers: self.servers.clone(), chunks, deframer: Deframer::default() })
     }
 }
 
@@ -177,6 +178,8 @@ impl Link {
 pub struct Subscription {
     operation: &'static str,
     server: String,
+    /// The server's Raft cluster, if it names one.
+    cluster: Option<String>,
     servers: Servers,
     chunks: http_body_util::BodyDataStream<Incoming>,
     deframer: Deframer,

@@ -42,11 +42,15 @@ pub(crate) fn for_templates(server: &Server, state: &State, node: &NodeId, name:
     }
 }
 
-/// The instances for a node's DNS server.
-pub(crate) fn for_dns(server: &Server, state: &State, node: &NodeId) -> Vec<Instance> {
+/// The instances for the DNS servers of all nodes.
+pub(crate) fn for_dns(server: &Server, state: &State) -> Vec<Instance> {
     let clients = state.nodes().filter(|node| node.status == NodeStatus::Ready).take(MAX_CLIENTS_IN_DNS).map(|node| client(node));
-    let all = servers(server, state).into_iter().chain(clients).chain(state.node(node).and_then(|node| consul_api(node)));
-    all.map(|agent| Instance::for_node(&agent, &NodeId::default())).collect()
+    servers(server, state).into_iter().chain(clients).map(|agent| Instance::for_node(&agent, &NodeId::default())).collect()
+}
+
+/// The instance that only the node's own DNS server lists.
+pub(crate) fn for_own_dns(node: &Node) -> Option<Instance> {
+    consul_api(node).map(|agent| Instance::for_node(&agent, &NodeId::default()))
 }
 
 /// An `http` and an `rpc` instance for each Raft member. The membership records neither the HTTP port, the datacenter nor the health, so a

@@ -19,6 +19,7 @@
 //! | keyring ([`keyring`]) | root keys in the state, every second | decrypted keys; on the leader: key maintenance |
 //! | rotation ([`rotation`]) | the CA that each agent uses, every second | the next step of a CA rotation |
 //! | event log ([`server::events`]) | effects of applied entries | recent events, for the event stream |
+//! | allocation feed ([`rpc`]) | effects of applied entries | the changed allocations of each node, for its stream |
 //! | reporter ([`reports`]) | node reports | one log entry per batch |
 //! | federation ([`federation`]) | links, declared peers, requests from other regions | the federation port, each region's health, replication, multiregion rollouts |
 //! | HTTP ([`http`]) | requests | responses |

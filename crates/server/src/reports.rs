@@ -1,36 +1,50 @@
 //! Batches node reports. All reports that arrive while one log entry is in flight go into the next, so a thousand nodes cost one write per
-//! round.
+//! round. Statuses that the state already has are left out, because nodes repeat all of theirs after an outage.
 
 use floe_api::rpc::Report;
-use floe_consensus::{Consensus, executor};
-use floe_state::{Command, command::AllocUpdate};
-use tokio::sync::{mpsc, oneshot};
+use floe_consensus::{Consensus, ProposeError, config::MAX_ENTRY_BYTES, executor};
+use floe_model::{AllocId, NodeId};
+use floe_state::{Command, State, command::AllocUpdate};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Capacity of the report queue. A node's request waits while it is full.
-const QUEUE_CAPACITY: usize = 1_024;
+const QUEUE_CAPACITY: usize = 4_096;
 /// A batch takes no further reports once it has this many allocation updates.
-const MAX_UPDATES: usize = 4_096;
-
-type Reply = oneshot::Sender<Result<u64, ReportError>>;
+const MAX_UPDATES: usize = 2_048;
+/// Maximum encoded size of the reports that are queued or being committed. It keeps a batch within one log entry.
+const MAX_QUEUED_BYTES: usize = MAX_ENTRY_BYTES / 4 * 3;
 
 /// A report that was not committed. The node sends it again.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ReportError(String);
 
+struct Queued {
+    report: Report,
+    reply: oneshot::Sender<Result<u64, ReportError>>,
+    reserved: Option<OwnedSemaphorePermit>,
+}
+
 /// Handle for submitting reports to the writer task.
 #[derive(Clone)]
 pub(crate) struct Reports {
-    queue: mpsc::Sender<(Report, Reply)>,
+    queue: mpsc::Sender<Queued>,
+    free_bytes: Arc<Semaphore>,
 }
 
 impl Reports {
+    /// Waits until the queue has capacity for a report of this encoded size.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.free_bytes.clone().acquire_many_owned(u32::try_from(bytes.min(MAX_QUEUED_BYTES)).ok()?).await.ok()
+    }
+
     /// Commits a report, and returns its index.
-    pub(crate) async fn write(&self, report: Report) -> Result<u64, ReportError> {
+    pub(crate) async fn write(&self, report: Report, reserved: Option<OwnedSemaphorePermit>) -> Result<u64, ReportError> {
         let stopping = || ReportError("this server is stopping; try another server".to_owned());
         let (reply, reply_rx) = oneshot::channel();
-        self.queue.send((report, reply)).await.map_err(|_| stopping())?;
+        self.queue.send(Queued { report, reply, reserved }).await.map_err(|_| stopping())?;
         reply_rx.await.map_err(|_| stopping())?
     }
 }
@@ -44,26 +58,126 @@ pub(crate) fn start(consensus: Consensus, stop: &CancellationToken, tasks: &Task
         }
     };
     drop(executor::spawn(tasks.track_future(write)));
-    Reports { queue }
+    Reports { queue, free_bytes: Arc::new(Semaphore::new(MAX_QUEUED_BYTES)) }
 }
 
-async fn write_batch(consensus: &Consensus, first: (Report, Reply), inbox: &mut mpsc::Receiver<(Report, Reply)>) {
-    let mut updates = Vec::new();
-    let mut replies = Vec::new();
+async fn write_batch(consensus: &Consensus, first: Queued, inbox: &mut mpsc::Receiver<Queued>) {
+    let (mut batch, mut waiting, view) = (Batch::default(), Vec::new(), consensus.view());
     let mut next = Some(first);
-    while let Some((report, reply)) = next {
-        let node_id = report.node_id;
-        // Attribute each update to the reporting node, because a node may update only its own allocations.
-        updates.extend(report.allocs.into_iter().map(|a| AllocUpdate { node_id: node_id.clone(), ..a }));
-        replies.push(reply);
-        next = if updates.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };
+    while let Some(Queued { report, reply, reserved }) = next {
+        batch.add(&view, report);
+        waiting.push((reply, reserved));
+        next = if batch.updates.len() + batch.repeated.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };
     }
-    let result = match consensus.propose(Command::UpdateAllocs { updates }).await {
-        Ok(proposed) => Ok(proposed.index),
-        Err(e) => Err(ReportError(e.to_string())),
-    };
-    for reply in replies {
+    drop(view);
+    let result = batch.commit(consensus).await.map_err(|error| ReportError(error.to_string()));
+    for (reply, _) in waiting {
         // The node may have disconnected.
         let _ = reply.send(result.clone());
+    }
+}
+
+#[derive(Default)]
+struct Batch {
+    updates: Vec<AllocUpdate>,
+    /// The updates that appear to change nothing. Each is the latest for its allocation.
+    repeated: BTreeMap<(AllocId, NodeId), AllocUpdate>,
+}
+
+impl Batch {
+    fn add(&mut self, view: &State, report: Report) {
+        for update in report.allocs {
+            // Attribute each update to the reporting node, because a node may update only its own allocations.
+            let key = (update.id.clone(), report.node_id.clone());
+            let update = AllocUpdate { node_id: report.node_id.clone(), ..update };
+            if is_repeated(view, &update) {
+                self.repeated.insert(key, update);
+            } else {
+                self.repeated.remove(&key);
+                self.updates.push(update);
+            }
+        }
+    }
+
+    /// Writes an entry even if it is empty. Only the state after it shows for certain what is repeated: this server may have been behind,
+    /// or an earlier report may still have been in the log.
+    async fn commit(self, consensus: &Consensus) -> Result<u64, ProposeError> {
+        let index = consensus.propose(Command::UpdateAllocs { updates: self.updates }).await?.index;
+        let updates = still_needed(&consensus.view(), self.repeated.into_values());
+        if updates.is_empty() { Ok(index) } else { Ok(consensus.propose(Command::UpdateAllocs { updates }).await?.index) }
+    }
+}
+
+fn still_needed(view: &State, updates: impl Iterator<Item = AllocUpdate>) -> Vec<AllocUpdate> {
+    updates.filter(|update| !is_repeated(view, update)).collect()
+}
+
+/// Whether applying the update would only advance the allocation's modify index and time. The first report after the servers changed the
+/// allocation or its node never counts, because it registers the allocation's services again.
+fn is_repeated(view: &State, update: &AllocUpdate) -> bool {
+    let Some(alloc) = view.alloc(&update.id).filter(|alloc| !alloc.client_status.is_terminal()) else { return true };
+    let health = |status: &Option<floe_model::alloc::AllocDeploymentStatus>| status.as_ref().and_then(|s| Some((s.healthy?, s.timestamp)));
+    alloc.client_status == update.client_status
+        && alloc.modify_index > alloc.alloc_modify_index
+        && alloc.task_states == update.task_states
+        && health(&update.deployment_status).is_none_or(|reported| health(&alloc.deployment_status) == Some(reported))
+        && alloc.client_description == update.client_description
+        && (update.network_status.is_none() || alloc.network_status == update.network_status)
+        && (&alloc.service_values, &alloc.checks) == (&update.service_values, &update.checks)
+        && view.node(&alloc.node_id).is_some_and(|node| node.modify_index < alloc.modify_index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_model::{AllocClientStatus, Allocation, Job, Node};
+    use floe_state::{Entry, Plan, Stamp, command::RegisterJob};
+
+    fn apply(state: &mut State, command: Command) {
+        state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
+    }
+
+    fn register(state: &mut State, name: &str) {
+        apply(state, Command::RegisterNode { node: Box::new(Node { id: "n".into(), name: name.to_owned(), ..Node::default() }) });
+    }
+
+    fn status(description: &str) -> AllocUpdate {
+        let (client_status, client_description) = (AllocClientStatus::Running, description.to_owned());
+        AllocUpdate { id: "a".into(), node_id: "n".into(), client_status, client_description, ..AllocUpdate::default() }
+    }
+
+    fn running() -> State {
+        let mut state = State::default();
+        register(&mut state, "n");
+        let job = Box::new(Job { id: "j".into(), ..Job::default() });
+        apply(&mut state, Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }));
+        let job = state.jobs().next().map(|job| Box::new(Job::clone(job)));
+        let placements = vec![Allocation { id: "a".into(), node_id: "n".into(), job_id: "j".into(), ..Allocation::default() }];
+        apply(&mut state, Command::Plan(Box::new(Plan { job, placements, ..Plan::default() })));
+        apply(&mut state, Command::UpdateAllocs { updates: vec![status("stored")] });
+        state
+    }
+
+    /// The descriptions that a batch of these reports writes, in order.
+    fn written(mut state: State, reports: &[&str]) -> Vec<String> {
+        let mut batch = Batch::default();
+        reports.iter().for_each(|text| batch.add(&state, Report { node_id: "n".into(), allocs: vec![status(text)] }));
+        apply(&mut state, Command::UpdateAllocs { updates: batch.updates.clone() });
+        let second = still_needed(&state, batch.repeated.into_values());
+        batch.updates.into_iter().chain(second).map(|update| update.client_description).collect()
+    }
+
+    #[test]
+    fn a_repeated_status_is_written_only_if_it_is_the_latest_and_another_came_between() {
+        assert_eq!(written(running(), &["stored"]), [""; 0]);
+        assert_eq!(written(running(), &["stored", "new"]), ["new"]);
+        assert_eq!(written(running(), &["new", "stored"]), ["new", "stored"]);
+    }
+
+    #[test]
+    fn a_repeated_status_is_written_after_its_node_has_registered_again() {
+        let mut state = running();
+        register(&mut state, "renamed");
+        assert_eq!(written(state, &["stored"]), ["stored"]);
     }
 }

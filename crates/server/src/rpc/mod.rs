@@ -8,6 +8,7 @@ mod ca;
 mod catalog;
 mod connect;
 mod csi;
+mod desired;
 mod disks;
 mod enroll;
 mod identity;
@@ -15,6 +16,7 @@ pub(crate) mod ingress;
 mod join;
 mod node_trust;
 mod nodes;
+mod pace;
 mod raft;
 mod uploads;
 mod values;
@@ -63,6 +65,8 @@ pub(crate) struct RpcCtx {
     pub(crate) peers: Peers,
     foreign_servers: Arc<ForeignServers>,
     catalog_acks: withdrawal::CatalogAcks,
+    catalog: Arc<catalog::Streams>,
+    desired: Arc<desired::Streams>,
 }
 
 /// The servers of other Raft clusters that have been logged, so that each is logged once.
@@ -77,9 +81,10 @@ impl ForeignServers {
     }
 }
 
-/// Builds the router of a server's RPC port.
+/// Builds the router of a server's RPC port, and starts the task that feeds its streams of desired allocations.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
-    let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), catalog_acks: withdrawal::CatalogAcks::default() };
+    let (catalog, desired) = (catalog::Streams::new(), desired::Streams::start(&server));
+    let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), catalog_acks: withdrawal::CatalogAcks::default(), catalog, desired };
     let server_routes = Router::new()
         .route(rpc::SERVER, post(raft::announce))
         .route(rpc::AUTHORITY_KEY, post(ca::key))
@@ -94,7 +99,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::HEARTBEAT, post(nodes::heartbeat))
         .route(rpc::RESTARTING, post(nodes::restarting))
         .route(rpc::REPORT, post(nodes::report))
-        .route(rpc::DESIRED, post(nodes::desired))
+        .route(rpc::DESIRED, post(desired::watch))
         .route(rpc::VALUES, post(values::handle).layer(Extension(agent.access.clone())))
         .route(rpc::SIGN_IDENTITY, post(identity::sign))
         .route(rpc::AUTHENTICATE, post(http::task_api::authenticate).layer(Extension(agent.clone())))
@@ -234,7 +239,7 @@ fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Failure> {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    rmp_serde::to_vec_named(value).map_err(|e| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode response: {e}")))
+    floe_model::msgpack::to_vec(value).map_err(|e| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode response: {e}")))
 }
 
 fn unavailable(error: impl std::fmt::Display) -> Failure {

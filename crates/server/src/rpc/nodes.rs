@@ -1,23 +1,18 @@
-//! Node RPCs: registration, heartbeats, reports, and the stream of desired allocations.
+//! Node RPCs: registration, heartbeats and reports.
 
-use super::{Failure, REMOVED, RpcCtx, decode, encode, unavailable};
-use crate::{
-    nodes::{self, SentAllocs},
-    server::Server,
-};
+use super::{Failure, RpcCtx, decode, encode, unavailable};
+use crate::nodes;
 use axum::{
     Extension,
-    body::{Body, Bytes},
+    body::Bytes,
     extract::State as Shared,
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use floe_api::rpc::{self, AskTurn, Heartbeat, KEEPALIVE_MS, Lease, MAX_REPORTED, RegisterNode, Report, WatchDesired};
+use floe_api::rpc::{self, AskTurn, Heartbeat, Lease, MAX_REPORTED, RegisterNode, Report};
 use floe_model::NodeId;
 use floe_rpc::Caller;
-use floe_state::{Command, Topic};
-use futures::stream;
-use std::time::Duration;
+use floe_state::Command;
 
 pub(super) async fn register(
     Shared(ctx): Shared<RpcCtx>,
@@ -99,7 +94,9 @@ pub(super) async fn rolling_permit(
 }
 
 pub(super) async fn report(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
+    let reserved = ctx.server.reports().reserve(body.len()).await;
     let report: Report = decode(&body)?;
+    drop(body);
     authorize_node(&caller, &report.node_id)?;
     if report.allocs.len() > MAX_REPORTED {
         return Err((
@@ -107,56 +104,6 @@ pub(super) async fn report(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
             format!("report of {} allocations is longer than the limit of {MAX_REPORTED}", report.allocs.len()),
         ));
     }
-    ctx.server.reports().write(report).await.map_err(unavailable)?;
+    ctx.server.reports().write(report, reserved).await.map_err(unavailable)?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-pub(super) async fn desired(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
-    let watch: WatchDesired = decode(&body)?;
-    authorize_node(&caller, &watch.node_id)?;
-    let server = ctx.server;
-    if server.consensus().status().is_removed {
-        return Err(unavailable(REMOVED));
-    }
-    if server.view().node(&watch.node_id).is_none() {
-        return Err((StatusCode::NOT_FOUND, format!("node {:?} is not registered", watch.node_id)));
-    }
-    let changes = server.consensus().subscribe(vec![Topic::Index]);
-    let watcher = Watcher { changes, server, node: watch.node_id, sent: SentAllocs::new(watch.known, watch.index) };
-    let frames = stream::try_unfold(watcher, |mut w| async move { Ok::<_, std::io::Error>(w.next().await?.map(|frame| (frame, w))) });
-    Ok(Body::from_stream(frames).into_response())
-}
-
-/// One node's stream of desired allocations.
-struct Watcher {
-    server: Server,
-    changes: floe_consensus::Subscription,
-    node: NodeId,
-    sent: SentAllocs,
-}
-
-impl Watcher {
-    /// Returns the next frame: an update or a keepalive. `None` ends the stream.
-    async fn next(&mut self) -> std::io::Result<Option<Bytes>> {
-        let keepalive = tokio::time::sleep(Duration::from_millis(KEEPALIVE_MS));
-        tokio::pin!(keepalive);
-        loop {
-            let view = self.server.view();
-            self.changes.set_topics(self.sent.topics(&view, &self.node));
-            // End the stream: a removed server no longer learns of changes, and a revoked node must not receive them.
-            if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
-                return Ok(None);
-            }
-            if let Some(desired) = self.sent.next_update(&view, &self.node, self.server.consensus().now()) {
-                let message = rmp_serde::to_vec_named(&desired).map_err(std::io::Error::other)?;
-                return rpc::frame(&message).map(Some).map_err(std::io::Error::other);
-            }
-            drop(view);
-            tokio::select! {
-                changed = self.changes.changed() => if changed.is_err() { return Ok(None) },
-                () = &mut keepalive => return rpc::frame(&[]).map(Some).map_err(std::io::Error::other),
-                () = self.server.stopping().cancelled() => return Ok(None),
-            }
-        }
-    }
 }

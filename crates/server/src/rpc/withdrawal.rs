@@ -19,6 +19,10 @@ use floe_state::{State, Table, Topic};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::watch;
 
+/// The pause between two checks of the acknowledgements, for each node that is still awaited. Without it, every acknowledgement would wake
+/// every waiting request.
+const PAUSE_PER_NODE: Duration = Duration::from_micros(50);
+
 /// The index and version of the last catalog update that each node acknowledged.
 pub(super) type CatalogAcks = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
 
@@ -33,9 +37,10 @@ pub(super) async fn applied(
     if !ctx.server.is_leader() {
         return ctx.to_leader(rpc::CATALOG_APPLIED, &headers, body).await;
     }
-    let view = ctx.server.view();
     ctx.catalog_acks.send_modify(|all| {
-        if all.insert(node_id, (index, version)).is_none() {
+        // Drop purged nodes whenever the map has doubled.
+        if all.insert(node_id, (index, version)).is_none() && all.len().is_power_of_two() {
+            let view = ctx.server.view();
             all.retain(|id, _| view.node(id).is_some());
         }
     });
@@ -71,12 +76,19 @@ async fn wait_until_withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option
     let routers = view.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(ACKNOWLEDGES_CATALOG));
     let mut waiting: Vec<NodeId> = routers.map(|node| node.id.clone()).collect();
     let (index, version) = (view.table_index(Table::Services), view.catalog_version());
+    drop((view, changes));
     let mut applied = ctx.catalog_acks.subscribe();
     // Also accept an older index with the same catalog version, because a node is sent no update when changes cancel out.
-    let all_applied = applied.wait_for(|all| {
-        waiting
-            .retain(|node| !all.get(node).is_some_and(|(acked_index, acked_version)| *acked_index >= index || *acked_version == version));
-        waiting.is_empty()
-    });
-    all_applied.await.ok().map(drop)
+    let is_current = |(acked_index, acked_version): &(u64, CatalogVersion)| *acked_index >= index || *acked_version == version;
+    loop {
+        {
+            let all = applied.borrow_and_update();
+            while waiting.pop_if(|node| all.get(node).is_some_and(is_current)).is_some() {}
+        }
+        if waiting.is_empty() {
+            return Some(());
+        }
+        tokio::time::sleep(PAUSE_PER_NODE * u32::try_from(waiting.len()).ok()?).await;
+        applied.changed().await.ok()?;
+    }
 }
