@@ -28,8 +28,8 @@ pub const DELIVERY_LIMIT: u32 = 3;
 pub const FIRST_NACK_DELAY: Nanos = Nanos::from_secs(1);
 /// Delay before each later redelivery.
 pub const NACK_DELAY: Nanos = Nanos::from_secs(20);
-/// Maximum number of evaluations in the broker. Further ones are dropped and counted. They stay pending in the state, and are enqueued
-/// again after a leader change or a resync.
+/// Maximum number of evaluations in the broker. Further ones are dropped and counted. They stay pending in the state, and the leader
+/// enqueues them again when [`Broker::take_dropped`] tells it to.
 pub const MAX_EVALS: usize = 100_000;
 
 /// An evaluation delivered to a worker.
@@ -144,6 +144,11 @@ impl Broker {
         }
     }
 
+    /// Whether evaluations were dropped, and the broker has capacity for them again. If so, it resets their count.
+    pub fn take_dropped(&mut self) -> bool {
+        self.tracked.len() <= MAX_EVALS / 2 && std::mem::take(&mut self.dropped) > 0
+    }
+
     /// Drops a waiting evaluation whose `wait_until` has changed, so that it can be enqueued again.
     pub fn remove_if_rescheduled(&mut self, eval: &Evaluation) {
         let before = self.tracked.get(&eval.id).map(|tracked| tracked.eval.wait_until).filter(|before| *before != eval.wait_until);
@@ -244,7 +249,7 @@ impl Broker {
         let Some(tracked) = self.tracked.remove(id) else { return };
         let key = tracked.eval.job_key();
         self.ready.remove(&Rank::of(&tracked.eval));
-        self.waiting.retain(|(_, w)| w != id);
+        self.waiting.remove(&(tracked.eval.wait_until, id.clone()));
         self.backoff.retain(|(_, r)| r != id);
         if let Some(ranks) = self.pending.get_mut(&key) {
             ranks.remove(&Rank::of(&tracked.eval));
@@ -415,6 +420,9 @@ mod tests {
             b.enqueue(eval(&format!("{i}"), &format!("{i}"), 50, 1), at(0));
         }
         assert_eq!((b.counts().ready, b.dropped), (MAX_EVALS, 1));
+        assert!(!b.take_dropped());
+        (0..MAX_EVALS / 2).for_each(|i| b.remove(&i.to_string().into()));
+        assert!(b.take_dropped() && !b.take_dropped());
     }
 
     proptest! {

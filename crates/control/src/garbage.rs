@@ -1,12 +1,15 @@
 //! Garbage collection of terminal objects.
 
 use crate::{evidence::Evidence, multiregion};
-use floe_model::{AllocId, Deployment, EvalId, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
+use floe_model::{AllocId, Allocation, Deployment, EvalId, JobKey, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of objects that one command deletes, to keep apply fast.
 pub const BATCH_SIZE: usize = 1_000;
+
+/// Maximum number of commands in one round that delete evaluations and allocations.
+const MAX_BATCHES: usize = 256;
 
 /// How often the leader collects garbage, unless [`Thresholds::interval`] is shorter.
 const INTERVAL: Nanos = Nanos::from_mins(5);
@@ -59,15 +62,15 @@ impl Default for Thresholds {
     }
 }
 
-/// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call. The last failed allocations of each
-/// group are retained instead.
+/// Commands that delete expired terminal objects, in the order in which they must be applied. There may be more to delete afterwards. The
+/// last failed allocations of each group are retained instead.
 pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Command> {
     let evidence = Evidence::choose(view, now, retention.failed_allocs);
     let mut commands = crate::child_gc::collect(view, now, retention.jobs);
     let is_expired = |modified: i64, retention: Nanos| Timestamp(modified).plus(retention) <= now;
-    let (evals, allocs) = evals_and_allocs(view, now, retention);
-    let collected_allocs: BTreeSet<&AllocId> = allocs.iter().collect();
-    let collected_evals: BTreeSet<&EvalId> = evals.iter().collect();
+    let mut batches = evals_and_allocs(view, now, retention);
+    let collected_allocs: BTreeSet<&AllocId> = batches.iter().flat_map(|(_, allocs)| allocs).collect();
+    let collected_evals: BTreeSet<&EvalId> = batches.iter().flat_map(|(evals, _)| evals).collect();
     let jobs: Vec<_> = view
         .jobs()
         .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, retention.jobs) && !evidence.needs_job(&j.key()))
@@ -83,6 +86,13 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
     let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, retention.deployments));
     let deployments: Vec<_> =
         terminal.filter(|d| !halts_rollout(view, d) && !is_kept_for_regions(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
+    let (evals, allocs) = batches.pop().unwrap_or_default();
+    commands.extend(batches.into_iter().map(|(evals, allocs)| Command::Collect {
+        evals,
+        allocs,
+        jobs: Vec::new(),
+        deployments: Vec::new(),
+    }));
     if !(evals.is_empty() && allocs.is_empty() && jobs.is_empty() && deployments.is_empty()) {
         commands.push(Command::Collect { evals, allocs, jobs, deployments });
     }
@@ -118,14 +128,18 @@ fn is_kept_for_regions(view: &State, deployment: &Deployment) -> bool {
     })
 }
 
-/// Terminal evaluations whose allocations are all terminal, and those allocations. A batch job that is not dead keeps them, because they
-/// tell the scheduler which work has already run.
-fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> (Vec<EvalId>, Vec<AllocId>) {
-    let (mut evals, mut allocs) = (Vec::new(), Vec::new());
+/// Terminal evaluations whose allocations are all terminal, and those allocations, in batches. A batch job that is not dead keeps them,
+/// because they tell the scheduler which work has already run.
+fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> Vec<(Vec<EvalId>, Vec<AllocId>)> {
+    let (mut batches, mut evals, mut allocs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut by_job: BTreeMap<JobKey, BTreeMap<&EvalId, Vec<&Allocation>>> = BTreeMap::new();
     let required = view.required_jobs();
     for eval in view.evals().filter(|e| e.is_terminal()) {
         if evals.len() >= BATCH_SIZE || allocs.len() >= BATCH_SIZE {
-            break;
+            batches.push((std::mem::take(&mut evals), std::mem::take(&mut allocs)));
+            if batches.len() == MAX_BATCHES {
+                return batches;
+            }
         }
         let batch = eval.job_type.is_batch();
         let threshold = if batch { retention.batch_evals } else { retention.evals };
@@ -134,7 +148,8 @@ fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> (Vec
         if needed || Timestamp(eval.modify_time).plus(threshold) > now {
             continue;
         }
-        let eval_allocs: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
+        let by_eval = by_job.entry(eval.job_key()).or_insert_with_key(|key| allocs_by_eval(view, key));
+        let eval_allocs = by_eval.remove(&eval.id).unwrap_or_default();
         // Keep allocations that a returning node could resume, because the node stops any allocation that the servers have deleted.
         if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(retention.nodes) && view.would_adopt(a)) {
             continue;
@@ -152,14 +167,21 @@ fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> (Vec
             allocs.extend(eval_allocs.iter().map(|a| a.id.clone()));
         }
     }
-    (evals, allocs)
+    batches.push((evals, allocs));
+    batches
+}
+
+fn allocs_by_eval<'a>(view: &'a State, job: &JobKey) -> BTreeMap<&'a EvalId, Vec<&'a Allocation>> {
+    let mut by_eval: BTreeMap<_, Vec<&Allocation>> = BTreeMap::new();
+    view.allocs_of_job(job).for_each(|alloc| by_eval.entry(&alloc.eval_id).or_default().push(alloc));
+    by_eval
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
     use super::*;
-    use floe_model::{EvalStatus, Evaluation, Job, JobKey, Node};
+    use floe_model::{EvalStatus, Evaluation, Job, Node};
     use floe_state::{
         Entry, Outcome, Plan, Stamp,
         command::{NodeStatusUpdate, RegisterJob},
@@ -198,6 +220,17 @@ mod tests {
         }
         assert_eq!((s.jobs().count(), s.evals().count()), (0, 0));
         assert!(collect(&s, after_hours(99), retention).is_empty());
+    }
+
+    #[test]
+    fn one_round_collects_more_than_one_batch() {
+        let mut s = stopped_job();
+        let first = Evaluation::clone(s.evals().next().unwrap());
+        let evals = (0..2 * BATCH_SIZE).map(|n| Evaluation { id: n.to_string().into(), ..first.clone() }).collect();
+        run(&mut s, Command::UpdateEvals { evals });
+        assert_eq!(collect(&s, after_hours(5), Thresholds::default()).len(), 3);
+        let s = after_gc(s, 5);
+        assert_eq!((s.jobs().count(), s.evals().count()), (0, 0));
     }
 
     /// A state at the current cluster version with the running job `a`.

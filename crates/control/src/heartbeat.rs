@@ -2,6 +2,9 @@
 //!
 //! The TTL grows with the number of nodes, which bounds the total heartbeat rate. The deadline adds a grace period for slow networks. A new
 //! leader has no heartbeat history, so it gives every node [`FAILOVER_TTL`] from when it took over.
+//!
+//! A heartbeat that has used more than half of the grace period shows that the servers or the network are slow, and that others may still be
+//! on their way. No node expires while such heartbeats keep arriving, for up to [`MAX_HOLD`].
 
 use floe_model::{Nanos, NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +21,9 @@ pub const GRACE: Nanos = Nanos::from_secs(5);
 pub const FAILOVER_TTL: Nanos = Nanos::from_secs(13);
 /// Additional time for a node whose agent stopped cleanly. It covers a slow `nixos-rebuild switch`, during which the tasks keep running.
 pub const RESTART_GRACE: Nanos = Nanos::from_mins(2);
+
+/// How long late heartbeats of other nodes can delay a node's expiry.
+pub const MAX_HOLD: Nanos = Nanos::from_secs(30);
 
 /// Configurable heartbeat timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +42,16 @@ impl Default for Timing {
     }
 }
 
+impl Timing {
+    /// The TTL for a node in a cluster of `nodes`. `jitter`, in 0..=1000, spreads heartbeats by scaling it to between one and two times the
+    /// base TTL.
+    pub fn ttl(&self, nodes: usize, jitter: u16) -> Nanos {
+        let by_rate = Nanos::from_millis(i64::try_from(nodes).unwrap_or(i64::MAX).saturating_mul(1000) / MAX_RATE);
+        let base = self.min_ttl.max(by_rate);
+        Nanos(base.0.saturating_add(base.0 / 1000 * i64::from(jitter.min(1000))))
+    }
+}
+
 /// The heartbeat deadline of each node.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
@@ -44,6 +60,8 @@ pub struct Heartbeats {
     order: BTreeSet<(Timestamp, NodeId)>,
     /// The nodes that were granted the restart grace since their last heartbeat.
     restarting: BTreeSet<NodeId>,
+    /// Until when the last late heartbeat delays expiries.
+    held_until: Timestamp,
 }
 
 impl Heartbeats {
@@ -52,16 +70,12 @@ impl Heartbeats {
         Heartbeats { timing, ..Heartbeats::default() }
     }
 
-    /// The TTL for a node in a cluster of `nodes`. `jitter`, in 0..=1000, spreads heartbeats by scaling it to between one and two times the
-    /// base TTL.
-    pub fn ttl(&self, nodes: usize, jitter: u16) -> Nanos {
-        let by_rate = Nanos::from_millis(i64::try_from(nodes).unwrap_or(i64::MAX).saturating_mul(1000) / MAX_RATE);
-        let base = self.timing.min_ttl.max(by_rate);
-        Nanos(base.0.saturating_add(base.0 / 1000 * i64::from(jitter.min(1000))))
-    }
-
     /// Records a heartbeat. The node's next one is due within `ttl`.
     pub fn renew(&mut self, node: &NodeId, ttl: Nanos, now: Timestamp) {
+        let hold = now.plus(Nanos(self.timing.grace.0 / 2));
+        if self.deadlines.get(node).is_some_and(|deadline| *deadline < hold) {
+            self.held_until = hold;
+        }
         self.restarting.remove(node);
         self.set(node, now.plus(ttl).plus(self.timing.grace));
     }
@@ -113,7 +127,7 @@ impl Heartbeats {
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
         let mut expired = Vec::new();
         while let Some((deadline, node)) = self.order.first().cloned() {
-            if deadline > now {
+            if deadline > now || now < self.held_until.min(deadline.plus(MAX_HOLD)) {
                 break;
             }
             self.order.pop_first();
@@ -147,7 +161,7 @@ mod tests {
 
     #[test]
     fn ttl_bounds_heartbeat_rate() {
-        let h = Heartbeats::default();
+        let h = Timing::default();
         assert_eq!(h.ttl(1, 0), Nanos::from_secs(4));
         assert_eq!(h.ttl(10_000, 0), Nanos::from_secs(4));
         assert_eq!(h.ttl(50_000, 0), Nanos::from_secs(20));
@@ -166,6 +180,24 @@ mod tests {
         assert!(h.tick(at(30)).is_empty());
         assert_eq!(h.tick(at(31)), vec![NodeId::new("b")]);
         assert!(h.is_empty() && h.next_deadline().is_none());
+    }
+
+    /// The second at which a silent node expires under a new leader, if other nodes first reach it at these times.
+    fn expiry_with(arrivals: std::ops::Range<i64>) -> Option<i64> {
+        let (mut h, silent) = (Heartbeats::default(), NodeId::new("silent"));
+        h.watch(&silent, at(0));
+        arrivals.clone().for_each(|second| h.watch(&second.to_string().into(), at(0)));
+        (0..100).find(|second| {
+            if arrivals.contains(second) {
+                h.renew(&second.to_string().into(), Nanos::from_secs(100), at(*second));
+            }
+            h.tick(at(*second)).contains(&silent)
+        })
+    }
+
+    #[test]
+    fn no_node_expires_while_late_heartbeats_arrive_up_to_a_limit() {
+        assert_eq!([0..10, 0..20, 0..100].map(expiry_with), [13, 22, 43].map(Some));
     }
 
     #[test]

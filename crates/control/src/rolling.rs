@@ -57,10 +57,12 @@ impl UpdateSlots {
         if now < self.started.plus(FAILOVER_WAIT) {
             return Err(String::new());
         }
-        let holder = self.slots.iter().filter(|(_, holder)| holder.group == group).map(|(id, _)| id);
-        let unavailable =
-            view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_unavailable(a, alloc, update, wall)).map(|a| &a.id);
-        let busy: BTreeSet<&AllocId> = holder.chain(unavailable).filter(|busy| *busy != id).collect();
+        let mut busy: BTreeSet<&AllocId> = self.slots.iter().filter(|(_, holder)| holder.group == group).map(|(id, _)| id).collect();
+        // Every waiting allocation polls, so the group is examined only while a slot is free.
+        if busy.len() < max {
+            let others = view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && a.id != *id);
+            busy.extend(others.filter(|a| is_unavailable(a, alloc, update, wall)).map(|a| &a.id));
+        }
         if let Some(first) = busy.first().filter(|_| busy.len() >= max) {
             return Err(format!(
                 "{} other allocations in the group are applying a change or unavailable, including {first}; update.max_parallel is {max}",
@@ -115,7 +117,7 @@ fn is_unavailable(alloc: &Allocation, requester: &Allocation, update: &UpdateStr
             let created = Timestamp(alloc.create_time);
             let is_new = now < created.plus(update.healthy_deadline.unwrap_or_default()) && !is_future(created, now);
             // A restarting task keeps the allocation unavailable even while its agent is down and cannot renew the slot.
-            let is_restarting = alloc.task_states.values().any(|task| task.state == TaskPhase::Pending && task.restarts > 0);
+            let is_restarting = alloc.task_states.unpack().values().any(|task| task.state == TaskPhase::Pending && task.restarts > 0);
             is_restarting || is_new && !alloc.is_healthy() && !alloc.is_unhealthy()
         }
     }

@@ -3,8 +3,10 @@
 //!
 //! While this server leads, the loop reacts to every applied entry. On losing leadership it drops everything, because the next leader
 //! rebuilds it all from the state. The loop never waits for the Raft log: it queues commands for the proposer task, which proposes them in
-//! order.
+//! order. Heartbeats do not pass through its queue, and scans of allocations run beside it.
 
+mod heartbeats;
+mod scans;
 mod state;
 
 use crate::server::ServerConfig;
@@ -13,8 +15,10 @@ use floe_consensus::{Consensus, EventError, Leadership, executor};
 use floe_control::{Delivery, broker::BrokerCounts};
 use floe_model::{EvalId, Evaluation, JobType, NodeId};
 use floe_state::{Command, State};
+use futures::StreamExt;
+use heartbeats::HeartbeatInbox;
 use state::LeaderState;
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -32,7 +36,6 @@ pub(crate) enum Request {
     Reblock { eval: Arc<Evaluation>, token: u64 },
     Nack { eval: EvalId, token: u64 },
     IsOutstanding { eval: EvalId, token: u64, reply: oneshot::Sender<bool> },
-    Heartbeat { node: NodeId, reply: oneshot::Sender<u64> },
     RollingPermit { view: Box<State>, request: AskTurn, reply: oneshot::Sender<Turn> },
     Counts { reply: oneshot::Sender<Counts> },
 }
@@ -49,6 +52,7 @@ pub(crate) struct Counts {
 #[derive(Clone)]
 pub(crate) struct LeaderHandle {
     requests: mpsc::Sender<Request>,
+    heartbeats: HeartbeatInbox,
 }
 
 impl LeaderHandle {
@@ -76,9 +80,9 @@ impl LeaderHandle {
         let (eval, token) = (delivery.eval.id.clone(), delivery.token);
         self.call(|reply| Request::IsOutstanding { eval, token, reply }).await.unwrap_or(false)
     }
-    /// Records a node's heartbeat, and returns its TTL in milliseconds. Returns `None` if this server is not the leader.
-    pub(crate) async fn heartbeat(&self, node: NodeId) -> Option<u64> {
-        self.call(|reply| Request::Heartbeat { node, reply }).await
+    /// Records a node's heartbeat, and returns its TTL in milliseconds.
+    pub(crate) fn heartbeat(&self, node: NodeId) -> u64 {
+        u64::try_from(self.heartbeats.record(node).as_millis()).unwrap_or(0)
     }
     /// Requests a rolling-update slot, which an allocation needs before it applies a change that affects its whole group. Returns `None` if
     /// this server is not the leader.
@@ -97,10 +101,11 @@ pub(crate) fn seed() -> (u64, u64) {
 
 pub(crate) fn start(config: &ServerConfig, consensus: &Consensus, stop: &CancellationToken, tasks: &TaskTracker) -> LeaderHandle {
     let (requests, inbox) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let heartbeats = HeartbeatInbox::new(config.heartbeat);
     let (commands, command_rx) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
     drop(executor::spawn(tasks.track_future(propose_all(consensus.clone(), command_rx, stop.clone()))));
-    drop(executor::spawn(tasks.track_future(run(config.clone(), consensus.clone(), inbox, commands, stop.clone()))));
-    LeaderHandle { requests }
+    drop(executor::spawn(tasks.track_future(run(config.clone(), consensus.clone(), (inbox, heartbeats.clone()), commands, stop.clone()))));
+    LeaderHandle { requests, heartbeats }
 }
 
 /// The proposer task. A failed command is only logged: its cause still holds at the next tick, which proposes it again.
@@ -116,7 +121,7 @@ async fn propose_all(consensus: Consensus, mut commands: mpsc::Receiver<Command>
 async fn run(
     config: ServerConfig,
     consensus: Consensus,
-    mut inbox: mpsc::Receiver<Request>,
+    (mut inbox, heartbeats): (mpsc::Receiver<Request>, HeartbeatInbox),
     commands: mpsc::Sender<Command>,
     stop: CancellationToken,
 ) {
@@ -124,7 +129,7 @@ async fn run(
     loop {
         let is_leader = leadership.borrow_and_update().is_leader;
         if is_leader {
-            let end = run_as_leader(&config, &consensus, &mut inbox, &commands, &mut leadership, &stop).await;
+            let end = run_as_leader(&config, &consensus, (&mut inbox, &heartbeats), &commands, &mut leadership, &stop).await;
             if end.is_break() {
                 return;
             }
@@ -144,20 +149,19 @@ async fn run(
 async fn run_as_leader(
     config: &ServerConfig,
     consensus: &Consensus,
-    inbox: &mut mpsc::Receiver<Request>,
+    (inbox, heartbeats): (&mut mpsc::Receiver<Request>, &HeartbeatInbox),
     commands: &mpsc::Sender<Command>,
     leadership: &mut tokio::sync::watch::Receiver<Leadership>,
     stop: &CancellationToken,
 ) -> std::ops::ControlFlow<()> {
     // Subscribe before taking the view, so that no entry is missed in between.
     let mut events = consensus.events();
-    let mut leader = LeaderState::new(config, commands.clone(), consensus.now());
+    let mut leader = LeaderState::new(config, commands.clone(), heartbeats.clone(), consensus.now());
     leader.rebuild(&consensus.view(), consensus.now());
     tracing::info!(server = %config.name, "cluster leadership acquired");
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let gc_interval = config.gc_thresholds.interval().to_std();
-    let mut gc = tokio::time::interval_at(tokio::time::Instant::now() + gc_interval, gc_interval);
+    let (mut gc, mut node_scans) = (pin!(scans::collect_garbage(consensus, config.gc_thresholds)), pin!(scans::nodes(consensus)));
     loop {
         // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
         tokio::select! {
@@ -173,7 +177,8 @@ async fn run_as_leader(
                 }
             }
             _ = tick.tick() => leader.tick(&consensus.view(), consensus.now()),
-            _ = gc.tick() => leader.collect_garbage(&consensus.view(), consensus.now()),
+            () = &mut gc => {}
+            Some(scan) = node_scans.next() => leader.on_node_scan(&consensus.view(), scan, consensus.now()),
             event = events.next() => match event {
                 Ok(event) => leader.on_applied(&event.state, &event.effects, consensus.now()),
                 Err(EventError::Lagged { .. }) => leader.rebuild(&consensus.view(), consensus.now()),

@@ -1,6 +1,6 @@
 //! The leader's in-memory state: the state machines from `control`, driven by events. Nothing here blocks or awaits.
 
-use super::{Counts, Request};
+use super::{Counts, Request, heartbeats::HeartbeatInbox, scans::NodeScan};
 use crate::server::ServerConfig;
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::fault_injection::{self, Bug};
@@ -9,7 +9,7 @@ use floe_control::{
     broker::{self, Abandoned},
     child_queue::ChildQueues,
     clock::{ClockChange, ClockWatch},
-    deadline, drain, garbage,
+    deadline,
     heartbeat::FAILOVER_TTL,
     periodic::Launcher,
     stall::{ProgressGrace, StallAwareClock},
@@ -24,6 +24,10 @@ use tokio::{
 
 /// Maximum number of (terminal allocation, blocked evaluation) pairs compared for one log entry.
 const MAX_UNBLOCK_CHECKS: usize = 100_000;
+/// Maximum number of evaluations that one command ends, which keeps it within a log entry.
+const MAX_ENDED_EVALS: usize = 1_000;
+/// Maximum number of nodes that one command marks as down. Each one creates evaluations.
+const MAX_DOWN_NODES: usize = 64;
 
 pub(super) struct LeaderState {
     config: ServerConfig,
@@ -33,10 +37,10 @@ pub(super) struct LeaderState {
     launcher: Launcher,
     is_broker_paused: bool,
     heartbeats: Heartbeats,
+    arrivals: HeartbeatInbox,
     rolling: UpdateSlots,
     idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
-    nodes: usize,
     /// The zero point of the monotonic clock; see [`LeaderState::monotonic_now`].
     started: Instant,
     clock: StallAwareClock,
@@ -46,12 +50,12 @@ pub(super) struct LeaderState {
     progress: ProgressGrace,
     /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
     reachable_at: Timestamp,
-    /// State of the pseudo-random sequence that spreads heartbeat TTLs. Its quality does not matter.
-    jitter: u16,
 }
 
 impl LeaderState {
-    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, now: Timestamp) -> Self {
+    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, arrivals: HeartbeatInbox, now: Timestamp) -> Self {
+        // Discard the heartbeats that were left from an earlier term.
+        arrivals.take(0);
         LeaderState {
             config: config.clone(),
             broker: Broker::default(),
@@ -60,24 +64,28 @@ impl LeaderState {
             launcher: Launcher::default(),
             is_broker_paused: false,
             heartbeats: Heartbeats::new(config.heartbeat),
+            arrivals,
             rolling: UpdateSlots::new(now),
             idle_workers: VecDeque::new(),
             commands,
-            nodes: 0,
             started: Instant::now(),
             clock: StallAwareClock::new(now),
             wall_clock: ClockWatch::default(),
             stalled: None,
             progress: ProgressGrace::default(),
             reachable_at: now.plus(FAILOVER_TTL),
-            jitter: 0,
         }
     }
 
     /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
-    /// a stall makes them expire.
+    /// a stall makes them expire. All heartbeats until then have been counted.
     fn monotonic_now(&mut self) -> Timestamp {
-        if let Some(stall) = self.clock.advance(Nanos::from_std(self.started.elapsed())) {
+        let (previous, stall) = (self.clock.now(), self.clock.advance(Nanos::from_std(self.started.elapsed())));
+        for (node, (ttl, arrived)) in self.arrivals.take(self.heartbeats.len()) {
+            let age = Nanos::from_std(arrived.elapsed());
+            self.heartbeats.renew(&node, ttl, self.clock.now().plus(Nanos(-age.0)).max(previous));
+        }
+        if let Some(stall) = stall {
             tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
             // Extend the heartbeat deadlines: clients have timed out during the stall, and need time to reconnect.
             self.reachable_at = self.reachable_at.max(self.clock.now().plus(stall.min(FAILOVER_TTL)));
@@ -96,19 +104,18 @@ impl LeaderState {
         self.launcher = Launcher::new(view);
         self.wall_clock.request_scan();
         self.is_broker_paused = view.scheduler_config().pause_eval_broker;
-        self.heartbeats = Heartbeats::new(self.config.heartbeat);
         // The previous leader may have died before it acted on freed capacity, so retry every blocked evaluation.
         let _none = self.blocked.capacity_changed(view.index());
-        for eval in view.evals().filter(|eval| !eval.is_terminal() && !fault_injection::is_on(Bug::NewLeaderDropsEvaluations)) {
-            self.eval_changed(view, &eval.id, now);
+        if !fault_injection::is_on(Bug::NewLeaderDropsEvaluations) {
+            view.evals().filter(|eval| !eval.is_terminal()).for_each(|eval| self.eval_changed(view, &eval.id, now));
         }
         let monotonic_now = self.monotonic_now();
+        self.heartbeats = Heartbeats::new(self.config.heartbeat);
         // Give deployments the maximum grace period, because the length of the leaderless period is unknown.
         self.progress.grant(view, Nanos::MAX, monotonic_now);
         for node in view.nodes().filter(|n| !n.status.is_unreachable() && !fault_injection::is_on(Bug::NewLeaderSkipsHeartbeatTimers)) {
             self.heartbeats.watch(&node.id, monotonic_now);
         }
-        self.nodes = view.nodes().count();
         self.deliver();
     }
 
@@ -135,7 +142,6 @@ impl LeaderState {
                     } else if !self.heartbeats.is_watched(id) {
                         self.heartbeats.watch(id, self.clock.now());
                     }
-                    self.nodes = state.nodes().count();
                 }
                 Change::Alloc(id) => match state.alloc(id) {
                     Some(alloc) => terminal.extend(alloc.is_terminal().then_some(alloc)),
@@ -202,9 +208,6 @@ impl LeaderState {
             Request::IsOutstanding { eval, token, reply } => {
                 let _ = reply.send(self.broker.is_outstanding(&eval, token));
             }
-            Request::Heartbeat { node, reply } => {
-                let _ = reply.send(self.heartbeat(&node));
-            }
             Request::RollingPermit { view, request, reply } => {
                 let _ = reply.send(self.rolling_permit(&view, &request, now));
             }
@@ -218,14 +221,6 @@ impl LeaderState {
             }
         }
         self.deliver();
-    }
-
-    fn heartbeat(&mut self, node: &NodeId) -> u64 {
-        self.jitter = (self.jitter + 379) % 1000;
-        let ttl = self.heartbeats.ttl(self.nodes, self.jitter);
-        let monotonic_now = self.monotonic_now();
-        self.heartbeats.renew(node, ttl, monotonic_now);
-        u64::try_from(ttl.as_millis()).unwrap_or(0)
     }
 
     fn rolling_permit(&mut self, view: &State, request: &AskTurn, wall: Timestamp) -> Turn {
@@ -284,10 +279,11 @@ impl LeaderState {
                 },
             });
         }
-        if !evals.is_empty() {
-            self.propose(Command::UpdateEvals { evals });
+        self.check_nodes(view);
+        evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
+        if self.broker.take_dropped() {
+            view.evals().filter(|eval| broker::should_enqueue(eval)).for_each(|eval| self.broker.enqueue(eval.clone(), now));
         }
-        self.check_nodes(view, now);
         // Requeue evaluations whose dependencies are now met. Pass index 0, because no capacity changed, so evaluations in progress need
         // not be repeated.
         for eval in self.blocked.capacity_freed(0, |eval| view.has_unblocked_group(eval)) {
@@ -299,7 +295,7 @@ impl LeaderState {
         if let Some(stall) = self.stalled.take() {
             self.progress.grant(view, stall, monotonic_now);
         }
-        for command in deadline::expired(view, now).into_iter().chain(drain::steps(view, now)) {
+        for command in deadline::expired(view, now) {
             if self.wall_clock.can_enforce_deadlines() && !self.progress.defers(&command, monotonic_now) {
                 self.propose(command);
             }
@@ -320,29 +316,31 @@ impl LeaderState {
     }
 
     /// Marks nodes as disconnected or down.
-    fn check_nodes(&mut self, view: &State, now: Timestamp) {
+    fn check_nodes(&mut self, view: &State) {
         let monotonic_now = self.clock.now();
         let name = |id: &NodeId| view.node(id).map_or("", |node| node.name.as_str());
         let updates = absence::missed(&mut self.heartbeats, view, monotonic_now);
         for update in &updates {
             tracing::warn!(node = %update.id, name = name(&update.id), "node missed its heartbeat; marking it {}", update.status);
         }
-        if !updates.is_empty() {
-            self.propose(Command::UpdateNodeStatus { updates });
-        }
-        if monotonic_now < self.reachable_at || !self.wall_clock.can_enforce_deadlines() {
-            return;
-        }
-        for (node, status) in absence::expired(view, now) {
-            tracing::warn!(%node, name = name(&node), "node did not reconnect within lost_after; it is {status}");
-            self.propose(Command::ExpireDisconnected { node });
-        }
+        updates.chunks(MAX_DOWN_NODES).for_each(|updates| self.propose(Command::UpdateNodeStatus { updates: updates.to_vec() }));
     }
 
-    /// Garbage-collects terminal objects.
-    pub(super) fn collect_garbage(&mut self, view: &State, now: Timestamp) {
-        for command in garbage::collect(view, now, self.config.gc_thresholds) {
-            self.propose(command);
+    /// Advances drains, and expires disconnected nodes.
+    pub(super) fn on_node_scan(&mut self, view: &State, scan: NodeScan, now: Timestamp) {
+        // The clock may have stepped since the last tick, and misled the scan.
+        self.check_clock(view, now);
+        if !self.wall_clock.can_enforce_deadlines() {
+            return;
+        }
+        scan.drains.into_iter().for_each(|step| self.propose(step));
+        if self.monotonic_now() < self.reachable_at {
+            return;
+        }
+        for (node, status) in scan.expired {
+            let name = view.node(&node).map_or("", |node| node.name.as_str());
+            tracing::warn!(%node, name, "node did not reconnect within lost_after; it is {status}");
+            self.propose(Command::ExpireDisconnected { node });
         }
     }
 

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// How often the leader looks for volumes to measure.
 const TICK: Duration = Duration::from_secs(10);
+/// Finding them reads every allocation, so the pause is at least this multiple of the time that it took.
+const PAUSE_FACTOR: u32 = 200;
 /// How often it looks for volumes that wait for their data.
 const RELEASE_TICK: Duration = Duration::from_secs(2);
 /// The time between two measurements of a volume.
@@ -28,10 +30,15 @@ pub(super) async fn run(server: &Server, agent: &Agent) {
 
 async fn measure_all(server: &Server, agent: &Agent) {
     let mut attempted = BTreeMap::<VolumeKey, Instant>::new();
+    let mut scan_time = Duration::ZERO;
     loop {
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(TICK.max(scan_time * PAUSE_FACTOR)).await;
         attempted.retain(|_, time| time.elapsed() < INTERVAL.to_std());
         let (state, now) = (server.view(), server.now());
+        let (scanned, started) = (state.clone(), Instant::now());
+        let volumes = tokio::task::spawn_blocking(move || scanned.known_volumes()).await;
+        let volumes = volumes.inspect_err(|error| tracing::error!(%error, "failed to list the volumes to measure")).unwrap_or_default();
+        scan_time = started.elapsed();
         let is_due = |known: &KnownVolume| {
             // A static volume that no job writes may be any directory of the host.
             (known.volume.kind != VolumeKind::Static || !known.owners.is_empty())
@@ -40,7 +47,7 @@ async fn measure_all(server: &Server, agent: &Agent) {
                 && !attempted.contains_key(&known.volume.key())
                 && steps::capable_node(&state, &known.volume, false).is_ok()
         };
-        let due: Vec<KnownVolume> = state.known_volumes().into_iter().filter(is_due).take(BATCH).collect();
+        let due: Vec<KnownVolume> = volumes.into_iter().filter(is_due).take(BATCH).collect();
         let mut sizes = Vec::new();
         for KnownVolume { volume, .. } in due {
             attempted.insert(volume.key(), Instant::now());

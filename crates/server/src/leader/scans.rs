@@ -1,0 +1,74 @@
+//! The leader's periodic work whose cost grows with the number of allocations. It runs on blocking threads, beside the control loop.
+
+use super::TICK;
+use floe_consensus::{Consensus, executor};
+use floe_control::{
+    absence, drain,
+    garbage::{self, Thresholds},
+};
+use floe_model::{NodeId, NodeStatus};
+use floe_state::{Command, State, drain::DrainChange};
+use futures::Stream;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause after a scan of nodes, as a multiple of the time that it took.
+const PAUSE_FACTOR: u32 = 3;
+
+/// Collects garbage at intervals. It proposes one command at a time, so that the loop's commands do not queue behind a long round.
+pub(super) async fn collect_garbage(consensus: &Consensus, thresholds: Thresholds) {
+    loop {
+        sleep(thresholds.interval().to_std()).await;
+        let (view, now) = (consensus.view(), consensus.now());
+        let commands = executor::blocking(move || garbage::collect(&view, now, thresholds)).await;
+        for command in commands.inspect_err(|error| tracing::error!(%error, "failed to look for garbage")).unwrap_or_default() {
+            if let Err(error) = consensus.propose_as_leader(command).await {
+                tracing::warn!(%error, "failed to collect garbage");
+                break;
+            }
+        }
+    }
+}
+
+/// What is due on draining and disconnected nodes.
+#[derive(Default)]
+pub(super) struct NodeScan {
+    pub(super) drains: Vec<Command>,
+    pub(super) expired: Vec<(NodeId, NodeStatus)>,
+}
+
+/// Scans the draining and disconnected nodes, at most once per tick.
+pub(super) fn nodes(consensus: &Consensus) -> impl Stream<Item = NodeScan> {
+    futures::stream::unfold(Duration::ZERO, move |previous| async move {
+        sleep(TICK.max(previous * PAUSE_FACTOR)).await;
+        let (view, now, started) = (consensus.view(), consensus.now(), Instant::now());
+        if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected) {
+            return Some((NodeScan::default(), Duration::ZERO));
+        }
+        let scanned = view.clone();
+        let scan = executor::blocking(move || NodeScan { drains: drain::steps(&view, now), expired: absence::expired(&view, now) }).await;
+        let mut scan =
+            scan.inspect_err(|error| tracing::error!(%error, "failed to scan draining and disconnected nodes")).unwrap_or_default();
+        drop_outdated(&mut scan.drains, &scanned, &consensus.view());
+        Some((scan, started.elapsed()))
+    })
+}
+
+/// Removes the steps of drains that were cancelled or changed during the scan.
+fn drop_outdated(steps: &mut Vec<Command>, scanned: &State, current: &State) {
+    let is_same = |id: &NodeId| scanned.node(id).map(|node| &node.drain_strategy) == current.node(id).map(|node| &node.drain_strategy);
+    steps.retain_mut(|step| {
+        let Command::Drain(change) = step else { return true };
+        match &mut **change {
+            DrainChange::Move { allocs } => {
+                allocs.retain(|id| current.alloc(id).is_some_and(|alloc| is_same(&alloc.node_id)));
+                !allocs.is_empty()
+            }
+            DrainChange::Complete { nodes } => {
+                nodes.retain(is_same);
+                !nodes.is_empty()
+            }
+            _ => true,
+        }
+    });
+}
