@@ -71,6 +71,12 @@ fn report_failure(error: &anyhow::Error) {
     Supervisor::from_environment().failed(&format!("{error:#}"));
 }
 
+fn raise_open_file_limit() -> nix::Result<()> {
+    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
+    let (_, hard) = getrlimit(RLIMIT_NOFILE)?;
+    setrlimit(RLIMIT_NOFILE, hard, hard)
+}
+
 fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     if let Some(directory) = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from).filter(|directory| directory.is_dir()) {
         credentials::check_no_placeholders(&directory)?;
@@ -78,6 +84,12 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    // Tasks inherit the limit, so an agent that runs any keeps it.
+    if !config.client
+        && let Err(error) = raise_open_file_limit()
+    {
+        tracing::warn!(%error, "failed to raise the open file limit; a server needs one file for each node");
+    }
     let mut reloader = Reloader::new(args, &config, log_level)?;
     let (reloads, receiver) = Reloads::channel();
     let lifecycle = Lifecycle::new(Supervisor::from_environment(), reloads);

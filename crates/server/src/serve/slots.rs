@@ -11,6 +11,9 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+/// The connections that every port admits.
+const BASE_CONNECTIONS: usize = 4_096;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     total: usize,
@@ -21,16 +24,21 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits of an RPC port.
+    /// The limits of an RPC port. Each node keeps one connection, so they may use half of the open file limit.
     pub(super) fn rpc() -> Self {
+        Self::for_members(open_file_limit())
+    }
+
+    fn for_members(files: Option<usize>) -> Self {
         // Use at most a quarter of the open file limit: an agent has up to three ports, and needs file descriptors for its own work.
-        let unauthenticated = open_file_limit().map_or(usize::MAX, |files| files / 4).min(2_048);
-        Self { total: 4_096, reserved_for_loopback: 0, unauthenticated, unauthenticated_per_address: 256 }
+        let unauthenticated = files.map_or(usize::MAX, |files| files / 4).min(2_048);
+        let total = files.map_or(0, |files| files / 2).max(BASE_CONNECTIONS);
+        Self { total, reserved_for_loopback: 0, unauthenticated, unauthenticated_per_address: 256 }
     }
 
     /// The limits of an HTTP API port.
     pub(super) fn http() -> Self {
-        Self { reserved_for_loopback: 256, ..Self::rpc() }
+        Self { total: BASE_CONNECTIONS, reserved_for_loopback: 256, ..Self::rpc() }
     }
 }
 
@@ -169,6 +177,16 @@ mod tests {
         let many = ["192.0.2.1"; 5].map(|address| admit(address).unwrap());
         assert_eq!(are_open(&many), [false, false, true, true, true]);
         assert_eq!(are_open(&[member, other]), [true, true]);
+    }
+
+    #[test]
+    fn the_rpc_port_admits_more_members_with_a_higher_file_limit() {
+        let admitted = |files| {
+            let slots = Slots::new(Limits::for_members(Some(files)));
+            let members: Vec<_> = std::iter::from_fn(|| slots.admit([192, 0, 2, 1].into()).inspect(Slot::authenticate)).collect();
+            members.len()
+        };
+        assert_eq!([1_024, 65_536].map(admitted), [4_096, 32_768]);
     }
 
     #[test]
