@@ -10,7 +10,6 @@ use floe_rpc::Channels;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::json;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -32,7 +31,7 @@ pub(crate) async fn connect(api: &mut Api, nodes: &mut JoinSet<()>) {
 /// Registers a node with room for `slots` allocations, which is never heard from again.
 pub(crate) async fn register_silent(api: &mut Api, number: usize, slots: i64) {
     let (node_id, channels) = join(api, &fingerprint::name(number)).await;
-    call(&channels, rpc::REGISTER, &RegisterNode { node: fingerprint::node(node_id, number, slots) }).await;
+    let _: Lease = read(call(&channels, rpc::REGISTER, &RegisterNode { node: fingerprint::node(node_id, number, slots) }).await).await;
 }
 
 async fn join(api: &mut Api, name: &str) -> (NodeId, Channels) {
