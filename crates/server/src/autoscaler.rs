@@ -266,7 +266,8 @@ struct Usage {
 
 impl Usage {
     fn new(alloc: &Allocation, usage: &AllocResourceUsage) -> Self {
-        let tasks = || alloc.allocated_resources.tasks.values();
+        let resources = alloc.allocated_resources.unpack();
+        let tasks = || resources.tasks.values();
         Usage {
             cpu_percent: usage.resource_usage.cpu.percent,
             cpu_mhz: usage.resource_usage.cpu.total_ticks,

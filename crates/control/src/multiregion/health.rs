@@ -29,7 +29,8 @@ pub(super) fn unhealthy_group(view: &State, job: &Job, deployment: &Deployment, 
 /// Whether the allocation runs, passes its checks, and has done so for `min_healthy_time`.
 fn is_steady(alloc: &Allocation, group: &TaskGroup, is_recovering: bool, now: Timestamp) -> bool {
     let long_running = group.tasks.iter().filter(|task| task.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar));
-    let tasks = || long_running.clone().filter_map(|task| alloc.task_states.get(&task.name));
+    let states = alloc.task_states.unpack();
+    let tasks = || long_running.clone().filter_map(|task| states.get(&task.name));
     if alloc.is_terminal() || tasks().any(|task| task.state != TaskPhase::Running) || !passes_checks(alloc) {
         return false;
     }

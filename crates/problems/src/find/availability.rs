@@ -25,9 +25,11 @@ const DEGRADED_GRACE: Nanos = Nanos::from_mins(5);
 fn is_running(state: &State, alloc: &Allocation) -> bool {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
     let mut main_tasks = group.into_iter().flat_map(|group| &group.tasks).filter(|task| task.lifecycle.is_none());
-    alloc.client_status == AllocClientStatus::Running
-        && (!alloc.is_server_terminal() || state.awaits_successor(alloc))
-        && main_tasks.all(|task| alloc.task_states.get(&task.name).is_some_and(|task| task.state == TaskPhase::Running))
+    if alloc.client_status != AllocClientStatus::Running || (alloc.is_server_terminal() && !state.awaits_successor(alloc)) {
+        return false;
+    }
+    let states = alloc.task_states.unpack();
+    main_tasks.all(|task| states.get(&task.name).is_some_and(|task| task.state == TaskPhase::Running))
 }
 
 pub(super) fn failing_check(alloc: &Allocation) -> Option<&CheckState> {
@@ -49,7 +51,7 @@ fn is_starting(state: &State, job: &Job, group: &TaskGroup, alloc: &Allocation, 
 }
 
 /// The instances of one group.
-struct GroupHealth<'a> {
+pub(super) struct GroupHealth<'a> {
     group: &'a TaskGroup,
     /// The group's allocations that are not terminal, or that still run.
     live: Vec<&'a Allocation>,
@@ -93,12 +95,15 @@ impl<'a> GroupHealth<'a> {
     }
 }
 
+/// The groups that have fewer passing instances than they should, among the job's `allocs`.
+pub(super) fn lacking<'a>(state: &State, job: &'a Job, allocs: &[&'a Allocation]) -> Vec<GroupHealth<'a>> {
+    let groups = job.task_groups.iter().filter(|group| group.count() > 0).map(|group| GroupHealth::of(state, group, allocs));
+    groups.filter(|health| health.passing < health.desired(job).max(1)).collect()
+}
+
 /// `is_explained` says that another problem of the job gives the reason for missing instances.
-pub(super) fn check(state: &State, job: &Job, now: Timestamp, is_explained: bool) -> Option<Finding> {
+pub(super) fn check(state: &State, job: &Job, mut lacking: Vec<GroupHealth<'_>>, now: Timestamp, is_explained: bool) -> Option<Finding> {
     let (key, object) = (job.key(), Object::job(job));
-    let allocs: Vec<&Allocation> = state.allocs_of_job(&key).map(|alloc| &**alloc).collect();
-    let groups = job.task_groups.iter().filter(|group| group.count() > 0).map(|group| GroupHealth::of(state, group, &allocs));
-    let mut lacking: Vec<_> = groups.filter(|health| health.passing < health.desired(job).max(1)).collect();
     if lacking.is_empty() {
         return None;
     }

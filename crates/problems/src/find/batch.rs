@@ -65,10 +65,12 @@ fn stuck(state: &State, owner: &Job, run: &Job, now: Timestamp) -> Option<Findin
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
         // A sidecar runs while the task that does the work waits.
         let mut tasks = group.into_iter().flat_map(|group| &group.tasks).filter(|task| task.lifecycle.as_ref().is_none_or(|l| !l.sidecar));
-        !alloc.is_terminal()
-            && now.since(Timestamp(alloc.create_time)) > START_TIME
-            && (alloc.task_states.is_empty() || alloc.task_states.values().any(is_waiting))
-            && tasks.all(|task| alloc.task_states.get(&task.name).is_none_or(|task| task.state != TaskPhase::Running))
+        if alloc.is_terminal() || now.since(Timestamp(alloc.create_time)) <= START_TIME {
+            return false;
+        }
+        let states = alloc.task_states.unpack();
+        (states.is_empty() || states.values().any(is_waiting))
+            && tasks.all(|task| states.get(&task.name).is_none_or(|task| task.state != TaskPhase::Running))
     })?;
     let reasons = alloc.task_states.iter().filter(|(_, task)| is_waiting(task));
     let finding = Finding::new(Object::job(owner), Kind::RunStuck, severity(owner), &format!("Job {:?} does not start", owner.id))

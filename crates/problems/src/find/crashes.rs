@@ -107,7 +107,8 @@ pub(super) fn history<'a>(state: &'a State, alloc: &'a Allocation) -> Vec<Failur
 /// Whether an allocation has failed, restarted or been rescheduled. This is cheap, and false for most allocations.
 fn has_history(alloc: &Allocation) -> bool {
     alloc.client_status == AllocClientStatus::Failed
-        || (!alloc.is_terminal() && (alloc.reschedule_tracker.is_some() || alloc.task_states.values().any(|task| task.restarts > 0)))
+        || (!alloc.is_terminal()
+            && (alloc.reschedule_tracker.is_some() || alloc.task_states.unpack().values().any(|task| task.restarts > 0)))
 }
 
 fn is_stable(task: &TaskState, recent: &[Failure<'_>], now: Timestamp) -> bool {
@@ -135,7 +136,8 @@ fn find_loop<'a>(state: &'a State, job: &Job, alloc: &'a Allocation, now: Timest
     recent.retain(|failure| failure.time >= window_start);
     let retry_at = state.eval(&alloc.followup_eval_id).filter(|eval| !eval.is_terminal()).map(|eval| eval.wait_until);
     let is_looping = if job.job_type.is_batch() {
-        !alloc.is_terminal() && alloc.task_states.values().any(|task| task.restarts > BATCH_RESTARTS && !is_stable(task, &recent, now))
+        !alloc.is_terminal()
+            && alloc.task_states.unpack().values().any(|task| task.restarts > BATCH_RESTARTS && !is_stable(task, &recent, now))
     } else if alloc.client_status == AllocClientStatus::Failed {
         let is_node_available = state.node(&alloc.node_id).is_some_and(|node| !super::machines::is_out_of_service(node));
         let is_wanted = if job.job_type.is_system() { is_node_available } else { alloc.index().is_none_or(|index| index < group.count()) };
@@ -143,7 +145,8 @@ fn find_loop<'a>(state: &'a State, job: &Job, alloc: &'a Allocation, now: Timest
         let is_covered = || state.allocs_of_job(&job.key()).any(|other| other.name == alloc.name && !other.is_terminal());
         is_wanted && (alloc.job_version() == job.version || retry_at.is_some() || (!alloc.is_server_terminal() && !is_covered()))
     } else {
-        let has_recovered = |last: &Failure<'_>| alloc.task_states.get(last.task).is_some_and(|task| is_stable(task, &recent, now));
+        let has_recovered =
+            |last: &Failure<'_>| alloc.task_states.unpack().get(last.task).is_some_and(|task| is_stable(task, &recent, now));
         recent.len() > 1 && !recent.last().is_some_and(has_recovered)
     };
     is_looping.then(|| Loop { alloc, is_repeated: recent.len() > 1, last: recent.pop(), retry_at })

@@ -13,6 +13,7 @@ use floe_model::{
     problem::{ObjectType, Severity},
 };
 use floe_state::State;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 /// How long a drained node may be down, as for a reboot.
 const MAINTENANCE_GRACE: Nanos = Nanos::from_mins(15);
@@ -40,9 +41,11 @@ pub(super) fn node_object(node: &Node) -> Object<'_> {
 
 pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
     let mut found = Vec::new();
+    // A machine that was reset joins again under its name, with a new ID.
+    let newest = LazyCell::new(|| newest_ready_nodes(state));
     for node in state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str())) {
         if node.status.is_unreachable() {
-            found.extend(down(state, node));
+            found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(|| down(node)));
         } else {
             found.extend([full_disk(node), components(node), reboot(node)].into_iter().flatten());
         }
@@ -62,11 +65,17 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
     found
 }
 
-fn down(state: &State, node: &Node) -> Option<Finding> {
-    // A machine that was reset joins again under its name, with a new ID.
-    if state.nodes().any(|other| other.name == node.name && other.status == NodeStatus::Ready && other.create_index > node.create_index) {
-        return None;
+/// The create index of the newest ready node of each name.
+fn newest_ready_nodes(state: &State) -> BTreeMap<&str, u64> {
+    let mut newest = BTreeMap::new();
+    for node in state.nodes().filter(|node| node.status == NodeStatus::Ready) {
+        let created = newest.entry(node.name.as_str()).or_default();
+        *created = node.create_index.max(*created);
     }
+    newest
+}
+
+fn down(node: &Node) -> Finding {
     let (severity, grace) = if is_drained(node) { (Severity::Warning, MAINTENANCE_GRACE) } else { (Severity::Critical, Nanos::ZERO) };
     let next = format!(
         "Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, run floe node revoke {}.",
@@ -75,7 +84,7 @@ fn down(state: &State, node: &Node) -> Option<Finding> {
     let finding = Finding::new(node_object(node), Kind::NodeDown, severity, &format!("Node {} is {}", node.name, node.status))
         .cause("The servers receive no heartbeats from it.")
         .causes(is_drained(node).then_some("It was drained before."));
-    Some(finding.next(&next, status_command(node)).grace(grace))
+    finding.next(&next, status_command(node)).grace(grace)
 }
 
 pub(super) fn status_command(node: &Node) -> String {

@@ -18,15 +18,34 @@ pub use cluster::no_leader;
 pub use regions::{LinkedRegion, Regions};
 
 use crate::{Finding, Observations};
-use floe_model::{Job, Timestamp};
+use floe_model::{AllocClientStatus, Allocation, Job, JobKey, Timestamp, job::JobSummary};
 use floe_state::State;
+use std::collections::BTreeMap;
 
 /// The problems of jobs. The time that this takes grows with the number of allocations.
 pub fn in_jobs(state: &State, now: Timestamp) -> Vec<Finding> {
-    state.jobs().filter(|job| !job.stop).flat_map(|job| in_job(state, job, now)).collect()
+    JobChecks::default().run(state, now)
 }
 
-fn in_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
+/// Repeated checks of the jobs, which skip the allocations of healthy jobs that have not changed.
+#[derive(Debug, Default)]
+pub struct JobChecks {
+    /// The jobs in which all instances pass and none has failed. Only a change to the job or its allocations can end that, and each one
+    /// changes the summary.
+    healthy: BTreeMap<JobKey, JobSummary>,
+    /// How many allocations of service and system jobs the last run examined.
+    pub examined: usize,
+}
+
+impl JobChecks {
+    /// The same as [`in_jobs`].
+    pub fn run(&mut self, state: &State, now: Timestamp) -> Vec<Finding> {
+        let previous = std::mem::take(self);
+        state.jobs().filter(|job| !job.stop).flat_map(|job| in_job(state, job, now, (&previous, self))).collect()
+    }
+}
+
+fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChecks, &mut JobChecks)) -> Vec<Finding> {
     if job.is_template() {
         return batch::of_parent(state, job, now);
     }
@@ -34,9 +53,18 @@ fn in_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
         // The runs of a periodic or parameterized job are reported on their parent.
         return if job.parent_id.is_empty() { batch::of_job(state, job, now) } else { Vec::new() };
     }
-    let crash_loop = crashes::check(state, job, job, now);
+    let (key, summary) = (job.key(), state.job_summary(&job.key()));
+    let (mut crash_loop, mut lacking, mut is_healthy) = (None, Vec::new(), true);
+    if previous.healthy.get(&key) != summary.as_ref() {
+        let allocs: Vec<&Allocation> = state.allocs_of_job(&key).map(|alloc| &**alloc).collect();
+        checks.examined += allocs.len();
+        (crash_loop, lacking) = (crashes::check(state, job, job, now), availability::lacking(state, job, &allocs));
+        let has_failed = |alloc: &&Allocation| alloc.client_status == AllocClientStatus::Failed && alloc.next_allocation.is_empty();
+        is_healthy = crash_loop.is_none() && lacking.is_empty() && !allocs.iter().any(has_failed);
+    }
+    checks.healthy.extend(summary.filter(|_| is_healthy).map(|summary| (key, summary)));
     let blocked = placement::check(state, job, job);
-    let unavailable = availability::check(state, job, now, crash_loop.is_some() || blocked.is_some());
+    let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
     // A planned stop is listed, but is notified only if it outlasts its time.
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
     let [unavailable, blocked] =

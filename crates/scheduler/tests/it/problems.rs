@@ -26,6 +26,7 @@ use floe_tasks::{Exit, events};
 struct Cluster {
     world: World,
     tracker: Tracker,
+    checks: find::JobChecks,
     observed: Observations,
 }
 
@@ -37,7 +38,8 @@ impl Cluster {
             node.attributes.extend([SERVICE_HEALTH, CHILD_JOBS_ATTRIBUTE].map(|name| (name.to_owned(), "1".to_owned())));
             world.add_node(node);
         }
-        let mut cluster = Self { world, tracker: Tracker::default(), observed: Observations::default() };
+        let mut cluster =
+            Self { world, tracker: Tracker::default(), checks: find::JobChecks::default(), observed: Observations::default() };
         cluster.pass(20);
         cluster
     }
@@ -53,7 +55,9 @@ impl Cluster {
             self.world.advance_clock(1);
             self.world.process_due_evals();
             let (state, now) = (&self.world.state, self.world.now);
-            let found = [find::in_jobs(state, now), find::in_cluster(state, &self.observed, now)].concat();
+            let in_jobs = self.checks.run(state, now);
+            assert_eq!(in_jobs, find::in_jobs(state, now));
+            let found = [in_jobs, find::in_cluster(state, &self.observed, now)].concat();
             if let Some(update) = self.tracker.step(state, &self.observed, found, &policy, Tick { now, elapsed: Nanos::from_secs(1) }) {
                 self.change(ProblemChange::Update(update));
             }
@@ -140,6 +144,15 @@ fn problems_wait_for_cluster_version_14_and_survive_a_restart() {
     assert_eq!(cluster.titles(600), NONE, "a new leader does not repeat it");
     cluster.report_all("web", None);
     assert_eq!(cluster.pass(40)[0].status, NotificationStatus::Resolved);
+}
+
+#[test]
+fn a_healthy_job_is_examined_again_only_after_a_change() {
+    let mut cluster = Cluster::with_shop(1, 3);
+    assert_eq!(cluster.checks.examined, 0);
+    cluster.report_all("web", None);
+    cluster.pass(1);
+    assert_eq!(cluster.checks.examined, 3);
 }
 
 #[test]

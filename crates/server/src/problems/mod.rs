@@ -27,6 +27,8 @@ const TICK: Duration = Duration::from_secs(1);
 const RESCAN_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 /// The pause after checking the jobs, as a multiple of the time that it took, and its maximum.
 const SCAN_PAUSE: (u32, Duration) = (100, Duration::from_secs(15));
+/// The multiple that applies even beyond that maximum.
+const MIN_SCAN_PAUSE: u32 = 10;
 /// The tables that the checks of jobs read.
 const JOB_TABLES: [Table; 7] =
     [Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Services, Table::Nodes, Table::PeriodicLaunches];
@@ -95,6 +97,7 @@ pub(crate) async fn run(server: Server, agent: Agent) {
 
 /// The latest check of the jobs.
 struct JobScan {
+    checks: find::JobChecks,
     found: Vec<Finding>,
     index: u64,
     finished: Instant,
@@ -109,14 +112,15 @@ impl JobScan {
     fn is_outdated(&self, state: &State) -> bool {
         let interval = if self.found.is_empty() { RESCAN_INTERVAL.1 } else { RESCAN_INTERVAL.0 };
         let age = self.finished.elapsed();
-        age >= (self.duration * SCAN_PAUSE.0).min(SCAN_PAUSE.1) && (self.index != Self::index_of(state) || age >= interval)
+        let pause = (self.duration * SCAN_PAUSE.0).min(SCAN_PAUSE.1).max(self.duration * MIN_SCAN_PAUSE);
+        age >= pause && (self.index != Self::index_of(state) || age >= interval)
     }
 
-    async fn run(state: State, now: Timestamp) -> Option<Self> {
+    async fn run(mut checks: find::JobChecks, state: State, now: Timestamp) -> Option<Self> {
         let scan = tokio::task::spawn_blocking(move || {
             let started = Instant::now();
-            let found = find::in_jobs(&state, now);
-            Self { found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
+            let found = checks.run(&state, now);
+            Self { checks, found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
         });
         scan.await.inspect_err(|error| tracing::error!(%error, "failed to check the jobs for problems")).ok()
     }
@@ -139,7 +143,7 @@ impl Monitor<'_> {
                 continue;
             }
             if jobs.as_ref().is_none_or(|scan| scan.is_outdated(&state)) {
-                jobs = JobScan::run(state.clone(), now).await;
+                jobs = JobScan::run(jobs.map(|scan| scan.checks).unwrap_or_default(), state.clone(), now).await;
             }
             let Some(jobs) = &jobs else { continue };
             let (hostnames, ca_expiry) = (hostnames.get(self.server, &state).await, ca_expiry.get(self.server, &state));
