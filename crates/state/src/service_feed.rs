@@ -57,6 +57,11 @@ impl State {
     pub fn catalog_version(&self) -> CatalogVersion {
         self.services.digest().into()
     }
+
+    /// The registrations that differ from those of an earlier state, in key order, each with whether it still exists.
+    pub fn service_changes_since<'a>(&'a self, old: &'a State) -> impl Iterator<Item = (&'a Arc<ServiceRegistration>, bool)> {
+        self.services.changes_since(&old.services)
+    }
 }
 
 /// Estimates the encoded size of an instance.

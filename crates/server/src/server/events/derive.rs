@@ -1,8 +1,8 @@
 //! Derives events by comparing the changed rows before and after an entry.
 
-use super::Event;
+use super::{Event, Payload, Subject};
 use floe_api::types::{AclPolicy, NodeDetails};
-use floe_model::{Allocation, Deployment, Namespace, Node, Value};
+use floe_model::{Allocation, Deployment, Namespace, Node, ServiceRegistration};
 use floe_state::{Change, State};
 use serde_json::json;
 use std::{
@@ -12,7 +12,10 @@ use std::{
 
 /// The events of one entry, in an order that all servers share.
 pub(super) fn events(changes: &[Change], before: &State, after: &State) -> Vec<Event> {
-    let mut collector = EventCollector { before, after, events: Vec::new() };
+    let mut collector = EventCollector { before, after, events: Vec::with_capacity(changes.len()), services: BTreeMap::new() };
+    for (row, exists) in after.service_changes_since(before) {
+        collector.services.entry((row.namespace.clone(), row.service_name.clone())).or_default().push((row, exists));
+    }
     for change in changes.iter().collect::<BTreeSet<_>>() {
         collector.push_namespaced(change);
         collector.push_global(change);
@@ -24,7 +27,11 @@ struct EventCollector<'s> {
     before: &'s State,
     after: &'s State,
     events: Vec<Event>,
+    services: BTreeMap<(Namespace, String), ChangedInstances<'s>>,
 }
+
+/// The changed instances of a service, each with whether it still exists.
+type ChangedInstances<'s> = Vec<(&'s Arc<ServiceRegistration>, bool)>;
 
 impl<'s> EventCollector<'s> {
     /// Returns the last version of a row, and whether the entry deleted it.
@@ -33,18 +40,13 @@ impl<'s> EventCollector<'s> {
     }
 
     /// Appends an event. The first of `keys` is the event's key, and the others are its filter keys.
-    fn push(&mut self, (topic, kind): (&str, &str), namespace: &Namespace, keys: &[&str], payload: Payload) {
-        let mut keys = keys.iter().map(ToString::to_string);
-        let header = floe_api::events::Event {
-            topic: topic.to_owned(),
-            kind: kind.to_owned(),
-            key: keys.next().unwrap_or_default(),
-            namespace: namespace.clone(),
-            filter_keys: keys.collect(),
-            index: self.after.index(),
-            payload: Value::Null,
-        };
-        self.events.push(Event { header, payload, json: OnceLock::new() });
+    fn push(&mut self, (topic, kind): (&'static str, &str), namespace: &Namespace, keys: &[&str], payload: Payload) {
+        let (kind, keys) = (kind.to_owned(), keys.iter().map(ToString::to_string).collect());
+        self.push_subject(Subject::Other(Box::new(super::Other { topic, kind, namespace: namespace.clone(), keys, payload })));
+    }
+
+    fn push_subject(&mut self, subject: Subject) {
+        self.events.push(Event { index: self.after.index(), subject, json: OnceLock::new() });
     }
 
     /// Appends the events for a change to a namespaced object. Garbage collection of allocations, evaluations and deployments produces no
@@ -65,9 +67,7 @@ impl<'s> EventCollector<'s> {
             Change::Alloc(id) => {
                 let alloc = self.after.alloc(id)?;
                 let kind = self.before.alloc(id).map_or("PlanResult", |old| alloc_kind(old, alloc));
-                let (row, keys) = (alloc.clone(), [id.as_str(), alloc.job_id.as_str(), alloc.deployment_id.as_str()]);
-                let payload = move || json!({"Allocation": Allocation { job: None, ..Allocation::clone(&row) }});
-                self.push(("Allocation", kind), &alloc.namespace, &keys, Box::new(payload));
+                self.push_subject(Subject::Alloc(kind, alloc.clone()));
             }
             Change::Eval(id) => {
                 let eval = self.after.eval(id)?;
@@ -125,11 +125,10 @@ impl<'s> EventCollector<'s> {
     }
 
     fn push_services(&mut self, namespace: &Namespace, name: &str) {
-        let (before, after) = (self.before, self.after);
-        let mut old: BTreeMap<_, _> = before.service(namespace, name).map(|row| (&row.id, row)).collect();
-        let new = after.service(namespace, name).filter(|row| old.remove(&row.id).is_none_or(|was| !Arc::ptr_eq(was, row) && was != *row));
-        let registered: Vec<_> = new.map(|row| ("ServiceRegistration", row)).collect();
-        for (kind, row) in old.into_values().map(|row| ("ServiceDeregistration", row)).chain(registered) {
+        let mut changed = self.services.remove(&(namespace.clone(), name.to_owned())).unwrap_or_default();
+        changed.sort_by_key(|(_, exists)| *exists);
+        for (row, exists) in changed {
+            let kind = if exists { "ServiceRegistration" } else { "ServiceDeregistration" };
             self.push(("Service", kind), namespace, &[&row.id, row.job_id.as_str(), name], row_payload("Service", row));
         }
     }
@@ -184,13 +183,11 @@ impl<'s> EventCollector<'s> {
         Some(())
     }
 
-    fn push_upsert_or_delete(&mut self, topic: &str, deleted: bool, keys: &[&str], payload: Payload) {
+    fn push_upsert_or_delete(&mut self, topic: &'static str, deleted: bool, keys: &[&str], payload: Payload) {
         let kind = format!("{topic}{}", if deleted { "Deleted" } else { "Upserted" });
         self.push((topic, &kind), &Namespace::default(), keys, payload);
     }
 }
-
-type Payload = Box<dyn Fn() -> Value + Send + Sync>;
 
 fn row_payload<T: serde::Serialize + Send + Sync + 'static>(name: &'static str, row: &Arc<T>) -> Payload {
     let row = row.clone();

@@ -11,8 +11,10 @@ use tokio::sync::Notify;
 
 /// How many events are kept.
 const MAX_EVENTS: usize = 4096;
-/// How many entries are retained regardless of their event count, and replayed to a reader that gives no index.
+/// How many entries are retained beyond [`MAX_EVENTS`], and replayed to a reader that gives no index.
 const RECENT_ENTRIES: usize = 100;
+/// How many events those entries may have. The newest entry is always kept.
+const MAX_RECENT_EVENTS: usize = 32_768;
 
 /// The events that a reader subscribes to. `*` matches any namespace, topic or key.
 pub(crate) struct Selection {
@@ -22,10 +24,10 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    pub(crate) fn matches(&self, Event { header, .. }: &Event) -> bool {
-        let has_key = |key: &String| key == "*" || *key == header.key || header.filter_keys.contains(key);
-        self.topics.iter().any(|(topic, key)| (topic == "*" || *topic == header.topic) && has_key(key))
-            && (header.namespace.is_empty() || self.namespace == "*" || self.namespace == header.namespace)
+    pub(crate) fn matches(&self, event: &Event) -> bool {
+        let has_key = |key: &String| key == "*" || event.keys().any(|own| own == key);
+        self.topics.iter().any(|(topic, key)| (topic == "*" || topic == event.topic()) && has_key(key))
+            && (event.namespace().is_empty() || self.namespace == "*" || self.namespace == *event.namespace())
     }
 }
 
@@ -95,8 +97,8 @@ impl EventLog {
         }
         log.events += events.len();
         log.entries.push_back((index, events.into()));
-        while log.events > MAX_EVENTS
-            && log.entries.len() > RECENT_ENTRIES
+        while log.events > if log.entries.len() > RECENT_ENTRIES { MAX_EVENTS } else { MAX_RECENT_EVENTS }
+            && log.entries.len() > 1
             && let Some((index, events)) = log.entries.pop_front()
         {
             log.events -= events.len();
@@ -169,12 +171,16 @@ impl Drop for Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{
+        super::{Other, Subject},
+        *,
+    };
     use futures::FutureExt;
 
-    fn event(topic: &str) -> Event {
-        let header = floe_api::events::Event { topic: topic.to_owned(), ..Default::default() };
-        Event { header, payload: Box::new(Default::default), json: Default::default() }
+    fn event(topic: &'static str) -> Event {
+        let other =
+            Other { topic, kind: String::new(), namespace: Namespace::default(), keys: Vec::new(), payload: Box::new(Default::default) };
+        Event { index: 0, subject: Subject::Other(other.into()), json: Default::default() }
     }
 
     fn reader(log: &EventLog, topic: &str, start: Start) -> Reader {
@@ -200,6 +206,17 @@ mod tests {
         log.append(kept + 1, vec![event("Node"), event("Node")]);
         assert_eq!((take(&slow), take(&slow)), (Some(Err((1, 2))), Some(Ok(3))));
         assert_eq!((take(&unrelated), log.readers()), (Some(Ok(kept + 1)), 2));
+    }
+
+    #[test]
+    fn large_entries_are_dropped_early() {
+        let log = EventLog::after(0);
+        let oldest_after = |index, events| {
+            log.append(index, (0..events).map(|_| event("Job")).collect());
+            take(&reader(&log, "Job", Start::Recent))
+        };
+        assert_eq!([oldest_after(1, MAX_RECENT_EVENTS - 1), oldest_after(2, 1), oldest_after(3, 1)], [1, 1, 2].map(|n| Some(Ok(n))));
+        assert_eq!(oldest_after(4, MAX_RECENT_EVENTS + 1), Some(Ok(4)));
     }
 
     #[test]
