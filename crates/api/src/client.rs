@@ -30,7 +30,7 @@ use crate::{
 };
 use bytes::Bytes;
 use floe_model::{Allocation, Deployment, Evaluation, Job, Nanos, Node, ServiceRegistration, job::JobSummary};
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, future::BoxFuture};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use reqwest::{Method, Response, StatusCode};
 use rustls::ClientConfig;
@@ -122,7 +122,7 @@ struct Body {
 
 impl Body {
     fn json(path: &str, value: &impl Serialize) -> Result<Self, ApiError> {
-        let bytes = serde_json::to_vec(value).map_err(|e| ApiError::BadAnswer { path: path.to_owned(), cause: e.to_string() })?;
+        let bytes = serde_json::to_vec(value).map_err(|error| bad_answer(path, &error))?;
         Ok(Self { content_type: "application/json", bytes: bytes.into() })
     }
 }
@@ -193,26 +193,29 @@ impl ApiClient {
         &self.address
     }
 
-    async fn send(
-        &self,
+    /// Boxed, because the future would otherwise be part of every call's, and be compiled in every crate that makes one.
+    fn send<'a>(
+        &'a self,
         method: Method,
-        path: &str,
-        query: &[(&str, String)],
+        path: &'a str,
+        query: &'a [(&str, String)],
         body: Option<Body>,
         timeout: Option<Duration>,
-    ) -> Result<Response, ApiError> {
-        let response = self.send_with_token(method == Method::GET, |connection| {
-            let mut request = self.request(connection, method.clone(), path, query);
-            if let Some(timeout) = timeout {
-                request = request.timeout(timeout);
-            }
-            if let Some(body) = body.clone() {
-                request = request.header("content-type", body.content_type).body(body.bytes);
-            }
-            request
-        });
-        let response = response.await?;
-        if response.status().is_success() { Ok(response) } else { Err(error_from_response(response, path).await) }
+    ) -> BoxFuture<'a, Result<Response, ApiError>> {
+        Box::pin(async move {
+            let response = self.send_with_token(method == Method::GET, |connection| {
+                let mut request = self.request(connection, method.clone(), path, query);
+                if let Some(timeout) = timeout {
+                    request = request.timeout(timeout);
+                }
+                if let Some(body) = body.clone() {
+                    request = request.header("content-type", body.content_type).body(body.bytes);
+                }
+                request
+            });
+            let response = response.await?;
+            if response.status().is_success() { Ok(response) } else { Err(error_from_response(response, path).await) }
+        })
     }
 
     /// As [`ApiClient::execute`], with the configured token, or else the agent's operator token.
@@ -673,11 +676,21 @@ async fn error_from_response(response: Response, path: &str) -> ApiError {
 }
 
 async fn decode<T: DeserializeOwned>(path: &str, response: Response) -> Result<Answer<T>, ApiError> {
-    let index = response.headers().get(crate::INDEX_HEADER).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok()).unwrap_or(0);
-    let invalid = |cause: String| ApiError::BadAnswer { path: path.to_owned(), cause };
-    let status = response.status();
-    let body = response.bytes().await.map_err(|e| invalid(e.to_string()))?;
-    let body: &[u8] = if status == StatusCode::NO_CONTENT { b"null" } else { &body };
-    let value = serde_json::from_slice(body).map_err(|e| invalid(e.to_string()))?;
+    let Answer { value: body, index } = read_json(path, response).await?;
+    let value = serde_json::from_slice(&body).map_err(|error| bad_answer(path, &error))?;
     Ok(Answer { value, index })
+}
+
+/// The part of [`decode`] that does not depend on the type. Boxed for the same reason as [`ApiClient::send`].
+fn read_json(path: &str, response: Response) -> BoxFuture<'_, Result<Answer<Bytes>, ApiError>> {
+    Box::pin(async move {
+        let index = response.headers().get(crate::INDEX_HEADER).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok()).unwrap_or(0);
+        let status = response.status();
+        let body = response.bytes().await.map_err(|error| bad_answer(path, &error))?;
+        Ok(Answer { value: if status == StatusCode::NO_CONTENT { Bytes::from_static(b"null") } else { body }, index })
+    })
+}
+
+fn bad_answer(path: &str, cause: &dyn std::fmt::Display) -> ApiError {
+    ApiError::BadAnswer { path: path.to_owned(), cause: cause.to_string() }
 }

@@ -242,6 +242,11 @@ async fn reload(global: &Global, json: bool) -> anyhow::Result<ExitCode> {
 
 /// Runs an async command on a single-threaded runtime, which is enough for API calls.
 fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
+    block_on_dyn(std::pin::pin!(command))
+}
+
+/// Not generic, so that the runtime's loop is compiled once instead of for each command.
+fn block_on_dyn(command: std::pin::Pin<&mut dyn Future<Output = anyhow::Result<ExitCode>>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the async runtime")?;
     let result = runtime.block_on(command);
     if result.is_err() {
