@@ -245,7 +245,7 @@ enum AnnounceError {
 
 async fn exchange_addresses(peers: &Peers, target: &str, announcement: &HereIsServer) -> Result<Servers, AnnounceError> {
     let unreachable = |reason: String| AnnounceError::Unreachable(reason);
-    let body = rmp_serde::to_vec_named(announcement).map_err(|e| unreachable(e.to_string()))?;
+    let body = floe_model::msgpack::to_vec(announcement).map_err(|e| unreachable(e.to_string()))?;
     let request = Request::post(peers.channels.uri(target, rpc::SERVER))
         .body(Full::new(Bytes::from(body)))
         .map_err(|e| unreachable(e.to_string()))?;

@@ -5,8 +5,9 @@
 //! size.
 
 use floe_catalog::{AddressRange, Catalog};
-use floe_model::service::feed::CatalogFrame;
+use floe_model::{msgpack, service::feed::CatalogFrame};
 use floe_network::Subnet;
+use serde::Deserialize;
 use std::{
     fs,
     io::{self, Write},
@@ -50,7 +51,7 @@ impl Journal {
 
 pub(crate) fn encode(frames: &[CatalogFrame]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    frames.iter().for_each(|frame| rmp_serde::encode::write_named(&mut bytes, frame).expect("frames serialize"));
+    frames.iter().for_each(|frame| msgpack::pack(frame, &mut bytes));
     bytes
 }
 
@@ -71,8 +72,8 @@ pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 pub(crate) fn load(dir: &Path, service_subnet: Option<Subnet>) -> Catalog {
     let range = service_subnet.map(|subnet| AddressRange::new(subnet.network(), subnet.prefix_len()));
     let bytes = fs::read(dir.join(FILE)).unwrap_or_default();
-    let (mut rest, mut catalog, mut update) = (bytes.as_slice(), Catalog::new(range), Vec::new());
-    while let Ok(frame) = rmp_serde::from_read::<_, CatalogFrame>(&mut rest) {
+    let (mut reader, mut catalog, mut update) = (msgpack::Reader::new(&bytes), Catalog::new(range), Vec::new());
+    while let Ok(frame) = CatalogFrame::deserialize(&mut reader) {
         let is_last = frame.version.is_some();
         update.push(frame);
         if is_last {
@@ -95,6 +96,7 @@ mod tests {
         for n in 0..100 {
             let put = vec![Instance { port: n, tags: vec!["x".repeat(2_000)], ..Instance::default() }];
             let update = [CatalogFrame { put, version: Some((n.into(), 0)), ..CatalogFrame::default() }];
+            assert_eq!(encode(&update), rmp_serde::to_vec_named(&update[0]).unwrap(), "releases write the file with rmp-serde");
             catalog.apply(update.clone());
             journal.record(encode(&update), || catalog.snapshot()).await;
         }

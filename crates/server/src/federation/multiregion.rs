@@ -37,7 +37,7 @@ pub(crate) async fn serve(server: &Server, peer: &PeerRegion, body: &[u8]) -> Re
     let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
     let answers: Vec<Progress> =
         queries.iter().map(|q| multiregion::progress(&state, &q.job, &q.rollout_id, &peer.name, server.now())).collect();
-    rmp_serde::to_vec_named(&answers).map_err(|error| format!("write the rollout progress: {error}"))
+    floe_model::msgpack::to_vec(&answers).map_err(|error| format!("write the rollout progress: {error}"))
 }
 
 pub(crate) async fn run(server: Server, stop: CancellationToken) {

@@ -119,7 +119,7 @@ pub(super) fn trust(cas: &[Vec<u8>]) -> Result<Trust, String> {
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Result<Bytes, String> {
-    rmp_serde::to_vec_named(message).map(Bytes::from).map_err(|error| format!("encode a federation message: {error}"))
+    floe_model::msgpack::to_vec(message).map(Bytes::from).map_err(|error| format!("encode a federation message: {error}"))
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

@@ -67,7 +67,7 @@ pub(crate) async fn serve(server: &Server, peer: &PeerRegion, body: &[u8]) -> Re
 }
 
 fn encode(response: &impl Serialize) -> Result<Vec<u8>, String> {
-    rmp_serde::to_vec_named(response).map_err(|error| format!("encode the response: {error}"))
+    msgpack::to_vec(response).map_err(|error| format!("encode the response: {error}"))
 }
 
 /// A linearizable read, because a lagging server would bring revoked tokens back.

@@ -283,7 +283,7 @@ pub(crate) async fn call_node(agent: &Agent, node: &Node, request: AskVolume) ->
     if let Some(local) = agent.node.get().filter(|local| local.node_id() == node.id) {
         return Ok(volumes::execute(&**local, request).await);
     }
-    let body = rmp_serde::to_vec_named(&request).map_err(|e| internal(e.to_string()))?;
+    let body = floe_model::msgpack::to_vec(&request).map_err(|e| internal(e.to_string()))?;
     let response = proxy::to_agent(agent, node, rpc::VOLUME, Some(Bytes::from(body))).await?;
     let status = response.status();
     let bytes =

@@ -124,7 +124,7 @@ async fn changed_values(server: &Server, access: &AccessControl, view: &State, r
             continue;
         }
         let value = Value { want: position, ..found.value(server).await };
-        bytes += rmp_serde::to_vec_named(&value).map_or(0, |encoded| encoded.len());
+        bytes += floe_model::msgpack::to_vec(&value).map_or(0, |encoded| encoded.len());
         values.push(value);
         if bytes > MAX_RESPONSE_BYTES {
             break;
@@ -240,7 +240,7 @@ async fn decrypt_all(server: &Server, rows: &[&floe_model::Variable]) -> Result<
 
 /// Replaces a value that is too large for a frame with an error, so that it does not block the others.
 fn limit_size(value: Value) -> Value {
-    let bytes = rmp_serde::to_vec_named(&value).map_or(usize::MAX, |encoded| encoded.len());
+    let bytes = floe_model::msgpack::to_vec(&value).map_or(usize::MAX, |encoded| encoded.len());
     if bytes <= MAX_RESPONSE_BYTES {
         return value;
     }

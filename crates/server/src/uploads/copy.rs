@@ -43,7 +43,7 @@ impl Uploads {
         wait: Duration,
     ) -> Result<Response<Incoming>, (Option<StatusCode>, String)> {
         let failed = |status, cause: &dyn std::fmt::Display| (status, format!("server {}: {cause}", to.address.name));
-        let (server, body) = (Server { id: to.id.clone(), address: to.address.clone() }, rmp_serde::to_vec_named(body));
+        let (server, body) = (Server { id: to.id.clone(), address: to.address.clone() }, floe_model::msgpack::to_vec(body));
         let response = self.peers.post(&server, path, &[], body.map_err(|e| failed(None, &e))?.into(), wait).await;
         let response = response.map_err(|e| failed(None, &floe_errors::chain(&e)))?;
         let status = response.status();
