@@ -89,6 +89,12 @@ impl SourceSchema {
     }
 }
 
+/// The line that records the removal of `member` as it was before its type was wrapped in `Packed`.
+fn unpacked_line(member: &str) -> String {
+    let unpacked = member.split_once(": Packed<").and_then(|(field, rest)| Some(format!("{field}: {}", rest.strip_suffix('>')?)));
+    format!("\n- {}\n", unpacked.unwrap_or_default())
+}
+
 /// Compares the current schema with the recorded one. `records` maps each version to the text of its `VERSION.schema`. The first record is
 /// a full schema, and the later ones are diffs.
 pub(crate) fn check(current: &SourceSchema, records: &BTreeMap<u32, String>) -> Vec<String> {
@@ -113,7 +119,9 @@ pub(crate) fn check(current: &SourceSchema, records: &BTreeMap<u32, String>) -> 
                     let is_new_field = sign == "+" && member.contains(": ") && older_types.contains(type_of(member));
                     // A new table needs no new digest version, because the state digest omits empty tables.
                     let is_table = type_of(member) == "state::State";
-                    let changes_digests = is_replicated && is_new_field && !is_table && !member.contains("skip_serializing_if");
+                    // Wrapping a field in `Packed` changes no digest either.
+                    let keeps_digests = is_table || member.contains("skip_serializing_if") || text.contains(&unpacked_line(member));
+                    let changes_digests = is_replicated && is_new_field && !keeps_digests;
                     [
                         (!is_change, "this changes nothing"),
                         (!has_test, "name the test of its version gate or migration above it, as `test NAME`"),

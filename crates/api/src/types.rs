@@ -549,7 +549,7 @@ impl From<&Allocation> for AllocationListStub {
             desired_transition: a.desired_transition.clone(),
             client_status: a.client_status,
             client_description: a.client_description.clone(),
-            task_states: a.task_states.clone(),
+            task_states: a.task_states.unpack().into_owned(),
             checks: a.checks.clone(),
             deployment_id: a.deployment_id.clone(),
             deployment_status: a.deployment_status.clone(),

@@ -8,7 +8,8 @@ use crate::{
     raft_types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Vote, log_id, position},
 };
 use bytes::Bytes;
-use floe_state::Stamp;
+use floe_model::msgpack;
+use floe_state::{Command, Stamp, encode::PACKED_ALLOCS};
 use floe_store::LogRecord;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -35,7 +36,7 @@ pub(crate) enum DecodeError {
     NewerEntry {
         index: u64,
         #[source]
-        source: floe_model::msgpack::Error,
+        source: msgpack::Error,
     },
     #[error("decode log entry {index}: it is empty")]
     Empty { index: u64 },
@@ -43,7 +44,7 @@ pub(crate) enum DecodeError {
     Newer {
         what: &'static str,
         #[source]
-        source: floe_model::msgpack::Error,
+        source: msgpack::Error,
     },
 }
 
@@ -61,7 +62,23 @@ pub(crate) fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    floe_model::msgpack::from_slice(bytes).map_err(|source| DecodeError::Newer { what, source })
+    msgpack::from_slice(bytes).map_err(|source| DecodeError::Newer { what, source })
+}
+
+/// Encodes a command for a cluster of this version.
+pub(crate) fn encode_command(command: &mut Command, cluster_version: u32) -> Result<Vec<u8>, EncodeError> {
+    let encoded = if cluster_version >= PACKED_ALLOCS {
+        command.pack();
+        msgpack::to_stored(command)
+    } else {
+        msgpack::to_vec(command)
+    };
+    encoded.map_err(|error| EncodeError { what: "command", source: serde::ser::Error::custom(error) })
+}
+
+/// Decodes the output of [`encode_command`], which another server has forwarded.
+pub(crate) fn decode_forwarded(bytes: &[u8]) -> Result<Command, DecodeError> {
+    msgpack::from_stored(bytes).map_err(|source| DecodeError::Newer { what: "command", source })
 }
 
 /// Whether a log record holds a command.
@@ -90,7 +107,7 @@ pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, Enco
 /// Decodes the payload of a command record.
 pub(crate) fn decode_command(index: u64, payload: &[u8]) -> Result<floe_state::Entry, DecodeError> {
     let (_, body) = payload.split_first().ok_or(DecodeError::Empty { index })?;
-    floe_model::msgpack::from_slice(body).map_err(|source| DecodeError::NewerEntry { index, source })
+    msgpack::from_stored(body).map_err(|source| DecodeError::NewerEntry { index, source })
 }
 
 /// Converts an entry to a log record.
@@ -116,7 +133,7 @@ pub(crate) fn decode_entry(record: &LogRecord) -> Result<Entry, DecodeError> {
     let payload = match (*kind, EncodedCommand::from_record(&record.payload)) {
         (_, Some(command)) => Payload::Normal(command),
         (BLANK, None) => Payload::Blank,
-        (MEMBERSHIP, None) => Payload::Membership(floe_model::msgpack::from_slice(body).map_err(newer)?),
+        (MEMBERSHIP, None) => Payload::Membership(msgpack::from_slice(body).map_err(newer)?),
         (kind, None) => return Err(DecodeError::UnknownKind { index, kind }),
     };
     Ok(Entry { log_id: log_id(record.position), payload })

@@ -14,6 +14,8 @@ pub const MAX_ENTRY_BYTES: usize = 8 << 20;
 pub const PROPOSALS_IN_FLIGHT: usize = 8192;
 /// Number of entries between snapshots. Replaying this many takes well under a second.
 pub const SNAPSHOT_ENTRIES: u64 = 8192;
+/// Bytes of entries between snapshots. Both limits count together, and grow for a state above twice this size.
+pub const SNAPSHOT_LOG_BYTES: u64 = 32 << 20;
 /// Number of entries retained in the log behind the newest snapshot. Enough to rebuild the state from the previous snapshot if the newest
 /// is damaged, and to catch up a briefly absent server without a snapshot.
 pub const LOG_ENTRIES_KEPT: u64 = 2 * SNAPSHOT_ENTRIES;
@@ -143,8 +145,9 @@ impl Config {
             // it resumed in the same term, it would create different entries with the same log IDs. The election costs only one more vote
             // write.
             enable_leader_restore: Some(false),
-            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
-            max_in_snapshot_log_to_keep: self.log_entries_kept,
+            // `crate::compaction` decides both.
+            snapshot_policy: openraft::SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: u64::MAX,
             // Retry often enough that a returning server catches up within a second.
             backoff: "50ms 100ms 200ms ..500ms".to_owned(),
             ..openraft::Config::default()

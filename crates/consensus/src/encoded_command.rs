@@ -17,14 +17,14 @@ pub(crate) struct PreparedCommand {
 }
 
 impl PreparedCommand {
-    pub(crate) fn new(command: Command) -> Result<Self, EncodeError> {
-        let bytes = codec::encode("command", &command)?.into();
+    pub(crate) fn new(mut command: Command, cluster_version: u32) -> Result<Self, EncodeError> {
+        let bytes = codec::encode_command(&mut command, cluster_version)?.into();
         Ok(Self { command, bytes })
     }
 
     /// Decodes a command forwarded by another server.
     pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
-        Ok(Self { command: codec::decode("command", &bytes)?, bytes })
+        Ok(Self { command: codec::decode_forwarded(&bytes)?, bytes })
     }
 }
 
@@ -46,6 +46,11 @@ impl EncodedCommand {
     /// The payload to store in the log.
     pub(crate) fn record(&self) -> Bytes {
         self.0.clone()
+    }
+
+    /// The size of the payload.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len()
     }
 
     /// Decodes the command. `index` is its log index, used in errors.
@@ -81,7 +86,7 @@ mod tests {
     #[test]
     fn encoding_matches_that_of_a_whole_entry() {
         let stamp = Stamp { now: Timestamp(-7), seed: (u64::MAX, 1) };
-        let encoded = EncodedCommand::new(stamp, &PreparedCommand::new(command()).unwrap()).unwrap();
+        let encoded = EncodedCommand::new(stamp, &PreparedCommand::new(command(), 0).unwrap()).unwrap();
         let entry = Entry { stamp, command: command() };
         assert_eq!(encoded.record().split_first().unwrap().1, rmp_serde::to_vec_named(&entry).unwrap());
         assert_eq!(encoded.decode(1).unwrap(), entry);
@@ -89,7 +94,7 @@ mod tests {
 
     #[test]
     fn record_overhead_covers_any_stamp() {
-        let command = PreparedCommand::new(command()).unwrap();
+        let command = PreparedCommand::new(command(), 0).unwrap();
         for (now, seed) in [(i64::MIN, (u64::MAX, u64::MAX)), (i64::MAX, (0, u64::MAX)), (0, (0, 0))] {
             let encoded = EncodedCommand::new(Stamp { now: Timestamp(now), seed }, &command).unwrap();
             assert!(encoded.record().len() <= command.bytes.len() + codec::RECORD_OVERHEAD);
@@ -98,7 +103,7 @@ mod tests {
 
     #[test]
     fn only_command_payloads_deserialize() {
-        let encoded = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(command()).unwrap()).unwrap();
+        let encoded = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(command(), 0).unwrap()).unwrap();
         let sent = codec::encode("wish", &encoded).unwrap();
         assert_eq!(codec::decode::<EncodedCommand>("wish", &sent).unwrap(), encoded);
         for payload in [&[][..], &[0], &[2, 0x80]] {

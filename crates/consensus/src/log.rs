@@ -17,9 +17,9 @@ use std::{fmt::Debug, io, ops::Bound, ops::Range, ops::RangeBounds};
 use tokio::sync::oneshot;
 
 /// Entries per read when applying. Bounds memory use however far the state lags.
-const APPLY_READ_BATCH: u64 = 256;
+const APPLY_READ_BATCH: u64 = 64;
 
-/// Entries per read when replicating. Small enough to fit in memory even if every entry has the maximum size.
+/// Maximum number of entries per read when replicating.
 const REPLICATION_READ_BATCH: u64 = 32;
 
 /// openraft's handle to the log store. Clones share the log.
@@ -118,7 +118,12 @@ impl RaftLogReader<TypeConfig> for Log {
         let mut bytes = 0;
         let mut next = start;
         while next < end {
-            let records = self.records(next..end.min(next.saturating_add(REPLICATION_READ_BATCH))).await?;
+            let upto = |count: u64| next..end.min(next.saturating_add(count));
+            let records = match self.store.read_cached(upto(REPLICATION_READ_BATCH)) {
+                Some(records) => records,
+                // Start with one entry and double, because a single large entry may fill the RPC.
+                None => self.read_from_disk(upto((entries.len() as u64).clamp(1, REPLICATION_READ_BATCH))).await?,
+            };
             for record in &records {
                 bytes += record.payload.len();
                 if bytes > MAX_APPEND_BYTES && !entries.is_empty() {
@@ -126,7 +131,7 @@ impl RaftLogReader<TypeConfig> for Log {
                 }
                 entries.push(codec::decode_entry(record).map_err(|e| self.stop.fail(&e))?);
             }
-            if records.is_empty() {
+            if records.is_empty() || bytes >= MAX_APPEND_BYTES {
                 break;
             }
             next = next.saturating_add(records.len() as u64);

@@ -6,6 +6,7 @@
 
 use crate::{
     Divergence, OpenError, StopReason, TooOld, codec,
+    compaction::{Compaction, Interval},
     config::Apply,
     divergence::DigestCheck,
     executor,
@@ -39,6 +40,10 @@ use tokio::{
 
 /// Maximum number of entries applied before the view is published and results are sent.
 const MAX_APPLY_BATCH: usize = 256;
+/// A batch takes no further entries at this size, so that readers do not wait long for a new view.
+const MAX_APPLY_BYTES: usize = 1 << 20;
+/// A batch of this size takes about a millisecond, and is applied without holding up the runtime's other tasks.
+const LARGE_BATCH_BYTES: usize = 64 << 10;
 
 /// An entry cannot be applied. The partially updated state must not be used.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +90,8 @@ pub(crate) struct Machine {
     digest_check: DigestCheck,
     /// This server's digest report, kept until it appears in the log.
     pub(crate) pending_report: watch::Sender<Option<DigestReport>>,
+    /// Notifies when a snapshot or a purge is due.
+    pub(crate) compaction: watch::Sender<Compaction>,
     applied: Applied,
     snapshots: SnapshotStore,
     /// The newest snapshot.
@@ -98,19 +105,22 @@ pub(crate) struct Machine {
 pub(crate) struct LoadedSnapshot {
     applied: Applied,
     current: Option<(SnapshotMeta, SnapshotFile)>,
+    compaction: Compaction,
 }
 
 impl LoadedSnapshot {
     /// Loads the newest intact snapshot. Blocks.
     pub(crate) fn load(snapshots: &SnapshotStore) -> Result<Self, OpenError> {
-        let Some(found) = snapshots.newest()? else { return Ok(Self { applied: Applied::default(), current: None }) };
+        let mut compaction = Compaction::default();
+        let Some(found) = snapshots.newest()? else { return Ok(Self { applied: Applied::default(), current: None, compaction }) };
         let id = found.id;
+        compaction.loaded(id.index, found.body.len() as u64);
         let fail = |source: Box<dyn std::error::Error + Send + Sync>| OpenError::Restore { index: id.index, term: id.term, source };
         let meta = codec::decode_meta(&found.meta).map_err(|e| fail(Box::new(e)))?;
         let state = State::decode_with(&found.body, run_parallel).map_err(|e| fail(Box::new(e)))?;
         let applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         let file = snapshots.list()?.into_iter().find(|f| f.id() == id);
-        Ok(Self { applied, current: file.map(|file| (meta, file)) })
+        Ok(Self { applied, current: file.map(|file| (meta, file)), compaction })
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -139,6 +149,7 @@ impl Machine {
             supported_version: CLUSTER_VERSION,
             digest_check,
             pending_report,
+            compaction: watch::Sender::new(restored.compaction),
             applied: restored.applied,
             snapshots,
             current,
@@ -256,7 +267,9 @@ impl Machine {
 
     fn builder(&self) -> SnapshotWriter {
         let (snapshots, current, stop) = (self.snapshots.clone(), Arc::clone(&self.current), self.stop.clone());
-        SnapshotWriter { applied: self.applied.clone(), snapshots, current, stop, is_broken: self.is_broken }
+        let (compaction, mut interval) = (self.compaction.clone(), Interval::default());
+        compaction.send_modify(|compaction| interval = compaction.begin_snapshot());
+        SnapshotWriter { applied: self.applied.clone(), snapshots, current, compaction, interval, stop, is_broken: self.is_broken }
     }
 }
 
@@ -274,20 +287,21 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     format!("it panicked: {}", text.unwrap_or_else(|| "without a message".to_owned()))
 }
 
-/// Waits for one entry, then takes those that are ready, up to the batch limit.
-async fn next_batch<S>(entries: &mut S) -> io::Result<Vec<EntryResponder>>
+/// Waits for one entry, then takes those that are ready, up to the batch limits. Also returns their size.
+async fn next_batch<S>(entries: &mut S) -> io::Result<(Vec<EntryResponder>, usize)>
 where
     S: Stream<Item = io::Result<EntryResponder>> + Unpin + OptionalSend,
 {
-    let Some(first) = entries.next().await else { return Ok(Vec::new()) };
-    let mut batch = vec![first?];
-    while batch.len() < MAX_APPLY_BATCH {
-        match entries.next().now_or_never().flatten() {
-            Some(entry) => batch.push(entry?),
-            None => break,
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut next = entries.next().await;
+    while let Some(entry) = next.transpose()? {
+        if let Payload::Normal(command) = &entry.0.payload {
+            bytes += command.bytes();
         }
+        batch.push(entry);
+        next = if batch.len() < MAX_APPLY_BATCH && bytes < MAX_APPLY_BYTES { entries.next().now_or_never().flatten() } else { None };
     }
-    Ok(batch)
+    Ok((batch, bytes))
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
@@ -303,11 +317,18 @@ impl RaftStateMachine<TypeConfig> for Machine {
         S: Stream<Item = io::Result<EntryResponder>> + Unpin + OptionalSend,
     {
         loop {
-            let batch = next_batch(&mut entries).await?;
+            let (batch, bytes) = next_batch(&mut entries).await?;
             if batch.is_empty() {
                 return Ok(());
             }
-            self.apply_batch(batch).map_err(|e| self.halt(&e))?;
+            let count = batch.len() as u64;
+            let applied = if bytes >= LARGE_BATCH_BYTES { block_in_place(|| self.apply_batch(batch)) } else { self.apply_batch(batch) };
+            applied.map_err(|e| self.halt(&e))?;
+            self.compaction.send_if_modified(|compaction| {
+                let was_due = compaction.is_snapshot_due();
+                compaction.applied(count, bytes as u64);
+                compaction.is_snapshot_due() != was_due
+            });
         }
     }
 
@@ -326,10 +347,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
             } else {
                 snapshots.save(contents.id, &contents.meta, &contents.body)?
             };
-            Ok((state, meta, stored))
+            Ok((state, meta, stored, contents.body.len() as u64))
         };
         let installed = executor::blocking(install).await.map_err(io::Error::other)?;
-        let (state, meta, stored) = installed.map_err(|e| self.stop.fail(e.as_ref()))?;
+        let (state, meta, stored, bytes) = installed.map_err(|e| self.stop.fail(e.as_ref()))?;
+        self.compaction.send_modify(|compaction| compaction.loaded(stored.id().index, bytes));
         let state = if fault_injection::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.digest_check.reset();
@@ -351,6 +373,8 @@ pub(crate) struct SnapshotWriter {
     applied: Applied,
     snapshots: SnapshotStore,
     current: CurrentSnapshot,
+    compaction: watch::Sender<Compaction>,
+    interval: Interval,
     stop: StopCell,
     /// A failed entry left the state partially updated.
     is_broken: bool,
@@ -370,9 +394,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
         let encoded_meta = codec::encode_meta(&meta).map_err(|e| self.stop.fail(&e))?;
         let at = applied.last.as_ref().map(position);
         let id = SnapshotId { index: at.map_or(0, |p| p.index), term: at.map_or(0, |p| p.term) };
-        let save = move || snapshots.save(id, &encoded_meta, &applied.state.encode());
+        let save = move || {
+            let body = applied.state.encode();
+            snapshots.save(id, &encoded_meta, &body).map(|file| (file, body.len() as u64))
+        };
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
-        let snapshot = saved.map_err(|e| self.stop.fail(&e))?;
+        let (snapshot, bytes) = saved.map_err(|e| self.stop.fail(&e))?;
+        self.compaction.send_modify(|compaction| compaction.saved(id.index, bytes, self.interval));
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         // Keep the current snapshot if a newer one was installed from the leader in the meantime.
         if current.as_ref().is_none_or(|(existing, _)| existing.last_log_id <= meta.last_log_id) {

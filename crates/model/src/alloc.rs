@@ -6,7 +6,7 @@ mod reason;
 pub use outcome::{BatchOutcome, INTERRUPTED, TIMED_OUT};
 
 use crate::{
-    AllocId, DeploymentId, EvalId, Job, JobId, JobKey, Namespace, NodeId, StringMap, Task,
+    AllocId, DeploymentId, EvalId, Job, JobId, JobKey, Namespace, NodeId, Packed, StringMap, Task,
     group::DelayFunction,
     network::DnsConfig,
     resources::{AllocatedResources, Resources},
@@ -46,14 +46,14 @@ wire! {
         #[serde(with = "shared_job")]
         "Job" job: Option<Arc<Job>>,
         "TaskGroup" task_group: String,
-        "AllocatedResources" allocated_resources: AllocatedResources,
-        "Metrics" metrics: AllocationMetric,
+        "AllocatedResources" allocated_resources: Packed<AllocatedResources>,
+        "Metrics" metrics: Packed<AllocationMetric>,
         "DesiredStatus" desired_status: AllocDesiredStatus,
         "DesiredDescription" desired_description: String,
         "DesiredTransition" desired_transition: DesiredTransition,
         "ClientStatus" client_status: AllocClientStatus,
         "ClientDescription" client_description: String,
-        "TaskStates" task_states: BTreeMap<String, TaskState>,
+        "TaskStates" task_states: Packed<BTreeMap<String, TaskState>>,
         "DeploymentID" deployment_id: DeploymentId,
         "DeploymentStatus" deployment_status: Option<AllocDeploymentStatus>,
         "FollowupEvalID" followup_eval_id: EvalId,
@@ -254,6 +254,16 @@ impl TaskState {
 }
 
 impl Allocation {
+    /// Compresses the bulky fields; see [`Packed`].
+    pub fn pack(&mut self) {
+        self.allocated_resources.pack();
+        self.metrics.pack();
+        self.task_states.pack();
+    }
+    /// Whether the bulky fields are held only in compressed form.
+    pub fn is_packed(&self) -> bool {
+        self.allocated_resources.is_packed() && self.metrics.is_packed() && self.task_states.is_packed()
+    }
     /// The key of the allocation's job.
     pub fn job_key(&self) -> JobKey {
         JobKey { namespace: self.namespace.clone(), id: self.job_id.clone() }
@@ -316,18 +326,18 @@ impl Allocation {
     /// Whether the node has reported that the allocation's directories are set up, including any data kept from the previous allocation.
     pub fn was_prepared(&self) -> bool {
         let has_setup_event = |s: &TaskState| s.events.iter().any(|e| e.event_type == event::TASK_SETUP);
-        self.task_states.values().any(|s| !s.started_at.is_never() || s.restarts > 0 || has_setup_event(s))
+        self.task_states.unpack().values().any(|s| !s.started_at.is_never() || s.restarts > 0 || has_setup_event(s))
     }
     /// Whether the node has reported that prefetching is complete.
     pub fn has_fetched(&self) -> bool {
-        self.task_states.values().flat_map(|s| &s.events).any(|e| e.event_type == event::FETCHED)
+        self.task_states.unpack().values().flat_map(|s| &s.events).any(|e| e.event_type == event::FETCHED)
     }
     /// When the last task ended. `None` if the allocation is not terminal or no task ever ended.
     pub fn finished_at(&self) -> Option<Timestamp> {
         if !self.client_status.is_terminal() {
             return None;
         }
-        self.task_states.values().map(|s| s.finished_at).max().filter(|t| !t.is_never())
+        self.task_states.unpack().values().map(|s| s.finished_at).max().filter(|t| !t.is_never())
     }
 }
 
@@ -344,7 +354,7 @@ pub struct AllocUpdate {
     /// Human-readable description of the status.
     pub client_description: String,
     /// The task states, by task name.
-    pub task_states: BTreeMap<String, TaskState>,
+    pub task_states: Packed<BTreeMap<String, TaskState>>,
     /// Deployment health, once known.
     pub deployment_status: Option<AllocDeploymentStatus>,
     /// The network status, once the network is set up.

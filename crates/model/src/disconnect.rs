@@ -101,7 +101,7 @@ pub fn keeps_original(original: &Allocation, replacement: &Allocation) -> bool {
 
 /// Whether `challenger` has the better placement score. A challenger that is not running yet never beats a running allocation.
 fn outscores(challenger: &Allocation, other: &Allocation) -> bool {
-    let score = |a: &Allocation| a.metrics.score_meta_data.iter().map(|s| s.norm_score).reduce(f64::max);
+    let score = |a: &Allocation| a.metrics.unpack().score_meta_data.iter().map(|s| s.norm_score).reduce(f64::max);
     let is_running = |a: &Allocation| a.client_status == AllocClientStatus::Running;
     score(challenger) > score(other) && (is_running(challenger) || !is_running(other))
 }
@@ -111,7 +111,8 @@ fn running_since(alloc: &Allocation) -> Option<Timestamp> {
     let tasks = &group_of(alloc)?.tasks;
     let has_leader = tasks.iter().any(|t| t.leader);
     let deciding = tasks.iter().filter(|t| if has_leader { t.leader } else { t.lifecycle.is_none() });
-    let started = deciding.filter_map(|t| alloc.task_states.get(&t.name)).filter(|s| !s.started_at.is_never());
+    let states = alloc.task_states.unpack();
+    let started = deciding.filter_map(|t| states.get(&t.name)).filter(|s| !s.started_at.is_never());
     started.map(|s| s.started_at.max(s.last_restart)).min()
 }
 

@@ -10,7 +10,8 @@ use crate::{
 /// The address and port of a service. The port is the labelled port (on the host or inside the allocation, depending on the address mode),
 /// a literal number, or zero. The address is empty if the mode is `alloc_ipv6` and the allocation has no IPv6 address.
 pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> (String, i64) {
-    let ports = &alloc.allocated_resources.shared.ports;
+    let resources = alloc.allocated_resources.unpack();
+    let ports = &resources.shared.ports;
     let mapping: Option<&PortMapping> = ports.iter().find(|p| p.label == service.port_label);
     let network = alloc.network_status.clone().unwrap_or_default();
     let literal = service.port_label.parse().unwrap_or(0);
@@ -32,7 +33,8 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
 
 /// A copy of the allocation whose ports use the node's current addresses; `None` if they are already up to date.
 pub fn with_current_addresses(alloc: &Allocation, node: &Node) -> Option<Allocation> {
-    let ports = &alloc.allocated_resources.shared.ports;
+    let resources = alloc.allocated_resources.unpack();
+    let ports = &resources.shared.ports;
     if ports.iter().all(|port| current_address(alloc, node, port) == port.host_ip) {
         return None;
     }

@@ -51,14 +51,15 @@ pub fn changed(old: &Node, new: &Node) -> bool {
 }
 
 /// The host network in which the scheduler assigned `port`.
-pub fn name_of<'a>(alloc: &'a Allocation, port: &PortMapping) -> &'a str {
-    let assigned = alloc.allocated_resources.shared.networks.iter().flat_map(NetworkResource::ports).find(|p| p.label == port.label);
-    assigned.map(|p| p.host_network.as_str()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_HOST_NETWORK)
+pub fn name_of(alloc: &Allocation, port: &PortMapping) -> String {
+    let resources = alloc.allocated_resources.unpack();
+    let assigned = resources.shared.networks.iter().flat_map(NetworkResource::ports).find(|p| p.label == port.label);
+    assigned.map(|p| p.host_network.as_str()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_HOST_NETWORK).to_owned()
 }
 
 /// The node's current address in the port's host network. Falls back to the originally assigned address if the node no longer has one.
 pub fn current_address<'a>(alloc: &Allocation, node: &'a Node, port: &'a PortMapping) -> &'a str {
-    address(node, name_of(alloc, port)).filter(|ip| !ip.is_empty()).unwrap_or(&port.host_ip)
+    address(node, &name_of(alloc, port)).filter(|ip| !ip.is_empty()).unwrap_or(&port.host_ip)
 }
 
 /// Whether the node maps ports of the default host network on all of its addresses.
@@ -68,7 +69,7 @@ pub fn binds_wildcard(node: &Node) -> bool {
 
 /// The only address on which the node maps a port of a bridged allocation; `None` means all addresses.
 pub fn mapped_address<'a>(alloc: &Allocation, node: &'a Node, port: &'a PortMapping) -> Option<&'a str> {
-    let is_wildcard = binds_wildcard(node) && is_default(name_of(alloc, port));
+    let is_wildcard = binds_wildcard(node) && is_default(&name_of(alloc, port));
     (!is_wildcard).then(|| current_address(alloc, node, port))
 }
 

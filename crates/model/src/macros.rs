@@ -88,19 +88,19 @@ macro_rules! string_enum {
     )*};
 }
 
-/// Defines an ID newtype: an immutable string that is cheap to clone. Most rows have several empty IDs, so those do not allocate.
+/// Defines an ID newtype: an immutable string that is cheap to clone.
 macro_rules! id {
     ($($(#[$m:meta])* pub struct $name:ident;)*) => {$(
         $(#[$m])*
         #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-        pub struct $name(Option<std::sync::Arc<str>>);
+        pub struct $name($crate::compact_str::CompactStr);
         impl $name {
             /// Wraps a string without validating it (see `validate`).
-            pub fn new(s: impl AsRef<str>) -> Self { Self(Some(s.as_ref()).filter(|s| !s.is_empty()).map(Into::into)) }
+            pub fn new(s: impl AsRef<str>) -> Self { Self($crate::compact_str::CompactStr::new(s.as_ref())) }
             /// The text of the identifier.
-            pub fn as_str(&self) -> &str { self.0.as_deref().unwrap_or_default() }
+            pub fn as_str(&self) -> &str { self.0.as_str() }
             /// True for the empty identifier, which means "none" on the wire.
-            pub fn is_empty(&self) -> bool { self.0.is_none() }
+            pub fn is_empty(&self) -> bool { self.0.as_bytes().is_empty() }
         }
         impl std::hash::Hash for $name {
             /// Hashes as the string, so that maps can be queried by `&str`.

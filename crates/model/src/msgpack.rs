@@ -1,7 +1,11 @@
-//! A compact deserializer for the MessagePack that rmp-serde writes.
+//! MessagePack, as rmp-serde writes it with field names: an encoder, and a compact deserializer.
 //!
 //! rmp-serde's own deserializer instantiates its whole parser for every visitor, and every struct a second time for byte strings. Here the
 //! parser is not generic, and each type instantiates only the visitor methods that it needs.
+
+mod pack;
+
+pub use pack::{EncodeError, pack, pack_array_header, pack_compact, to_stored, to_vec};
 
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Expected, Unexpected, Visitor};
 
@@ -36,6 +40,14 @@ fn truncated() -> Error {
 /// When the input is truncated, damaged, too deeply nested or of another type.
 pub fn from_slice<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
     T::deserialize(&mut Reader::new(bytes))
+}
+
+/// Like [`from_slice`], for input that a server wrote; see [`Reader::stored`].
+///
+/// # Errors
+/// As [`from_slice`].
+pub fn from_stored<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
+    T::deserialize(&mut Reader::stored(bytes))
 }
 
 /// A scalar, or the header of a container.
@@ -77,12 +89,19 @@ pub struct Reader<'de> {
     depth: u16,
     /// A byte string is being read as a sequence of numbers.
     in_binary: bool,
+    accepts_packed: bool,
 }
 
 impl<'de> Reader<'de> {
     /// Starts at the beginning of `bytes`.
     pub fn new(bytes: &'de [u8]) -> Self {
-        Self { rest: bytes, depth: 0, in_binary: false }
+        Self { rest: bytes, depth: 0, in_binary: false, accepts_packed: false }
+    }
+
+    /// A reader that takes the bytes of [`Packed`](crate::Packed) values unchecked. Only for Raft logs and snapshots, never for input from
+    /// users or nodes.
+    pub fn stored(bytes: &'de [u8]) -> Self {
+        Self { accepts_packed: true, ..Self::new(bytes) }
     }
 
     fn take(&mut self, count: usize) -> Result<&'de [u8], Error> {
@@ -245,17 +264,24 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         self.map(&visitor)?.read(|items| visitor.visit_map(items))
     }
 
+    /// Not inlined, so that crates share its instantiations.
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
         let is_map = self.is_at_map();
         let items = if is_map { self.map(&visitor) } else { self.sequence(&visitor) };
         items?.read(|items| if is_map { visitor.visit_map(items) } else { visitor.visit_seq(items) })
     }
 
+    #[inline(never)]
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
         self.variant()?.read(|items| visitor.visit_enum(items))
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+        if name == crate::packed::NAME && self.accepts_packed && matches!(self.rest, [0xc4..=0xc6, ..]) {
+            let bytes = self.bytes(&visitor)?;
+            return visitor.visit_bytes(bytes);
+        }
         visitor.visit_newtype_struct(self)
     }
 
@@ -369,6 +395,7 @@ impl<'de> de::VariantAccess<'de> for &mut Items<'_, 'de> {
         self.content()?.deserialize_seq(visitor)
     }
 
+    #[inline(never)]
     fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
         self.content()?.deserialize_struct("", fields, visitor)
     }

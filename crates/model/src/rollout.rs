@@ -147,7 +147,8 @@ impl Allocation {
         let Some(group) = crate::disconnect::group_of(self).filter(|_| self.client_status == AllocClientStatus::Running) else {
             return false;
         };
-        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| self.task_states.get(&task.name));
+        let states = self.task_states.unpack();
+        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| states.get(&task.name));
         let checks = self.health_check_results(group);
         if main_tasks().any(|task| task.state != TaskPhase::Running) || checks.contains(&Some(false)) {
             return false;

@@ -46,3 +46,4 @@ pub(crate) const DEPLOYMENT_RUNNING: &str = "Deployment is running";
 pub(crate) const DEPLOYMENT_OUTDATED: &str = "Cancelled due to newer version of job";
 /// A deployment of a stopped job.
 pub(crate) const DEPLOYMENT_STOPPED: &str = "Cancelled because job is stopped";
+pub(crate) const CONTINUED: &str = "created to continue a plan that was too large for one write";

@@ -10,7 +10,12 @@ use floe_state::{
     ids::IdSource,
     plan::{DeploymentUpdate, Stop},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most placements and in-place updates in one plan, so that it fits into a Raft entry. Another evaluation continues with the rest.
+pub const MAX_PLAN_PLACEMENTS: usize = 2_000;
+/// The most stops in one plan.
+pub const MAX_PLAN_STOPS: usize = 20_000;
 
 /// The decisions of one scheduling run so far.
 #[derive(Default)]
@@ -33,6 +38,22 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    /// Leaves what exceeds the limits of a plan to a follow-up evaluation. An allocation whose replacement is deferred keeps running.
+    pub(crate) fn defer_excess(&mut self, eval: &Evaluation, ids: &mut IdSource) {
+        let kept = if self.stops.len() > MAX_PLAN_STOPS { 0 } else { self.placements.len().min(MAX_PLAN_PLACEMENTS) };
+        let deferred = self.placements.split_off(kept);
+        let replaced: BTreeSet<_> =
+            deferred.iter().filter(|alloc| alloc.create_index == 0).map(|alloc| &alloc.previous_allocation).collect();
+        self.stops.retain(|stop| !replaced.contains(&stop.id));
+        for alloc in deferred.iter().filter(|alloc| alloc.create_index == 0) {
+            *self.queued.entry(alloc.task_group.clone()).or_default() += 1;
+        }
+        if !deferred.is_empty() || self.stops.len() > MAX_PLAN_STOPS {
+            self.stops.truncate(MAX_PLAN_STOPS);
+            self.follow_ups.insert(0, follow_up(eval, ids.next_uuid().into(), eval.triggered_by, descriptions::CONTINUED));
+        }
+    }
+
     /// Records a failed placement of `group`. Only the first failure's metrics are kept; later ones are counted.
     pub(crate) fn record_failure(&mut self, group: &str, metric: AllocationMetric) {
         *self.queued.entry(group.to_owned()).or_default() += 1;

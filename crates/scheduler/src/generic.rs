@@ -14,8 +14,8 @@ use crate::{
     },
 };
 use floe_model::{
-    AllocClientStatus, Allocation, DeploymentId, EvalTrigger, Job, Nanos, NodeId, TaskGroup, Timestamp,
-    alloc::{AllocationMetric, RescheduleTracker, TaskState},
+    AllocClientStatus, Allocation, DeploymentId, EvalTrigger, Job, Nanos, NodeId, Packed, TaskGroup, Timestamp,
+    alloc::{AllocationMetric, RescheduleTracker},
     ids::alloc_name,
 };
 use floe_state::{ids::IdSource, plan::Stop};
@@ -204,7 +204,7 @@ impl<'a> GenericScheduler<'a, '_> {
             deployment_status: alloc.deployment_status.clone().filter(|_| is_same_deployment),
             deployment_id,
             // Omit the client-reported fields from the plan; the state machine keeps their stored values.
-            task_states: BTreeMap::<String, TaskState>::new(),
+            task_states: Packed::default(),
             network_status: None,
             ..alloc.clone()
         };

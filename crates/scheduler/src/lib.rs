@@ -49,6 +49,7 @@ mod system;
 mod unblock;
 pub mod volumes;
 
+pub use draft::{MAX_PLAN_PLACEMENTS, MAX_PLAN_STOPS};
 pub use explain::explain;
 pub use explanation::Explanation;
 pub use feasible::{BRIDGE_ATTRIBUTE, is_in_datacenter_and_pool};
@@ -115,19 +116,19 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// Schedules an evaluation.
+    /// Schedules an evaluation. A plan that would be too large is cut short, and creates an evaluation for the rest.
     pub fn schedule(&mut self, request: Request<'_>) -> Decision {
         let node_cache = match self.node_cache.take() {
             Some(node_cache) if node_cache.is_current(request.view) => node_cache,
             _ => NodeCache::new(request.view),
         };
-        decide(&request, self.node_cache.insert(node_cache))
+        decide(&request, self.node_cache.insert(node_cache), true)
     }
 }
 
-/// Schedules one evaluation. Use [`Scheduler`] for many in a row.
+/// Schedules one evaluation in a single plan of any size, to predict its outcome. Use [`Scheduler`] for plans that are committed.
 pub fn schedule(request: Request<'_>) -> Decision {
-    Scheduler::default().schedule(request)
+    decide(&request, &mut NodeCache::new(request.view), false)
 }
 
 /// Fails an evaluation whose plans conflicted too often, and creates a blocked evaluation that retries later.
@@ -138,10 +139,10 @@ pub fn give_up(eval: &Evaluation, pending: &Plan, seed: (u64, u64)) -> Vec<Evalu
     draft::give_up(eval, pending, seed, plan_attempts(eval.job_type))
 }
 
-fn decide(request: &Request<'_>, node_cache: &mut NodeCache) -> Decision {
+fn decide(request: &Request<'_>, node_cache: &mut NodeCache, is_bounded: bool) -> Decision {
     let mut ids = IdSource::new(request.seed);
     let job = request.view.job(&request.eval.job_key()).map(|j| &**j);
-    let draft = match job.filter(|j| !j.stop) {
+    let mut draft = match job.filter(|j| !j.stop) {
         None => stop_all(request, job),
         // Periodic and parameterized jobs run only through their children, which have their own evaluations.
         Some(job) if job.is_template() => stop_all(request, Some(job)),
@@ -156,6 +157,9 @@ fn decide(request: &Request<'_>, node_cache: &mut NodeCache) -> Decision {
             draft
         }
     };
+    if is_bounded && (draft.placements.is_empty() || !job.is_some_and(|job| job.all_at_once)) {
+        draft.defer_excess(request.eval, &mut ids);
+    }
     draft::finish(request, job, draft, &mut ids)
 }
 

@@ -222,7 +222,7 @@ impl<'a> SystemScheduler<'a, '_> {
             job: None,
             eval_id: self.request.eval.id.clone(),
             desired_description: descriptions::UPDATED.to_owned(),
-            task_states: BTreeMap::new(),
+            task_states: floe_model::Packed::default(),
             network_status: None,
             ..alloc.clone()
         };

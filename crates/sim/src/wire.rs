@@ -90,7 +90,7 @@ pub(crate) enum Content {
 pub(crate) fn content(record: &LogRecord) -> Content {
     match record.payload.split_first() {
         Some((0, _)) => Content::Blank,
-        Some((1, body)) => rmp_serde::from_slice(body).map_or(Content::Unknown, |entry| Content::Command(Box::new(entry))),
+        Some((1, body)) => floe_model::msgpack::from_stored(body).map_or(Content::Unknown, |entry| Content::Command(Box::new(entry))),
         Some((2, body)) => rmp_serde::from_slice::<MembershipEntry>(body).map_or(Content::Unknown, |found| {
             Content::Membership(Membership { configs: found.configs, nodes: found.nodes.into_keys().collect() })
         }),
@@ -121,7 +121,7 @@ pub(crate) fn proposed_command(rpc: Rpc, request: &[u8]) -> Option<&'static str>
         return None;
     }
     let proposal = rmp_serde::from_slice::<Call<Proposal>>(request).ok()?.request;
-    rmp_serde::from_slice::<floe_state::Command>(&proposal.command).ok().map(|command| command.name())
+    floe_model::msgpack::from_stored::<floe_state::Command>(&proposal.command).ok().map(|command| command.name())
 }
 
 /// The last index that a follower acknowledged, if the append succeeded.

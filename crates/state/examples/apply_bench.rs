@@ -182,7 +182,7 @@ fn alloc(job: &Job, node: &NodeId, index: usize) -> Allocation {
         job_id: job.id.clone(),
         task_group: "g".to_owned(),
         node_id: node.clone(),
-        allocated_resources: resources,
+        allocated_resources: resources.into(),
         ..Allocation::default()
     }
 }

@@ -107,7 +107,7 @@ fn mark_running(alloc: &mut Allocation, i: usize) {
     let value = i64::try_from(20_000 + i / (PER_NODE * 100) % 10_000).unwrap();
     alloc.allocated_resources.shared.ports = vec![PortMapping { label: "http".to_owned(), value, to: 80, host_ip: format!("10.0.0.{i}") }];
     let score = NodeScoreMeta { node_id: alloc.node_id.clone(), scores: [("binpack".to_owned(), 0.5)].into(), norm_score: 0.5 };
-    alloc.metrics = AllocationMetric {
+    *alloc.metrics = AllocationMetric {
         nodes_evaluated: 10,
         nodes_in_pool: 100,
         nodes_available: [("dc1".to_owned(), 100)].into(),

@@ -306,6 +306,15 @@ pub struct DigestReport {
 }
 
 impl Command {
+    /// Compresses the bulky parts of the allocations in the command; see [`floe_model::Packed`].
+    pub fn pack(&mut self) {
+        match self {
+            Command::Plan(plan) => plan.placements.iter_mut().for_each(floe_model::Allocation::pack),
+            Command::UpdateAllocs { updates } => updates.iter_mut().for_each(|update| update.task_states.pack()),
+            _ => {}
+        }
+    }
+
     /// The first cluster version in which all servers know this command. It must not be written before.
     pub fn since(&self) -> u32 {
         match self {

@@ -3,10 +3,10 @@
 use crate::{
     Change, Digest, State,
     encode::DecodeError,
-    pack::{pack, pack_array_header},
     table::{Row, Rows},
     unpack::Fields,
 };
+use floe_model::msgpack::{pack, pack_array_header};
 use serde::{Serialize, de::DeserializeOwned};
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! the state, and insertion order does not matter. The digest detects memory faults, disk faults and bugs. It does not resist deliberately
 //! constructed collisions.
 
-use crate::{pack::pack, state::State};
+use crate::state::State;
+use floe_model::msgpack::pack;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
@@ -12,8 +13,8 @@ use twox_hash::XxHash3_128;
 /// example with an additional field.
 pub const DIGEST_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
 
-/// The initial buffer size. Most rows are smaller, and malloc serves this size quickly.
-const ROW_BYTES: usize = 1024;
+/// The initial buffer size. Most rows are smaller.
+const ROW_BYTES: usize = 4096;
 
 /// A 128-bit hash of a table or a state. Displayed as 32 hex digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

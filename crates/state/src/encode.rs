@@ -1,21 +1,24 @@
 //! Snapshot encoding: a header followed by MessagePack with field names, so that a newer build can read an older build's snapshots.
 //!
 //! Equal states encode to equal bytes, because every map is ordered. Jobs shared by allocations are written once, and allocations and
-//! evaluations omit their empty fields (see [`crate::pack`]). Rows are decoded in batches, which the caller can run in parallel. The store
+//! evaluations omit their empty fields (see [`pack_compact`]). Rows are decoded in batches, which the caller can run in parallel. The store
 //! adds a checksum; this module validates only the structure.
 
 use crate::{
     command::CLUSTER_VERSION,
     declare::AnyTable,
-    pack::{pack, pack_array_header, pack_compact},
     state::{State, TABLES},
     table::Row,
     tables::DECLARATIONS,
     unpack::{Fields, run_serially},
 };
-use floe_model::{Allocation, Job, JobKey, job::JobSubmission};
+use floe_model::{
+    Allocation, Job, JobKey,
+    job::JobSubmission,
+    msgpack::{Reader, pack, pack_array_header, pack_compact},
+};
 use serde::Serialize;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 pub use crate::unpack::{Executor, WorkItem};
 
@@ -25,6 +28,9 @@ const MAGIC: &[u8; 8] = b"floesnap";
 const FORMAT: u32 = 1;
 /// How many tables there were before cluster version 5.
 const INITIAL_TABLES: usize = 6;
+
+/// The cluster version from which Raft logs and snapshots hold [`floe_model::Packed`] values in compressed form.
+pub const PACKED_ALLOCS: u32 = 14;
 
 /// A failure to decode a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +125,15 @@ impl BodyWriter {
 impl State {
     /// Encodes the state as a snapshot.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_body(self.cluster_version >= PACKED_ALLOCS)
+    }
+
+    /// Encodes the state for a backup. It has no packed values, so that a restore can check all of it.
+    pub(crate) fn encode_for_backup(&self) -> Vec<u8> {
+        self.encode_body(false)
+    }
+
+    fn encode_body(&self, keeps_packed: bool) -> Vec<u8> {
         let mut pool = JobPool::default();
         let mut body = BodyWriter::new();
         let (first, later) = self.stored_table_indexes().split_at(INITIAL_TABLES);
@@ -131,7 +146,7 @@ impl State {
         body.rows("versions", self.job_versions.values(), |job, out| pack(&pool.slot(job), out));
         body.rows("allocs", self.allocs.values(), |alloc, out| {
             pack_array_header(2, out);
-            pack_compact(&**alloc, "Job", out);
+            pack_compact(&*if keeps_packed { Cow::Borrowed(&**alloc) } else { Cow::Owned(unpacked(alloc)) }, "Job", out);
             pack(&alloc.job.as_deref().map(|job| pool.slot(job)), out);
         });
         body.field("jobs", &pool.jobs);
@@ -166,18 +181,36 @@ impl State {
     /// # Errors
     /// As [`State::decode`].
     pub fn decode_with(bytes: &[u8], executor: Executor) -> Result<State, DecodeError> {
+        Self::decode_body(bytes, executor, Reader::stored)
+    }
+
+    /// Decodes the output of [`State::encode_for_backup`], which a user has supplied.
+    pub(crate) fn decode_backup(bytes: &[u8]) -> Result<State, DecodeError> {
+        Self::decode_body(bytes, run_serially, Reader::new)
+    }
+
+    fn decode_body<'a>(bytes: &'a [u8], executor: Executor, reader: fn(&'a [u8]) -> Reader<'a>) -> Result<State, DecodeError> {
         let rest = bytes.strip_prefix(MAGIC.as_slice()).ok_or(DecodeError::NotASnapshot)?;
         let (format, rest) = rest.split_first_chunk::<4>().ok_or(DecodeError::NotASnapshot)?;
         let format = u32::from_be_bytes(*format);
         if format > FORMAT {
             return Err(DecodeError::FutureFormat(format));
         }
-        let body = Fields::read(rest)?;
+        let body = Fields::read(rest, reader)?;
         let version = body.get("cluster_version")?;
         if version > CLUSTER_VERSION {
             return Err(DecodeError::FutureVersion(version));
         }
         build(&body, executor)
+    }
+}
+
+fn unpacked(alloc: &Allocation) -> Allocation {
+    Allocation {
+        allocated_resources: alloc.allocated_resources.unpack().into_owned().into(),
+        metrics: alloc.metrics.unpack().into_owned().into(),
+        task_states: alloc.task_states.unpack().into_owned().into(),
+        ..alloc.clone()
     }
 }
 
@@ -228,6 +261,7 @@ fn load_workload(state: &mut State, body: &Fields<'_>, executor: Executor) -> Re
     let allocs = body.rows("allocs", executor, |(mut alloc, slot): (Allocation, Option<u32>)| {
         alloc.job = slot.map(|p| job_at(p, alloc.id.as_str())).transpose()?;
         let digest = alloc.digest(&alloc.id);
+        alloc.pack();
         Ok((Arc::new(alloc), digest))
     })?;
     state.set_allocs(allocs, executor);

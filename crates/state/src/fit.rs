@@ -84,7 +84,7 @@ mod tests {
         resources.shared.disk_mb = 100;
         resources.shared.ports =
             ports.iter().map(|(p, ip)| PortMapping { value: *p, host_ip: (*ip).to_owned(), ..PortMapping::default() }).collect();
-        Allocation { id: id.into(), allocated_resources: resources, ..Allocation::default() }
+        Allocation { id: id.into(), allocated_resources: resources.into(), ..Allocation::default() }
     }
 
     #[test]

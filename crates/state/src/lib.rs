@@ -18,7 +18,7 @@
 //! | `index` | secondary indexes and aggregates per node and job, updated with every row |
 //! | [`fit`] | node resource usage and fit checks, shared by the scheduler and apply |
 //! | [`encode`] | snapshot encoding |
-//! | `pack`, `unpack` | fast MessagePack encoding and decoding for bulk data |
+//! | `unpack` | splits a snapshot into batches of rows, which are decoded in parallel |
 //! | [`content`] | the part of the state that a backup holds, its digest and its sizes |
 //! | [`archive`] | the backup file format |
 //! | [`restore`] | backup validation, staging and restore |
@@ -74,7 +74,6 @@ pub mod locks;
 pub mod machines;
 pub mod multiregion;
 mod node_trust;
-mod pack;
 pub mod plan;
 pub mod problems;
 pub mod regions;

@@ -1,6 +1,7 @@
 //! Splits MessagePack without decoding it: a snapshot into its fields, and a table into batches of rows that can be decoded in parallel.
 
 use crate::encode::DecodeError;
+use floe_model::msgpack::Reader;
 use serde::de::{DeserializeOwned, Error};
 use std::collections::BTreeMap;
 
@@ -19,10 +20,14 @@ pub(crate) const BATCH_ROWS: usize = 8192;
 
 /// The raw fields of a struct that was encoded with field names. A missing field has its default value; unknown fields from other builds
 /// are ignored.
-pub(crate) struct Fields<'a>(BTreeMap<&'a str, &'a [u8]>);
+pub(crate) struct Fields<'a> {
+    by_name: BTreeMap<&'a str, &'a [u8]>,
+    /// Creates the reader for a batch of rows.
+    reader: fn(&'a [u8]) -> Reader<'a>,
+}
 
 impl<'a> Fields<'a> {
-    pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn read(bytes: &'a [u8], reader: fn(&'a [u8]) -> Reader<'a>) -> Result<Self, DecodeError> {
         let (count, mut rest) = read_len(bytes, Kind::Map)?;
         let mut fields = BTreeMap::new();
         for _ in 0..count {
@@ -31,11 +36,11 @@ impl<'a> Fields<'a> {
             fields.insert(floe_model::msgpack::from_slice(name)?, value);
             rest = after;
         }
-        Ok(Self(fields))
+        Ok(Self { by_name: fields, reader })
     }
 
     pub(crate) fn get<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T, DecodeError> {
-        self.0.get(name).map_or_else(|| Ok(T::default()), |bytes| Ok(floe_model::msgpack::from_slice(bytes)?))
+        self.by_name.get(name).map_or_else(|| Ok(T::default()), |bytes| Ok(floe_model::msgpack::from_slice(bytes)?))
     }
 
     /// Decodes the rows of a table and maps each through `convert`, preserving their order.
@@ -45,13 +50,13 @@ impl<'a> Fields<'a> {
         executor: Executor,
         convert: impl Fn(R) -> Result<T, DecodeError> + Sync,
     ) -> Result<Vec<T>, DecodeError> {
-        let batches = self.0.get(name).map_or_else(|| Ok(Vec::new()), |bytes| batches(bytes))?;
+        let batches = self.by_name.get(name).map_or_else(|| Ok(Vec::new()), |bytes| batches(bytes))?;
         let mut results: Vec<Result<Vec<T>, DecodeError>> = batches.iter().map(|_| Ok(Vec::new())).collect();
         let convert = &convert;
         let work = batches
             .into_iter()
             .zip(&mut results)
-            .map(|(batch, result)| -> WorkItem<'_> { Box::new(move || *result = batch.read(convert)) });
+            .map(|(batch, result)| -> WorkItem<'_> { Box::new(move || *result = batch.read(self.reader, convert)) });
         executor(work.collect());
         let results = results.into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok(results.into_iter().flatten().collect())
@@ -64,9 +69,13 @@ struct Batch<'a> {
     bytes: &'a [u8],
 }
 
-impl Batch<'_> {
-    fn read<R: DeserializeOwned, T>(&self, convert: impl Fn(R) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {
-        let mut rows = floe_model::msgpack::Reader::new(self.bytes);
+impl<'a> Batch<'a> {
+    fn read<R: DeserializeOwned, T>(
+        &self,
+        reader: fn(&'a [u8]) -> Reader<'a>,
+        convert: impl Fn(R) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let mut rows = reader(self.bytes);
         (0..self.count).map(|_| convert(R::deserialize(&mut rows)?)).collect()
     }
 }
@@ -189,7 +198,7 @@ mod tests {
         }
         let all: Vec<u64> = (0..3 * BATCH_ROWS as u64 + 1).collect();
         let bytes = rmp_serde::to_vec_named(&BTreeMap::from([("rows", &all)])).unwrap();
-        let fields = Fields::read(&bytes).unwrap();
+        let fields = Fields::read(&bytes, Reader::new).unwrap();
         assert_eq!(fields.rows("rows", backwards, |n: u64| Ok(n)).unwrap(), all);
         assert_eq!(fields.rows("others", backwards, |n: u64| Ok(n)).unwrap(), [0; 0]);
         let refuse = |n: u64| if n == 9000 { Err(DecodeError::NotASnapshot) } else { Ok(n) };

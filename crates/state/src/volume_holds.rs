@@ -77,7 +77,7 @@ impl State {
         let mut reserved = BTreeMap::<NodeId, Amounts>::new();
         for alloc in nodes.into_iter().flat_map(|node| self.allocs_of_node(node)).filter(is_waiting) {
             let sum = reserved.entry(alloc.node_id.clone()).or_default();
-            *sum = sum.plus(alloc.allocated_resources.amounts());
+            *sum = sum.plus(alloc.allocated_resources.unpack().amounts());
         }
         reserved
     }

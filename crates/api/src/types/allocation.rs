@@ -40,7 +40,7 @@ fn task_resources(task: &AllocatedTaskResources) -> Resources {
 
 impl From<&Allocation> for AllocationDetails {
     fn from(allocation: &Allocation) -> Self {
-        let allocated = &allocation.allocated_resources;
+        let allocated = allocation.allocated_resources.unpack();
         let shared = Resources { disk_mb: Some(allocated.shared.disk_mb), networks: allocated.shared.networks.clone(), ..zero_resources() };
         let total = allocated.amounts();
         let limits = allocated.tasks.values().map(|task| task.memory.memory_max_mb.max(task.memory.memory_mb));

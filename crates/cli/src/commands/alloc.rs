@@ -120,7 +120,7 @@ async fn ports(client: &ApiClient, alloc: &Allocation) {
     let mut rows = vec![["Label", "Address", "To", "Host Network", "Listens On"].map(output::bold).to_vec()];
     for port in ports {
         let to = if port.to > 0 { port.to.to_string() } else { "-".to_owned() };
-        let network = floe_model::host_network::name_of(alloc, port).to_owned();
+        let network = floe_model::host_network::name_of(alloc, port);
         rows.push(vec![
             port.label.clone(),
             format_address(port),

@@ -1,10 +1,14 @@
-//! Background maintenance: raises the cluster version, keeps this server's address current in the membership, and reports its state digest.
+//! Background maintenance: raises the cluster version, keeps this server's address current in the membership, reports its state digest,
+//! and compacts its log.
 
 use super::Consensus;
-use crate::{ChangeError, ProposeError, leadership::server_of, membership::members_of, network::wire::Change, raft_types::WatchReceiver};
+use crate::{
+    ChangeError, ProposeError, compaction::Compaction, leadership::server_of, membership::members_of, network::wire::Change, raft_call,
+    raft_types::WatchReceiver,
+};
 use floe_state::Command;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
 /// Delay before retrying a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -17,6 +21,40 @@ impl Consensus {
             biased;
             _ = stop.wait() => {}
             () = self.maintenance_loop() => {}
+        }
+    }
+
+    /// Starts snapshots and purges when they are due, until this server stops.
+    pub(super) async fn run_compaction(self, mut compaction: watch::Receiver<Compaction>) {
+        let mut purged = None;
+        loop {
+            let (is_due, upto) = {
+                let compaction = compaction.borrow_and_update();
+                (compaction.is_snapshot_due(), compaction.purge_upto())
+            };
+            let purge = upto.filter(|_| upto > purged);
+            purged = upto;
+            let step = async {
+                let triggered = raft_call::call(self.raft(), move |raft| async move {
+                    if let Some(upto) = purge {
+                        raft.trigger().purge_log(upto).await?;
+                    }
+                    if is_due { raft.trigger().snapshot().await } else { Ok(()) }
+                });
+                // Either failure means that Raft has stopped.
+                triggered.await.is_ok()
+                    && tokio::select! {
+                        biased;
+                        changed = compaction.changed() => changed.is_ok(),
+                        // openraft ignores the trigger while it is finishing another snapshot.
+                        () = sleep(RETRY_INTERVAL), if is_due => true,
+                    }
+            };
+            tokio::select! {
+                biased;
+                _ = self.stop().wait() => return,
+                is_running = step => if !is_running { return },
+            }
         }
     }
 

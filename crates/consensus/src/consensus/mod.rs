@@ -113,6 +113,8 @@ impl Consensus {
         let mut machine = Machine::new(restored, snapshots.clone(), publisher, stop.clone(), check);
         machine.apply = config.apply;
         machine.supported_version = config.supported_version;
+        machine.compaction.send_modify(|compaction| compaction.configure(config.snapshot_entries, config.log_entries_kept));
+        let compaction = machine.compaction.subscribe();
         let pending_report = machine.pending_report.subscribe();
         let log = Log::new(store.clone(), stop.clone());
         let cluster = store.cluster_id().filter(|_| has_data).map(ClusterId::from);
@@ -150,6 +152,7 @@ impl Consensus {
         let consensus = Self { inner: Arc::new(inner) };
         consensus.track_task(executor::spawn(leadership::track(consensus.clone(), sender)));
         consensus.track_task(executor::spawn(leader_probe::watch(consensus.clone())));
+        consensus.track_task(executor::spawn(consensus.clone().run_compaction(compaction)));
         match consensus.start_up(&config).await {
             Ok(()) => Ok(consensus),
             Err(error) => {

@@ -103,7 +103,7 @@ impl Consensus {
         let name = command.name();
         self.check_version(&command)?;
         let mut search = self.leader_search(deadline);
-        let command = prepared(command)?;
+        let command = prepared(command, self.view().cluster_version())?;
         let _permit = self.permit(name, deadline).await?;
         loop {
             if let Some(reason) = self.stop().get() {
@@ -135,7 +135,7 @@ impl Consensus {
         }
         self.check_version(&command)?;
         let end = Instant::now() + deadline;
-        let command = prepared(command)?;
+        let command = prepared(command, self.view().cluster_version())?;
         let _permit = self.permit(name, deadline).await?;
         let attempt = match self.leader() {
             Leader::Local => self.write_local(&command, end, deadline).await,
@@ -297,9 +297,9 @@ impl Consensus {
 }
 
 /// Encodes the command and checks that its entry stays within the size limit, whatever timestamp and seed the leader adds.
-fn prepared(command: Command) -> Result<PreparedCommand, ProposeError> {
+fn prepared(command: Command, cluster_version: u32) -> Result<PreparedCommand, ProposeError> {
     let name = command.name();
-    let prepared = PreparedCommand::new(command).map_err(|e| ProposeError::encode(name, e))?;
+    let prepared = PreparedCommand::new(command, cluster_version).map_err(|e| ProposeError::encode(name, e))?;
     let bytes = prepared.bytes.len() + RECORD_OVERHEAD;
     if bytes > MAX_ENTRY_BYTES { Err(ProposeError::TooLarge { command: name, bytes, limit: MAX_ENTRY_BYTES }) } else { Ok(prepared) }
 }

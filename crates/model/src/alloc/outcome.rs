@@ -45,7 +45,7 @@ impl Allocation {
     pub fn batch_outcome(&self) -> Option<BatchOutcome> {
         let is_batch = self.job.as_ref().is_some_and(|job| job.job_type.is_batch());
         (is_batch && self.client_status == AllocClientStatus::Complete)
-            .then(|| BatchOutcome::of(self.desired_status, &self.client_description, &self.task_states))
+            .then(|| BatchOutcome::of(self.desired_status, &self.client_description, &self.task_states.unpack()))
     }
 }
 

@@ -36,7 +36,8 @@ impl ConsulUpstream {
 
 /// Resolves a port label or number to a port in the allocation's network.
 pub fn inner_port(alloc: &Allocation, label: &str) -> Option<u16> {
-    let mapping = alloc.allocated_resources.shared.ports.iter().find(|port| port.label == label);
+    let resources = alloc.allocated_resources.unpack();
+    let mapping = resources.shared.ports.iter().find(|port| port.label == label);
     u16::try_from(mapping.map_or_else(|| label.parse().unwrap_or(0), |port| port.inner_port())).ok().filter(|port| *port > 0)
 }
 

@@ -40,7 +40,8 @@ impl ProxyTarget {
     /// If the allocation has no such port.
     pub fn of(instance: &ServiceRegistration, alloc: &Allocation, node: &Node, requested: Option<&str>) -> Result<Self, String> {
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).ok_or("its task group is unknown")?;
-        let ports = &alloc.allocated_resources.shared.ports;
+        let resources = alloc.allocated_resources.unpack();
+        let ports = &resources.shared.ports;
         let connect_port = instance.connect.as_ref().map(|connect| connect.port).filter(|port| *port > 0);
         let is_service_port = |port: &str| instance.routing.as_ref().is_some_and(|routing| port.parse() == Ok(routing.service_port));
         let port = match requested.filter(|port| !is_service_port(port)) {

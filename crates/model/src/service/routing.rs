@@ -38,7 +38,7 @@ impl Routing {
         let (mode, literal) = (namespace_mode(group), service.port_label.parse().ok().and_then(number));
         let alloc_address = alloc.network_status.as_ref().map(|status| status.address.clone()).unwrap_or_default();
         let is_direct = matches!(mode, NetworkMode::Cni(_)) && matches!(service.address_mode.as_str(), "alloc" | "driver");
-        let Some(mapping) = mapping_of(alloc, service) else {
+        let Some(mapping) = &mapping_of(alloc, service) else {
             let (port, address) = (literal?, if is_direct { alloc_address } else { node_address(node) });
             return (is_direct || mode == NetworkMode::Host).then(|| Self { service_port: port, address, port, ..Self::default() });
         };
@@ -68,10 +68,11 @@ impl Routing {
 }
 
 /// The port mapping that a service refers to, by label or by the port number inside the allocation.
-fn mapping_of<'a>(alloc: &'a Allocation, service: &Service) -> Option<&'a PortMapping> {
-    let (ports, literal) = (&alloc.allocated_resources.shared.ports, service.port_label.parse::<u16>().ok().filter(|port| *port > 0));
+fn mapping_of(alloc: &Allocation, service: &Service) -> Option<PortMapping> {
+    let resources = alloc.allocated_resources.unpack();
+    let (ports, literal) = (&resources.shared.ports, service.port_label.parse::<u16>().ok().filter(|port| *port > 0));
     let by_number = || ports.iter().find(|port| literal.map(i64::from) == Some(port.inner_port()));
-    ports.iter().find(|port| port.label == service.port_label).or_else(by_number)
+    ports.iter().find(|port| port.label == service.port_label).or_else(by_number).cloned()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod drain;
 mod evidence;
 mod failed_updates;
 mod golden;
+mod large_jobs;
 mod multiregion;
 mod node_problems;
 mod node_scaling;

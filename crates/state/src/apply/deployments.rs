@@ -1,11 +1,11 @@
 //! Tracks deployment health and completion.
 
-use super::writer::Writer;
+use super::writer::{COALESCED_EVALS, Writer};
 use crate::{
     command::{Outcome, Refusal},
     plan::SYSTEM_DEPLOYMENTS,
 };
-use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, deployment::DeploymentStatus, multiregion::BLOCKED};
+use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, JobType, deployment::DeploymentStatus, multiregion::BLOCKED};
 
 pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
 
@@ -33,7 +33,11 @@ impl Writer<'_> {
             group.require_progress_by = group.require_progress_by.max(since.plus(group.progress_deadline));
         }
         let (id, key) = (deployment.id.clone(), deployment.job_key());
-        if !self.put_deployment_progress(deployment) && health_changed {
+        let has_nothing_to_place = self.state.cluster_version() >= COALESCED_EVALS && is_first_and_placed(&deployment, new);
+        if self.put_deployment_progress(deployment) || !health_changed {
+            return;
+        }
+        if !has_nothing_to_place && self.is_first_eval(key.clone(), EvalTrigger::DeploymentWatcher) {
             self.eval_deployment(&key, id);
         }
     }
@@ -121,6 +125,16 @@ impl Writer<'_> {
             self.put_deployment(deployment);
         }
     }
+}
+
+/// Whether `alloc` became healthy in the deployment of a service's first version, which has placed all its allocations and replaced none.
+/// No further batch and no predecessor waits for it.
+fn is_first_and_placed(deployment: &Deployment, alloc: &Allocation) -> bool {
+    alloc.is_healthy()
+        && alloc.job.as_ref().is_some_and(|job| job.version == 0 && job.job_type == JobType::Service)
+        && deployment.task_groups.values().all(|group| group.placed_allocs == group.desired_total && group.unhealthy_allocs == 0)
+        && alloc.previous_allocation.is_empty()
+        && alloc.create_index == alloc.alloc_modify_index
 }
 
 fn reported_health(alloc: &Allocation) -> Option<bool> {

@@ -50,6 +50,7 @@ use crate::{
     requests::{Request, RequestId},
     state::State,
 };
+use std::collections::BTreeSet;
 use writer::Writer;
 
 pub use crate::tables::Change;
@@ -76,7 +77,8 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
         self.log_index = index;
         let index = self.index();
-        let mut w = Writer { state: self, index, now: entry.stamp.now, ids: IdSource::new(entry.stamp.seed), effects: Effects::default() };
+        let (now, ids) = (entry.stamp.now, IdSource::new(entry.stamp.seed));
+        let mut w = Writer { state: self, index, now, ids, effects: Effects::default(), evaluated: BTreeSet::new() };
         w.drop_abandoned_staging();
         let outcome = w.run(&entry.command).unwrap_or_else(Outcome::Refused);
         Applied { outcome, effects: w.effects }

@@ -149,6 +149,10 @@ impl Writer<'_> {
         {
             jobs.entry(job.key()).or_insert_with(|| (job.clone(), EvalTrigger::NodeUpdate));
         }
+        // Only the evaluations of system jobs and of reconnects depend on their node.
+        jobs.retain(|key, (job, trigger)| {
+            job.job_type.is_system() || *trigger != EvalTrigger::NodeUpdate || self.is_first_eval(key.clone(), *trigger)
+        });
         let index = self.index;
         jobs.into_values()
             .map(|(job, trigger)| {

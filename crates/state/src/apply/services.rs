@@ -134,6 +134,10 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
         return desired;
     };
     let Some(group) = job.group(&alloc.task_group) else { return desired };
+    if group.services.is_empty() && group.tasks.iter().all(|task| task.services.is_empty()) {
+        return desired;
+    }
+    let states = alloc.task_states.unpack();
     let mut add = |task: &str, owner: &str, service: &Service| {
         let mut service = service.for_alloc(alloc);
         service.interpolate(|field| {
@@ -167,13 +171,13 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
     let is_restarting = |state: &TaskState| {
         version >= DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
     };
-    let mut restarts = alloc.task_states.values().filter_map(TaskState::pending_restart);
+    let mut restarts = states.values().filter_map(TaskState::pending_restart);
     let is_group_restarting = version >= DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
-    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASK_ORDERING || is_serving(alloc, group))) {
+    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASK_ORDERING || is_serving(&states, group))) {
         add("", &format!("group-{}", group.name), service);
     }
     for task in &group.tasks {
-        if alloc.task_states.get(&task.name).is_some_and(|s| s.state == TaskPhase::Running && !is_restarting(s)) {
+        if states.get(&task.name).is_some_and(|s| s.state == TaskPhase::Running && !is_restarting(s)) {
             for service in &task.services {
                 add(&task.name, &task.name, service);
             }
@@ -184,8 +188,8 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
 
 /// Whether the group's services should be registered: a main task is running or restarting, and no task has failed or ended the group as
 /// its leader. False while prestart tasks run, and while the siblings of a failed task, sidecars and poststop tasks finish.
-fn is_serving(alloc: &Allocation, group: &TaskGroup) -> bool {
-    let states = || group.tasks.iter().filter_map(|t| Some((t, alloc.task_states.get(&t.name)?)));
+fn is_serving(task_states: &BTreeMap<String, TaskState>, group: &TaskGroup) -> bool {
+    let states = || group.tasks.iter().filter_map(|t| Some((t, task_states.get(&t.name)?)));
     let is_ending = states().any(|(t, s)| s.state == TaskPhase::Dead && (s.failed || t.leader));
     let is_active = |s: &TaskState| s.state == TaskPhase::Running || (s.state == TaskPhase::Pending && !s.started_at.is_never());
     !is_ending && states().any(|(t, s)| t.lifecycle.is_none() && is_active(s))

@@ -170,7 +170,8 @@ fn claimable_volume_id(node: &Node, volume: &DataVolume) -> Option<VolumeId> {
 
 /// Whether the client reported that the allocation ended before any task started.
 fn never_ran(alloc: &Allocation) -> bool {
-    matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Complete)
-        && !alloc.task_states.is_empty()
-        && alloc.task_states.values().all(|task| task.started_at.is_never())
+    matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Complete) && {
+        let states = alloc.task_states.unpack();
+        !states.is_empty() && states.values().all(|task| task.started_at.is_never())
+    }
 }

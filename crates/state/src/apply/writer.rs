@@ -12,7 +12,10 @@ use floe_model::{
     host_volume::{HostVolume, VolumeClaim},
     scaling::JobScalingEvents,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
+
+/// From this cluster version on, an entry's health reports and node failures create one evaluation per job, and only if it has work.
+pub(super) const COALESCED_EVALS: u32 = 14;
 
 pub(super) struct Writer<'a> {
     pub(super) state: &'a mut State,
@@ -20,6 +23,8 @@ pub(super) struct Writer<'a> {
     pub(super) now: Timestamp,
     pub(super) ids: IdSource,
     pub(super) effects: Effects,
+    /// The evaluations that [`Writer::is_first_eval`] has allowed in this entry.
+    pub(super) evaluated: BTreeSet<(JobKey, EvalTrigger)>,
 }
 
 impl Writer<'_> {
@@ -105,6 +110,7 @@ impl Writer<'_> {
     pub(super) fn put_alloc(&mut self, mut alloc: Allocation) {
         alloc.modify_index = self.index;
         alloc.modify_time = self.now.0;
+        alloc.pack();
         let id = alloc.id.clone();
         let alloc = Arc::new(alloc);
         let old = self.state.set_alloc(alloc.clone());
@@ -200,6 +206,11 @@ impl Writer<'_> {
             claim.create_index = self.index;
         }
         self.put(claim);
+    }
+
+    /// Whether this entry has not asked for such an evaluation before. The scheduler sees the whole entry, so one covers all its changes.
+    pub(super) fn is_first_eval(&mut self, job: JobKey, trigger: EvalTrigger) -> bool {
+        self.state.cluster_version() < COALESCED_EVALS || self.evaluated.insert((job, trigger))
     }
 
     /// Creates and stores an evaluation for `job`.

@@ -80,7 +80,7 @@ pub fn encode(state: &State, origin: Origin) -> Result<Vec<u8>, ArchiveError> {
 }
 
 fn encode_with_limits(state: &State, origin: Origin, max_body: u64, max_archive: usize) -> Result<Vec<u8>, ArchiveError> {
-    let body = state.for_backup().encode();
+    let body = state.for_backup().encode_for_backup();
     if body.len() as u64 > max_body {
         return Err(ArchiveError::state_too_large(body.len(), max_body));
     }
@@ -114,7 +114,7 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     let (payload, digest) = verify_integrity(bytes)?;
     let (metadata, body) = split_payload(payload)?;
     let body = inflate(body, metadata.body_bytes)?;
-    let state = State::decode(&body)?;
+    let state = State::decode_backup(&body)?;
     metadata.check(&state)?;
     Ok(Archive { metadata, state, file_digest: digest.iter().map(|byte| format!("{byte:02x}")).collect() })
 }

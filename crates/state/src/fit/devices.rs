@@ -4,7 +4,7 @@ use super::FitError;
 use floe_model::{
     AllocId, Allocation, Node,
     node::{NodeDevice, NodeDeviceResource},
-    resources::AllocatedDeviceResource,
+    resources::{AllocatedDeviceResource, AllocatedResources},
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -33,20 +33,20 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    pub(super) fn add(&mut self, alloc: &Allocation) {
-        for instance in instances(alloc) {
+    pub(super) fn add(&mut self, id: &AllocId, held: &AllocatedResources) {
+        for instance in instances(held) {
             let holders = self.by_instance.get(&instance).cloned().unwrap_or_default();
             self.shared += usize::from(holders.len() == 1);
-            let pos = holders.partition_point(|h| *h < alloc.id);
-            let updated = holders.iter().take(pos).chain([&alloc.id]).chain(holders.iter().skip(pos)).cloned().collect();
+            let pos = holders.partition_point(|h| h < id);
+            let updated = holders.iter().take(pos).chain([id]).chain(holders.iter().skip(pos)).cloned().collect();
             self.by_instance.insert(instance, updated);
         }
     }
 
-    pub(super) fn remove(&mut self, alloc: &Allocation) {
-        for instance in instances(alloc) {
+    pub(super) fn remove(&mut self, id: &AllocId, held: &AllocatedResources) {
+        for instance in instances(held) {
             let Some(holders) = self.by_instance.get(&instance) else { continue };
-            let Ok(pos) = holders.binary_search(&alloc.id) else { continue };
+            let Ok(pos) = holders.binary_search(id) else { continue };
             let rest: Arc<[AllocId]> = holders.iter().enumerate().filter(|(i, _)| *i != pos).map(|(_, h)| h.clone()).collect();
             self.shared -= usize::from(rest.len() == 1);
             if rest.is_empty() {
@@ -81,8 +81,8 @@ impl Holders {
     }
 }
 
-fn instances(alloc: &Allocation) -> impl Iterator<Item = Instance> {
-    alloc.allocated_resources.tasks.values().flat_map(|task| {
+fn instances(held: &AllocatedResources) -> impl Iterator<Item = Instance> {
+    held.tasks.values().flat_map(|task| {
         let devices = task.devices.iter().flat_map(|d| d.device_ids.iter().map(|id| Instance::of(d, id)));
         devices.chain(task.cpu.reserved_cores.iter().copied().map(Instance::Core))
     })
@@ -107,7 +107,7 @@ pub(crate) fn has_assigned_devices(alloc: &Allocation, node: &Node) -> bool {
         node.node_resources.devices.iter().filter(same).any(|g| g.instances.iter().any(is_healthy))
     };
     let reservable = &node.node_resources.cpu.reservable_cpu_cores;
-    alloc.allocated_resources.tasks.values().all(|task| {
+    alloc.allocated_resources.unpack().tasks.values().all(|task| {
         task.devices.iter().flat_map(|d| d.device_ids.iter().map(move |id| (d, id))).all(|(d, id)| is_available(d, id))
             && task.cpu.reserved_cores.iter().all(|core| reservable.contains(core))
     })
@@ -131,31 +131,38 @@ mod tests {
         alloc
     }
 
+    fn add(holders: &mut Holders, alloc: &Allocation) {
+        holders.add(&alloc.id, &alloc.allocated_resources);
+    }
+
     #[test]
     fn conflict_names_the_holder() {
         let mut holders = Holders::default();
-        holders.add(&alloc(2, &[7]));
+        add(&mut holders, &alloc(2, &[7]));
         assert_eq!(holders.conflict(), None);
-        holders.add(&alloc(1, &[6, 7]));
+        add(&mut holders, &alloc(1, &[6, 7]));
         assert_eq!(holders.conflict().unwrap().to_string(), "device v/gpu \"7\" is already held by allocation 1");
     }
 
     proptest! {
-        #[test]
-        fn remove_undoes_add(
-            allocs in prop::collection::vec((0..4u8, prop::collection::vec(0..4u8, 0..4), any::<bool>()), 0..10),
-        ) {
-            let mut holders = Holders::default();
-            allocs.iter().for_each(|(id, devices, _)| holders.add(&alloc(*id, devices)));
-            allocs.iter().filter(|(.., stays)| !stays).for_each(|(id, devices, _)| holders.remove(&alloc(*id, devices)));
-            let mut expected = Holders::default();
-            allocs.iter().rev().filter(|(.., stays)| *stays).for_each(|(id, devices, _)| expected.add(&alloc(*id, devices)));
-            prop_assert_eq!(&holders, &expected);
-            let mut held: Vec<u8> = allocs.iter().filter(|(.., stays)| *stays).flat_map(|(_, d, _)| d.clone()).collect();
-            let all = held.len();
-            held.sort_unstable();
-            held.dedup();
-            prop_assert_eq!(holders.conflict().is_some(), held.len() < all);
-        }
-    }
+           #[test]
+           fn remove_undoes_add(
+               allocs in prop::collection::vec((0..4u8, prop::collection::vec(0..4u8, 0..4), any::<bool>()), 0..10),
+           ) {
+               let mut holders = Holders::default();
+               allocs.iter().for_each(|(id, devices, _)| add(&mut holders, &alloc(*id, devices)));
+               allocs.iter().filter(|(.., stays)| !stays).for_each(|(id, devices, _)| {
+    let alloc = alloc(*id, devices);
+    holders.remove(&alloc.id, &alloc.allocated_resources);
+    });
+               let mut expected = Holders::default();
+               allocs.iter().rev().filter(|(.., stays)| *stays).for_each(|(id, devices, _)| add(&mut expected, &alloc(*id, devices)));
+               prop_assert_eq!(&holders, &expected);
+               let mut held: Vec<u8> = allocs.iter().filter(|(.., stays)| *stays).flat_map(|(_, d, _)| d.clone()).collect();
+               let all = held.len();
+               held.sort_unstable();
+               held.dedup();
+               prop_assert_eq!(holders.conflict().is_some(), held.len() < all);
+           }
+       }
 }

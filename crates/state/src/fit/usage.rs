@@ -116,24 +116,24 @@ impl Usage {
 
     /// Adds an allocation.
     pub fn add(&mut self, alloc: &Allocation) {
-        let held = &alloc.allocated_resources;
+        let held = alloc.allocated_resources.unpack();
         self.sum = self.sum.plus(held.amounts(), 1);
         self.count += 1;
         for mapping in &held.shared.ports {
             self.add_port(mapping, &alloc.id);
         }
-        self.devices.add(alloc);
+        self.devices.add(&alloc.id, &held);
     }
 
     /// Removes an allocation, which must have the same resources as when it was added.
     pub fn remove(&mut self, alloc: &Allocation) {
-        let held = &alloc.allocated_resources;
+        let held = alloc.allocated_resources.unpack();
         self.sum = self.sum.plus(held.amounts(), -1);
         self.count = self.count.saturating_sub(1);
         for mapping in &held.shared.ports {
             self.remove_port(mapping, &alloc.id);
         }
-        self.devices.remove(alloc);
+        self.devices.remove(&alloc.id, &held);
     }
 
     fn add_port(&mut self, mapping: &PortMapping, holder: &AllocId) {
@@ -245,7 +245,7 @@ mod tests {
         let address = |n: u8| if n == 0 { String::new() } else { format!("10.0.0.{n}") };
         let mapping = |(value, ip): &(u16, u8)| PortMapping { value: i64::from(*value), host_ip: address(*ip), ..PortMapping::default() };
         held.shared.ports = ports.iter().map(mapping).collect();
-        Allocation { id: id.to_string().into(), allocated_resources: held, ..Allocation::default() }
+        Allocation { id: id.to_string().into(), allocated_resources: held.into(), ..Allocation::default() }
     }
 
     fn node(reserved: &str) -> Node {

@@ -1,8 +1,9 @@
 //! Compares the authoritative region's objects with another region's replicas, and returns the difference in bounded batches.
 
 use super::{Key, Kind, Object, ReplicaStatus};
-use crate::{Digest, State, Table, acl, auth, pack::pack, tenancy};
+use crate::{Digest, State, Table, acl, auth, tenancy};
 use floe_model::ids::{ALL_NODE_POOL, DEFAULT_NODE_POOL};
+use floe_model::msgpack::pack;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -181,7 +181,7 @@ fn exposed_ports_finding(node: &Node, allocs: &[Allocation]) -> Option<Finding> 
         for (port, protocols) in mapped_protocols(alloc) {
             let is_mapped_publicly =
                 !protocols.is_empty() && host_network::mapped_address(alloc, node, port).is_none_or(host_network::is_public);
-            if (is_mapped_publicly || is_host_mode && advertises_public) && host_network::is_default(host_network::name_of(alloc, port)) {
+            if (is_mapped_publicly || is_host_mode && advertises_public) && host_network::is_default(&host_network::name_of(alloc, port)) {
                 ports.push(format!("{} (job {})", port.value, alloc.job_id));
             }
         }

@@ -120,9 +120,11 @@ impl Writer<'_> {
             |owner: &Job, reservation| routes::services(owner).try_for_each(|service| requested.check(job, (owner, service, reservation)));
         let others = || self.state.jobs().filter(|other| !other.stop && is_other(other));
         others().try_for_each(|other| check(other, Reservation::Declared))?;
+        let mut checked = std::collections::BTreeSet::new();
         for alloc in self.state.allocs().filter(|alloc| !alloc.client_status.is_terminal()) {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
-            if alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc) {
+            let is_serving = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
+            if is_serving && checked.insert((std::ptr::from_ref(owner), &alloc.task_group)) {
                 let mut services = owner.group(&alloc.task_group).into_iter().flat_map(group_services);
                 services.try_for_each(|service| requested.check(job, (owner, service, Reservation::Served)))?;
             }

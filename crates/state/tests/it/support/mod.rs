@@ -111,7 +111,7 @@ pub fn alloc(id: &str, job: &Job, index: u32) -> Allocation {
         job_id: job.id.clone(),
         task_group: "web".to_owned(),
         node_id: NODE.into(),
-        allocated_resources: resources,
+        allocated_resources: resources.into(),
         ..Allocation::default()
     }
 }

@@ -8,31 +8,62 @@ use serde::ser::{
     Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple, SerializeTupleStruct,
     SerializeTupleVariant, Serializer,
 };
-use std::fmt::Error;
 
-/// Appends the value with all its fields.
-pub(crate) fn pack(value: &(impl Serialize + ?Sized), into: &mut Vec<u8>) {
-    write(value, Packer { into, is_compact: false, skip_field: "" });
+/// A value refused to be serialized.
+#[derive(Debug, thiserror::Error)]
+#[error("a value cannot be encoded as MessagePack")]
+pub struct EncodeError;
+
+impl serde::ser::Error for EncodeError {
+    fn custom<T: std::fmt::Display>(_: T) -> Self {
+        Self
+    }
 }
 
-/// Appends the value, omitting empty fields and fields named `skip_field`. Only for the model's `wire!` types, in which every omitted value
-/// is the field's default.
-pub(crate) fn pack_compact(value: &(impl Serialize + ?Sized), skip_field: &'static str, into: &mut Vec<u8>) {
-    write(value, Packer { into, is_compact: true, skip_field });
+type Error = EncodeError;
+
+const INVARIANT: &str = "invariant: the model's types encode, and writing to memory does not fail";
+
+/// Encodes the value with all its fields.
+///
+/// # Errors
+/// If its `Serialize` implementation fails.
+pub fn to_vec(value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, EncodeError> {
+    let mut bytes = Vec::new();
+    value.serialize(&mut Packer::new(&mut bytes)).map(|_| bytes)
+}
+
+/// Like [`to_vec`], but leaves [`Packed`](crate::Packed) values compressed. Only [`from_stored`](super::from_stored) reads the result.
+///
+/// # Errors
+/// As [`to_vec`].
+pub fn to_stored(value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, EncodeError> {
+    let mut bytes = Vec::new();
+    value.serialize(&mut Packer { keeps_packed: true, ..Packer::new(&mut bytes) }).map(|_| bytes)
+}
+
+/// Appends a value of the model with all its fields.
+pub fn pack(value: &(impl Serialize + ?Sized), into: &mut Vec<u8>) {
+    value.serialize(&mut Packer::new(into)).expect(INVARIANT);
+}
+
+/// Like [`to_stored`], but appends, and omits empty fields and fields named `skip_field`. Only for the model's `wire!` types, in which every
+/// omitted value is the field's default.
+pub fn pack_compact(value: &(impl Serialize + ?Sized), skip_field: &'static str, into: &mut Vec<u8>) {
+    value.serialize(&mut Packer { is_compact: true, keeps_packed: true, skip_field, ..Packer::new(into) }).expect(INVARIANT);
 }
 
 /// Appends the header of an array with `count` elements.
-pub(crate) fn pack_array_header(count: usize, into: &mut Vec<u8>) {
+pub fn pack_array_header(count: usize, into: &mut Vec<u8>) {
     put_count(into, ARRAY, count);
-}
-
-fn write(value: &(impl Serialize + ?Sized), mut packer: Packer<'_>) {
-    value.serialize(&mut packer).expect("invariant: the model's types encode, and writing to memory does not fail");
 }
 
 struct Packer<'a> {
     into: &'a mut Vec<u8>,
     is_compact: bool,
+    keeps_packed: bool,
+    /// The next byte string is a packed value, which is to be expanded.
+    expands_next: bool,
     skip_field: &'static str,
 }
 
@@ -197,6 +228,10 @@ impl Variant<'_, '_> {
 }
 
 impl<'a, 'b> Packer<'b> {
+    fn new(into: &'b mut Vec<u8>) -> Self {
+        Self { into, is_compact: false, keeps_packed: false, expands_next: false, skip_field: "" }
+    }
+
     /// Starts an array or map. `count` is its length, if known.
     fn open(&'a mut self, container: Container, count: Option<usize>) -> Compound<'a, 'b> {
         let deferred_header = count.is_none().then_some((self.into.len(), container));
@@ -268,7 +303,11 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
         Ok(text.is_empty())
     }
     fn serialize_bytes(self, bytes: &[u8]) -> Result<IsEmpty, Error> {
-        put_bytes(self.into, bytes);
+        if std::mem::take(&mut self.expands_next) {
+            self.into.extend_from_slice(&crate::packed::expand(bytes));
+        } else {
+            put_bytes(self.into, bytes);
+        }
         Ok(false)
     }
     fn serialize_none(self) -> Result<IsEmpty, Error> {
@@ -291,7 +330,8 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
         put_str(self.into, variant);
         Ok(false)
     }
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _name: &'static str, value: &T) -> Result<IsEmpty, Error> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<IsEmpty, Error> {
+        self.expands_next = name == crate::packed::NAME && !self.keeps_packed;
         value.serialize(self)
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -438,7 +478,7 @@ mod tests {
             assert_eq!(packed(&vec![(); length]), packed_by_rmp(&vec![(); length]));
             let map: BTreeMap<usize, ()> = (0..length).map(|i| (i, ())).collect();
             assert_eq!(packed(&map), packed_by_rmp(&map));
-            let bytes = crate::restore::ArchiveChunk::from(text.as_bytes());
+            let bytes = crate::packed::Bytes(text.as_bytes());
             assert_eq!(packed(&bytes), packed_by_rmp(&bytes));
         }
     }
