@@ -310,8 +310,10 @@ async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream:
     let mut builder = Builder::new(Executor(None));
     if let Dialer::Region(_, open) = dialer {
         builder = Builder::new(Executor(Some(open.clone())));
-        builder.initial_stream_window_size(REGION_STREAM_WINDOW).initial_connection_window_size(REGION_CONNECTION_WINDOW);
+        builder.initial_stream_window_size(REGION_STREAM_WINDOW);
     }
+    // Within a region too, because a client agent's heartbeats share a connection with the lists that it forwards to slow readers.
+    builder.initial_connection_window_size(REGION_CONNECTION_WINDOW);
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT).keep_alive_while_idle(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(async move {

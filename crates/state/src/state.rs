@@ -87,6 +87,11 @@ impl State {
     pub fn allocs(&self) -> impl Iterator<Item = &Arc<Allocation>> {
         self.allocs.values()
     }
+    /// The allocations whose ID starts with `prefix`, in order of ID. Reads no other rows.
+    pub fn allocs_with_prefix<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = &'s Arc<Allocation>> {
+        let from_prefix = self.allocs.range(AllocId::from(prefix)..);
+        from_prefix.take_while(move |(id, _)| prefix.is_empty() || id.as_str().starts_with(prefix)).map(|(_, alloc)| alloc)
+    }
     /// A node's allocations, including terminal ones but not [retained](crate::retained) ones.
     pub fn allocs_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
         self.stored_allocs_of_node(id).filter(|a| !a.is_retained())
@@ -107,6 +112,11 @@ impl State {
     /// All evaluations, in order of ID.
     pub fn evals(&self) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.evals.values()
+    }
+    /// The evaluations whose ID starts with `prefix`, in order of ID. Reads no other rows.
+    pub fn evals_with_prefix<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = &'s Arc<Evaluation>> {
+        let from_prefix = self.evals.range(EvalId::from(prefix)..);
+        from_prefix.take_while(move |(id, _)| prefix.is_empty() || id.as_str().starts_with(prefix)).map(|(_, eval)| eval)
     }
     /// A job's non-terminal evaluations.
     pub(crate) fn open_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {

@@ -142,6 +142,11 @@ impl Filter {
         self.fields.iter().any(|field| field.name == name)
     }
 
+    /// The fields with which the selectors start.
+    pub fn field_names(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|field| field.name.as_str())
+    }
+
     /// Starts filtering a list.
     pub fn selection(&self) -> Selection<'_> {
         Selection { filter: self, steps_left: MAX_STEPS, missing: self.fields.iter().collect(), last: Value::Null }

@@ -132,7 +132,7 @@ macro_rules! declare {
                     $(Route::$name $(($($parameter),+))? => {
                         (move || Box::pin(async move { $($handler)::+($context, $($arguments)*) $(.$wait)? }))().await
                     })*
-                    Route::ClientFiles(action, alloc) => files::answer($context, action, alloc).await,
+                    Route::ClientFiles(action, alloc) => Box::pin(files::answer($context, action, alloc)).await,
                 }
             };
         }

@@ -53,7 +53,7 @@ const RAW_EXEC: &str = "raw_exec";
 #[derive(Clone, Debug, Default)]
 pub struct AccessControl {
     /// Hash of the token that identifies root on this machine. `None` disables ACLs.
-    operator_hash: Option<String>,
+    operator_hash: Option<[u8; 32]>,
     /// Whether the first management token may be created without a token.
     pub open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
@@ -70,7 +70,7 @@ impl AccessControl {
 
     /// Enables ACLs. `token` identifies root on the agent's machine.
     pub fn with_operator(token: &str) -> Self {
-        Self { operator_hash: Some(hash(token)), ..Self::default() }
+        Self { operator_hash: Some(Sha256::digest(token).into()), ..Self::default() }
     }
 
     /// Whether ACLs are enforced.
@@ -80,13 +80,17 @@ impl AccessControl {
 
     /// Whether `secret` identifies root on this machine.
     pub(super) fn is_operator_token(&self, secret: &str) -> bool {
-        self.operator_hash.as_ref().is_some_and(|operator| *operator == hash(secret))
+        self.operator_hash.is_some_and(|operator| operator == <[u8; 32]>::from(Sha256::digest(secret)))
     }
 }
 
 /// Hashes a token's secret. Servers store only the hash.
 pub(super) fn hash(secret: &str) -> String {
-    Sha256::digest(secret.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
+    let mut hex = String::with_capacity(64);
+    hex.extend(
+        Sha256::digest(secret).iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16)),
+    );
+    hex
 }
 
 /// The credentials presented with a request.

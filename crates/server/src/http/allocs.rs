@@ -2,35 +2,34 @@
 
 use super::{
     Ctx,
+    alloc_stub::AllocStub,
     jobs::job_outcome,
-    page::Order,
+    page::{Order, Rows, select},
     reply::{Failure, Reply},
 };
-use floe_api::types::{AllocStopResponse, AllocationDetails, AllocationListStub};
+use floe_api::types::{AllocStopResponse, AllocationDetails};
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
 use floe_state::{Change, Command, State, Table, rollout::RolloutChange};
 use std::sync::Arc;
 
 /// Lists allocation stubs, with the optional parts that the query requests.
-async fn list_stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<Arc<Allocation>>, Failure>) -> Result<Reply, Failure> {
-    let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
-    let task_states = ctx.query.flag_or("task_states", true).map_err(Failure::bad)?;
-    ctx.list(&[Table::Allocs], order, rows, |_, alloc| {
-        let mut stub = AllocationListStub::from(&**alloc);
-        if resources {
-            stub.allocated_resources = Some(alloc.allocated_resources.clone());
-        }
-        if !task_states {
-            stub.task_states.clear();
-        }
-        stub
-    })
-    .await
+async fn list_stubs(
+    ctx: &Ctx,
+    order: Order,
+    rows: impl for<'s> Fn(&'s Ctx, &'s State) -> Result<Rows<'s, Arc<Allocation>>, Failure> + Send + Sync + 'static,
+) -> Result<Reply, Failure> {
+    let has_resources = ctx.query.flag("resources").map_err(Failure::bad)?;
+    let has_task_states = ctx.query.flag_or("task_states", true).map_err(Failure::bad)?;
+    ctx.scan(&[Table::Allocs], order, rows, move |_, alloc| AllocStub { alloc: alloc.clone(), has_resources, has_task_states }).await
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let matches = |a: &&Arc<Allocation>| ctx.matches_namespace(&a.namespace) && ctx.may_see_alloc(a) && ctx.matches_prefix(a.id.as_str());
-    list_stubs(ctx, Order::Oldest, |state| Ok(state.allocs().filter(matches).cloned().collect())).await
+    list_stubs(ctx, Order::Oldest, |ctx, state| {
+        let requested = ctx.query.namespace();
+        let is_any = requested == "*";
+        select(state.allocs_with_prefix(ctx.prefix()), move |a| (is_any || a.namespace == requested) && ctx.may_see_alloc(a))
+    })
+    .await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -53,29 +52,28 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let all = ctx.query.flag("all").map_err(Failure::bad)?;
-    list_stubs(ctx, Order::Id, |state| {
+    list_stubs(ctx, Order::Id, move |_, state| {
         // Allocations of an earlier job with the same name are listed only on request.
         let created = state.job(&key).map_or(0, |j| j.create_index);
-        let is_listed = |a: &&Arc<Allocation>| all || a.job.as_ref().is_none_or(|j| j.create_index >= created);
-        Ok(state.stored_allocs_of_job(&key).filter(is_listed).cloned().collect())
+        select(state.stored_allocs_of_job(&key), move |a| all || a.job.as_ref().is_none_or(|j| j.create_index >= created))
     })
     .await
 }
 
 pub(super) async fn of_eval(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = EvalId::from(id);
-    list_stubs(ctx, Order::Id, |state| {
-        let Some(eval) = state.eval(&id) else { return Ok(Vec::new()) };
-        Ok(state.stored_allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == id).cloned().collect())
+    list_stubs(ctx, Order::Id, move |_, state| {
+        let Some(eval) = state.eval(&id) else { return Ok(Box::new(std::iter::empty())) };
+        select(state.stored_allocs_of_job(&eval.job_key()), |a| a.eval_id == eval.id)
     })
     .await
 }
 
 pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = DeploymentId::from(id);
-    list_stubs(ctx, Order::Id, |state| {
+    list_stubs(ctx, Order::Id, move |_, state| {
         let deployment = state.deployment(&id).ok_or_else(|| Failure::not_found("deployment"))?;
-        Ok(state.stored_allocs_of_job(&deployment.job_key()).filter(|a| a.deployment_id == id).cloned().collect())
+        select(state.stored_allocs_of_job(&deployment.job_key()), |a| a.deployment_id == deployment.id)
     })
     .await
 }

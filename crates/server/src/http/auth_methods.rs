@@ -59,8 +59,10 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
         create_index: method.create_index,
         modify_index: method.modify_index,
     };
-    ctx.list(&[Table::AuthMethods], Order::Id, rows, |state, row: &Arc<AuthMethod>| listed(state, Kind::AuthMethod, &row.name, stub(row)))
-        .await
+    ctx.list(&[Table::AuthMethods], Order::Id, rows, move |state, row: &Arc<AuthMethod>| {
+        listed(state, Kind::AuthMethod, &row.name, stub(row))
+    })
+    .await
 }
 
 pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {

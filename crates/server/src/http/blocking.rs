@@ -5,9 +5,40 @@ use super::{
     reply::{Failure, Meta, Reply},
 };
 use axum::http::StatusCode;
+use floe_consensus::Subscription;
 use floe_state::{Change, State, Table, Topic};
 use serde::Serialize;
 use std::time::Duration;
+use tokio::time::Instant;
+
+/// A read that may have to wait.
+struct BlockingQuery<'s> {
+    server: &'s crate::Server,
+    min_index: u64,
+    /// Whether this server's copy of the state is current enough.
+    is_local: bool,
+    /// The changes to wait for, and the deadline. `None` if the read does not block.
+    until: Option<(Subscription, Instant)>,
+}
+
+impl BlockingQuery<'_> {
+    async fn state(&mut self) -> Result<State, Failure> {
+        if std::mem::replace(&mut self.is_local, true) { Ok(self.server.view()) } else { linearizable(self.server).await }
+    }
+
+    fn is_over(&self, index: u64) -> bool {
+        index > self.min_index || self.until.as_ref().is_none_or(|(_, deadline)| Instant::now() >= *deadline)
+    }
+
+    async fn wait(&mut self) -> Result<(), Failure> {
+        let Some((changes, deadline)) = &mut self.until else { return Ok(()) };
+        tokio::select! {
+            changed = changes.changed() => changed.map_err(|_| stopping()),
+            () = tokio::time::sleep_until(*deadline) => Ok(()),
+            () = self.server.stopping().cancelled() => Err(stopping()),
+        }
+    }
+}
 
 impl Ctx {
     /// Reads one row. `find` returns the value with its modify index. If the query has `index`, blocks until the modify index exceeds it or
@@ -38,10 +69,13 @@ impl Ctx {
         object: &str,
         find: impl Fn(&State) -> Option<(u64, T)>,
     ) -> Result<Reply, Failure> {
-        let index = |state: &State| find(state).map_or_else(|| table.map_or(0, |table| state.table_index(table)), |(index, _)| index);
-        let (state, meta) = self.state_after(topics, index).await?;
-        match find(&state) {
-            Some((_, value)) => Reply::read(&value, meta),
+        let read = |state: &State| match find(state) {
+            Some((index, value)) => (index, Some(value)),
+            None => (table.map_or(0, |table| state.table_index(table)), None),
+        };
+        let (_, meta, found) = self.value_after(topics, read).await?;
+        match found {
+            Some(value) => Reply::read(&value, meta),
             None => Err(Failure::not_found(object).with_meta(meta)),
         }
     }
@@ -50,28 +84,35 @@ impl Ctx {
     /// never below the query's, because clients treat that as a broken server.
     /// `index_of` is evaluated again only when one of `topics` changes.
     pub(crate) async fn state_after(&self, topics: Vec<Topic>, index_of: impl Fn(&State) -> u64) -> Result<(State, Meta), Failure> {
+        self.value_after(topics, |state| (index_of(state), ())).await.map(|(state, meta, ())| (state, meta))
+    }
+
+    /// Like [`Ctx::state_after`], for an index that comes with a value.
+    async fn value_after<T>(&self, topics: Vec<Topic>, read: impl Fn(&State) -> (u64, T)) -> Result<(State, Meta, T), Failure> {
+        let mut query = self.begin_query(topics)?;
+        loop {
+            // Keep neither the value nor the state while waiting, because an old state holds on to every row that has changed since.
+            {
+                let state = query.state().await?;
+                let (index, value) = read(&state);
+                // A snapshot restore counts as a change to every row, even a row whose own index is older than the client's.
+                let index = index.max(state.restored().index);
+                if query.is_over(index) {
+                    return Ok((state, self.meta(index.max(query.min_index))?, value));
+                }
+            }
+            query.wait().await?;
+        }
+    }
+
+    fn begin_query(&self, topics: Vec<Topic>) -> Result<BlockingQuery<'_>, Failure> {
         let server = self.server()?;
         let min_index = self.query.number("index").map_err(Failure::bad)?.unwrap_or(0);
         let wait = self.query.wait().map_err(Failure::bad)?.to_std();
-        let stale = self.query.flag("stale").map_err(Failure::bad)?;
-        let mut changes = server.consensus().subscribe(if min_index == 0 { Vec::new() } else { topics });
+        let is_local = self.query.flag("stale").map_err(Failure::bad)?;
         // Jitter keeps clients that started together from returning together.
-        let deadline = self.received + wait + jitter(wait);
-        let mut state = if stale { server.view() } else { linearizable(server).await? };
-        loop {
-            // A snapshot restore counts as a change to every row, even a row whose own index is older than the client's.
-            let index = index_of(&state).max(state.restored().index);
-            if index > min_index || min_index == 0 || tokio::time::Instant::now() >= deadline {
-                let meta = self.meta(index.max(min_index))?;
-                return Ok((state, meta));
-            }
-            tokio::select! {
-                changed = changes.changed() => changed.map_err(|_| stopping())?,
-                () = tokio::time::sleep_until(deadline) => {}
-                () = server.stopping().cancelled() => return Err(stopping()),
-            }
-            state = server.view();
-        }
+        let until = (min_index > 0).then(|| (server.consensus().subscribe(topics), self.received + wait + jitter(wait)));
+        Ok(BlockingQuery { server, min_index, is_local, until })
     }
 
     /// Returns the current state: linearizable, or this server's local copy if the query has `stale`.

@@ -12,17 +12,18 @@
 use super::{
     Agent,
     access::{Principal, request_token},
+    handle_request,
     reply::Failure,
 };
 use axum::{
     Router,
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header, uri::Authority},
     middleware::{Next, from_fn},
     response::{IntoResponse, Response},
 };
 use floe_api::Route;
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 const CROSS_ORIGIN: &str = "cross-origin requests from browsers are not allowed: use the web UI at /ui/";
 const UNVERIFIED_HOST: &str = "Permission denied: over plain HTTP, a browser needs an ACL token unless the host is localhost or a \
@@ -108,17 +109,17 @@ async fn require_token(agent: &Agent, request: &mut Request) -> Result<(), Failu
     }
 }
 
-/// Middleware for the API on the HTTP port.
-pub(super) async fn guard(State(agent): State<Agent>, mut request: Request, next: Next) -> Response {
+/// Handles an API request on the HTTP port, unless it comes from another site.
+pub(super) async fn guard(agent: Arc<Agent>, mut request: Request) -> Response {
     let checked = match source(&request) {
-        Source::NotBrowser => return next.run(request).await,
+        Source::NotBrowser => return handle_request(agent, request).await,
         Source::SameOrigin => Ok(()),
         _ if is_unrestricted(&request) => Ok(()),
         Source::CrossOrigin => Err(Failure::text(StatusCode::FORBIDDEN, CROSS_ORIGIN)),
-        Source::UnverifiedHost => require_token(&agent, &mut request).await,
+        Source::UnverifiedHost => Box::pin(require_token(&agent, &mut request)).await,
     };
     let mut response = match checked {
-        Ok(()) => next.run(request).await,
+        Ok(()) => handle_request(agent, request).await,
         Err(failure) => failure.into_response(),
     };
     // Keep responses from running as a page or a script, because task files and logs share the UI's origin.

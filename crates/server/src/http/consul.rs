@@ -2,7 +2,8 @@
 
 use super::{
     Ctx,
-    reply::{Failure, Meta, Reply},
+    nulls::Nulls,
+    reply::{Failure, Format, Meta, Reply},
 };
 use crate::agent_services;
 use axum::http::{StatusCode, Uri};
@@ -119,7 +120,8 @@ fn datacenter<'a>(state: &State, requested: Option<&'a str>) -> Result<Option<&'
 
 /// Builds the response, and repeats the index headers under Consul's names, which Consul clients require.
 fn reply(ctx: &Ctx, value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
-    let mut response = Reply::read(value, meta)?.into_response(ctx.query.flag("pretty").map_err(Failure::bad)?);
+    let format = Format { nulls: Nulls::None, is_pretty: ctx.query.flag("pretty").map_err(Failure::bad)? };
+    let mut response = Reply::read(value, meta)?.into_response(format);
     let headers = response.headers_mut();
     for (name, consul_name) in
         [(INDEX_HEADER, "x-consul-index"), (KNOWN_LEADER_HEADER, "x-consul-knownleader"), (LAST_CONTACT_HEADER, "x-consul-lastcontact")]

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    page::Order,
+    page::{Order, Rows, select},
     reply::{Failure, Reply},
 };
 use floe_model::{Deployment, DeploymentId};
@@ -10,9 +10,11 @@ use floe_state::{Change, State, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let matches = |d: &&Arc<Deployment>| ctx.selects_namespace(&d.namespace) && ctx.matches_prefix(d.id.as_str());
-    let rows = |state: &State| Ok(state.deployments().filter(matches).cloned().collect());
-    ctx.list(&[Table::Deployments], Order::Oldest, rows, |_, d: &Arc<Deployment>| d.clone()).await
+    ctx.scan(&[Table::Deployments], Order::Oldest, requested, |_, d| d.clone()).await
+}
+
+fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Deployment>>, Failure> {
+    select(state.deployments(), |d| ctx.matches_prefix(d.id.as_str()) && ctx.selects_namespace(&d.namespace))
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

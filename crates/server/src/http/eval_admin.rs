@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub(super) async fn count(ctx: &Ctx) -> Result<Reply, Failure> {
     let (state, meta) = ctx.state_after(vec![Topic::Table(Table::Evals)], |state| state.table_index(Table::Evals)).await?;
-    let visible = state.evals().filter(|eval| ctx.selects_namespace(&eval.namespace) && ctx.matches_prefix(eval.id.as_str()));
+    let visible = state.evals_with_prefix(ctx.prefix()).filter(|eval| ctx.selects_namespace(&eval.namespace));
     let count = matching(visible, ctx.query.get("filter").unwrap_or_default())?.len() as u64;
     Reply::read(&EvalCountResponse { count }, meta)
 }
@@ -49,7 +49,7 @@ pub(super) async fn delete(ctx: &Ctx) -> Result<Reply, Failure> {
 
 fn matching<'a>(evals: impl Iterator<Item = &'a Arc<Evaluation>>, filter: &str) -> Result<Vec<EvalId>, Failure> {
     if filter.is_empty() {
-        return Ok(evals.map(|eval| eval.id.clone()).collect());
+        return Ok(super::page::run_blocking(|| evals.map(|eval| eval.id.clone()).collect()));
     }
     let filter = Filter::parse(filter).map_err(Failure::bad)?;
     super::page::run_blocking(|| {

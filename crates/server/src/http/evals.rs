@@ -2,29 +2,23 @@
 
 use super::{
     Ctx,
-    page::Order,
+    page::{Order, Rows, select},
     reply::{Failure, Reply},
 };
 use floe_model::{EvalId, Evaluation};
-use floe_state::{Change, Table};
+use floe_state::{Change, State, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+    ctx.scan(&[Table::Evals], Order::Oldest, requested, |_, e| e.clone()).await
+}
+
+fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Evaluation>>, Failure> {
     let param = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty());
     let (job, status) = (param("job"), param("status"));
-    let matches = |e: &&Arc<Evaluation>| {
-        ctx.selects_namespace(&e.namespace)
-            && ctx.matches_prefix(e.id.as_str())
-            && job.is_none_or(|j| e.job_id == *j)
-            && status.is_none_or(|s| e.status.as_str() == s)
-    };
-    ctx.list(
-        &[Table::Evals],
-        Order::Oldest,
-        |state| Ok(state.evals().filter(matches).cloned().collect()),
-        |_, e: &Arc<Evaluation>| e.clone(),
-    )
-    .await
+    select(state.evals_with_prefix(ctx.prefix()), move |e| {
+        job.is_none_or(|j| e.job_id == *j) && status.is_none_or(|s| e.status.as_str() == s) && ctx.selects_namespace(&e.namespace)
+    })
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -43,6 +37,6 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    let rows = |state: &floe_state::State| Ok(state.evals_of_job(&key).cloned().collect());
+    let rows = |state: &State| Ok(state.evals_of_job(&key).cloned().collect());
     ctx.list(&[Table::Evals], Order::Newest, rows, |_, e: &Arc<Evaluation>| e.clone()).await
 }

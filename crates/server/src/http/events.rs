@@ -80,7 +80,7 @@ pub(super) async fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
     let stream = Stream {
         reader: server.events().read(selection, start),
         server,
-        agent: ctx.agent.clone(),
+        agent: Agent::clone(&ctx.agent),
         credentials: ctx.credentials.clone(),
         viewer,
         output: VecDeque::new(),
@@ -156,8 +156,7 @@ impl Stream {
     fn encode_line(&self, index: u64, events: &[Event]) -> VecDeque<Bytes> {
         let mut parts = VecDeque::new();
         for event in events.iter().filter(|event| self.reader.selection.matches(event)) {
-            let header = &event.header;
-            if guards(&header.topic).any(|guard| self.viewer.can_see(guard, header.namespace.as_str(), &header.key)) {
+            if guards(event.topic()).any(|guard| self.viewer.can_see(guard, event.namespace().as_str(), event.key())) {
                 let prefix: Bytes = if parts.is_empty() { format!("{{\"Index\":{index},\"Events\":[").into() } else { ",".into() };
                 parts.extend([prefix, event.json()]);
             }

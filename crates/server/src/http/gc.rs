@@ -3,6 +3,7 @@
 use super::{
     Ctx,
     files::failure,
+    page::run_blocking,
     proxy,
     reply::{Failure, Reply},
 };
@@ -19,7 +20,7 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let mut last = Vec::new();
     loop {
-        let commands = collect(&server.view(), server.now(), Thresholds::ZERO);
+        let commands = run_blocking(|| collect(&server.view(), server.now(), Thresholds::ZERO));
         // Stop if the previous round made no progress.
         if commands.is_empty() || commands == last {
             break;
@@ -31,7 +32,7 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     // A tagged image may be waiting for its first job, and may be the only copy.
     let retention = Retention { tagged: Nanos(i64::MAX), untagged: Nanos::ZERO };
-    if !server.view().upload_collection(server.now(), retention).is_empty() {
+    if !run_blocking(|| server.view().upload_collection(server.now(), retention)).is_empty() {
         ctx.write(Command::Uploads(Box::new(UploadChange::Collect(retention)))).await?;
     }
     Reply::plain(&serde_json::json!({}))

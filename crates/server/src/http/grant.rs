@@ -16,14 +16,14 @@ use floe_api::{Query, Route, route::Permission};
 use floe_model::AllocId;
 use floe_state::{Change, State, Table, Topic};
 use futures::{StreamExt, stream};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// How often an open request checks a token that can expire.
 const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 /// An authenticated caller and its request.
 pub(super) struct Grant {
-    agent: Agent,
+    agent: Arc<Agent>,
     credentials: RequestCredentials,
     route: Route,
     query: Query,
@@ -34,13 +34,13 @@ pub(super) struct Grant {
 }
 
 fn applied_index(agent: &Agent) -> u64 {
-    agent.server.as_ref().map_or(0, |server| server.view().index())
+    agent.server.as_ref().map_or(0, |server| server.consensus().watch().borrow().index())
 }
 
 impl Grant {
     /// Identifies the caller. [`Grant::authorize`] checks its permission.
     pub(super) async fn authenticate(
-        agent: &Agent,
+        agent: &Arc<Agent>,
         (credentials, is_local_or_member): (RequestCredentials, bool),
         route: Route,
         query: Query,

@@ -4,7 +4,7 @@ use super::{
     Ctx,
     access::Principal,
     multiregion,
-    page::Order,
+    page::{Order, Rows, select},
     reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
@@ -41,15 +41,16 @@ pub(crate) fn find<'s>(state: &'s State, key: &JobKey) -> Result<&'s Arc<Job>, F
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let with_meta = ctx.query.flag("meta").map_err(Failure::bad)?;
-    let rows = |state: &State| {
-        Ok(state.jobs().filter(|j| ctx.selects_namespace(&j.namespace) && ctx.matches_prefix(j.id.as_str())).cloned().collect())
-    };
-    ctx.list(SUMMARY_TABLES, Order::Id, rows, |state, job: &Arc<Job>| {
+    ctx.scan(SUMMARY_TABLES, Order::Id, requested, move |state, job| {
         let mut stub = JobListStub::new(job, state.job_summary(&job.key()));
         stub.meta = with_meta.then(|| job.meta.clone());
         stub
     })
     .await
+}
+
+fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Job>>, Failure> {
+    select(state.jobs(), |job| ctx.matches_prefix(job.id.as_str()) && ctx.selects_namespace(&job.namespace))
 }
 
 /// Takes the job from a request, resolves its namespace and checks the caller's permissions. `path_id` is the job ID in the path, if any.

@@ -106,7 +106,7 @@ pub(super) async fn remove(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (id, state) = (KeyId::new(id), ctx.server()?.view());
     let retired = state.root_key(&id).filter(|key| !force && key.state != KeyState::Active && state.count_encrypted_with(&id) == 0);
-    if let Some(alloc) = retired.and_then(|key| state.token_holder(key)) {
+    if let Some(alloc) = retired.and_then(|key| super::page::run_blocking(|| state.token_holder(key))) {
         return Err(Failure::bad(format!(
             "root key {id} may have signed the workload identity of allocation {}: stop it first, or revoke such tokens with -force",
             alloc.id

@@ -3,6 +3,7 @@
 use super::{
     Ctx,
     access::Principal,
+    page::run_blocking,
     reply::{Failure, Reply},
 };
 use crate::backup::SnapshotStatus;
@@ -74,7 +75,7 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         ));
         let status = server.consensus().status();
         if status.leader.as_ref().is_some_and(|leader| leader.id == status.id) {
-            samples.extend(summary_samples(&server.view(), is_visible));
+            samples.extend(run_blocking(|| summary_samples(&server.view(), is_visible)));
             samples.extend(problem_samples(&super::problems::open_problems(ctx, &server.view())?, is_visible));
         }
         samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
@@ -90,9 +91,10 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.extend(node.usage_samples(&is_visible).await);
     }
     if !is_prometheus {
-        return Reply::plain(&render_json(samples, ctx.agent.server.as_ref().map(crate::Server::writes)));
+        return run_blocking(|| Reply::plain(&render_json(samples, ctx.agent.server.as_ref().map(crate::Server::writes))));
     }
-    let text = render_prometheus(samples).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
+    let text = run_blocking(|| render_prometheus(samples))
+        .map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
     Ok(Reply::Raw(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()))
 }
 

@@ -10,6 +10,7 @@ mod act;
 mod actions;
 mod admission;
 mod agent;
+mod alloc_stub;
 mod allocs;
 mod audit;
 mod auth_methods;
@@ -34,7 +35,9 @@ mod grant;
 pub(crate) mod identity;
 mod job_versions;
 mod jobs;
+mod json;
 mod keyring;
+mod list_body;
 mod locks;
 mod login;
 mod logs;
@@ -103,13 +106,13 @@ use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::
 use grant::Grant;
 use nulls::Nulls;
 use regions::{RegionCaller, Routed};
-use reply::{Failure, Reply};
+use reply::{Failure, Format, Reply};
 use std::{
     sync::{Arc, OnceLock, RwLock},
     time::Duration,
 };
 use tower_http::compression::{
-    CompressionLayer,
+    CompressionLayer, CompressionLevel,
     predicate::{DefaultPredicate, NotForContentType, Predicate},
 };
 
@@ -144,25 +147,29 @@ pub struct Agent {
 
 /// Builds the router of the HTTP API.
 pub fn router(agent: Agent) -> Router {
+    compressed(Router::new().fallback(|State(agent), request| handle_request(agent, request)).with_state(Arc::new(agent)))
+}
+
+fn compressed(api: Router) -> Router {
     // Do not compress `application/octet-stream`, so that a followed log is not held back in the compressor's buffer.
-    let compress = CompressionLayer::new()
-        .gzip(true)
-        .compress_when(DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream")));
-    Router::new().fallback(handle_request).with_state(agent).layer(compress)
+    let is_compressed = DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream"));
+    // At the default level, compressing a response takes many times as long as producing it.
+    api.layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest).compress_when(is_compressed))
 }
 
 /// Handles one request. For HEAD, the router sends the headers of the GET response.
-async fn handle_request(State(agent): State<Agent>, request: Request) -> Response {
+async fn handle_request(agent: Arc<Agent>, request: Request) -> Response {
     let (mut record, method, uri) = (audit::Record::new(&agent, &request), request.method().clone(), request.uri().clone());
-    let response = dispatch(agent, request, &mut record).await.unwrap_or_else(Failure::into_response);
+    let response = Box::pin(dispatch(agent, request, &mut record)).await.unwrap_or_else(Failure::into_response);
     tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "request complete");
     record.finish(response.status());
     response
 }
 
 /// A parsed request, as handlers see it.
+#[derive(Clone)]
 pub(crate) struct Ctx {
-    pub(crate) agent: Agent,
+    pub(crate) agent: Arc<Agent>,
     pub(crate) query: Query,
     pub(crate) body: Bytes,
     /// The caller's idempotency token for this write.
@@ -183,7 +190,8 @@ pub(crate) struct Ctx {
     received: tokio::time::Instant,
 }
 
-async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
+/// Rare branches are boxed, so that the future that every request allocates and moves stays small.
+async fn dispatch(agent: Arc<Agent>, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
     access::strip_internal_headers(&agent, &mut request);
     let method =
         Method::parse(request.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
@@ -197,7 +205,9 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     let query = Query::parse(&consul::query(&uri));
     let lenient_query = query.clone().unwrap_or_default();
     // Record the namespace only on a server. A client agent forwards requests without reading them, so it cannot know the namespace.
-    record.namespace(&agent.server.as_ref().map(|server| required.namespace(&server.view(), &lenient_query)).unwrap_or_default());
+    if let (Some(server), Some(_)) = (&agent.server, &agent.access.audit) {
+        record.namespace(&required.namespace(&server.view(), &lenient_query));
+    }
     let request = match regions::route_by_query(&agent, request, (&route, &lenient_query), record).await? {
         Routed::Here(request) => request,
         Routed::Answered(response) => return Ok(response),
@@ -221,7 +231,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
         }
         access::check_forwardable(&principal, &route, &request)?;
         let server_checks_token = required.permission != Permission::Public && access::request_token(request.headers()).is_some();
-        let response = proxy::to_server(&agent, request, &principal, route.max_body()).await?;
+        let response = Box::pin(proxy::to_server(&agent, request, &principal, route.max_body())).await?;
         if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
             connection.authenticate();
         }
@@ -229,7 +239,7 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     }
     if let Route::ExecAllocation(id) = route {
         // Hand off before reading the body, which streams for as long as the command runs.
-        return exec::handle(agent, request, id, grant, record.fork()).await;
+        return Box::pin(exec::handle(Agent::clone(&agent), request, id, grant, record.fork())).await;
     }
     let query = query.map_err(Failure::bad)?;
     let token = request_id::token(&query, &request);
@@ -239,30 +249,30 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
         // Retry a missing object with a linearizable read, so that a lagging follower does not assume that a newly created object is in the
         // default namespace.
         if (!principal.is_operator() || token.is_some()) && required.lacks_object(&view) {
-            view = blocking::linearizable(server).await?;
+            view = Box::pin(blocking::linearizable(server)).await?;
         }
         namespace = required.namespace(&view, &query);
         record.namespace(&namespace);
         grant.authorize(&view)?;
     }
     if let Route::ProxyService(name) = &route {
-        return service_proxy::handle(&agent, request, (name, &query), grant, record).await;
+        return Box::pin(service_proxy::handle(&agent, request, (name, &query), grant, record)).await;
     }
     if let Route::RunAction(id) = route {
-        return actions::run(agent, request, id, grant).await;
+        return Box::pin(actions::run(Agent::clone(&agent), request, id, grant)).await;
     }
     let capability = required.capability().filter(|_| !grant.is_implicit());
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
         return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
     }
-    let request_line = format!("{} {}\n", request.method(), request.uri());
     let credentials = RequestCredentials::from_request(&request);
     let forwarded = request.headers().contains_key(proxy::FORWARDED);
     let nulls = Nulls::for_request(request.headers(), &route);
     let (parts, body) = request.into_parts();
     let body = read_body(body, route.max_body()).await?;
     record.body(&route, &body);
-    let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
+    let request_id =
+        token.map(|token| request_id::build(token, &route, &format!("{} {}\n", parts.method, parts.uri), &body)).transpose()?;
     let received = tokio::time::Instant::now();
     let is_go_client = nulls == Nulls::All;
     let ctx = Ctx {
@@ -301,7 +311,7 @@ fn parse_route(method: Method, request: &Request) -> Result<Route, Failure> {
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
 async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> Result<Response, Failure> {
-    let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;
+    let format = Format { nulls, is_pretty: ctx.query.flag("pretty").map_err(Failure::bad)? };
     let is_read = route.spec().method == Method::Get || route.spec().options.blocking;
     let may_block = route.spec().options.blocking && ctx.query.get("index").is_some();
     // Recheck permissions, because the body may have taken up to a minute to arrive.
@@ -310,17 +320,17 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> 
         ctx.principal = grant.principal.clone();
         let reply = tokio::select! {
             biased;
-            reply = call_handler(&ctx, route.clone()) => reply.map(|reply| nulls.apply(reply)),
+            reply = call_handler(&ctx, route.clone()) => reply,
             changed = grant.changed(), if may_block => {
                 changed?;
                 continue;
             }
         };
         if !is_read {
-            return Ok(reply?.into_response(pretty));
+            return Ok(reply?.into_response(format));
         }
         if !grant.refresh().await? {
-            return Ok(grant.end_on_revocation(reply?.into_response(pretty)));
+            return Ok(grant.end_on_revocation(reply?.into_response(format)));
         }
     }
 }
@@ -351,6 +361,9 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Reads a request body. A body whose declared length is too large is refused without being read.
 async fn read_body(body: Body, limit: usize) -> Result<Bytes, Failure> {
     let too_large = || Failure::text(StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than the limit of {limit} bytes"));
+    if body.is_end_stream() {
+        return Ok(Bytes::new());
+    }
     if body.size_hint().lower() > limit as u64 {
         return Err(too_large());
     }

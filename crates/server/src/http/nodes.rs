@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    page::Order,
+    page::{Order, Rows, select},
     reply::{Failure, Reply},
 };
 use floe_api::types::{NodeDetails, NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
@@ -13,8 +13,7 @@ use std::{collections::BTreeSet, sync::Arc};
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
     let os = ctx.query.flag("os").map_err(Failure::bad)?;
-    let rows = |state: &State| Ok(state.nodes().filter(|n| ctx.matches_prefix(n.id.as_str())).cloned().collect());
-    ctx.list(&[Table::Nodes], Order::Id, rows, |_, node: &Arc<Node>| {
+    ctx.scan(&[Table::Nodes], Order::Id, requested, move |_, node| {
         let mut stub = NodeListStub::from(&**node);
         if resources {
             stub.node_resources = Some(node.node_resources.clone());
@@ -27,6 +26,10 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
         stub
     })
     .await
+}
+
+fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Node>>, Failure> {
+    select(state.nodes(), |node| ctx.matches_prefix(node.id.as_str()))
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {

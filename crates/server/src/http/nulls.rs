@@ -4,12 +4,13 @@
 //! form without an error. Other clients may not: released versions of floe-api refuse `null`, as do those of `floe cluster apply`, which
 //! uses curl. The form therefore depends on the `User-Agent`.
 
-use super::reply::Reply;
 use axum::http::{HeaderMap, header};
 use floe_api::{
     Route,
     route::{NULL_ON_SUCCESS, TYPED_USER_AGENT},
 };
+use serde::de::IgnoredAny;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 /// Further fields that are `null` in Nomad when they are empty.
 const NULL_WHEN_EMPTY: &str = "\
@@ -46,41 +47,39 @@ impl Nulls {
         }
     }
 
-    pub(super) fn apply(self, mut reply: Reply) -> Reply {
-        if let Reply::Json { body, .. } = &mut reply
-            && self != Self::None
-        {
-            *body = self.rewrite(body);
-        }
-        reply
+    /// Converts a compact JSON value.
+    pub(super) fn apply(self, json: Vec<u8>) -> Vec<u8> {
+        let may_change = match self {
+            Self::None => false,
+            Self::Outcomes => str::from_utf8(&json).is_ok_and(|text| NULL_ON_SUCCESS.iter().any(|name| text.contains(name))),
+            Self::All => true,
+        };
+        if may_change { self.rewrite(&json) } else { json }
     }
 
     fn covers(self, key: &[u8]) -> bool {
-        contains(NULL_ON_SUCCESS, key) || self == Self::All && NULL_WHEN_EMPTY.split(' ').any(|name| name.as_bytes() == key)
+        static NAMES: LazyLock<BTreeSet<&[u8]>> = LazyLock::new(|| NULL_WHEN_EMPTY.split(' ').map(str::as_bytes).collect());
+        contains(NULL_ON_SUCCESS, key) || self == Self::All && NAMES.contains(key)
     }
 
     /// Rewrites compact JSON in one pass. Parsing it into a tree would cost several times as much as producing it.
     fn rewrite(self, json: &[u8]) -> Vec<u8> {
         let (mut out, mut rest) = (Vec::with_capacity(json.len()), json);
-        // The nesting depth inside a free-form value, or zero outside one.
-        let mut free_depth = 0_usize;
-        while let Some(token) = rest.split_off(..token_len(rest)).filter(|token| !token.is_empty()) {
-            out.extend_from_slice(token);
-            match token {
-                [b'{' | b'['] if free_depth > 0 => free_depth += 1,
-                [b'}' | b']'] => free_depth = free_depth.saturating_sub(1),
-                [b'"', key @ .., b'"'] if free_depth == 0 => {
-                    if let Some(after) = EMPTY_VALUES.into_iter().find_map(|empty| rest.strip_prefix(empty)).filter(|_| self.covers(key)) {
-                        out.extend_from_slice(b":null");
-                        rest = after;
-                    } else if let Some(after) = rest.strip_prefix(b":{").filter(|_| contains(FREE_FORM, key)) {
-                        out.extend_from_slice(b":{");
-                        (rest, free_depth) = (after, 1);
-                    }
-                }
-                _ => {}
+        while let Some(colon) = rest.windows(3).position(|start| matches!(start, [b':', b'{' | b'[', _] | b":\"0")) {
+            let (before, value) = rest.split_at(colon);
+            out.extend_from_slice(before);
+            let key = last_key(&out).unwrap_or_default();
+            if let Some(after) = EMPTY_VALUES.into_iter().find_map(|empty| value.strip_prefix(empty)).filter(|_| self.covers(key)) {
+                out.extend_from_slice(b":null");
+                rest = after;
+                continue;
             }
+            let free_form = value.strip_prefix(b":").filter(|value| value.starts_with(b"{") && contains(FREE_FORM, key));
+            let (unchanged, after) = value.split_at(1 + free_form.map_or(0, value_len));
+            out.extend_from_slice(unchanged);
+            rest = after;
         }
+        out.extend_from_slice(rest);
         out
     }
 }
@@ -89,16 +88,17 @@ fn contains(names: &[&str], key: &[u8]) -> bool {
     names.iter().any(|name| name.as_bytes() == key)
 }
 
-/// The length of the string at the start of `json`, with its quotes, or else 1.
-fn token_len(json: &[u8]) -> usize {
-    let [b'"', content @ ..] = json else { return 1 };
-    let mut is_escaped = false;
-    let is_end = |byte: &u8| {
-        let is_end = *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        is_end
-    };
-    content.iter().position(is_end).map_or(json.len(), |end| end + 2)
+/// The alphabetic key with which `json` ends. Text inside a string cannot look like one, because its quotes follow a backslash.
+fn last_key(json: &[u8]) -> Option<&[u8]> {
+    let json = json.strip_suffix(b"\"")?;
+    let (before, key) = json.split_at(json.iter().rposition(|byte| !byte.is_ascii_alphabetic())? + 1);
+    matches!(before, [.., b'{' | b',', b'"']).then_some(key)
+}
+
+/// The length of the value at the start of `json`.
+fn value_len(json: &[u8]) -> usize {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<IgnoredAny>();
+    if matches!(values.next(), Some(Ok(_))) { values.byte_offset() } else { json.len() }
 }
 
 #[cfg(test)]
@@ -107,12 +107,15 @@ mod tests {
 
     #[test]
     fn only_empty_fields_change() {
-        let rewrite = |nulls: Nulls, json: &str| String::from_utf8_lossy(&nulls.rewrite(json.as_bytes())).into_owned();
+        let rewrite = |nulls: Nulls, json: &str| String::from_utf8_lossy(&nulls.apply(json.into())).into_owned();
         let plan = r#"{"A":"\\","Config":{"x":[{}]},"FailedTGAllocs":{},"CreatedEvals":[],"Other":[]}"#;
         let outcomes = plan.replace(r#"Allocs":{}"#, r#"Allocs":null"#);
         assert_eq!(rewrite(Nulls::Outcomes, plan), outcomes);
         assert_eq!(rewrite(Nulls::All, plan), outcomes.replace(r#"Evals":[]"#, r#"Evals":null"#));
+        let times = r#"{"Items":[{"Meta":{},"StartedAt":"0001-01-01T00:00:00Z"}]}"#;
+        assert_eq!(rewrite(Nulls::All, times), r#"{"Items":[{"Meta":null,"StartedAt":null}]}"#);
         for unchanged in [
+            r#"{"a,\"Meta":{},"b":["Meta",":{}"]}"#,
             "",
             "[]",
             r#"{"FailedTGAllocs":{"g":{}}}"#,

@@ -1,8 +1,16 @@
 //! List endpoints: prefix and namespace selection, filtering, ordering and pagination.
+//!
+//! Each list has a task, which writes it from a clone of the state while the caller reads it.
+
+#[cfg(test)]
+mod tests;
+mod walk;
 
 use super::{
     Ctx,
-    reply::{Failure, Reply},
+    json::Writer,
+    list_body,
+    reply::{Failure, Meta, Reply},
 };
 use floe_api::{
     Filter, Query,
@@ -13,8 +21,9 @@ use floe_state::{State, Table, Topic};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 use tokio::runtime::{Handle, RuntimeFlavor};
+use walk::Source;
 
 /// Maximum number of rows per page.
 pub(crate) const MAX_PER_PAGE: u64 = 10_000;
@@ -39,7 +48,7 @@ pub(crate) struct Key<'a> {
 }
 
 /// A row of a list.
-pub(crate) trait Row {
+pub(crate) trait Row: Any + Send + Sync + 'static {
     fn key(&self) -> Key<'_>;
 
     /// The whole object for a filter, if the list shows only a part of it. A filter reveals the values that it matches, so this must have
@@ -92,13 +101,93 @@ rows! {
     Node: |r| "", r.id.as_str(), whole_node;
 }
 
+/// Rows that are borrowed from the state. `None` stands for a row that is not listed, so that a long search can be interrupted.
+pub(super) type Rows<'s, T> = Box<dyn Iterator<Item = Option<&'s T>> + Send + 's>;
+
+/// Lists those of `rows` that satisfy `is_listed`.
+pub(super) fn select<'s, T: 's>(
+    rows: impl Iterator<Item = &'s T> + Send + 's,
+    is_listed: impl Fn(&T) -> bool + Send + 's,
+) -> Result<Rows<'s, T>, Failure> {
+    Ok(Box::new(rows.map(move |row| is_listed(row).then_some(row))))
+}
+
+type Scan = Box<dyn for<'s> Fn(&'s Ctx, &'s State) -> Result<Rows<'s, dyn Row>, Failure> + Send + Sync>;
+type Render = Box<dyn Fn(&State, &dyn Row, &mut Writer<'_>) -> serde_json::Result<()> + Send + Sync>;
+
+enum Origin {
+    Collected(Vec<Box<dyn Row>>),
+    Scanned(Scan),
+}
+
+/// A list in progress. The row type is erased, so that sorting, filtering and streaming are compiled once.
+struct Listing {
+    ctx: Ctx,
+    state: State,
+    meta: Meta,
+    origin: Origin,
+    render: Render,
+}
+
+fn downcast<T: Row>(row: &dyn Row) -> &T {
+    (row as &dyn Any).downcast_ref().expect("invariant: a list's rows and its renderer are made for one type")
+}
+
+fn erase<T: Row, U: Serialize>(render: impl Fn(&State, &T) -> U + Send + Sync + 'static) -> Render {
+    Box::new(move |state, row, out| render(state, downcast(row)).serialize(out))
+}
+
+impl Source for Listing {
+    fn rows(&self) -> Result<Rows<'_, dyn Row>, Failure> {
+        match &self.origin {
+            Origin::Collected(rows) => Ok(Box::new(rows.iter().map(|row| Some(&**row)))),
+            Origin::Scanned(scan) => scan(&self.ctx, &self.state).map_err(|failure| failure.with_meta(self.meta)),
+        }
+    }
+
+    fn write(&self, row: &dyn Row, out: &mut Writer<'_>) -> Result<(), Failure> {
+        (self.render)(&self.state, row, out).map_err(Failure::unwritable)
+    }
+
+    fn whole(&self, row: &dyn Row, filter: &Filter) -> Value {
+        row.whole(&self.ctx, filter)
+    }
+}
+
+impl Listing {
+    /// Starts the list's task, and waits for its first chunk.
+    async fn start(mut self, page: Page) -> Result<Reply, Failure> {
+        if let Origin::Collected(rows) = &mut self.origin {
+            rows.sort_by(|a, b| page.key(a.key()).cmp(&page.key(b.key())));
+        }
+        let (meta, (mut sender, mut receiver)) = (self.meta, list_body::channel());
+        tokio::spawn(async move {
+            let closed = sender.closed();
+            let failure = tokio::select! {
+                biased;
+                sent = walk::send(&page, &self, &mut sender) => sent.err(),
+                () = closed => None,
+            };
+            drop(self);
+            if let Some(failure) = failure
+                && let Err(reason) = sender.send(Err(failure)).await
+            {
+                tracing::debug!(%reason, "abandoned a list");
+            }
+        });
+        let first = receiver.next().await?;
+        Ok(Reply::list(first.rows, (!first.is_last).then_some(receiver), meta, first.next_token))
+    }
+}
+
 /// The filter, order and page that a list request selects.
 struct Page {
     filter: Option<Filter>,
     order: Order,
-    reverse: bool,
-    size: usize,
+    is_descending: bool,
+    size: Option<usize>,
     from: Option<(u64, String, String)>,
+    batch_rows: usize,
 }
 
 /// Characters to escape in a pagination token, which travels in a header and in a query string.
@@ -108,58 +197,20 @@ impl Page {
     fn parse(query: &Query, order: Order) -> Result<Page, Failure> {
         let param = |name: &str| query.get(name).filter(|v| !v.is_empty());
         let order = if order == Order::Oldest && param("prefix").is_some() { Order::Id } else { order };
-        let size = match query.number("per_page").map_err(Failure::bad)?.unwrap_or(0) {
-            0 => usize::MAX,
-            size => usize::try_from(size.min(MAX_PER_PAGE)).unwrap_or(usize::MAX),
-        };
+        let size = query.number("per_page").map_err(Failure::bad)?.filter(|size| *size > 0);
         Ok(Page {
             filter: param("filter").map(Filter::parse).transpose().map_err(Failure::bad)?,
             order,
-            reverse: query.flag("reverse").map_err(Failure::bad)?,
-            size,
+            is_descending: query.flag("reverse").map_err(Failure::bad)? != (order == Order::Newest),
+            size: size.and_then(|size| usize::try_from(size.min(MAX_PER_PAGE)).ok()),
             from: param("next_token").map(|token| parse_token(order, token)).transpose()?,
+            batch_rows: walk::BATCH_ROWS,
         })
     }
 
     /// Clears the parts of a key that this order ignores.
     fn key<'k>(&self, key: Key<'k>) -> Key<'k> {
         if self.order == Order::Id { Key { created: 0, ..key } } else { Key { namespace: "", ..key } }
-    }
-
-    /// Returns the page's rendered rows, and the token of the next page.
-    fn paginate<T: Row, U: Serialize>(
-        &self,
-        mut rows: Vec<T>,
-        render: impl Fn(&T) -> U,
-        whole: impl Fn(&T, &Filter) -> Value,
-    ) -> Result<(Vec<U>, Option<String>), Failure> {
-        rows.sort_by(|a, b| self.key(a.key()).cmp(&self.key(b.key())));
-        let descending = self.reverse != (self.order == Order::Newest);
-        if descending {
-            rows.reverse();
-        }
-        // The token's row may have been deleted. The page then starts at its former position.
-        let start = self.from.as_ref().map_or(0, |(created, namespace, id)| {
-            let from = Key { created: *created, namespace, id };
-            rows.partition_point(|row| if descending { self.key(row.key()) > from } else { self.key(row.key()) < from })
-        });
-        let mut selection = self.filter.as_ref().map(Filter::selection);
-        let (mut kept, mut next) = (Vec::new(), None);
-        for row in rows.iter().skip(start) {
-            let rendered = render(row);
-            if let (Some(filter), Some(selection)) = (&self.filter, &mut selection)
-                && !selection.keeps_json(filter.complete(json!(rendered), || whole(row, filter))).map_err(Failure::bad)?
-            {
-                continue;
-            }
-            if kept.len() == self.size {
-                next = Some(self.token(row.key()));
-                break;
-            }
-            kept.push(rendered);
-        }
-        selection.map_or(Ok(()), floe_api::filter::Selection::finish).map_err(Failure::bad)?;
-        Ok((kept, next))
     }
 
     /// Encodes the opaque token of a page that starts at `key`.
@@ -182,7 +233,7 @@ fn parse_token(order: Order, token: &str) -> Result<(u64, String, String), Failu
     }
 }
 
-/// Runs blocking work, which may take up to half a second, without holding up this thread's other requests.
+/// Runs long work, such as a scan of all allocations, without holding up this thread's other requests.
 pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         // There is no other worker thread to take over.
@@ -194,13 +245,33 @@ pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 impl Ctx {
     /// Serves a list of `rows`, each converted by `render`. The response index is the highest index of `tables`, because row indexes would
     /// not reflect a deletion.
-    pub(crate) async fn list<T: Row, U: Serialize>(
+    pub(super) async fn list<T: Row, U: Serialize>(
         &self,
         tables: &[Table],
         order: Order,
         rows: impl FnOnce(&State) -> Result<Vec<T>, Failure>,
-        render: impl Fn(&State, &T) -> U,
+        render: impl Fn(&State, &T) -> U + Send + Sync + 'static,
     ) -> Result<Reply, Failure> {
+        let (page, state, meta) = self.list_state(tables, order).await?;
+        let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
+        let origin = Origin::Collected(rows.into_iter().map(|row| Box::new(row) as Box<dyn Row>).collect());
+        Listing { ctx: self.clone(), state, meta, origin, render: erase(render) }.start(page).await
+    }
+
+    /// Like [`Ctx::list`], for rows that are too many to collect. `rows` may be called repeatedly, and must yield them by namespace and ID.
+    pub(super) async fn scan<T: Row, U: Serialize>(
+        &self,
+        tables: &[Table],
+        order: Order,
+        rows: impl for<'s> Fn(&'s Ctx, &'s State) -> Result<Rows<'s, T>, Failure> + Send + Sync + 'static,
+        render: impl Fn(&State, &T) -> U + Send + Sync + 'static,
+    ) -> Result<Reply, Failure> {
+        let (page, state, meta) = self.list_state(tables, order).await?;
+        let scan: Scan = Box::new(move |ctx, state| Ok(Box::new(rows(ctx, state)?.map(|row| Some(row? as &dyn Row)))));
+        Listing { ctx: self.clone(), state, meta, origin: Origin::Scanned(scan), render: erase(render) }.start(page).await
+    }
+
+    async fn list_state(&self, tables: &[Table], order: Order) -> Result<(Page, State, Meta), Failure> {
         let page = Page::parse(&self.query, order)?;
         let topics = tables.iter().copied().map(Topic::Table).collect();
         let (state, mut meta) = self.state_after(topics, |state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
@@ -212,15 +283,17 @@ impl Ctx {
         {
             meta.index = 0;
         }
-        let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
-        let build_page = || page.paginate(rows, |row| render(&state, row), |row, filter| row.whole(self, filter));
-        let (rows, next) = if page.filter.is_some() { run_blocking(build_page)? } else { build_page()? };
-        Ok(Reply::read(&rows, meta)?.with_next_token(next))
+        Ok((page, state, meta))
+    }
+
+    /// The requested ID prefix; empty if there is none.
+    pub(super) fn prefix(&self) -> &str {
+        self.query.get("prefix").unwrap_or_default()
     }
 
     /// Whether a row's ID has the requested prefix.
     pub(crate) fn matches_prefix(&self, id: &str) -> bool {
-        self.query.get("prefix").is_none_or(|prefix| id.starts_with(prefix))
+        id.starts_with(self.prefix())
     }
 
     /// Whether `namespace` is requested, and visible to the caller.
@@ -232,110 +305,5 @@ impl Ctx {
     pub(crate) fn matches_namespace(&self, namespace: &Namespace) -> bool {
         let requested = self.query.get("namespace").filter(|n| !n.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
         requested == "*" || *namespace == *requested
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-    use floe_model::Evaluation;
-
-    /// Evaluations whose ID order is the reverse of their creation order.
-    fn rows(n: u64) -> Vec<Arc<Evaluation>> {
-        (0..n)
-            .map(|i| {
-                Arc::new(Evaluation {
-                    id: format!("é{:02}", n - i).into(),
-                    create_index: 100 + i,
-                    priority: (i % 2).cast_signed(),
-                    ..Evaluation::default()
-                })
-            })
-            .collect()
-    }
-
-    fn page(query: &str, order: Order) -> Page {
-        Page::parse(&Query::parse(query).unwrap(), order).unwrap()
-    }
-
-    fn creation_order(rendered: &[Arc<Evaluation>]) -> Vec<u64> {
-        rendered.iter().map(|e| e.create_index - 100).collect()
-    }
-
-    /// Reads all pages of a list. With `shrinks`, deletes a row between every two pages.
-    fn all_pages(query: &str, order: Order, shrinks: bool) -> Vec<u64> {
-        let (mut rows, mut found, mut token) = (rows(10), Vec::new(), String::new());
-        loop {
-            let (rendered, next) =
-                page(&format!("{query}&next_token={token}"), order).paginate(rows.clone(), Arc::clone, |_, _| Value::Null).unwrap();
-            found.extend(creation_order(&rendered));
-            let Some(next) = next else { return found };
-            assert!(next.is_ascii(), "{next:?} goes into a header");
-            let (key, order) = (parse_token(order, &next).unwrap(), order);
-            if shrinks {
-                rows.retain(|r| if order == Order::Id { r.id.as_str() != key.2 } else { r.create_index != key.0 });
-            }
-            token = next.replace('%', "%25");
-        }
-    }
-
-    #[test]
-    fn pages_cover_the_list_in_every_order() {
-        let ascending: Vec<u64> = (0..10).collect();
-        let descending: Vec<u64> = (0..10).rev().collect();
-        for per_page in 1..12 {
-            let q = |rest: &str| format!("per_page={per_page}{rest}");
-            assert_eq!(all_pages(&q(""), Order::Oldest, false), ascending);
-            assert_eq!(all_pages(&q("&reverse=true"), Order::Oldest, false), descending);
-            assert_eq!(all_pages(&q(""), Order::Newest, false), descending);
-            assert_eq!(all_pages(&q("&reverse"), Order::Newest, false), ascending);
-            assert_eq!(all_pages(&q(""), Order::Id, false), descending, "ID order is the reverse of creation order");
-            assert_eq!(all_pages(&q("&reverse"), Order::Id, false), ascending);
-        }
-        assert_eq!(
-            creation_order(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone, |_, _| Value::Null).unwrap().0),
-            [2, 1, 0],
-            "a prefix sorts by id"
-        );
-    }
-
-    #[test]
-    fn filtered_pages_are_full_and_hold_only_matches() {
-        for per_page in 1..7 {
-            for (reverse, expected) in [("", [1, 3, 5, 7, 9]), ("&reverse", [9, 7, 5, 3, 1])] {
-                assert_eq!(all_pages(&format!("per_page={per_page}&filter=Priority==1{reverse}"), Order::Oldest, false), expected);
-            }
-        }
-        let (rendered, next) =
-            page("per_page=5&filter=Priority==1", Order::Oldest).paginate(rows(10), Arc::clone, |_, _| Value::Null).unwrap();
-        assert_eq!((rendered.len(), next), (5, None), "there is no next page if no further row matches");
-    }
-
-    #[test]
-    fn page_starts_at_the_position_of_a_deleted_row() {
-        for order in [Order::Oldest, Order::Newest, Order::Id] {
-            for reverse in ["", "&reverse"] {
-                let found = all_pages(&format!("per_page=3{reverse}"), order, true);
-                let mut sorted = found.clone();
-                sorted.sort_unstable();
-                sorted.dedup();
-                assert_eq!((found.len(), sorted.len()), (8, 8), "two rows were deleted, and none is repeated: {found:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn page_size_is_bounded() {
-        assert_eq!(page("", Order::Id).size, usize::MAX);
-        assert_eq!(page("per_page=10000", Order::Id).size, 10_000);
-        assert_eq!(page("per_page=10001", Order::Id).size, 10_000);
-    }
-
-    #[test]
-    fn invalid_parameters_are_rejected() {
-        for query in ["per_page=x", "reverse=maybe", "filter=Name", "next_token=no-number.x", "next_token=x"] {
-            assert!(Page::parse(&Query::parse(query).unwrap(), Order::Oldest).is_err(), "{query}");
-        }
     }
 }

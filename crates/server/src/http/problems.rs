@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    page::{Key, Order, Row},
+    page::{Key, Order, Row, run_blocking},
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
@@ -40,7 +40,9 @@ pub(super) fn open_problems(ctx: &Ctx, state: &State) -> Result<Vec<Arc<Problem>
     let server = ctx.server()?;
     let mut problems: Vec<_> = state.problems().filter(|problem| problem.is_open()).cloned().collect();
     if state.cluster_version() < PROBLEMS_SINCE {
-        let found = find::in_jobs(state, server.now()).into_iter().chain(find::in_cluster(state, &Observations::default(), server.now()));
+        let found = run_blocking(|| {
+            find::in_jobs(state, server.now()).into_iter().chain(find::in_cluster(state, &Observations::default(), server.now()))
+        });
         problems.extend(found.map(|finding| Arc::new(Problem { start_time: server.now(), ..finding.problem })));
     }
     if server.consensus().leadership().borrow().leader.is_none() {

@@ -1,5 +1,6 @@
 //! Handler results: a value with its index, or a plain-text error.
 
+use super::{json::Writer, list_body, nulls::Nulls};
 use crate::server::ServerError;
 use axum::{
     body::Body,
@@ -33,23 +34,51 @@ impl Meta {
 
 /// A successful response.
 pub(crate) enum Reply {
-    Json { body: Vec<u8>, meta: Option<Meta>, status: StatusCode, next_token: Option<String> },
+    Json {
+        body: Vec<u8>,
+        /// The further rows of a long list.
+        rest: Option<list_body::Receiver>,
+        meta: Option<Meta>,
+        status: StatusCode,
+        next_token: Option<String>,
+    },
     Raw(Response),
 }
 
+/// The form of JSON that a caller wants.
+#[derive(Clone, Copy)]
+pub(super) struct Format {
+    pub(super) nulls: Nulls,
+    pub(super) is_pretty: bool,
+}
+
+impl Format {
+    /// Converts a compact JSON value.
+    pub(super) fn apply(self, json: Vec<u8>) -> Vec<u8> {
+        let json = self.nulls.apply(json);
+        if self.is_pretty { pretty_print(json) } else { json }
+    }
+}
+
 impl Reply {
+    fn json(body: Vec<u8>, meta: Option<Meta>) -> Reply {
+        Reply::Json { body, rest: None, meta, status: StatusCode::OK, next_token: None }
+    }
     /// A response without index headers, for a value that is not from the state.
     pub(crate) fn plain(value: &impl Serialize) -> Result<Reply, Failure> {
-        Ok(Reply::Json { body: to_json(value)?, meta: None, status: StatusCode::OK, next_token: None })
+        Ok(Reply::json(to_json(value)?, None))
     }
     /// A response to a state read.
     pub(crate) fn read(value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
-        Ok(Reply::Json { body: to_json(value)?, meta: Some(meta), status: StatusCode::OK, next_token: None })
+        Ok(Reply::json(to_json(value)?, Some(meta)))
     }
     /// A response to a write.
     pub(crate) fn written(value: &impl Serialize, index: u64) -> Result<Reply, Failure> {
-        let meta = Meta { index, known_leader: true, last_contact_ms: 0 };
-        Ok(Reply::Json { body: to_json(value)?, meta: Some(meta), status: StatusCode::OK, next_token: None })
+        Ok(Reply::json(to_json(value)?, Some(Meta { index, known_leader: true, last_contact_ms: 0 })))
+    }
+    /// A list that starts with the JSON array `body`.
+    pub(super) fn list(body: Vec<u8>, rest: Option<list_body::Receiver>, meta: Meta, next_token: Option<String>) -> Reply {
+        Reply::Json { body, rest, meta: Some(meta), status: StatusCode::OK, next_token }
     }
     pub(crate) fn with_status(mut self, code: StatusCode) -> Reply {
         if let Reply::Json { status, .. } = &mut self {
@@ -57,19 +86,14 @@ impl Reply {
         }
         self
     }
-    pub(crate) fn with_next_token(mut self, token: Option<String>) -> Reply {
-        if let Reply::Json { next_token, .. } = &mut self {
-            *next_token = token;
-        }
-        self
-    }
 
-    pub(crate) fn into_response(self, pretty: bool) -> Response {
+    pub(super) fn into_response(self, format: Format) -> Response {
         let (body, meta, status, next_token) = match self {
             Reply::Raw(response) => return response,
-            Reply::Json { body, meta, status, next_token } => (body, meta, status, next_token),
+            Reply::Json { body, rest: None, meta, status, next_token } => (Body::from(format.apply(body)), meta, status, next_token),
+            Reply::Json { body, rest: Some(rest), meta, status, next_token } => (rest.into_body(body, format), meta, status, next_token),
         };
-        let mut response = Response::new(Body::from(if pretty { pretty_print(body) } else { body }));
+        let mut response = Response::new(body);
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -91,8 +115,13 @@ fn pretty_print(json: Vec<u8>) -> Vec<u8> {
     }
 }
 
+/// Has space for a typical job, so that the buffer seldom grows.
+const INITIAL_BODY_BYTES: usize = 4 << 10;
+
 fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    serde_json::to_vec(value).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write the response: {e}")))
+    let mut out = Writer::new(INITIAL_BODY_BYTES, None);
+    value.serialize(&mut out).map_err(Failure::unwritable)?;
+    Ok(out.into_bytes())
 }
 
 /// An error response: a status code and a plain-text message.
@@ -120,6 +149,10 @@ impl Failure {
     /// A 400 Bad Request.
     pub(crate) fn bad(error: impl std::fmt::Display) -> Self {
         Failure::text(StatusCode::BAD_REQUEST, error.to_string())
+    }
+    /// A value has no JSON form.
+    pub(super) fn unwritable(error: serde_json::Error) -> Self {
+        Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write the response: {error}"))
     }
     /// A 404 Not Found. Clients match on the message.
     pub(crate) fn not_found(object: &str) -> Self {

@@ -2,6 +2,7 @@
 
 use super::{
     Ctx,
+    page::run_blocking,
     reply::{Failure, Reply},
     scaling::policy_id,
     viewer::{Guard, READ_JOB, Viewer},
@@ -9,7 +10,10 @@ use super::{
 use floe_api::search::{FuzzyMatch, FuzzySearchRequest, FuzzySearchResponse, SearchRequest, SearchResponse};
 use floe_model::{Job, Namespace, acl::Capability};
 use floe_state::State;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Maximum number of results per context.
 const MAX_PREFIX_MATCHES: usize = 20;
@@ -76,6 +80,24 @@ impl Scope {
     fn includes(&self, guard: Guard, namespace: &str, id: &str) -> bool {
         (namespace.is_empty() || self.namespace == "*" || self.namespace == namespace) && self.viewer.can_see(guard, namespace, id)
     }
+
+    /// The `limit` lowest IDs that start with `prefix`, plus one to detect truncation.
+    fn ids_with_prefix(&self, &Context(context, guard, objects): &Context, prefix: &str, limit: usize) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        let mut add = |namespace: &str, id: &str| {
+            if id.starts_with(prefix) && self.includes(guard, namespace, id) {
+                insert_bounded(&mut ids, id.to_owned(), limit);
+            }
+            ids.len() > limit
+        };
+        // The largest tables are ordered by ID, so their first matches are the lowest.
+        match context {
+            "allocs" => _ = self.state.allocs_with_prefix(prefix).any(|alloc| add(alloc.namespace.as_str(), alloc.id.as_str())),
+            "evals" => _ = self.state.evals_with_prefix(prefix).any(|eval| add(eval.namespace.as_str(), eval.id.as_str())),
+            _ => objects(&self.state, &mut |namespace, id, _| _ = add(namespace, id)),
+        }
+        ids
+    }
 }
 
 /// Keeps the `limit` lowest items, plus one to detect truncation.
@@ -90,15 +112,10 @@ pub(super) async fn prefix(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = ctx.decode::<SearchRequest>()?.value;
     let scope = Scope::new(ctx, &request.context).await?;
     let mut response = SearchResponse::default();
-    for &&Context(context, guard, objects) in &scope.contexts {
-        let mut ids = BTreeSet::new();
-        objects(&scope.state, &mut |namespace, id, _| {
-            if id.starts_with(&request.prefix) && scope.includes(guard, namespace, id) {
-                insert_bounded(&mut ids, id.to_owned(), MAX_PREFIX_MATCHES);
-            }
-        });
-        response.truncations.insert(context.to_owned(), ids.len() > MAX_PREFIX_MATCHES);
-        response.matches.insert(context.to_owned(), ids.into_iter().take(MAX_PREFIX_MATCHES).collect());
+    for context in &scope.contexts {
+        let ids = run_blocking(|| scope.ids_with_prefix(context, &request.prefix, MAX_PREFIX_MATCHES));
+        response.truncations.insert(context.0.to_owned(), ids.len() > MAX_PREFIX_MATCHES);
+        response.matches.insert(context.0.to_owned(), ids.into_iter().take(MAX_PREFIX_MATCHES).collect());
     }
     Reply::read(&response, ctx.meta(scope.state.index())?)
 }
@@ -113,9 +130,36 @@ struct Ranking {
 
 impl Ranking {
     fn add_if_match(&mut self, context: &'static str, name: &str, scope: &[&str]) {
-        if let Some(position) = name.to_lowercase().find(&self.text) {
+        let is_lowercase = name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
+        let name_in_lowercase = if is_lowercase { Cow::Borrowed(name) } else { name.to_lowercase().into() };
+        // `contains` rejects a name much faster than `find` does.
+        let Some(position) = name_in_lowercase.contains(&self.text).then(|| name_in_lowercase.find(&self.text)).flatten() else { return };
+        let best = self.best.entry(context).or_default();
+        if best.len() <= MAX_FUZZY_MATCHES
+            || best.last().is_some_and(|worst| (position, name.len(), name) <= (worst.0, worst.1, worst.2.as_str()))
+        {
             let scope = scope.iter().filter(|part| !part.is_empty()).map(ToString::to_string).collect();
-            insert_bounded(self.best.entry(context).or_default(), (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
+            insert_bounded(best, (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
+        }
+    }
+
+    fn add_context(&mut self, scope: &Scope, searched: &Context) {
+        let &Context(context, guard, objects) = searched;
+        if context == "evals" {
+            return scope
+                .ids_with_prefix(searched, &self.text, MAX_FUZZY_MATCHES)
+                .iter()
+                .for_each(|id| self.add_if_match(context, id, &[]));
+        }
+        objects(&scope.state, &mut |namespace, id, name| match name {
+            _ if !scope.includes(guard, namespace, id) => {}
+            Some(name) => self.add_if_match(context, name, &[namespace, id]),
+            None if id.starts_with(&self.text) => self.add_if_match(context, id, &[]),
+            None => {}
+        });
+        if context == "jobs" {
+            let jobs = scope.state.jobs().filter(|job| scope.includes(guard, job.namespace.as_str(), ""));
+            jobs.for_each(|job| self.add_job_components(job));
         }
     }
 
@@ -144,22 +188,8 @@ pub(super) async fn fuzzy(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     let (mut ranking, mut response) =
         (Ranking { text: request.text.to_lowercase(), best: BTreeMap::new() }, FuzzySearchResponse::default());
-    for &&Context(context, guard, objects) in &scope.contexts {
-        response.truncations.insert(context.to_owned(), false);
-        objects(&scope.state, &mut |namespace, id, name| match name {
-            _ if !scope.includes(guard, namespace, id) => {}
-            Some(name) => ranking.add_if_match(context, name, &[namespace, id]),
-            None if id.starts_with(&ranking.text) => ranking.add_if_match(context, id, &[]),
-            None => {}
-        });
-        if context == "jobs" {
-            scope
-                .state
-                .jobs()
-                .filter(|job| scope.includes(guard, job.namespace.as_str(), ""))
-                .for_each(|job| ranking.add_job_components(job));
-        }
-    }
+    response.truncations.extend(scope.contexts.iter().map(|context| (context.0.to_owned(), false)));
+    run_blocking(|| scope.contexts.iter().for_each(|context| ranking.add_context(&scope, context)));
     for (context, best) in ranking.best {
         response.truncations.insert(context.to_owned(), best.len() > MAX_FUZZY_MATCHES);
         let matches = best.into_iter().take(MAX_FUZZY_MATCHES).map(|(_, _, id, scope)| FuzzyMatch { id, scope });

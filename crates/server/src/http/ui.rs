@@ -3,13 +3,15 @@
 use super::{Agent, browser};
 use axum::{
     Router,
-    extract::Request,
+    extract::{Request, State},
     http::{HeaderValue, Method, StatusCode, header},
-    middleware::{Next, from_fn, from_fn_with_state},
     response::{IntoResponse, Redirect, Response},
     routing::get,
 };
-use std::{collections::BTreeMap, sync::OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 use tower_http::compression::CompressionLayer;
 
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -33,7 +35,14 @@ fn files() -> &'static BTreeMap<String, String> {
 
 /// The service on the HTTP port: the API, protected from other sites, and the UI.
 pub fn user_router(agent: Agent, has_ui: bool) -> Router {
-    let api = super::router(agent.clone()).layer(from_fn_with_state(agent, browser::guard));
+    // One handler instead of middleware, because axum clones and boxes every layer for every request.
+    let handle = move |State(agent), request: Request| async move {
+        match redirect_root(&request).filter(|_| has_ui) {
+            Some(redirect) => redirect.into_response(),
+            None => browser::guard(agent, request).await,
+        }
+    };
+    let api = super::compressed(Router::new().fallback(handle).with_state(Arc::new(agent)));
     if !has_ui {
         return api;
     }
@@ -43,17 +52,16 @@ pub fn user_router(agent: Agent, has_ui: bool) -> Router {
         .route("/ui/", page.clone())
         .route("/ui/{*path}", page)
         .layer(CompressionLayer::new().gzip(true))
-        .fallback_service(api.layer(from_fn(redirect_root)))
+        .merge(api)
 }
 
-async fn redirect_root(request: Request, next: Next) -> Response {
-    let wants_page = request.headers().get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
-    if request.uri().path() == "/" && request.method() == Method::GET && wants_page {
+fn redirect_root(request: &Request) -> Option<Redirect> {
+    let wants_page = || request.headers().get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
+    (request.uri().path() == "/" && request.method() == Method::GET && wants_page()).then(|| {
         // Keep the query string, because `nomad ui -authenticate` opens `/?ott=SECRET`.
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        return Redirect::temporary(&format!("/ui/{query}")).into_response();
-    }
-    next.run(request).await
+        Redirect::temporary(&format!("/ui/{query}"))
+    })
 }
 
 fn respond(files: &'static BTreeMap<String, String>, path: &str) -> Response {

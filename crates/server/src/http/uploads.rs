@@ -32,7 +32,10 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
             && kind.is_none_or(|kind| upload.kind.as_str() == kind)
     };
     let rows = |state: &State| {
-        let mut users = state.upload_users();
+        if !state.uploads().any(|upload| is_selected(&upload)) {
+            return Ok(Vec::new());
+        }
+        let mut users = super::page::run_blocking(|| state.upload_users());
         let stub = |upload: &Arc<Upload>| {
             let (size, jobs) = (upload.size(), users.remove(&upload.key()).into_iter().flatten().collect());
             let Upload { namespace, kind, digest, name, tags, architecture, push_time, unused_since, .. } = Upload::clone(upload);

@@ -55,8 +55,9 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
         let selected = selected.filter(|v| !v.key.namespace.is_empty() && ctx.may_list_variable(&v.key.namespace, &v.key.path));
         Ok(selected.cloned().collect())
     };
-    ctx.list(&[Table::Variables], Order::Id, rows, |state, row: &Arc<Variable>| VariableMetadata {
-        lock: locks::visible_lock(ctx, state, &row.key),
+    let caller = ctx.clone();
+    ctx.list(&[Table::Variables], Order::Id, rows, move |state, row: &Arc<Variable>| VariableMetadata {
+        lock: locks::visible_lock(&caller, state, &row.key),
         ..metadata(row)
     })
     .await

@@ -159,3 +159,39 @@ async fn prefixes_and_namespaces_narrow_lists() {
     );
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_list_is_streamed_from_one_version_of_the_state() {
+    use floe_model::{EvalStatus, Evaluation};
+    use std::io::Read;
+    let world = World::new().await;
+    let add = async |ids: std::ops::Range<u32>| {
+        let eval = |id| Evaluation {
+            id: format!("{id:04}").into(),
+            namespace: "default".into(),
+            status: EvalStatus::Complete,
+            ..Default::default()
+        };
+        world.server.propose(floe_state::Command::UpdateEvals { evals: ids.map(eval).collect() }).await.unwrap();
+    };
+    add(1_000..2_000).await;
+    add(0..1_000).await;
+    let oldest_first: Vec<_> = (1_000..2_000).chain(0..1_000).map(|id| format!("{id:04}")).collect();
+    let plain = world.get("/v1/evaluations").await;
+    assert_eq!((plain.column("ID"), plain.header("content-length")), (oldest_first.clone(), None));
+    assert_eq!(world.get("/v1/evaluations?pretty").await.text(), format!("{:#}\n", plain.json()));
+    assert_eq!(world.get("/v1/evaluations?filter=Status==complete").await.body, plain.body);
+    world.get("/v1/evaluations?filter=Statsu!=failed").await.fails_with(400, "did you mean Status?");
+    assert_eq!(world.get("/v1/evaluations?prefix=01").await.column("ID"), oldest_first[1_100..1_200]);
+    let page = world.get("/v1/evaluations?per_page=1500").await;
+    let rest = world.get(&format!("/v1/evaluations?next_token={}", page.header("x-nomad-nexttoken").unwrap())).await;
+    assert_eq!([page.column("ID"), rest.column("ID")].concat(), oldest_first);
+
+    let request = axum::http::Request::get("/v1/evaluations").header("accept-encoding", "gzip").body(axum::body::Body::empty()).unwrap();
+    let unread = tower::ServiceExt::oneshot(world.router.clone(), request).await.unwrap();
+    add(2_000..2_001).await;
+    let (compressed, mut json) = (axum::body::to_bytes(unread.into_body(), usize::MAX).await.unwrap(), Vec::new());
+    flate2::read::GzDecoder::new(&*compressed).read_to_end(&mut json).unwrap();
+    assert_eq!(json, plain.body);
+    world.stop().await;
+}

@@ -135,7 +135,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let plugins = std::sync::OnceLock::new();
     // Omit parameters and context, because listing needs less permission than reading.
-    let to_stub = |state: &State, volume: &Arc<CsiVolume>| {
+    let to_stub = move |state: &State, volume: &Arc<CsiVolume>| {
         let volume = CsiVolume { parameters: StringMap::new(), context: StringMap::new(), ..(**volume).clone() };
         details(&volume, plugins.get_or_init(|| all_plugins(state)))
     };

@@ -7,7 +7,7 @@ mod views;
 
 use super::{
     Ctx,
-    page::{Key, Order, Row},
+    page::{Key, Order, Row, run_blocking},
     proxy,
     reply::{Failure, Reply},
 };
@@ -73,7 +73,7 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let is_selected =
         |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
-    Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta)
+    run_blocking(|| Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta))
 }
 
 pub(super) async fn operations(ctx: &Ctx) -> Result<Reply, Failure> {

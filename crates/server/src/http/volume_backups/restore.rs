@@ -94,7 +94,7 @@ fn copies(state: &State, like: &VolumeRef) -> Vec<KnownVolume> {
             && !is_moved
             && !(known.is_stale() && known.users.is_empty())
     };
-    let mut found: Vec<KnownVolume> = state.known_volumes().into_iter().filter(is_copy).collect();
+    let mut found: Vec<KnownVolume> = crate::http::page::run_blocking(|| state.known_volumes()).into_iter().filter(is_copy).collect();
     if found.iter().any(|known| !known.users.is_empty()) {
         found.retain(|known| !known.users.is_empty());
     }

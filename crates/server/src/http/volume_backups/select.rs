@@ -72,7 +72,10 @@ pub(super) fn volume(state: &State, namespace: &Namespace, selector: &VolumeSele
         (_, Ok(node)) => Some(node.id.clone()),
         // A volume outlives its node.
         (text, Err(failure)) => {
-            let mut volumes = state.known_volumes().into_iter().map(|known| known.volume).filter(|v| state.node(&v.node_id).is_none());
+            let mut volumes = crate::http::page::run_blocking(|| state.known_volumes())
+                .into_iter()
+                .map(|known| known.volume)
+                .filter(|v| state.node(&v.node_id).is_none());
             Some(volumes.find(|volume| is_node(text, &volume.node_name, volume.node_id.as_str())).ok_or(failure)?.node_id)
         }
     };
@@ -85,7 +88,7 @@ pub(super) fn volume(state: &State, namespace: &Namespace, selector: &VolumeSele
         let is_on_node = node.as_ref().is_none_or(|node| *node == known.volume.node_id);
         known.volume.name == name && has_kind(known) && is_on_node && known.is_visible_in(namespace) && (stale || !known.is_stale())
     };
-    let mut found: Vec<KnownVolume> = state.known_volumes().into_iter().filter(is_match).collect();
+    let mut found: Vec<KnownVolume> = crate::http::page::run_blocking(|| state.known_volumes()).into_iter().filter(is_match).collect();
     if found.iter().any(|known| !known.owners.is_empty()) {
         found.retain(|known| !known.owners.is_empty());
     }

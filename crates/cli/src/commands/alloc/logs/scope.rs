@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Maximum wait of a query for new allocations.
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
+/// The allocations of more runs are read with one request, which makes the server scan those of the whole cluster.
+const MAX_RUNS_READ_SINGLY: usize = 32;
 
 pub(super) struct Scope {
     pub(super) job: String,
@@ -31,10 +33,19 @@ impl Scope {
         let own = client.job_allocations(&self.job, index, QUERY_WAIT).await?;
         let mut allocs = own.value;
         if let Some(first_run) = self.first_run {
-            let runs = resolve::runs(client, &self.job).await?.unwrap_or_default();
-            let filter = format!("JobID contains {}", serde_json::to_string(&format!("{}/", self.job))?);
-            allocs = client.allocations(Rows::filtered(Some(&filter))).await?;
-            allocs.retain(|alloc| runs.iter().any(|run| run.id == alloc.job_id && run.create_index >= first_run));
+            let mut runs = resolve::runs(client, &self.job).await?.unwrap_or_default();
+            runs.retain(|run| run.create_index >= first_run);
+            if runs.len() > MAX_RUNS_READ_SINGLY {
+                let filter = format!("JobID contains {}", serde_json::to_string(&format!("{}/", self.job))?);
+                allocs = client.allocations(Rows::filtered(Some(&filter))).await?;
+                allocs.retain(|alloc| runs.iter().any(|run| run.id == alloc.job_id));
+            } else {
+                allocs.clear();
+                for run in &runs {
+                    allocs.extend(client.job_allocations(run.id.as_str(), 0, Nanos::ZERO).await?.value);
+                }
+                allocs.sort_by_key(|alloc| alloc.create_index);
+            }
         }
         Ok((allocs, own.index.max(1)))
     }
