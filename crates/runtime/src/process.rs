@@ -63,7 +63,12 @@ impl ProcessId {
 /// If `/proc` is not mounted.
 pub fn boot_id() -> Result<String, SystemError> {
     const PATH: &str = "/proc/sys/kernel/random/boot_id";
-    Ok(fs::read_to_string(PATH).context(|| format!("read {PATH}"))?.trim().to_owned())
+    static ID: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    if let Some(id) = ID.get() {
+        return Ok(id.clone());
+    }
+    let id = fs::read_to_string(PATH).context(|| format!("read {PATH}"))?;
+    Ok(ID.get_or_init(|| id.trim().to_owned()).clone())
 }
 
 struct Stat {

@@ -214,7 +214,7 @@ pub(super) struct Rows {
 
 impl Rows {
     pub(super) fn put<V: Serialize>(&mut self, name: &'static str, key: Key<'_>, value: &V) -> Result<(), LocalError> {
-        let body = rmp_serde::to_vec_named(value).map_err(|cause| LocalError::Encode { table: name, cause })?;
+        let body = floe_model::msgpack::to_vec(value).map_err(|cause| LocalError::Encode { table: name, cause })?;
         let record = frame::encode(&frame_key(name, key), &body);
         let mut rows = self.txn.open_table(table(name)).map_err(|e| disk_error(&self.path, e.into()))?;
         rows.insert(key, record.as_slice()).map_err(|e| disk_error(&self.path, e.into()))?;

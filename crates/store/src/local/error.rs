@@ -61,7 +61,7 @@ pub enum LocalError {
         table: &'static str,
         /// The cause.
         #[source]
-        cause: rmp_serde::encode::Error,
+        cause: floe_model::msgpack::EncodeError,
     },
     /// An intact record does not decode as the requested type.
     #[error("decode record {key:?} in table {table} of the client state; it may be of a newer build: upgrade floe on this node")]
