@@ -96,7 +96,15 @@ struct Shared<'a> {
 
 impl Agent {
     /// Starts the configured components. Reports through `lifecycle` when startup has to wait for other machines.
-    pub async fn start(config: &AgentConfig, lifecycle: &Lifecycle) -> anyhow::Result<Agent> {
+    pub fn start<'a>(
+        config: &'a AgentConfig,
+        lifecycle: &'a Lifecycle,
+    ) -> std::pin::Pin<Box<dyn Future<Output = anyhow::Result<Agent>> + 'a>> {
+        // Boxed, because every crate that polls an `async fn` compiles its own copy.
+        Box::pin(Self::start_inner(config, lifecycle))
+    }
+
+    async fn start_inner(config: &AgentConfig, lifecycle: &Lifecycle) -> anyhow::Result<Agent> {
         if config.client {
             Self::check_host()?;
             // Reset the umask. A unit's UMask=0077 would make directories that tasks traverse (/run/floe, their root file systems)
