@@ -120,7 +120,7 @@ impl Run {
         let start = Instant::now();
         self.cluster.servers[server].start()?;
         poll(100, async || Api::new(server).applied_index().await.is_ok_and(|index| index >= target)).await;
-        seconds_row("from its start until the killed server has caught up", start.elapsed());
+        seconds_row("until the restarted server has caught up", start.elapsed());
         Ok(())
     }
 
