@@ -11,8 +11,10 @@ use floe_model::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The maximum number of stored join tokens.
+/// The maximum number of unused join tokens.
 pub const MAX_JOIN_TOKENS: usize = 1_000;
+/// The maximum number of join tokens including used ones, which are kept until they expire so that a join can be retried.
+pub const MAX_STORED_JOIN_TOKENS: usize = 20_000;
 
 /// The maximum size of the revocation list.
 pub const MAX_REVOKED_AGENTS: usize = 10_000;

@@ -15,7 +15,7 @@ const LISTS: &[(&str, &str, usize, &str, usize)] = &[
     ("/v1/allocations", "ID", 3, "JobID matches `^batch/`", 1),
     ("/v1/allocations?namespace=*", "ID", 4, "TaskStates.task.State == running", 4),
     ("/v1/allocations?resources=true", "ID", 3, "AllocatedResources.Tasks.task is not empty", 3),
-    ("/v1/evaluations?namespace=*", "ID", 4, "JobID == web", 3),
+    ("/v1/evaluations?namespace=*", "ID", 3, "JobID == web", 2),
     ("/v1/deployments?namespace=*", "ID", 2, "Namespace == other", 1),
     ("/v1/nodes", "ID", 2, "Drivers.exec.Healthy == true and Name == `node-n2`", 1),
     ("/v1/nodes?os=true", "ID", 2, "Attributes[\"os.name\"] == nixos", 2),

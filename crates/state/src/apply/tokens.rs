@@ -3,10 +3,13 @@
 use super::writer::Writer;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
-    tokens::{BOOTSTRAP_WINDOW, InitialServers, JoinRole, JoinToken, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS},
+    tokens::{BOOTSTRAP_WINDOW, InitialServers, JoinRole, JoinToken, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS, MAX_STORED_JOIN_TOKENS},
 };
 use floe_model::{NodeStatus, Timestamp};
 use std::{collections::BTreeSet, sync::Arc};
+
+/// From this cluster version on, used tokens do not count toward [`MAX_JOIN_TOKENS`].
+const USED_TOKENS_APART: u32 = 14;
 
 impl Writer<'_> {
     pub(super) fn create_join_token(&mut self, hash: &str, role: JoinRole, expires: Timestamp) -> Result<Outcome, Refusal> {
@@ -18,7 +21,12 @@ impl Writer<'_> {
         for hash in expired.collect::<Vec<_>>() {
             self.state.join_tokens.remove(&hash);
         }
-        if self.state.join_tokens.len() >= MAX_JOIN_TOKENS && !self.state.join_tokens.contains_key(&token.hash) {
+        let tokens = &self.state.join_tokens;
+        let is_full = match self.state.cluster_version() >= USED_TOKENS_APART {
+            true => tokens.len() >= MAX_STORED_JOIN_TOKENS || tokens.values().filter(|t| t.used_by.is_empty()).count() >= MAX_JOIN_TOKENS,
+            false => tokens.len() >= MAX_JOIN_TOKENS,
+        };
+        if is_full && !self.state.join_tokens.contains_key(&token.hash) {
             return Err(Refusal::TooManyJoinTokens);
         }
         self.state.join_tokens.insert(token.hash.clone(), Arc::new(token));

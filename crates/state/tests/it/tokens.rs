@@ -72,6 +72,19 @@ fn tokens_are_bounded() {
     assert_eq!(create(&mut m, "one more", JoinRole::Client, 1_000_000), Outcome::Refused(Refusal::TooManyJoinTokens));
 }
 
+#[test]
+fn used_tokens_leave_room_for_more_from_version_14() {
+    let mut m = StateMachine::default();
+    for n in 0..MAX_JOIN_TOKENS {
+        create(&mut m, &n.to_string(), JoinRole::Client, 1_000_000);
+    }
+    assert_eq!(join(&mut m, "0", JoinRole::Client, "a"), Ok(()));
+    let full = Outcome::Refused(Refusal::TooManyJoinTokens);
+    assert_eq!(create(&mut m, "next", JoinRole::Client, 1_000_000), full);
+    m.run(Command::SetClusterVersion { version: 14 });
+    assert_eq!(["next", "last"].map(|hash| create(&mut m, hash, JoinRole::Client, 1_000_000)), [Outcome::Done, full]);
+}
+
 fn bootstrap(m: &mut StateMachine, servers: &[&str]) -> Outcome {
     m.run(Command::BeginFounding { founders: servers.iter().map(|id| (*id).to_owned()).collect() }).outcome
 }
