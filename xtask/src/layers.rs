@@ -175,6 +175,7 @@ const LAYERS: &[Layer] = &[
             "images",
             "runtime",
             "network",
+            "node",
             "client",
             "history",
         ],

@@ -93,6 +93,16 @@ mod tests {
     }
 
     #[test]
+    fn allocations_are_packed_only_from_cluster_version_14() {
+        let task_states = [("t".to_owned(), floe_model::alloc::TaskState::default())].into();
+        let report = Command::UpdateAllocs { updates: vec![floe_model::alloc::AllocUpdate { task_states, ..Default::default() }] };
+        let [old, new] = [13, 14].map(|version| PreparedCommand::new(report.clone(), version).unwrap().bytes);
+        assert_eq!(old, rmp_serde::to_vec_named(&report).unwrap());
+        assert!(new.len() < old.len());
+        assert_eq!([old, new].map(|bytes| PreparedCommand::from_bytes(bytes).unwrap().command), [report.clone(), report]);
+    }
+
+    #[test]
     fn record_overhead_covers_any_stamp() {
         let command = PreparedCommand::new(command(), 0).unwrap();
         for (now, seed) in [(i64::MIN, (u64::MAX, u64::MAX)), (i64::MAX, (0, u64::MAX)), (0, (0, 0))] {

@@ -281,6 +281,6 @@ mod tests {
         let sum = |bytes: &[u8]| bytes.iter().fold(0u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)));
         let alloc = alloc();
         let layouts = msgpack::to_vec(&(&alloc.allocated_resources, &alloc.metrics, &alloc.task_states)).unwrap();
-        assert_eq!((DICTIONARIES.map(sum), sum(&layouts)), ([0, 0, 0], 0));
+        assert_eq!((DICTIONARIES.map(sum), sum(&layouts)), ([3_071_258_710, 1_335_621_382, 720_149_710], 1_085_515_451));
     }
 }

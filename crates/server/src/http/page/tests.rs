@@ -1,3 +1,4 @@
+//! Tests of paging, filtering and streaming of lists.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
