@@ -374,7 +374,7 @@ pub const MAX_REPORTED: usize = 256;
 pub struct WatchDesired {
     /// The node.
     pub node_id: NodeId,
-    /// The index of the last update that the node received. A server that is behind it must wait, or it would send stale state.
+    /// The index of the last update that the node received. A server that is behind it first catches up with the leader.
     pub index: u64,
     /// The server-side index of each allocation that the node already has, so that unchanged ones are not sent again.
     pub known: BTreeMap<AllocId, u64>,

@@ -98,6 +98,12 @@ impl SentAllocs {
         Self { known, index, is_first: true, ..Self::default() }
     }
 
+    /// Accepts `latest`, the result of a linearizable read, even if the node has seen a higher index. That happens when the log has lost
+    /// entries, as in a recovery from quorum loss.
+    pub fn rewind_to(&mut self, latest: &State) {
+        self.index = self.index.min(latest.index());
+    }
+
     /// Compares all of the node's allocations, and returns its next update, or `None` if it is up to date.
     pub fn next_update(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
         (self.compare_all(state, node, now) && self.has_update()).then(|| self.take_whole())

@@ -106,14 +106,19 @@ impl World {
         let mut generation = self.generation.get();
         while !self.is_done.get() {
             sleep(Duration::from_millis(100 + self.random_below(300))).await;
-            if std::mem::replace(&mut generation, self.generation.get()) != generation {
-                // A recovery stops all servers, and a node that cannot open its stream reports all allocations again.
-                sim_node.unreported.borrow_mut().extend(sim_node.allocs.borrow().keys().cloned());
-            }
             let Some(server) = self.pick(&self.agents()).filter(|_| sim_node.is_alive.get()) else {
                 next_heartbeat = if sim_node.is_alive.get() { next_heartbeat } else { None };
                 continue;
             };
+            if generation != self.generation.get() {
+                // After a recovery, the node opens a new stream, sees a new cluster ID, and reports all allocations again.
+                let agent = server.1.clone();
+                let read = Rc::clone(&self.executor).run_as(server.0, async move { agent.consensus().linearizable().await });
+                let Ok(Some(Ok(latest))) = timeout(REQUEST_TIMEOUT, read).await else { continue };
+                generation = self.generation.get();
+                sim_node.sent.borrow_mut().rewind_to(&latest);
+                sim_node.unreported.borrow_mut().extend(sim_node.allocs.borrow().keys().cloned());
+            }
             if next_heartbeat.is_none_or(|next_heartbeat| next_heartbeat <= Instant::now())
                 && let Some(leader) = self.leader_known_to(&server)
                 && let Some(lease) = self.request_lease(leader, number, next_heartbeat.is_none()).await

@@ -25,28 +25,26 @@ fn last_entry(output: &str) -> (u64, u64) {
 }
 
 #[test]
-fn a_status_that_the_survivors_lack_is_reported_again() {
+fn a_node_that_is_ahead_of_the_survivor_reports_again_and_gets_new_work() {
     world(|world| {
-        let server = world.agent("s").server_only().start();
-        let client = world.agent("c").client_of(&server).start();
+        let servers = three_servers(world);
+        let client = world.agent("c").client_of(&servers[0]).start();
         let job = batch("once", "exec sleep 1000").restarts(0, 0).group(|g| g["ReschedulePolicy"] = json!({ "Attempts": 0 }));
-        let alloc = server.api().run_one(&job);
-        let (state, lagging) = (server.data().join("server"), server.data().join("lagging"));
-        server.kill();
-        crate::command::run(world.program("cp", &["-a", state.to_str().unwrap(), lagging.to_str().unwrap()])).ok();
-        server.start();
+        let alloc = servers[0].api().run_one(&job);
+        servers[0].kill();
+        for n in 0..200 {
+            write_retrying(&servers[1], &format!("lost{n}"));
+        }
+        servers[1].api().run_one(&web("lost"));
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(client.task_pid(&alloc, "t")), nix::sys::signal::Signal::SIGKILL).unwrap();
-        server.api().wait_status(&alloc, "failed");
+        servers[1].api().wait_status(&alloc, "failed");
 
-        // The earlier copy stands for a survivor that the last entries did not reach.
-        server.kill();
-        let refusals = || client.log().matches("the stream of desired allocations broke").count();
-        let before = refusals();
-        eventually("the node finds no server", || (refusals() >= before + 2).then_some(()));
-        fs::remove_dir_all(&state).unwrap();
-        fs::rename(&lagging, &state).unwrap();
-        server.start();
-        server.api().wait_status(&alloc, "failed");
+        servers[1].kill();
+        servers[2].kill();
+        recover(world, &servers[0], &["-confirm"]);
+        servers[0].start();
+        servers[0].api().wait_status(&alloc, "failed");
+        servers[0].api().run_one(&web("new"));
     });
 }
 

@@ -20,7 +20,7 @@ impl Link {
         stop: CancellationToken,
     ) {
         let mut retry = FIRST_RETRY;
-        // The highest index seen, so that a lagging server cannot send older state than another already has.
+        // The index of the last update, so that a lagging server cannot send older state than another already has.
         let mut index = 0;
         let mut history = ClusterHistory::default();
         loop {
@@ -37,7 +37,7 @@ impl Link {
                 Ok(_) => {}
                 Err(_) => history.was_refused = true,
             }
-            match stop.run_until_cancelled(async { forward(opened?, &frames, &mut index).await }).await {
+            match stop.run_until_cancelled(async { forward(opened?, &frames, &mut index, &on_reports_lost).await }).await {
                 None => return,
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::warn!(%error, "the stream of desired allocations broke"),
@@ -105,12 +105,14 @@ impl Assembler {
     }
 }
 
-/// Reads one stream to its end.
-async fn forward(mut stream: Subscription, updates: &mpsc::Sender<Desired>, index: &mut u64) -> Result<(), LinkError> {
+/// Reads one stream to its end. The index goes back only if the log has lost entries.
+async fn forward(mut stream: Subscription, updates: &mpsc::Sender<Desired>, index: &mut u64, on_lost: impl Fn()) -> Result<(), LinkError> {
     let mut assembler = Assembler::default();
     while let Some(frame) = stream.next().await? {
         let Some(desired) = assembler.push(frame) else { continue };
-        *index = desired.index.max(*index);
+        if desired.index < std::mem::replace(index, desired.index) {
+            on_lost();
+        }
         if updates.send(desired).await.is_err() {
             break;
         }

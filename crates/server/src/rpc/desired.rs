@@ -46,13 +46,17 @@ pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extens
     if server.consensus().status().is_removed {
         return Err(unavailable(REMOVED));
     }
+    let (mut view, mut sent) = (server.view(), SentAllocs::new(known, index));
     // A restarted agent has no index to protect it from a lagging server, whose list would make it purge newer allocations.
-    let view = if index == 0 { server.consensus().linearizable().await.map_err(unavailable)? } else { server.view() };
+    if index == 0 || sent.is_ahead_of(&view) {
+        view = server.consensus().linearizable().await.map_err(unavailable)?;
+        sent.rewind_to(&view);
+    }
     if view.node(&node).is_none() {
         return Err((StatusCode::NOT_FOUND, format!("node {node:?} is not registered")));
     }
     let cluster = server.consensus().cluster().map(|id| [(rpc::CLUSTER_HEADER, id.to_string())]);
-    let (inbox, sent) = (streams.feed.subscribe(node.clone()), SentAllocs::new(known, index));
+    let inbox = streams.feed.subscribe(node.clone());
     let stream = Stream { server, streams, inbox, node, sent, is_complete: false, incremental };
     let chunks = futures::stream::try_unfold(stream, |mut s| async move { Ok::<_, io::Error>(s.next().await?.map(|chunk| (chunk, s))) });
     Ok((cluster, Body::from_stream(chunks)).into_response())
