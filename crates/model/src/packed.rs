@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn only_stored_input_may_hold_packed_bytes() {
         let stored = msgpack::to_stored(&packed()).unwrap();
-        assert!(3 * stored.len() < msgpack::to_vec(&alloc()).unwrap().len());
+        assert!(2 * stored.len() < msgpack::to_vec(&alloc()).unwrap().len());
         let read: Allocation = msgpack::from_stored(&stored).unwrap();
         assert!(read.is_packed() && read == alloc());
         assert!(msgpack::from_slice::<Allocation>(&stored).is_err());

@@ -3,7 +3,10 @@
 use super::writer::Writer;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
-    tokens::{BOOTSTRAP_WINDOW, InitialServers, JoinRole, JoinToken, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS, MAX_STORED_JOIN_TOKENS},
+    tokens::{
+        BOOTSTRAP_WINDOW, InitialServers, JoinRole, JoinToken, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS,
+        MAX_STORED_JOIN_TOKENS,
+    },
 };
 use floe_model::{NodeStatus, Timestamp};
 use std::{collections::BTreeSet, sync::Arc};
