@@ -169,12 +169,34 @@ fn reads_carry_headers_and_empty_lists_are_json_arrays() {
         assert_eq!((head.status(), head.body.len()), (200, 0));
         assert!(head.index() >= 1);
         assert_plain(&api.send(Request::get("/v1/jobs").header("X-Nomad-Token", "secret")), 403, "ACL token not found");
-        let zipped = api.send(Request::get("/v1/nodes").header("Accept-Encoding", "gzip"));
-        assert_eq!(zipped.header("content-encoding"), Some("gzip"));
-        let mut gzip = Command::new("gzip").arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        gzip.stdin.take().unwrap().write_all(&zipped.body).unwrap();
-        let plain: Value = serde_json::from_slice(&gzip.wait_with_output().unwrap().stdout).unwrap();
-        assert_eq!(plain[0]["Name"], "n1");
+        assert_eq!(unzipped(&api.send(Request::get("/v1/nodes").header("Accept-Encoding", "gzip")))[0]["Name"], "n1");
+    });
+}
+
+fn unzipped(response: &Response) -> Value {
+    assert_eq!(response.header("content-encoding"), Some("gzip"));
+    let mut gzip = Command::new("gzip").arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut stdin = gzip.stdin.take().unwrap();
+    let output = std::thread::scope(|scope| {
+        scope.spawn(move || stdin.write_all(&response.body).unwrap());
+        gzip.wait_with_output().unwrap()
+    });
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn a_streamed_list_is_complete_with_gzip() {
+    world(|world| {
+        let agent = world.agent("s").server_only().start();
+        let api = agent.api();
+        for number in 0..200 {
+            api.submit(&empty_job(&format!("job-{number}")));
+        }
+        for path in ["/v1/jobs", "/v1/jobs?pretty"] {
+            let plain = api.send(Request::get(path));
+            assert_eq!(plain.header("content-length"), None, "{path} is streamed");
+            assert_eq!(unzipped(&api.send(Request::get(path).header("Accept-Encoding", "gzip"))).as_array().unwrap().len(), 200);
+        }
     });
 }
 

@@ -94,6 +94,7 @@ use axum::{
     body::{Body, Bytes, HttpBody},
     extract::{Request, State},
     http::StatusCode,
+    middleware::map_response,
     response::{IntoResponse, Response},
 };
 use floe_api::{
@@ -153,6 +154,8 @@ pub fn router(agent: Agent) -> Router {
 fn compressed(api: Router) -> Router {
     // Do not compress `application/octet-stream`, so that a followed log is not held back in the compressor's buffer.
     let is_compressed = DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream"));
+    // The compressor polls a body again after its end, which some streams do not allow.
+    let api = api.layer(map_response(async |response: Response| response.map(|body| Body::new(http_body_util::BodyExt::fuse(body)))));
     // At the default level, compressing a response takes many times as long as producing it.
     api.layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest).compress_when(is_compressed))
 }
