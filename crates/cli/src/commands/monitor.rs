@@ -302,8 +302,7 @@ impl<'a> Monitor<'a> {
                 let (is_ok, message) = match task_event.event_type.as_str() {
                     event::RECEIVED => continue,
                     event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", task_event.display_message.to_lowercase())),
-                    // The root file system is created together with the process, so one message covers both.
-                    event::STARTED => (true, format!("started: task {task:?} of {id}, in its own root file system")),
+                    event::STARTED => (true, format!("started: task {task:?} of {id}")),
                     event::TERMINATED if task_event.exit_code == 0 && task_event.signal == 0 && task_event.time < stopped_at => {
                         (true, format!("ended: task {task:?} of {id}, successfully"))
                     }
