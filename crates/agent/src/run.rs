@@ -149,7 +149,9 @@ impl Agent {
             _lock: data_dir.clone(),
         };
         let rpc = config.advertised(rpc_listener.address);
-        let shared = Shared { config, data_dir: &data_dir, identity, channels: Channels::new(security.clone()), security, http, rpc };
+        // Raft uses these connections, so a request forwarded for a client must not open one on the clients' runtime.
+        let channels = Channels::new(security.clone()).on_runtime(tokio::runtime::Handle::current());
+        let shared = Shared { config, data_dir: &data_dir, identity, channels, security, http, rpc };
         match agent.start_components(&shared, ports, rpc_listener, lifecycle).await {
             Ok(()) => Ok(agent),
             Err(error) => {
@@ -215,7 +217,8 @@ impl Agent {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
             None => rpc::node_router(agent.clone()),
         };
-        self.listeners.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
+        let serve_members = if self.server.is_some() { floe_server::serve_rpc } else { serve };
+        self.listeners.push(serve_members(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
         self.spawn_maintenance(shared, &peers, &servers);
         self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
         self.server.iter().for_each(|server| server.start_volume_operations(agent.clone()));

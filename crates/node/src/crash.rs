@@ -15,5 +15,6 @@ pub fn point(name: &str) {
     }
 }
 
+/// Release builds have no crash points.
 #[cfg(not(debug_assertions))]
 pub const fn point(_name: &str) {}

@@ -6,6 +6,7 @@ use rustls::ServerConfig;
 use std::{
     io,
     net::IpAddr,
+    os::fd::AsFd,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -137,6 +138,19 @@ async fn accept_user(mut stream: TcpStream, tls: Option<&TlsSelector>, allow_pla
 }
 
 impl Stream {
+    /// Registers the socket with the current runtime, instead of the one that accepted it.
+    ///
+    /// # Errors
+    /// If the socket cannot be duplicated or registered.
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        let socket = match self {
+            Stream::Plain(socket) => socket,
+            Stream::Tls(stream) => stream.get_mut().0,
+        };
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
+
     /// The certificate chain that the peer presented. The handshake proved that the peer has the key of the first certificate.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         match self {

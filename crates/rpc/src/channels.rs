@@ -22,6 +22,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    runtime::Handle,
     sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch},
     time::{Instant, timeout, timeout_at},
 };
@@ -128,6 +129,8 @@ impl ConnectionState {
 pub struct Channels {
     dialer: Dialer,
     slots: Arc<Mutex<HashMap<String, Slot>>>,
+    /// Drives the connections. By default, that is the runtime of the call that opens one.
+    runtime: Option<Handle>,
 }
 
 #[derive(Clone)]
@@ -159,23 +162,33 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
 impl Channels {
     /// Creates a pool with the given transport security.
     pub fn new(security: Security) -> Self {
-        Self { dialer: Dialer::Security(security), slots: Arc::default() }
+        Self { dialer: Dialer::Security(security), slots: Arc::default(), runtime: None }
     }
 
     /// Creates a pool that uses the caller's TLS configuration.
     pub fn with_config(config: Arc<ClientConfig>) -> Self {
-        Self { dialer: Dialer::Config(config), slots: Arc::default() }
+        Self { dialer: Dialer::Config(config), slots: Arc::default(), runtime: None }
     }
 
     /// Creates a pool for the servers of another region. Dropping the sender of `open` cuts its connections, even those with open streams.
     pub fn for_region(config: Arc<ClientConfig>, open: watch::Receiver<()>) -> Self {
-        Self { dialer: Dialer::Region(config, open), slots: Arc::default() }
+        Self { dialer: Dialer::Region(config, open), slots: Arc::default(), runtime: None }
     }
 
     /// Creates a pool with the same security that shares no connection with this one.
     #[must_use]
     pub fn separate(&self) -> Self {
-        Self { dialer: self.dialer.clone(), slots: Arc::default() }
+        Self { dialer: self.dialer.clone(), slots: Arc::default(), runtime: self.runtime.clone() }
+    }
+
+    /// Drives all connections on `runtime`, whichever runtime calls.
+    #[must_use]
+    pub fn on_runtime(self, runtime: Handle) -> Self {
+        Self { runtime: Some(runtime), ..self }
+    }
+
+    pub(crate) fn runtime(&self) -> Handle {
+        self.runtime.clone().unwrap_or_else(Handle::current)
     }
 
     /// The URI scheme of requests.
@@ -244,7 +257,7 @@ impl Channels {
         }
         // Connect in a separate task, so that the attempt outlives a call with a short deadline and serves the next one. Otherwise no call
         // could reach a server whose connect time exceeds the deadline.
-        tokio::spawn(self.clone().reconnect(state, address.to_owned())).await.map_err(io::Error::other)?
+        self.runtime().spawn(self.clone().reconnect(state, address.to_owned())).await.map_err(io::Error::other)?
     }
 
     async fn reconnect(self, mut state: OwnedMutexGuard<ConnectionState>, address: String) -> io::Result<(Sender, u64)> {

@@ -128,7 +128,7 @@ impl Pipes {
             _ => {}
         }
         peers.insert(target.to_owned(), PeerPipe { address: address.to_owned(), state: State::Opening });
-        tokio::spawn(self.clone().open(address.to_owned(), target.to_owned()));
+        self.channels.runtime().spawn(self.clone().open(address.to_owned(), target.to_owned()));
         None
     }
 

@@ -64,6 +64,6 @@ pub use nodes::SentAllocs;
 pub use problems::{HEARTBEAT as HEARTBEAT_RECEIVER, NotificationConfig, Receiver};
 pub use reload::{ReloadRequest, Reloads};
 pub use reports::ReportError;
-pub use serve::{ListenError, Listener, Serving, listen, serve};
+pub use serve::{ListenError, Listener, Serving, listen, serve, serve_rpc};
 pub use server::{Server, ServerConfig, ServerError};
 pub use signers::Signers;

@@ -1,6 +1,7 @@
 //! TCP listeners: HTTP/1 and HTTP/2 on one port, in plaintext or over TLS, with header limits and graceful shutdown.
 
 mod activity;
+mod client_runtime;
 mod slots;
 mod socket;
 mod upload;
@@ -128,6 +129,15 @@ impl Serving {
 
 /// Serves `router` on a port. Each request carries its [`Caller`] as an extension.
 pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving {
+    serve_on(listener, router, acceptor, false)
+}
+
+/// As [`serve`], for a server's RPC port. Connections from clients are served by a runtime of their own.
+pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor) -> Serving {
+    serve_on(listener, router, acceptor, true)
+}
+
+fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, isolates_clients: bool) -> Serving {
     let serving = Serving { stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (stop, tasks) = (serving.stop.clone(), serving.tasks.clone());
     serving.tasks.spawn(async move {
@@ -156,10 +166,13 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
             tasks.spawn(async move {
                 let activity = Activity::new(slot, stop.child_token());
                 let serve = async {
-                    if let Some((stream, caller)) = stop.run_until_cancelled(handshake(stream, &acceptor, &activity)).await.flatten() {
-                        let region = acceptor.is_for_regions().then(|| Arc::new(federation::Connection::new(stream.peer_certificates())));
-                        connection(stream, (caller, peer, region), router, Stopping(stop.clone()), activity.clone()).await;
-                    }
+                    let accepted = stop.run_until_cancelled(handshake(stream, &acceptor, &activity)).await.flatten();
+                    let Some((stream, caller)) = accepted else { return };
+                    let region = acceptor.is_for_regions().then(|| Arc::new(federation::Connection::new(stream.peer_certificates())));
+                    let is_client = matches!(&caller, Caller::Member(member) if member.role == floe_pki::Role::Client);
+                    let (stopping, activity) = (Stopping(stop.clone()), activity.clone());
+                    let run = move |stream| connection(stream, (caller, peer, region), router, stopping, activity);
+                    if isolates_clients && is_client { client_runtime::run(stream, run).await } else { run(stream).await }
                 };
                 tokio::select! {
                     () = serve => {}

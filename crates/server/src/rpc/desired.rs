@@ -89,6 +89,8 @@ impl Stream {
                     return self.streams.encoder.encode(&mut self.sent, self.incremental).map(Some);
                 }
                 self.streams.pacer.wait().await;
+                // Turns are rare while the runtime is busy, so the nodes' responses cannot pile up in front of their heartbeats.
+                drop(self.streams.pacer.turn().await);
                 has_waited = true;
                 continue;
             }

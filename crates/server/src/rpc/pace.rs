@@ -45,7 +45,7 @@ impl Pacer {
     }
 
     /// Waits for a turn at expensive work. When thousands of streams wake together, they queue here instead of in the runtime, where they
-    /// would be ahead of heartbeats, reads and Raft.
+    /// would be ahead of heartbeats and reports.
     pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         let permit = self.turn.acquire().await.ok();
         tokio::task::yield_now().await;
