@@ -68,7 +68,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (83, "a lost snapshot chunk blocked every server waiting for a snapshot for a minute"),
     (20_044, "a finished allocation was revived by a restore, kept by a plan, and never replaced"),
     (20_068, "simulation bug: an entry acknowledged by a server that then lost its log was reported as lacking a quorum"),
-    (60_041, "a node that had seen a higher index than the recovered cluster's received no more updates"),
+    (60_041, "after a recovery, a node with a higher index got no updates; simulation bug: an old membership was taken for a new one"),
     (200_435, "a server left with only its first snapshot after a crash assumed a new cluster ID"),
     (300_184, "one flipped bit in the log's last commit made a vote vanish"),
     (400_379, "two plans of one evaluation were in flight at once while the cluster version was still 1"),
