@@ -324,9 +324,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let count = batch.len() as u64;
             let applied = if bytes >= LARGE_BATCH_BYTES { block_in_place(|| self.apply_batch(batch)) } else { self.apply_batch(batch) };
             applied.map_err(|e| self.halt(&e))?;
+            let last = self.applied.state.log_index();
             self.compaction.send_if_modified(|compaction| {
                 let was_due = compaction.is_snapshot_due();
-                compaction.applied(count, bytes as u64);
+                compaction.applied(last, count, bytes as u64);
                 compaction.is_snapshot_due() != was_due
             });
         }

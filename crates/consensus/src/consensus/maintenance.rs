@@ -12,6 +12,8 @@ use tokio::{sync::watch, time::sleep};
 
 /// Delay before retrying a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay between purge steps, in which the log's writer is free for new entries.
+const PURGE_STEP_DELAY: Duration = Duration::from_millis(100);
 
 impl Consensus {
     /// Runs maintenance until this server stops.
@@ -28,12 +30,11 @@ impl Consensus {
     pub(super) async fn run_compaction(self, mut compaction: watch::Receiver<Compaction>) {
         let mut purged = None;
         loop {
-            let (is_due, upto) = {
+            let (is_due, purge) = {
                 let compaction = compaction.borrow_and_update();
-                (compaction.is_snapshot_due(), compaction.purge_upto())
+                (compaction.is_snapshot_due(), compaction.next_purge(purged))
             };
-            let purge = upto.filter(|_| upto > purged);
-            purged = upto;
+            purged = purge.or(purged);
             let step = async {
                 let triggered = raft_call::call(self.raft(), move |raft| async move {
                     if let Some(upto) = purge {
@@ -46,6 +47,7 @@ impl Consensus {
                     && tokio::select! {
                         biased;
                         changed = compaction.changed() => changed.is_ok(),
+                        () = sleep(PURGE_STEP_DELAY), if purge.is_some() => true,
                         // openraft ignores the trigger while it is finishing another snapshot.
                         () = sleep(RETRY_INTERVAL), if is_due => true,
                     }

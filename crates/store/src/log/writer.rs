@@ -15,7 +15,7 @@ use std::{
     io,
     sync::{Arc, Weak, atomic::Ordering},
     thread::JoinHandle,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
@@ -29,6 +29,11 @@ pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Idle time after which the writer makes a no-op commit, so that both of redb's commit slots include every write.
 pub const IDLE_COMMIT_DELAY: Duration = Duration::from_millis(200);
+
+/// A transaction that takes this long is logged, because it can cause an election.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+/// Minimum time between two such messages.
+const SLOW_WRITE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Called once, when a write is durable or has failed. Runs on the writer's thread, so it must be short and must not block.
 pub type WriteCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -90,9 +95,16 @@ impl LogWriter {
     pub(crate) fn spawn(mut self) -> io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let run = move || {
+            let mut warned: Option<Instant> = None;
             while let Some(next) = runtime.block_on(self.next()) {
+                let started = Instant::now();
                 if !self.write(next).notify() {
                     break;
+                }
+                let took = started.elapsed();
+                if took >= SLOW_WRITE && warned.is_none_or(|at| at.elapsed() >= SLOW_WRITE_LOG_INTERVAL) {
+                    warned = Some(Instant::now());
+                    tracing::warn!(took_ms = took.as_millis(), "slow write to the Raft log; the disk or the processors are overloaded");
                 }
             }
             self.finish();

@@ -9,6 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// A large file is flushed in parts of this size. Flushing it at once would delay the log's syncs on that disk long enough for an election.
+const FLUSH_BYTES: usize = 4 << 20;
+
 /// A directory whose files are read and written whole. All methods block.
 pub trait Directory: Debug + Send + Sync {
     /// The file names.
@@ -75,7 +78,10 @@ impl Directory for FsDirectory {
     }
     fn write(&self, name: &str, parts: &[&[u8]]) -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path.join(name))?;
-        parts.iter().try_for_each(|part| file.write_all(part))
+        parts.iter().flat_map(|part| part.chunks(FLUSH_BYTES)).try_for_each(|chunk| {
+            file.write_all(chunk)?;
+            if chunk.len() == FLUSH_BYTES { file.sync_data() } else { Ok(()) }
+        })
     }
     fn sync_file(&self, name: &str) -> io::Result<()> {
         File::open(self.path.join(name))?.sync_all()
