@@ -47,6 +47,12 @@ impl Consensus {
         }
     }
 
+    /// The number of entries that this server missed while it was stopped or cut off, and has not applied yet. Linearizable reads wait for
+    /// them.
+    pub fn missed_entries(&self) -> u64 {
+        self.peers().catch_up_index().saturating_sub(self.view().log_index())
+    }
+
     /// Whether this server is the confirmed leader and only member of its cluster. Such a server acknowledges and exposes a write only
     /// after publishing it in the local state, so that state is always current.
     fn can_skip_read_index(&self) -> bool {

@@ -20,11 +20,12 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
     match rpc {
         Rpc::Append => {
             let call: IncomingCall<AppendRequest> = decode_and_validate(server, rpc, body).await?;
+            let committed = call.request.leader_commit.as_ref().map_or(0, |id| position(id).index);
             let reply = raft_call::call(server.raft(), |raft| async move { raft.append_entries(call.request).await })
                 .await
                 .map_err(|_| stopped())?;
             if !matches!(reply, AppendResponse::HigherVote(_)) {
-                server.peers().record_leader_contact();
+                server.peers().record_leader_contact(committed, server.timings().contact_timeout());
             }
             encode_response(rpc, Response::Done(reply))
         }

@@ -11,7 +11,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -58,6 +58,8 @@ pub(crate) struct Peers {
     opened_at: Instant,
     /// Time of the last contact with a leader.
     leader_contact: watch::Sender<Option<Instant>>,
+    /// The leader's commit index when contact was last restored.
+    catch_up_index: AtomicU64,
     is_removed: AtomicBool,
     is_replication_paused: AtomicBool,
     /// This server was permanently removed from its cluster, so it neither sends nor handles RPCs.
@@ -80,6 +82,7 @@ impl Peers {
             book: Mutex::default(),
             opened_at: Instant::now(),
             leader_contact: watch::Sender::default(),
+            catch_up_index: AtomicU64::new(0),
             is_removed: AtomicBool::new(false),
             is_replication_paused: AtomicBool::new(false),
             is_suspended: AtomicBool::new(false),
@@ -141,10 +144,19 @@ impl Peers {
         self.book().get(id).and_then(|peer| peer.last_response).map(|at| at.elapsed())
     }
 
-    /// Records contact with a leader that this server follows.
-    pub(crate) fn record_leader_contact(&self) {
+    /// Records contact with a leader that this server follows, and that has committed up to `committed`. After `timeout` without contact,
+    /// this server has to catch up with that index.
+    pub(crate) fn record_leader_contact(&self, committed: u64, timeout: Duration) {
+        if self.since_leader_contact().is_none_or(|ago| ago > timeout) {
+            self.catch_up_index.fetch_max(committed, Ordering::Relaxed);
+        }
         self.leader_contact.send_replace(Some(Instant::now()));
         self.is_removed.store(false, Ordering::Relaxed);
+    }
+
+    /// See [`Peers::record_leader_contact`].
+    pub(crate) fn catch_up_index(&self) -> u64 {
+        self.catch_up_index.load(Ordering::Relaxed)
     }
 
     /// Notifies on every contact with a leader.

@@ -1,8 +1,14 @@
 //! Snapshots compact the log, and a damaged snapshot loses no data.
 
-use crate::support::*;
-use floe_consensus::{Config, Consensus, OpenError};
-use std::path::{Path, PathBuf};
+use crate::support::{
+    net::{Cluster, address, id},
+    *,
+};
+use floe_consensus::{Config, Consensus, OpenError, Rpc, Start};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 fn short_log_config(dir: &Path) -> Config {
     Config { snapshot_entries: 20, log_entries_kept: 40, ..config(dir) }
@@ -93,6 +99,35 @@ async fn purged_log_without_intact_snapshot_is_rejected() {
     let error = Consensus::open(short_log_config(dir.path())).await.err().unwrap();
     assert!(matches!(error, OpenError::LogGap { snapshot: 0, .. }), "{error:?}");
     assert!(error.to_string().contains("floe operator reset"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returning_server_counts_its_missed_entries_until_it_has_the_snapshot() {
+    let (mut cluster, names) = (Cluster::empty(), ["a", "b", "c"]);
+    for name in names {
+        let start = Start::Bootstrap { voters: names.map(|n| (id(n), address(n))).into() };
+        cluster.add_with(name, start, |config| (config.snapshot_entries, config.log_entries_kept) = (20, 20)).await;
+    }
+    cluster.write_via(&names, "first").await;
+    cluster.converge(&names).await;
+    let left_at = cluster.get("c").view().log_index();
+    cluster.crash("c").await;
+    for n in 0.. {
+        cluster.write_via(&["a", "b"], &format!("n{n}")).await;
+        if cluster.running().iter().all(|(_, server)| server.status().purged.is_some_and(|p| p.index > left_at + 20)) {
+            break;
+        }
+        assert!(n < 2000, "the log was never purged");
+    }
+    cluster.net.faults(|f| f.extra_delay = [(("c".to_owned(), Rpc::Snapshot.name()), Duration::from_secs(60))].into());
+    cluster.start("c").await;
+    let returned = cluster.get("c");
+    wait_for("c knows the leader", || returned.status().leader).await;
+    assert!(returned.missed_entries() > 20, "{}", returned.missed_entries());
+    cluster.net.faults(|f| f.extra_delay.clear());
+    wait_for("c has caught up", || (returned.missed_entries() == 0).then_some(())).await;
+    assert!(returned.view().node(&"n20".into()).is_some());
+    cluster.close().await;
 }
 
 #[tokio::test]

@@ -344,9 +344,11 @@ fn health_probe(agent: &Agent, path: &str) -> Option<Response> {
         "/livez" => Some("ok\n".into_response()),
         "/healthz" | "/readyz" => {
             let health = agent::health(agent);
-            Some(match [health.client, health.server].into_iter().flatten().find(|part| !part.ok) {
+            let unhealthy = [health.client, health.server].into_iter().flatten().find(|part| !part.ok).map(|part| part.message);
+            let missed = agent.server.as_ref().filter(|_| path == "/readyz").map_or(0, |server| server.consensus().missed_entries());
+            Some(match unhealthy.or_else(|| (missed > 0).then(|| format!("catching up with the leader; entries left: {missed}"))) {
                 None => "ok\n".into_response(),
-                Some(part) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready\n{}\n", part.message)).into_response(),
+                Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready\n{reason}\n")).into_response(),
             })
         }
         _ => None,
