@@ -16,6 +16,7 @@ mod diagnostics;
 mod dns;
 mod document;
 mod drivers;
+mod durations;
 mod federation;
 mod file;
 mod floating_ip;

@@ -3,7 +3,7 @@
 use super::{
     ConfigFile,
     document::{get, take},
-    nomad, snapshot, stores,
+    durations, nomad, snapshot, stores,
 };
 use floe_model::wire::{self, WireError};
 use serde_json::Value;
@@ -35,6 +35,7 @@ pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
             .for_each(|(name, block)| findings.classify(&format!("plugin.{name}"), block));
         plugins.retain(|name, _| name == "raw_exec");
     }
+    findings.problems.extend(durations::take_invalid(&mut document));
     let file = findings.decode_leniently(document);
     for (reason, keys) in &findings.ignored {
         let more = if keys.len() > MAX_NAMED_KEYS { " and others" } else { "" };

@@ -1,0 +1,88 @@
+//! Refuses durations that decode, but not to what was meant: negative ones, and numbers without a unit, which count as nanoseconds.
+
+use super::document::{get, take};
+use floe_model::Nanos;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// A smaller number, except zero, lacks its unit. A larger one may be meant as nanoseconds.
+const MIN_NUMBER: Nanos = Nanos::from_millis(1);
+
+/// The duration keys that have no minimum of their own.
+const KEYS: [&str; 20] = [
+    "autopilot.server_stabilization_time",
+    "autopilot.dead_server_timeout",
+    "server.heartbeat_grace",
+    "server.restart_grace",
+    "server.min_heartbeat_ttl",
+    "server.eval_gc_threshold",
+    "server.batch_eval_gc_threshold",
+    "server.job_gc_threshold",
+    "server.failed_alloc_gc_threshold",
+    "server.node_gc_threshold",
+    "server.deployment_gc_threshold",
+    "server.upload_gc_threshold",
+    "server.root_key_gc_threshold",
+    "client.max_kill_timeout",
+    "client.images.gc_delay",
+    "client.artifact.http_read_timeout",
+    "client.artifact.s3_timeout",
+    "client.artifact.git_timeout",
+    "client.drain_on_shutdown.deadline",
+    "vault.default_identity.ttl",
+];
+
+/// Removes the invalid durations from the document, and describes each.
+pub(super) fn take_invalid(document: &mut Value) -> Vec<String> {
+    let mut keys: Vec<String> = KEYS.map(str::to_owned).into();
+    if let Some(Value::Object(forwarders)) = get(document, "client.log_forward") {
+        keys.extend(forwarders.keys().map(|name| format!("client.log_forward.{name}.batch_wait")));
+    }
+    let describe = |key: String| {
+        let reason = problem(get(document, &key)?)?;
+        take(document, &key).map(|value| format!("{key} {value} {reason}"))
+    };
+    keys.into_iter().filter_map(describe).collect()
+}
+
+/// The decoder reports values that are no duration at all.
+fn problem(value: &Value) -> Option<&'static str> {
+    match Nanos::deserialize(value).ok()? {
+        duration if duration < Nanos::ZERO => Some("is negative"),
+        duration if value.is_number() && duration != Nanos::ZERO && duration < MIN_NUMBER => {
+            Some("has no unit: write a string such as \"30s\" or \"4h\"")
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{document::set, tests::load};
+    use serde_json::{Value, json};
+
+    fn error(key: &str, value: Value) -> Option<String> {
+        let mut document = json!({ "data_dir": "/a", "server": { "enabled": true }, "client": { "enabled": true } });
+        set(&mut document, key, value);
+        load(&[("a.json", &document.to_string())], |_| {}).err().map(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn negative_durations_and_small_numbers_are_refused_by_name() {
+        for key in super::KEYS.into_iter().chain(["client.log_forward.all.batch_wait"]) {
+            for (value, reason) in [(json!(30), "30 has no unit"), (json!("-1s"), "\"-1s\" is negative")] {
+                let error = error(key, value).unwrap_or_default();
+                assert!(error.contains(&format!("{key} {reason}")), "{key}: {error}");
+            }
+            let error = error(key, json!("30s")).unwrap_or_default();
+            assert!(!error.contains("unknown key"), "{error}");
+        }
+    }
+
+    #[test]
+    fn zero_nanoseconds_and_explicit_units_are_accepted() {
+        for value in [json!(0), json!(5_000_000_000_u64), json!("1ns")] {
+            assert_eq!(error("server.job_gc_threshold", value), None);
+        }
+    }
+}
