@@ -52,7 +52,7 @@ pub(crate) async fn run_ca_sync(identity: Arc<Identity>, servers: Servers, serve
             Some(Err(error)) => {
                 let text = format!("{error:#}");
                 if text != last_error {
-                    tracing::warn!(error = text, "the cluster's CAs are not known");
+                    tracing::warn!(error = text, "failed to ask the servers for CA changes; retrying");
                 }
                 last_error = text;
                 RETRY_INTERVAL

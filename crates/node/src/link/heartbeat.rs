@@ -54,7 +54,7 @@ impl Link {
             }
             let wait = match lease {
                 Ok(lease) if lease.unknown => {
-                    tracing::info!("this node is unknown to the servers; re-registering");
+                    tracing::info!("the servers have marked this node down, or do not know it; re-registering");
                     registered.send_replace(false);
                     Duration::ZERO
                 }
