@@ -28,3 +28,33 @@ pub(super) async fn run<F: Future<Output = ()> + Send + 'static>(mut stream: Str
         tracing::error!(%error, "a connection from a client failed");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{sync::mpsc, time::Duration};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::{TcpListener, TcpStream},
+    };
+
+    #[tokio::test]
+    async fn a_busy_connection_does_not_hold_up_the_accepting_runtime() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let mut client = TcpStream::connect(listener.local_addr().expect("address")).await.expect("connect");
+        let (accepted, _) = listener.accept().await.expect("accept");
+        let (release, released) = mpsc::channel();
+        let served = run(Stream::Plain(accepted), |mut stream| async move {
+            stream.write_u8(1).await.expect("write");
+            // Blocks the thread. This test's runtime has only one.
+            let was_released = released.recv_timeout(Duration::from_secs(30)).is_ok();
+            stream.write_u8(was_released.into()).await.expect("write");
+        });
+        let talk = async {
+            assert_eq!(client.read_u8().await.expect("read"), 1);
+            release.send(()).expect("the connection is still busy");
+            assert_eq!(client.read_u8().await.expect("read"), 1);
+        };
+        tokio::join!(served, talk);
+    }
+}

@@ -93,6 +93,17 @@ fn a_released_client_gets_the_whole_list_and_each_job() {
 }
 
 #[test]
+fn a_node_that_has_seen_lost_entries_gets_updates_after_a_rewind() {
+    let (mut cluster, node) = (Cluster::new(), NodeId::new("n"));
+    cluster.place("n", &["a"]);
+    let mut sent = SentAllocs::new([].into(), cluster.state.index() + 100);
+    assert!(sent.next_update(&cluster.state, &node, Timestamp(0)).is_none());
+    sent.rewind_to(&cluster.state);
+    let update = sent.next_update(&cluster.state, &node, Timestamp(0)).unwrap();
+    assert_eq!((update.index, update.changed.len()), (cluster.state.index(), 1));
+}
+
+#[test]
 fn a_stream_that_falls_behind_or_misses_entries_compares_everything() {
     let mut cluster = Cluster::new();
     let inbox = cluster.feed.subscribe("n".into());
