@@ -22,17 +22,19 @@ def nomad_setup_with_namespace():
     return client(namespace=common.NOMAD_NAMESPACE)
 
 
-def is_settled():
+def is_settled(count):
     allocations = client().job.get_allocations("example")
     active = {(a["DesiredStatus"], a["ClientStatus"]) for a in allocations if a["ClientStatus"] in ("pending", "running")}
-    return active == {("run", "running")}
+    # A stopped allocation looks unchanged until the scheduler has replaced it.
+    return len(allocations) == count and active == {("run", "running")}
 
 
 @pytest.fixture(autouse=True)
 def settle(request):
     """These tests start or stop an allocation, and the next ones assume that it has happened."""
     yield
-    if request.module.__name__ == "tests.test_allocation" and request.node.name in ("test_register_job", "test_stop_allocation"):
+    count = {"test_register_job": 1, "test_stop_allocation": 2}.get(request.node.name)
+    if request.module.__name__ == "tests.test_allocation" and count:
         deadline = time.monotonic() + 30
-        while not is_settled() and time.monotonic() < deadline:
+        while not is_settled(count) and time.monotonic() < deadline:
             time.sleep(0.1)
