@@ -141,7 +141,7 @@ impl Fixture {
         Cgroup::new(Path::new(&self.parent).join(&self.id)).unwrap()
     }
 
-    /// The stat line and cgroups of every process that has this fixture's marker in its environment.
+    /// The stat line and cgroups of every live process that has this fixture's marker in its environment.
     pub fn processes(&self) -> Vec<String> {
         let marker = format!("FLOE_TEST_MARK={}", self.id);
         let read = |entry: &fs::DirEntry, name: &str| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
@@ -152,7 +152,9 @@ impl Fixture {
                 fs::read(entry.path().join("environ"))
                     .is_ok_and(|environ| environ.split(|byte| *byte == 0).any(|item| item == marker.as_bytes()))
             })
-            .map(|entry| format!("{} {}", read(&entry, "stat"), read(&entry, "cgroup").replace('\n', " ")))
+            .map(|entry| (read(&entry, "stat"), read(&entry, "cgroup")))
+            .filter(|(stat, _)| is_alive(stat))
+            .map(|(stat, cgroups)| format!("{stat} {}", cgroups.replace('\n', " ")))
             .collect()
     }
 
@@ -165,6 +167,13 @@ impl Fixture {
             .map(str::to_owned)
             .collect()
     }
+}
+
+/// A cgroup can be removed while a killed process in it is still exiting.
+fn is_alive(stat: &str) -> bool {
+    const PF_EXITING: u64 = 4;
+    let flags = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(6));
+    flags.is_some_and(|flags| flags.parse::<u64>().unwrap() & PF_EXITING == 0)
 }
 
 impl Drop for Fixture {
