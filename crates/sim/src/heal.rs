@@ -31,6 +31,19 @@ impl World {
             self.expect_membership_change().await;
         }
         self.expect_workload_converges().await;
+        self.propose_late_decision().await;
+    }
+
+    /// Lets a follower propose a leader's decision, as a task of a deposed leader may. Random faults rarely hit that moment.
+    async fn propose_late_decision(self: &Rc<Self>) {
+        let leader = self.leader_name();
+        let follower = self.running_hosts().into_iter().find(|name| Some(name) != leader.as_ref());
+        let Some((owner, server)) = follower.and_then(|name| self.server(&name)) else { return };
+        let request = async move { server.propose_as_leader(floe_state::Command::UpdateEvals { evals: Vec::new() }).await };
+        // `World::responded` checks that the command is not forwarded.
+        if let Some(Err(_)) = Rc::clone(&self.executor).run_as(owner, request).await {
+            self.trace.count("late decision refused");
+        }
     }
 
     /// Checks that the current cluster's servers accept a write and converge in time.

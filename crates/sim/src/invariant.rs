@@ -95,7 +95,9 @@ impl Invariant {
                 "the index in rows and responses never decreases, even across a restore: blocking queries would wait forever"
             }
             Self::RestoreIsAtomic => "a restore replaces all content with the backup's exactly once, or changes nothing",
-            Self::RecoveryKeepsAll => "a recovery keeps every committed entry that any survivor had: no other copy remains",
+            Self::RecoveryKeepsAll => {
+                "a recovery keeps every committed entry that any survivor had, unless only lost servers know that it was committed"
+            }
             Self::RecoveredClusterIsolated => "recovered and old servers never handle each other's RPCs: that would mix two histories",
             Self::NodeNeverOverfilled => "a node's allocations fit its capacity, whichever state the plan was based on",
             Self::UniqueAllocNames => "live allocation names are unique: two active leaders or a repeated plan would break this",

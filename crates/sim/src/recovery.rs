@@ -137,8 +137,14 @@ impl World {
             let purged = best.summary.snapshot.is_some_and(|snapshot| snapshot.index >= record.index());
             purged || records.iter().any(|own| own.position == record.position && own.payload == record.payload)
         };
+        // As in figure 8 of the Raft paper, a leader whose entries no survivor has can commit an older term's entry that the best log lacks.
+        // The survivors cannot tell that entry from one that was overwritten.
+        let best_term = best.summary.last.term;
+        let has_later_leader = self.observer.borrow().last_committed_term() > best_term;
+        let is_unknowable = |record: &LogRecord| has_later_leader && record.position.term < best_term;
         for survivor in survivors {
-            let committed = |record: &&LogRecord| self.observer.borrow().is_committed(record) || survivor.name == best.name;
+            let committed =
+                |record: &&LogRecord| survivor.name == best.name || (self.observer.borrow().is_committed(record) && !is_unknowable(record));
             if let Some(lost) = survivor.records.iter().filter(committed).find(|record| !is_kept(record)) {
                 let text = format!("{} had entry {:?}, and {} recovered without it", survivor.name, lost.position, best.name);
                 self.violated(Invariant::RecoveryKeepsAll, text);

@@ -24,7 +24,6 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ChangeUsesStaleMembership => 76,
         Bug::DuplicateProposalApplied => 20,
         Bug::LostRestoreReportedComplete => 35,
-        Bug::LeaderDecisionForwarded => 307,
         Bug::TruncationNotWritten => 1_122,
         _ => 1,
     }

@@ -171,6 +171,11 @@ impl Observer {
             .is_some_and(|existing| (existing.term, existing.checksum) == (record.position.term, digest(&record.payload)))
     }
 
+    /// The term of the last committed entry.
+    pub(crate) fn last_committed_term(&self) -> u64 {
+        self.committed.entries.values().next_back().map_or(0, |entry| entry.term)
+    }
+
     /// Creates the observer for a cluster recovered from `records`. Exactly the entries of that log count as committed.
     pub(crate) fn after_recovery(&mut self, world: &World, name: &str, records: &[LogRecord], recovery_index: u64) -> Observer {
         let (refused_values, mut memberships) = (self.refused_values.clone(), self.memberships.clone());
