@@ -217,8 +217,11 @@ impl Agent {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
             None => rpc::node_router(agent.clone()),
         };
-        let serve_members = if self.server.is_some() { floe_server::serve_rpc } else { serve };
-        self.listeners.push(serve_members(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
+        let (router, acceptor) = (http::refuse_browsers(router), Acceptor::new(shared.security.clone()));
+        self.listeners.push(match &self.server {
+            Some(server) => floe_server::serve_rpc(rpc_listener, router, acceptor, server),
+            None => serve(rpc_listener, router, acceptor),
+        });
         self.spawn_maintenance(shared, &peers, &servers);
         self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
         self.server.iter().for_each(|server| server.start_volume_operations(agent.clone()));

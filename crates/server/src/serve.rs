@@ -129,15 +129,16 @@ impl Serving {
 
 /// Serves `router` on a port. Each request carries its [`Caller`] as an extension.
 pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving {
-    serve_on(listener, router, acceptor, false)
+    serve_on(listener, router, acceptor, None)
 }
 
-/// As [`serve`], for a server's RPC port. Connections from clients are served by a runtime of their own.
-pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor) -> Serving {
-    serve_on(listener, router, acceptor, true)
+/// As [`serve`], for a server's RPC port. While there are other servers, new connections from clients get a runtime of their own. A single
+/// server has no Raft heartbeats to protect, and under load the second runtime gets too little CPU time for the nodes' heartbeats.
+pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, server: &crate::Server) -> Serving {
+    serve_on(listener, router, acceptor, Some(server.consensus().clone()))
 }
 
-fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, isolates_clients: bool) -> Serving {
+fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, consensus: Option<floe_consensus::Consensus>) -> Serving {
     let serving = Serving { stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (stop, tasks) = (serving.stop.clone(), serving.tasks.clone());
     serving.tasks.spawn(async move {
@@ -163,6 +164,7 @@ fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, isolates_cli
             // Do not delay small responses.
             let _ = stream.set_nodelay(true);
             let (router, stop, acceptor) = (router.clone(), stop.clone(), acceptor.clone());
+            let isolates_clients = consensus.as_ref().is_some_and(|consensus| consensus.members().len() != 1);
             tasks.spawn(async move {
                 let activity = Activity::new(slot, stop.child_token());
                 let serve = async {
