@@ -95,9 +95,9 @@ fn drain_on_shutdown_is_opt_in_with_a_bounded_deadline() {
     assert_eq!(load("drain_on_shutdown {}").unwrap(), spec(Nanos::from_mins(10), false));
     assert_eq!(load("drain_on_shutdown {\ndeadline = \"25m\"\nignore_system_jobs = true\n}").unwrap(), spec(Nanos::from_mins(25), true));
     assert_eq!(load("drain_on_shutdown {\nforce = true\n}").unwrap(), spec(Nanos(-1), false), "a forced drain does not wait");
-    for invalid in ["0s", "-1s", "25m1s"] {
+    for (invalid, reason) in [("0s", "at most 25m"), ("-1s", "is negative"), ("25m1s", "at most 25m")] {
         let error = load(&format!("drain_on_shutdown {{\ndeadline = \"{invalid}\"\n}}")).unwrap_err();
-        assert!(error.contains("at most 25m"), "{error}");
+        assert!(error.contains(reason), "{error}");
     }
 }
 
