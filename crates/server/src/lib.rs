@@ -31,6 +31,7 @@ mod audit;
 mod autopilot;
 mod autoscaler;
 mod backup;
+mod client_runtime;
 mod csi;
 mod federation;
 pub mod floating_ip;

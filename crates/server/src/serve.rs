@@ -1,12 +1,11 @@
 //! TCP listeners: HTTP/1 and HTTP/2 on one port, in plaintext or over TLS, with header limits and graceful shutdown.
 
 mod activity;
-mod client_runtime;
 mod slots;
 mod socket;
 mod upload;
 
-use crate::federation;
+use crate::{client_runtime, federation};
 pub(crate) use activity::Activity;
 use activity::WatchedBody;
 use axum::{

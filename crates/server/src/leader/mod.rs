@@ -9,7 +9,7 @@ mod heartbeats;
 mod scans;
 mod state;
 
-use crate::server::ServerConfig;
+use crate::{client_runtime, server::ServerConfig};
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::{Consensus, EventError, Leadership, executor};
 use floe_control::{Delivery, broker::BrokerCounts};
@@ -176,7 +176,10 @@ async fn run_as_leader(
                     return std::ops::ControlFlow::Continue(());
                 }
             }
-            _ = tick.tick() => leader.tick(&consensus.view(), consensus.now()),
+            _ = tick.tick() => {
+                leader.on_client_lag(client_runtime::lag());
+                leader.tick(&consensus.view(), consensus.now());
+            }
             () = &mut gc => {}
             Some(scan) = node_scans.next() => leader.on_node_scan(&consensus.view(), scan, consensus.now()),
             event = events.next() => match event {

@@ -12,7 +12,7 @@ use floe_control::{
     deadline,
     heartbeat::FAILOVER_TTL,
     periodic::Launcher,
-    stall::{ProgressGrace, StallAwareClock},
+    stall::{ProgressGrace, STALL_THRESHOLD, StallAwareClock},
 };
 use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
 use floe_state::{Change, Command, Effects, State};
@@ -28,6 +28,7 @@ const MAX_UNBLOCK_CHECKS: usize = 100_000;
 const MAX_ENDED_EVALS: usize = 1_000;
 /// Maximum number of nodes that one command marks as down. Each one creates evaluations.
 const MAX_DOWN_NODES: usize = 64;
+const LAG_WARNING_INTERVAL: Nanos = Nanos::from_secs(10);
 
 pub(super) struct LeaderState {
     config: ServerConfig,
@@ -50,6 +51,8 @@ pub(super) struct LeaderState {
     progress: ProgressGrace,
     /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
     reachable_at: Timestamp,
+    /// The earliest time for the next warning that clients' requests are waiting.
+    next_lag_warning: Timestamp,
 }
 
 impl LeaderState {
@@ -74,6 +77,7 @@ impl LeaderState {
             stalled: None,
             progress: ProgressGrace::default(),
             reachable_at: now.plus(FAILOVER_TTL),
+            next_lag_warning: now,
         }
     }
 
@@ -87,12 +91,29 @@ impl LeaderState {
         }
         if let Some(stall) = stall {
             tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
-            // Extend the heartbeat deadlines: clients have timed out during the stall, and need time to reconnect.
-            self.reachable_at = self.reachable_at.max(self.clock.now().plus(stall.min(FAILOVER_TTL)));
-            self.heartbeats.postpone(self.reachable_at);
+            self.extend_heartbeat_deadlines(stall);
             self.stalled = Some(self.stalled.unwrap_or_default().saturating_add(stall));
         }
         self.clock.now()
+    }
+
+    /// Gives nodes time to reconnect after their requests went unanswered for `delay`.
+    fn extend_heartbeat_deadlines(&mut self, delay: Nanos) {
+        self.reachable_at = self.reachable_at.max(self.clock.now().plus(delay.min(FAILOVER_TTL)));
+        self.heartbeats.postpone(self.reachable_at);
+    }
+
+    /// Takes note that requests from clients have been waiting for `lag`. Heartbeats may be among them.
+    pub(super) fn on_client_lag(&mut self, lag: Nanos) {
+        if lag <= STALL_THRESHOLD {
+            return;
+        }
+        let now = self.monotonic_now();
+        self.extend_heartbeat_deadlines(lag);
+        if now >= self.next_lag_warning {
+            self.next_lag_warning = now.plus(LAG_WARNING_INTERVAL);
+            tracing::warn!(duration_ms = lag.as_millis(), "requests from clients are waiting for CPU time; extending heartbeat deadlines");
+        }
     }
 
     /// Rebuilds everything from the state: after an election, after missed entries, or after a snapshot restore.
@@ -348,5 +369,38 @@ impl LeaderState {
         if let Err(error) = self.commands.try_send(command) {
             tracing::warn!(%error, "too many commands are waiting to be committed");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_control::heartbeat::Timing;
+    use floe_model::Node;
+    use floe_state::{Entry, Stamp};
+    use std::time::Duration;
+
+    /// Whether a node whose heartbeat is overdue is marked down within `ticks` of 10 ms.
+    fn is_marked_down(client_lag: Nanos, ticks: u32) -> bool {
+        let mut view = State::default();
+        let command = Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) };
+        view.apply(1, &Entry { stamp: Stamp::default(), command });
+        let heartbeat = Timing { min_ttl: Nanos::from_millis(1), grace: Nanos::ZERO, ..Timing::default() };
+        let (arrivals, (commands, mut proposed)) = (HeartbeatInbox::new(heartbeat), mpsc::channel(16));
+        let start = Timestamp(1);
+        let mut leader = LeaderState::new(&ServerConfig { heartbeat, ..ServerConfig::default() }, commands, arrivals.clone(), start);
+        arrivals.record("n".into());
+        (0..ticks).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            leader.on_client_lag(client_lag);
+            leader.tick(&view, start.plus(Nanos::from_std(leader.started.elapsed())));
+            matches!(proposed.try_recv(), Ok(Command::UpdateNodeStatus { .. }))
+        })
+    }
+
+    #[test]
+    fn no_node_is_marked_down_while_requests_from_clients_wait() {
+        assert!(!is_marked_down(Nanos::from_secs(2), 20));
+        assert!(is_marked_down(STALL_THRESHOLD, 3_000));
     }
 }

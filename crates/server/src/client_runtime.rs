@@ -3,19 +3,40 @@
 //! A runtime polls its ready tasks in turn. When thousands of nodes report at once, a Raft heartbeat on the same runtime would wait for
 //! seconds and cause an election. Separate threads let the kernel share the processors instead.
 
+use floe_model::Nanos;
 use floe_rpc::Stream;
-use std::sync::LazyLock;
+use std::{
+    sync::{LazyLock, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Started by the first connection from a client.
 static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let built = Builder::new_multi_thread().thread_name("client-rpc").enable_all().build();
-    built.inspect_err(|error| tracing::warn!(%error, "failed to start threads for clients; they share those of Raft")).ok()
+    let runtime =
+        built.inspect_err(|error| tracing::warn!(%error, "failed to start threads for clients; they share those of Raft")).ok()?;
+    runtime.spawn(async {
+        loop {
+            *PROBE_DUE.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + PROBE_INTERVAL);
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    });
+    Some(runtime)
 });
 
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// When the task that measures [`lag`] should run next.
+static PROBE_DUE: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// How long a ready task has been waiting for the runtime. Zero if the runtime was never started.
+pub(crate) fn lag() -> Nanos {
+    PROBE_DUE.lock().unwrap_or_else(PoisonError::into_inner).map_or(Nanos::ZERO, |due| Nanos::from_std(due.elapsed()))
+}
+
 /// Runs `serve` on the clients' runtime, until it ends or this future is dropped.
-pub(super) async fn run<F: Future<Output = ()> + Send + 'static>(mut stream: Stream, serve: impl FnOnce(Stream) -> F) {
+pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(mut stream: Stream, serve: impl FnOnce(Stream) -> F) {
     let Some(runtime) = &*RUNTIME else { return serve(stream).await };
     let moved = {
         let _guard = runtime.enter();
@@ -32,7 +53,7 @@ pub(super) async fn run<F: Future<Output = ()> + Send + 'static>(mut stream: Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{sync::mpsc, time::Duration};
+    use std::sync::mpsc;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::{TcpListener, TcpStream},
@@ -56,5 +77,27 @@ mod tests {
             assert_eq!(client.read_u8().await.expect("read"), 1);
         };
         tokio::join!(served, talk);
+    }
+
+    #[test]
+    fn lag_grows_while_all_threads_are_busy() {
+        let runtime = RUNTIME.as_ref().expect("runtime");
+        let wait_until = |what: &str, is_done: &dyn Fn() -> bool| {
+            let start = Instant::now();
+            while !is_done() {
+                assert!(start.elapsed() < Duration::from_secs(30), "{what}");
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        };
+        wait_until("the probe never ran", &|| PROBE_DUE.lock().expect("lock").is_some());
+        let block_thread = |_| {
+            let (release, released) = mpsc::channel::<()>();
+            runtime.spawn(async move { released.recv() });
+            release
+        };
+        let blocked: Vec<_> = (0..runtime.metrics().num_workers()).map(block_thread).collect();
+        wait_until("the lag did not grow", &|| lag() > Nanos::from_std(PROBE_INTERVAL));
+        drop(blocked);
+        wait_until("the lag did not end", &|| lag() == Nanos::ZERO);
     }
 }
