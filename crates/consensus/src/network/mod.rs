@@ -11,6 +11,7 @@
 //! A transport implements [`Transport`] and passes incoming RPCs to [`crate::Consensus::handle`]. It must carry up to [`MAX_CALL_BYTES`] in
 //! each direction. Each RPC names its cluster and sender. RPCs from another cluster or for another server are rejected.
 
+mod catch_up;
 pub(crate) mod handler;
 pub(crate) mod peer_client;
 pub(crate) mod peers;

@@ -4,14 +4,14 @@
 //! until the membership has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat,
 //! and a server without a leader requests votes from all of them.
 
-use super::{Delivery, Rpc, Transport, wire};
+use super::{Delivery, Rpc, Transport, catch_up::CatchUp, wire};
 use crate::{ClusterId, Server, ServerAddress, ServerId, codec, raft_types::Membership};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -58,8 +58,7 @@ pub(crate) struct Peers {
     opened_at: Instant,
     /// Time of the last contact with a leader.
     leader_contact: watch::Sender<Option<Instant>>,
-    /// The leader's commit index when contact was last restored.
-    catch_up_index: AtomicU64,
+    catch_up: Mutex<CatchUp>,
     is_removed: AtomicBool,
     is_replication_paused: AtomicBool,
     /// This server was permanently removed from its cluster, so it neither sends nor handles RPCs.
@@ -82,7 +81,7 @@ impl Peers {
             book: Mutex::default(),
             opened_at: Instant::now(),
             leader_contact: watch::Sender::default(),
-            catch_up_index: AtomicU64::new(0),
+            catch_up: Mutex::default(),
             is_removed: AtomicBool::new(false),
             is_replication_paused: AtomicBool::new(false),
             is_suspended: AtomicBool::new(false),
@@ -145,18 +144,17 @@ impl Peers {
     }
 
     /// Records contact with a leader that this server follows, and that has committed up to `committed`. After `timeout` without contact,
-    /// this server has to catch up with that index.
+    /// this server has to catch up.
     pub(crate) fn record_leader_contact(&self, committed: u64, timeout: Duration) {
-        if self.since_leader_contact().is_none_or(|ago| ago > timeout) {
-            self.catch_up_index.fetch_max(committed, Ordering::Relaxed);
-        }
+        let silence = self.since_leader_contact();
+        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner).record_contact(committed, silence, timeout);
         self.leader_contact.send_replace(Some(Instant::now()));
         self.is_removed.store(false, Ordering::Relaxed);
     }
 
     /// See [`Peers::record_leader_contact`].
     pub(crate) fn catch_up_index(&self) -> u64 {
-        self.catch_up_index.load(Ordering::Relaxed)
+        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner).index()
     }
 
     /// Notifies on every contact with a leader.
