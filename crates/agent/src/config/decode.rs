@@ -36,6 +36,7 @@ pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
         plugins.retain(|name, _| name == "raw_exec");
     }
     findings.problems.extend(durations::take_invalid(&mut document));
+    findings.warnings.extend(durations::warnings(&mut document));
     let file = findings.decode_leniently(document);
     for (reason, keys) in &findings.ignored {
         let more = if keys.len() > MAX_NAMED_KEYS { " and others" } else { "" };

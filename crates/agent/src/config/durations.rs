@@ -1,4 +1,5 @@
-//! Refuses durations that decode, but not to what was meant: negative ones, and numbers without a unit, which count as nanoseconds.
+//! Durations that decode, but not to what was meant. Negative ones and small numbers, which count as nanoseconds, are refused. Others that
+//! are unlikely to be meant get a warning.
 
 use super::document::{get, take};
 use floe_model::Nanos;
@@ -7,6 +8,11 @@ use serde_json::Value;
 
 /// A smaller number, except zero, lacks its unit. A larger one may be meant as nanoseconds.
 const MIN_NUMBER: Nanos = Nanos::from_millis(1);
+
+/// A smaller number gets a warning, as do shorter [`HEARTBEAT_KEYS`].
+const MIN_PLAUSIBLE: Nanos = Nanos::from_secs(1);
+
+const HEARTBEAT_KEYS: [&str; 2] = ["server.heartbeat_grace", "server.min_heartbeat_ttl"];
 
 /// The duration keys that have no minimum of their own.
 const KEYS: [&str; 20] = [
@@ -32,15 +38,35 @@ const KEYS: [&str; 20] = [
     "vault.default_identity.ttl",
 ];
 
-/// Removes the invalid durations from the document, and describes each.
-pub(super) fn take_invalid(document: &mut Value) -> Vec<String> {
+fn keys(document: &mut Value) -> Vec<String> {
     let mut keys: Vec<String> = KEYS.map(str::to_owned).into();
     if let Some(Value::Object(forwarders)) = get(document, "client.log_forward") {
         keys.extend(forwarders.keys().map(|name| format!("client.log_forward.{name}.batch_wait")));
     }
+    keys
+}
+
+/// Removes the invalid durations from the document, and describes each.
+pub(super) fn take_invalid(document: &mut Value) -> Vec<String> {
+    let keys = keys(document);
     let describe = |key: String| {
         let reason = problem(get(document, &key)?)?;
         take(document, &key).map(|value| format!("{key} {value} {reason}"))
+    };
+    keys.into_iter().filter_map(describe).collect()
+}
+
+/// Describes the valid durations that are unlikely to be meant.
+pub(super) fn warnings(document: &mut Value) -> Vec<String> {
+    let keys = keys(document);
+    let describe = |key: String| {
+        let value = &*get(document, &key)?;
+        let duration = Nanos::deserialize(value).ok().filter(|duration| *duration < MIN_PLAUSIBLE)?;
+        if value == "" || value.is_number() && duration != Nanos::ZERO {
+            Some(format!("{key} {value} counts as {duration}: write a string such as \"30s\" or \"4h\""))
+        } else {
+            HEARTBEAT_KEYS.contains(&key.as_str()).then(|| format!("{key} is below {MIN_PLAUSIBLE}, so healthy nodes may be marked down"))
+        }
     };
     keys.into_iter().filter_map(describe).collect()
 }
@@ -57,6 +83,7 @@ fn problem(value: &Value) -> Option<&'static str> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use crate::config::{document::set, tests::load};
     use serde_json::{Value, json};
@@ -76,6 +103,28 @@ mod tests {
             }
             let error = error(key, json!("30s")).unwrap_or_default();
             assert!(!error.contains("unknown key"), "{error}");
+        }
+    }
+
+    #[test]
+    fn implausible_durations_get_a_warning() {
+        let cases = [
+            ("node_gc_threshold", json!(2_592_000), Some("2592000 counts as 2.592ms")),
+            ("heartbeat_grace", json!(""), Some("\"\" counts as 0s")),
+            ("heartbeat_grace", json!("100ms"), Some("is below 1s")),
+            ("min_heartbeat_ttl", json!(0), Some("is below 1s")),
+            ("min_heartbeat_ttl", json!("1s"), None),
+            ("node_gc_threshold", json!(0), None),
+            ("node_gc_threshold", json!("5ms"), None),
+            ("node_gc_threshold", json!(5_000_000_000_u64), None),
+        ];
+        for (key, value, expected) in cases {
+            let document = json!({ "data_dir": "/a", "server": { "enabled": true, key: value } });
+            let warnings = load(&[("a.json", &document.to_string())], |_| {}).unwrap().warnings.join("\n");
+            match expected {
+                Some(text) => assert!(warnings.contains(&format!("server.{key} {text}")), "{key}: {warnings}"),
+                None => assert!(!warnings.contains(key), "{warnings}"),
+            }
         }
     }
 
