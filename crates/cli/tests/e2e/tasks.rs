@@ -317,6 +317,8 @@ fn tasks_of_a_group_share_a_directory_and_a_network() {
 #[test]
 fn restrictive_agent_umask_does_not_affect_tasks() {
     world(|world| {
+        // As left by a server that ran with this umask.
+        std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create("/run/floe").unwrap();
         let agent = world.agent("n1").umask("077").start();
         for driver in ["exec", "raw_exec"] {
             let job = batch(driver, "umask; cat \"$NOMAD_TASK_DIR/page\"").driver(driver).group(|g| {

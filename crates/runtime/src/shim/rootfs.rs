@@ -33,6 +33,8 @@ use crate::user::{self, Identity};
 /// Mount point of the task's file system, in the shim's mount namespace only. Every parent directory must be world-accessible, because the
 /// container's root is unprivileged on the host.
 pub(super) const ROOTFS: &str = "/run/floe/shim/rootfs";
+/// Shared by all agents of the machine. A server with a restrictive umask creates it without access for other users.
+const RUN_DIR: &str = "/run/floe";
 /// Mount point of the shim's private tmpfs, which holds all of these paths. That includes libcontainer's configuration and state, which the
 /// task cannot see. They contain the task's environment, and need no cleanup because the tmpfs disappears with the shim's mount namespace.
 pub(super) const SHIM_TMPFS: &str = "/run/floe/shim";
@@ -113,10 +115,16 @@ fn empty_root(spec: &TaskSpec) -> Result<Root, SystemError> {
     Root::open(path)
 }
 
+fn allow_traversal(dir: &str) -> io::Result<()> {
+    let mode = fs::metadata(dir)?.permissions().mode();
+    if mode & 0o011 == 0o011 { Ok(()) } else { fs::set_permissions(dir, Permissions::from_mode(mode | 0o011)) }
+}
+
 /// Enters a new mount namespace. It is a slave, so host unmounts still reach the shim and it does not keep file systems busy.
 fn enter_mount_namespace() -> Result<(), SystemError> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(SHIM_TMPFS).context(|| format!("create {SHIM_TMPFS}"))?;
+    allow_traversal(RUN_DIR).context(|| format!("make {RUN_DIR} accessible to tasks"))?;
     unshare(CloneFlags::CLONE_NEWNS).context(|| "create a mount namespace")?;
     set_propagation(Path::new("/"), MsFlags::MS_SLAVE)?;
     mount_new("tmpfs", Path::new(SHIM_TMPFS), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, SHIM_TMPFS_OPTIONS)?;
