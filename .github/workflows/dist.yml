@@ -1,0 +1,28 @@
+name: Release archives
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  dist:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    # The binary needs the glibc of this image, 2.36, or a later one.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --system --add safe.directory "$PWD"
+      - run: ./dev dist
+      - uses: actions/upload-artifact@v6
+        with:
+          name: floe-${{ runner.arch }}
+          path: target/archives/
+          if-no-files-found: error

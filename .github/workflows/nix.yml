@@ -1,0 +1,19 @@
+name: Nix
+on:
+  push:
+    branches: [main]
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  flake-check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: cachix/install-nix-action@v31
+        with:
+          enable_kvm: true
+      - run: nix flake check --keep-going --max-jobs 2 --print-build-logs

@@ -1,0 +1,33 @@
+name: Tests
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    container:
+      image: rust:1.95-bookworm
+      # The tests create cgroups, namespaces and overlay mounts, which cannot be stacked on the container's own overlay.
+      options: --privileged --init --cgroupns=host --shm-size=4g --volume /tmp --volume /var/tmp
+    env:
+      XDG_CACHE_HOME: /var/cache
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/cache@v5
+        with:
+          path: |
+            /var/cache/floe-lanes/linux-*
+            /var/cache/floe-nix
+          key: tools-${{ hashFiles('tests/lanes/kernel.sh', 'tests/lanes/uml.config', 'nix/get-*') }}
+      - run: git config --system --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: .ci/run
