@@ -1,10 +1,12 @@
 start_all()
 # NixOS links files in /etc to the store, and a job file may not follow a link out of its directory.
 left.succeed("cp -rL /etc/stack /root/stack")
+# A starting instance can occupy a VM's only CPU for a minute. One late check would then take the only other instance out of service.
+left.succeed("sed -i 's/timeout  = \"2s\"/timeout = \"20s\"/' /root/stack/1-db.hcl /root/stack/2-app.hcl")
 
 
 def curl(host):
-    return f"curl --silent --show-error --fail --insecure --max-time 30 --connect-to app.localhost:443:{host}:443 https://app.localhost/"
+    return f"curl --silent --show-error --fail-with-body --insecure --max-time 30 --connect-to app.localhost:443:{host}:443 https://app.localhost/"
 
 
 def visit(host):
@@ -29,8 +31,11 @@ def start_requests():
 def stop_requests():
     left.succeed("rm /root/go")
     left.wait_until_fails("systemctl is-active --quiet requests", timeout=90)
-    t.assertEqual(left.succeed("cat /root/failed"), "")
     served = left.succeed("cat /root/served")
+    if failed := left.succeed("cat /root/failed"):
+        for host in machines:
+            host.log(says(host))
+        t.fail(f"{failed}The app itself reported an unavailable database {served.count('database unavailable')} times.")
     t.assertGreater(served.count("visits"), 4)
     left.log(f"{served.count('visits')} requests, none failed")
     return served

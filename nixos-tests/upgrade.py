@@ -43,7 +43,17 @@ with subtest("an upgrade restarts the agents, the leader last, and no task"):
     serving = [host for host in HOSTS if host.name in running(one, "web")]
     tasks, agents, first_leader = [task(host) for host in serving], [agent(host) for host in HOSTS], leader(one)
     declare("next")
-    t.assertIn(f"[3/4] {first_leader}: switch", apply())
+    start_apply()
+    seen = wait_for_event("the plan", lambda event: event["Event"] == "plan")
+    steps = events()[seen - 1]["Steps"]
+    last = next(host for host in HOSTS if host.name == steps[2]["Host"])
+    # An election may have happened while apply was preparing the hosts.
+    if last.name != first_leader:
+        t.assertEqual(leader(last), last.name, says(last))
+    wait_for_event("the end", lambda event: event["Event"] == "finished")
+    admin.wait_until_fails("test -e /run/systemd/transient/apply.service")
+    admin.succeed("rm /root/events")
+    t.assertEqual(len(steps), 4)
     t.assertEqual([task(host) for host in serving], tasks)
     t.assertTrue(all(agent(host) != old for host, old in zip(HOSTS, agents)))
     t.assertEqual(priority(), 20)
