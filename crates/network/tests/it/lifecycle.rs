@@ -107,7 +107,7 @@ async fn port_conflict_error_names_the_holder() {
     // the listener until it calls exec.
     let mut retried = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
     for _ in 0..200 {
-        let Err(AttachError::PortInUse { holder: PortHolder::Process { .. }, .. }) = &retried else { break };
+        let Err(AttachError::PortInUse { holder: PortHolder::Process { .. } | PortHolder::UnknownProcess, .. }) = &retried else { break };
         tokio::time::sleep(Duration::from_millis(50)).await;
         retried = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
     }
