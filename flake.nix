@@ -48,7 +48,7 @@
       };
       welcomeText = ''
         1. In `flake.nix`, set `floe.url` to your clone of floe or to its Git URL.
-        2. Put your SSH key and your hosts in `hosts.nix`.
+        2. Put your SSH key in `hosts.nix`, and run `floe cluster add root@HOST` for each machine.
         3. Run `floe cluster apply`.
       '';
       stubbed = import ./nix/tests/stubbed.nix;
@@ -61,6 +61,7 @@
         let
           floe = pkgs.callPackage ./nix/package.nix {
             craneLib = crane.mkLib pkgs;
+            rustPlatform = null;
             tests = self.checks.${pkgs.stdenv.hostPlatform.system};
           };
         in
@@ -71,7 +72,10 @@
       );
 
       overlays.default = final: _: {
-        floe = final.callPackage ./nix/package.nix { craneLib = crane.mkLib final; };
+        floe = final.callPackage ./nix/package.nix {
+          craneLib = crane.mkLib final;
+          rustPlatform = null;
+        };
       };
 
       nixosModules = {
@@ -94,6 +98,9 @@
         builtins.mapAttrs (
           name: _: collectGarbage (import ./nix/vm-test.nix pkgs (_: (scenarios { }).${name}))
         ) (scenarios { })
+        // lib.optionalAttrs (!nixpkgs ? isStub) {
+          stub-options = import ./nix/tests/stub-options.nix { inherit nixpkgs pkgs; };
+        }
         // {
           modules =
             import ./nix/tests {

@@ -36,7 +36,7 @@ in
     };
     bridge = {
       mtu = optional (types.ints.between 576 65535) "MTU of the bridge. If null, that of the node's links, at most 1500. Use 1400 on all clients if some are on a Hetzner vSwitch.";
-      subnetIPv6 = optional types.str "IPv6 subnet that makes the bridge dual-stack, such as `fd00:f10e::/64`.";
+      subnetIPv6 = optional types.str "IPv6 subnet that makes the bridge dual-stack, such as `fd00:f10e::/64`. If null, there is none, or a private one if the node's address is IPv6.";
       isolateNamespaces = optional types.bool "Whether to drop direct traffic between allocations of different namespaces.";
     };
     cni.networks = mkOption {

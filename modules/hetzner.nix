@@ -1,5 +1,10 @@
 # The network of a machine at Hetzner: cloud servers with their private network, and dedicated servers with a VLAN of a vSwitch.
-{ config, lib, ... }:
+{
+  config,
+  lib,
+  options,
+  ...
+}:
 let
   inherit (lib) mkOption types;
   cfg = config.floe.hetzner;
@@ -13,8 +18,23 @@ let
     };
     dhcpV4Config.UseMTU = true;
   };
+  isIpv6Only = cfg.ipv4 == false;
+  # networkd never counts a link as online while its DHCP is unanswered. Without DHCP, nothing else names Hetzner's resolvers.
+  public =
+    if isIpv6Only then
+      {
+        networkConfig.IPv6AcceptRA = false;
+        dns = [
+          "2a01:4ff:ff00::add:1"
+          "2a01:4ff:ff00::add:2"
+        ];
+      }
+    else
+      dhcp;
 in
 {
+  imports = [ ./hetzner-boot.nix ];
+
   options.floe.hetzner = {
     kind = mkOption {
       type = types.enum [
@@ -23,6 +43,12 @@ in
       ];
       example = "cloud";
       description = "Whether this host is a Hetzner Cloud server or a dedicated server.";
+    };
+    ipv4 = mkOption {
+      type = types.nullOr types.bool;
+      default = null;
+      example = false;
+      description = "Whether the server has a public IPv4 address. If true, the boot waits for it. If false, the host and its tasks reach the internet by IPv6. If null, DHCP is tried, but a server on a vSwitch does not wait for it.";
     };
     ipv6 = mkOption {
       type = types.nullOr (types.strMatching "[0-9a-fA-F:]+/[0-9]+");
@@ -54,7 +80,7 @@ in
         "/dev/disk/by-id/nvme-FIRST"
         "/dev/disk/by-id/nvme-SECOND"
       ];
-      description = "The two disks of a dedicated server, which the template's `dedicated.nix` mirrors.";
+      description = "The disks that the templates install NixOS on: one of a cloud server, or two of a dedicated server, which are mirrored.";
     };
     vlan = mkOption {
       type = types.nullOr (types.ints.between 4000 4091);
@@ -93,6 +119,10 @@ in
         message = "floe.hetzner.ipv6: is missing: a dedicated server does not get an IPv6 address automatically; set one from its subnet, with /64";
       }
       {
+        assertion = isCloud && isIpv6Only -> cfg.ipv6 != null;
+        message = "floe.hetzner.ipv6: is missing: a server without IPv4 needs an address from its IPv6 subnet, with /64";
+      }
+      {
         assertion = cfg.vlan != null -> !isCloud;
         message = "floe.hetzner.vlan: is for dedicated servers; attach a cloud server to the network in the Hetzner console";
       }
@@ -103,25 +133,21 @@ in
     ];
     networking.useNetworkd = true;
     networking.useDHCP = false;
-    services.qemuGuest.enable = lib.mkIf isCloud true;
-    boot.initrd.availableKernelModules =
-      if isCloud then
-        [
-          "virtio_pci"
-          "virtio_scsi"
-        ]
-      else
-        [
-          "ahci"
-          "nvme"
-          "xhci_pci"
-        ];
+    services = {
+      qemuGuest.enable = lib.mkIf isCloud true;
+    }
+    # This module also works without floe's.
+    // lib.optionalAttrs (options.services ? floe) {
+      floe.client.bridge.subnetIPv6 = lib.mkIf (isIpv6Only && config.services.floe.client.enable) (
+        lib.mkDefault "fd00:f10e::/64"
+      );
+    };
     systemd.network = {
       enable = true;
       # The cloud's DHCP gives each interface its address, its routes and its MTU: 1500 outside, 1450 in the private network. Which is which, nobody
       # needs to know by name.
       networks."09-public" = lib.mkIf (isCloud && cfg.ipv6 != null) (
-        dhcp
+        public
         // {
           matchConfig.Name = cfg.publicInterface;
           address = [ cfg.ipv6 ];
@@ -147,7 +173,7 @@ in
         linkConfig.RequiredForOnline = false;
         address = [ "${cfg.floatingIp}/32" ];
       };
-      networks."10-uplink" = dhcp // {
+      networks."10-uplink" = (if isCloud then dhcp else public) // {
         matchConfig.Name = if cfg.interface == null then "en* eth0" else cfg.interface;
         address = lib.optional (!isCloud && cfg.ipv6 != null) cfg.ipv6;
         gateway = lib.optional (!isCloud) "fe80::1";
@@ -163,7 +189,11 @@ in
       };
       networks."20-vswitch" = lib.mkIf hasVlan {
         matchConfig.Name = "vswitch";
-        linkConfig.MTUBytes = "1400";
+        # Its static address would satisfy network-online.target before DHCP has answered on the uplink.
+        linkConfig = {
+          MTUBytes = "1400";
+        }
+        // lib.optionalAttrs (cfg.ipv4 == true) { RequiredForOnline = false; };
         address = [ "${toString cfg.privateAddress}/${toString cfg.privatePrefixLength}" ];
         routes = lib.optional (cfg.privateGateway != null) {
           Destination = cfg.privateNetwork;

@@ -340,9 +340,9 @@ in
           types.submodule {
             options = {
               cidr =
-                maybe (types.strMatching "[0-9.]+/[0-9]+") "203.0.113.0/24"
-                  "IPv4 range. The host's first address in it is used. If an interface is also given, both must match.";
-              interface = maybe types.nonEmptyStr "enp1s0" "Interface whose IPv4 address is used.";
+                maybe (types.strMatching "([0-9.]+|[0-9a-fA-F:]*:[0-9a-fA-F:.]*)/[0-9]+") "203.0.113.0/24"
+                  "IPv4 or IPv6 range. The host's first address in it is used. If an interface is also given, both must match.";
+              interface = maybe types.nonEmptyStr "enp1s0" "Interface whose address is used.";
               defaultRoute = mkOption {
                 type = types.bool;
                 default = false;

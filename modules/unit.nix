@@ -63,6 +63,8 @@ let
     RestrictAddressFamilies = [
       "AF_INET"
       "AF_INET6"
+      # To resolve a bindAddress that is an interface or a range.
+      "AF_NETLINK"
       "AF_UNIX"
     ];
     ReadWritePaths =
@@ -184,7 +186,7 @@ in
         );
       environment =
         builtins.mapAttrs (_: lib.mkDefault) config.networking.proxy.envVars
-        // lib.optionalAttrs hasNix { NIX_REMOTE = "daemon"; };
+        // lib.optionalAttrs (hasNix && config.nix.daemon.enable or true) { NIX_REMOTE = "daemon"; };
       # Stopped and started in one go, with what the new system says: the time in which nobody watches the tasks is short.
       stopIfChanged = false;
       # An agent that cannot start yet, for its disk is full or a secret is late, tries again for as long as it takes.

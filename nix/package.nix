@@ -6,7 +6,11 @@
   versionCheckHook,
   stdenv,
   # crane's library for this package set.
-  craneLib,
+  craneLib ? null,
+  # Unless it is null, as in the flake, this builds floe in place of crane, in one derivation and with the two inputs below.
+  rustPlatform,
+  pkg-config,
+  libseccomp,
   # The flake's checks of this package.
   tests ? { },
 }:
@@ -24,14 +28,23 @@ let
       filter = import ./is-compiled.nix ../.;
     };
     strictDeps = true;
-    env.CARGO_PROFILE = "dist";
-    cargoExtraArgs = "--locked --package floe --bin floe";
     # They make containers, networks and machines, which a builder may not: ./dev test runs them.
     doCheck = false;
+  };
+  cargoFlags = [
+    "--package"
+    "floe"
+    "--bin"
+    "floe"
+  ];
+  craneArguments = {
+    env.CARGO_PROFILE = "dist";
+    cargoExtraArgs = "--locked ${toString cargoFlags}";
   };
 
   dependencies = craneLib.buildDepsOnly (
     common
+    // craneArguments
     // {
       cargoCheckCommand = "true";
       # crane empties every crate in the tree, but openraft needs this one.
@@ -41,11 +54,35 @@ let
       '';
     }
   );
+
+  build =
+    arguments:
+    if rustPlatform == null then
+      craneLib.buildPackage (
+        arguments
+        // craneArguments
+        // {
+          cargoArtifacts = dependencies;
+          passthru = arguments.passthru // {
+            inherit dependencies;
+          };
+        }
+      )
+    else
+      rustPlatform.buildRustPackage (
+        arguments
+        // {
+          cargoLock.lockFile = ../Cargo.lock;
+          buildType = "dist";
+          cargoBuildFlags = cargoFlags;
+          nativeBuildInputs = arguments.nativeBuildInputs ++ [ pkg-config ];
+          buildInputs = [ libseccomp ];
+        }
+      );
 in
-craneLib.buildPackage (
+build (
   common
   // {
-    cargoArtifacts = dependencies;
     nativeBuildInputs = [ installShellFiles ];
     preBuild = ''
       mkdir ui
@@ -67,7 +104,7 @@ craneLib.buildPackage (
     doInstallCheck = emulates;
     nativeInstallCheckInputs = [ versionCheckHook ];
 
-    passthru = { inherit dependencies tests ui; };
+    passthru = { inherit tests ui; };
     meta = {
       description = "A NixOS-native cluster appliance: runs services and batch jobs on your own machines";
       homepage = workspace.package.repository;
@@ -76,6 +113,8 @@ craneLib.buildPackage (
         lib.licenses.mit
       ];
       mainProgram = "floe";
+      # Yields bin/nomad to Nomad's own package, so that a profile can have both.
+      priority = 6;
       platforms = lib.platforms.linux;
     };
   }

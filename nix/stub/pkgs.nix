@@ -25,9 +25,11 @@ let
         final = self // overlay final self;
       in
       final;
+    runtimeShell = "${fake "bash" { }}/bin/bash";
     stdenv = {
       hostPlatform = {
         inherit system;
+        isAarch64 = system == "aarch64-linux";
         canExecute = _: true;
       };
       buildPlatform.system = system;
@@ -44,7 +46,13 @@ let
             or (if isOptional then null else throw "the stub of nixpkgs has no package `${name}'")
         ) wanted;
       in
-      f (lib.filterAttrs (name: _: over ? ${name} || self ? ${name} || !wanted.${name}) found);
+      f (lib.filterAttrs (name: _: over ? ${name} || self ? ${name} || !wanted.${name}) found)
+      // {
+        override =
+          more:
+          assert builtins.all (name: wanted ? ${name}) (builtins.attrNames more);
+          self.callPackage file (over // more);
+      };
     rustPlatform = {
       buildRustPackage =
         {
@@ -58,6 +66,7 @@ let
           buildInputs ? [ ],
           nativeInstallCheckInputs ? [ ],
           cargoBuildFlags ? [ ],
+          strictDeps ? false,
           doCheck ? true,
           doInstallCheck ? false,
           preBuild ? "",

@@ -34,6 +34,8 @@ let
       ;
   };
   switches = import ./switches.nix { inherit lib machine; };
+  values =
+    import ./hetzner.nix { inherit self nixpkgs; } // import ./package.nix { inherit self pkgs; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
   all =
@@ -158,6 +160,9 @@ let
       name: map (unit: "${name}: ${unit} would start a stopped agent") (agentStarters all.${name})
     ) (builtins.attrNames all)
     ++ inventories.problems saysNothingElse
+    ++ differences [ ] (builtins.mapAttrs (_: case: case.is) values) (
+      builtins.mapAttrs (_: case: case.found) values
+    )
     ++ jobs.problems
     ++ switches.problems;
 in
@@ -177,6 +182,7 @@ else
         builtins.length (builtins.attrNames cases.accepted)
         + builtins.length (builtins.attrNames cases.refused)
         + inventories.count
+        + builtins.length (builtins.attrNames values)
         + jobs.count
         + switches.count;
     };

@@ -198,7 +198,11 @@ let
       tunnels = config.networking.wireguard.interfaces;
       # floe's modules only add to these.
       ownUnits = removeAttrs config.systemd.services (
-        [ "systemd-logind" ] ++ map (name: "wireguard-${name}") (builtins.attrNames tunnels)
+        [
+          "systemd-journald"
+          "systemd-logind"
+        ]
+        ++ map (name: "wireguard-${name}") (builtins.attrNames tunnels)
       );
       logind = config.systemd.services.systemd-logind or { };
     in

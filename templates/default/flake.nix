@@ -2,7 +2,7 @@
   description = "A floe cluster";
 
   inputs = {
-    nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+    nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
     # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
     floe.url = "git+file:///path/to/floe";
   };

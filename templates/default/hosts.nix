@@ -2,6 +2,8 @@
 {
   cluster = {
     name = "mine";
+    # The NixOS release that the hosts were first installed with. Keep it when you upgrade.
+    stateVersion = "26.11";
     # May log in as root on every host. Password logins are disabled.
     sshKeys = [
       "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
@@ -38,11 +40,14 @@
     # };
   };
 
+  # `floe cluster add root@HOST [-name NAME] [-role ROLE]` writes a machine's entry, and removes the example hosts unless you have edited them.
+  # A client with `ingress = true;` serves the host names of your services by HTTPS. See docs/guide/ingress.md in floe.
   hosts = {
     one = {
       address = "10.0.0.1";
       role = "both";
       hardware = "hardware/one.nix";
+      # ingress = true;
     };
     two = {
       address = "10.0.0.2";
@@ -53,6 +58,8 @@
       address = "10.0.0.3";
       role = "both";
       hardware = "hardware/three.nix";
+      # For an Arm machine:
+      # system = "aarch64-linux";
     };
   };
 }

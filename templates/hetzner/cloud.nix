@@ -1,12 +1,29 @@
 # Disk layout of a cloud server. It boots with both BIOS and UEFI, because server types differ.
 {
+  config,
+  lib,
+  pkgs,
+  ...
+}:
+let
+  inherit (config.floe.hetzner) disks;
+  inherit (pkgs.stdenv.hostPlatform) isAarch64;
+in
+{
   boot.loader.grub = {
     efiSupport = true;
     efiInstallAsRemovable = true;
+    # Arm has no BIOS.
+    devices = lib.mkIf isAarch64 (lib.mkForce [ "nodev" ]);
   };
   disko.devices.disk.main = {
     type = "disk";
-    device = "/dev/sda";
+    # Not /dev/sda, which can be an attached Hetzner Volume.
+    device =
+      if builtins.length disks == 1 then
+        builtins.head disks
+      else
+        throw "hosts.${config.networking.hostName}.hetzner.disks: must have one entry; list the server's own disk from `ls -l /dev/disk/by-id`";
     content = {
       type = "gpt";
       partitions = {

@@ -23,7 +23,13 @@
     journal.type = "journald";
   };
   # Beyond this size, journald deletes the oldest entries of tasks and system alike.
-  services.journald.extraConfig = "SystemMaxUse=2G";
+  environment.etc."systemd/journald.conf.d/size.conf".text = ''
+    [Journal]
+    SystemMaxUse=2G
+  '';
+  systemd.services.systemd-journald.restartTriggers = [
+    config.environment.etc."systemd/journald.conf.d/size.conf".text
+  ];
 
   # Each client keeps the files and logs of this many finished allocations, and those of each group's last failures.
   services.floe.client.gcMaxAllocs = lib.mkIf config.services.floe.client.enable 1000;

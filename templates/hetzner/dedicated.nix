@@ -1,7 +1,13 @@
 # A dedicated server with two disks in RAID 1, for BIOS or UEFI. Test booting with one disk missing before you rely on it.
-{ config, ... }:
+{
+  config,
+  lib,
+  pkgs,
+  ...
+}:
 let
   inherit (config.floe.hetzner) disks;
+  inherit (pkgs.stdenv.hostPlatform) isAarch64;
   nth =
     n:
     if builtins.length disks == 2 then
@@ -47,13 +53,15 @@ in
   boot.loader.grub = {
     efiSupport = true;
     efiInstallAsRemovable = true;
+    # Arm has no BIOS.
+    devices = lib.mkIf isAarch64 (lib.mkForce [ "nodev" ]);
   };
-  # mdadm reports a failed disk to this address, if the host can send mail.
+  # mdadm's monitor does not start without an address. floe itself reports a degraded array as a problem.
   boot.swraid.mdadmConf = "MAILADDR root";
   hardware = {
     enableRedistributableFirmware = true;
-    cpu.amd.updateMicrocode = true;
-    cpu.intel.updateMicrocode = true;
+    cpu.amd.updateMicrocode = !isAarch64;
+    cpu.intel.updateMicrocode = !isAarch64;
   };
   disko.devices = {
     disk.first = disk (nth 0);

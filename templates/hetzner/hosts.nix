@@ -4,6 +4,8 @@
   cluster = {
     name = "mine";
     datacenter = "fsn1";
+    # The NixOS release that the hosts were first installed with. Keep it when you upgrade.
+    stateVersion = "26.11";
     # May log in as root on every host. Password logins are disabled.
     sshKeys = [
       "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIExampleExampleExampleExampleExampleExampleExam you@example"
@@ -40,6 +42,8 @@
     # };
   };
 
+  # `floe cluster add root@HOST [-name NAME] [-role ROLE]` writes a machine's entry, and removes the example hosts unless you have edited them.
+  # A client with `ingress = true;` serves the host names of your services by HTTPS. See docs/guide/ingress.md in floe.
   hosts = {
     control-1 = {
       address = "10.0.0.2";
@@ -49,6 +53,8 @@
       hetzner = {
         kind = "cloud";
         ipv6 = "2001:db8:a::1/64";
+        # From `ls -l /dev/disk/by-id`: the server's own disk, not a volume. The installation erases it.
+        disks = [ "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_REPLACE-WITH-NUMBER" ];
       };
     };
     control-2 = {
@@ -59,16 +65,20 @@
       hetzner = {
         kind = "cloud";
         ipv6 = "2001:db8:b::1/64";
+        disks = [ "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_REPLACE-WITH-NUMBER" ];
       };
     };
     control-3 = {
       address = "10.0.0.4";
       publicAddress = "203.0.113.4";
       role = "server";
+      # For an Arm server (CAX):
+      # system = "aarch64-linux";
       hardware = "cloud.nix";
       hetzner = {
         kind = "cloud";
         ipv6 = "2001:db8:c::1/64";
+        disks = [ "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_REPLACE-WITH-NUMBER" ];
       };
     };
     worker-1 = {
@@ -76,6 +86,7 @@
       publicAddress = "198.51.100.10";
       role = "client";
       hardware = "dedicated.nix";
+      # ingress = true;
       hetzner = {
         kind = "dedicated";
         ipv6 = "2001:db8:1::1/64";

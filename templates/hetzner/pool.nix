@@ -15,7 +15,8 @@
     '';
   };
   boot.loader.grub = {
-    device = "/dev/sda";
+    # floe links this name to the server's own disk before GRUB is installed. /dev/sda can be an attached Hetzner Volume.
+    device = "/dev/floe-system-disk";
     efiSupport = true;
     efiInstallAsRemovable = true;
   };

@@ -42,12 +42,15 @@ let
         inherit (config)
           boot
           environment
+          fileSystems
           networking
+          nix
           systemd
           users
           hardware
           warnings
           ;
+        services = removeAttrs config.services [ "floe" ];
         specialisation = map (special: toString special.config.system.build.toplevel) (
           builtins.attrValues specialisation
         );

@@ -1,4 +1,5 @@
 # Exactly the NixOS options that floe's modules, hosts and templates write to, with NixOS' types as far as those catch mistakes.
+# Declare only what both NixOS 26.05 and 26.11 have: nix/tests/stub-options.nix compares this file with a real nixpkgs.
 {
   config,
   lib,
@@ -60,6 +61,7 @@ let
       vlanConfig = section;
       dhcpV4Config = section;
       address = strings;
+      dns = strings;
       gateway = strings;
       vlan = strings;
       routes = option (types.listOf (types.attrsOf scalar)) [ ];
@@ -138,6 +140,7 @@ in
     boot = {
       kernelModules = strings;
       kernelParams = strings;
+      initrd.kernelModules = strings;
       initrd.availableKernelModules = strings;
       kernel.sysctl = option (types.attrsOf (
         types.oneOf [
@@ -149,9 +152,21 @@ in
       growPartition = option types.bool false;
       swraid.mdadmConf = option types.lines "";
       loader.systemd-boot.configurationLimit = option (types.nullOr types.int) null;
+      loader.efi.efiSysMountPoint = option types.str "/boot";
       loader.grub = {
         enable = option types.bool true;
         device = option types.str "";
+        devices = strings;
+        mirroredBoots = option (types.listOf (
+          types.submodule {
+            options = {
+              path = mkOption { type = types.str; };
+              devices = strings;
+              efiSysMountPoint = option (types.nullOr types.str) null;
+            };
+          }
+        )) [ ];
+        extraPrepareConfig = option types.lines "";
         configurationLimit = option types.int 100;
         efiSupport = option types.bool false;
         efiInstallAsRemovable = option types.bool false;
@@ -162,6 +177,7 @@ in
         options = {
           device = mkOption { type = types.str; };
           autoResize = option types.bool false;
+          neededForBoot = option types.bool false;
           fsType = option types.str "auto";
           options = option (types.listOf types.str) [ "defaults" ];
         };
@@ -192,6 +208,11 @@ in
       interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       wg-quick.interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       useNetworkd = option types.bool false;
+      tempAddresses = option (types.enum [
+        "disabled"
+        "enabled"
+        "default"
+      ]) "default";
       useDHCP = option types.bool true;
       nftables.enable = option types.bool false;
       wireguard = {
@@ -215,7 +236,6 @@ in
     nix.gc.automatic = option types.bool false;
     nix.gc.options = option types.str "";
     nix.package = option types.package pkgs.nix;
-    services.journald.extraConfig = option types.lines "";
     services.openssh.enable = option types.bool false;
     services.openssh.openFirewall = option types.bool true;
     services.openssh.settings = section;
@@ -225,7 +245,13 @@ in
     services.resolved.dnsDelegates = option (types.attrsOf (
       types.submodule { options.Delegate = section; }
     )) { };
-    services.tailscale.enable = option types.bool false;
+    services.tailscale = {
+      enable = option types.bool false;
+      authKeyFile = option (types.nullOr types.path) null;
+      interfaceName = option types.str "tailscale0";
+      openFirewall = option types.bool false;
+      extraUpFlags = strings;
+    };
     services.xserver.videoDrivers = strings;
     systemd = {
       package = option types.package pkgs.systemd;
@@ -244,6 +270,20 @@ in
       types.submodule { options.gid = option (types.nullOr types.int) null; }
     )) { };
   };
+
+  config.boot.loader.grub =
+    let
+      inherit (config.boot.loader.grub) device devices;
+    in
+    {
+      devices = lib.mkIf (device != "") [ device ];
+      mirroredBoots = lib.mkIf (devices != [ ]) [
+        {
+          path = "/boot";
+          inherit devices;
+        }
+      ];
+    };
 
   # What NixOS refuses by itself and floe's modules need not.
   config.assertions =
