@@ -1,11 +1,9 @@
 //! Data directory compatibility: every build must read the directories of earlier builds, and must not modify those of later ones.
 //!
 //! `crates/cli/tests/fixtures/VERSION/folder.tar.gz` is the data directory that an agent of that cluster version left behind. Each run also
-//! creates and reads a fresh one, which keeps the fixture generator tested:
-//!
-//! ```text
-//! FLOE_SAVE_FOLDER=1 cargo test -p floe --test e2e data_dirs::     also saves it as the current version's fixture
-//! ```
+//! creates and reads a fresh one, which keeps the fixture generator tested. The README of the fixtures shows how to save it.
+
+pub(crate) mod files;
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -96,8 +94,9 @@ fn create_fixture(world: &World) -> PathBuf {
     let fixture_dir = world.dir().join("parts");
     fs::create_dir(&fixture_dir).unwrap();
     let key = kek(world, "parts/a.kek");
-    let agent = agent_without_gc(world, "a", &key).set(|c| c["data_dir"] = json!(fixture_dir.join("data"))).start();
-    let other = fast_autopilot(world.agent("b")).joins(&agent).set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
+    let agent = agent_without_gc(world, "a", &key).set(|c| c["data_dir"] = json!(fixture_dir.join("data"))).older_build().start();
+    let other =
+        fast_autopilot(world.agent("b")).older_build().joins(&agent).set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
     wait_voters(&agent, &["a", "b"]);
     wait_keys_settled(&agent);
     let api = agent.api();
@@ -118,7 +117,7 @@ fn create_fixture(world: &World) -> PathBuf {
     other.kill();
     agent.kill();
     let data = agent.data().to_str().unwrap();
-    world.floe(&["operator", "recover", "-data-dir", data, "-confirm"]).ok();
+    run(world.program(&files::older_floe(), &["operator", "recover", "-data-dir", data, "-confirm"])).ok();
     agent.start();
     write_retrying(&agent, "after-the-snapshot");
     let snapshots = fs::read_dir(agent.data().join("server/snapshots")).unwrap().count();
@@ -135,6 +134,15 @@ fn create_fixture(world: &World) -> PathBuf {
     run(tar).ok();
     agent.start();
     archive
+}
+
+/// Copies a new archive to the fixture directory that `FLOE_SAVE_FOLDER` names, if it is set.
+fn save_fixture(archive: &Path) {
+    if let Some(name) = std::env::var_os("FLOE_SAVE_FOLDER") {
+        let directory = Path::new(FIXTURES).join(name);
+        fs::create_dir_all(&directory).unwrap();
+        fs::copy(archive, directory.join(archive.file_name().unwrap())).unwrap();
+    }
 }
 
 /// Unpacks a fixture. Returns an unstarted agent on its data directory and the expected state summary.
@@ -195,13 +203,10 @@ fn a_data_folder_of_any_version_is_read_whole_and_goes_on() {
     let created = temp_dir.path().join("folder.tar.gz");
     world(|world| assert!(fs::copy(create_fixture(world), &created).unwrap() > 0));
     let current = Path::new(FIXTURES).join(CLUSTER_VERSION.to_string()).join("folder.tar.gz");
-    if std::env::var_os("FLOE_SAVE_FOLDER").is_some() {
-        fs::create_dir_all(current.parent().unwrap()).unwrap();
-        fs::copy(&created, &current).unwrap();
-    }
+    save_fixture(&created);
     assert!(
         current.is_file(),
-        "version {CLUSTER_VERSION} has no fixture for later builds to read: FLOE_SAVE_FOLDER=1 cargo test -p floe --test e2e data_dirs::"
+        "version {CLUSTER_VERSION} has no fixture for later builds to read: FLOE_SAVE_FOLDER={CLUSTER_VERSION} cargo test -p floe --test e2e data_dirs::"
     );
     check_fixture(&created);
     for version in fs::read_dir(FIXTURES).unwrap().map(|e| e.unwrap().path()).filter(|p| p.is_dir()) {

@@ -4,13 +4,43 @@
 //! build with `./dev upgrade COMMIT`.
 
 use crate::{
+    agent::Agent,
+    api::id,
     cluster::{leader, members, three_servers_from, wait_voters},
-    job::web,
+    command::{Running, run},
+    data_dirs::files::{Files, older_floe, on_node},
+    job::{service, web},
     keyring::kek,
     load::WriteLoad,
-    world::{eventually, world},
+    world::{World, eventually, world},
 };
 use serde_json::json;
+
+/// Takes a job through its life with the older CLI, on the node `c`.
+fn use_older_cli(world: &World, server: &Agent, name: &str) {
+    let floe = |arguments: &[&str]| run(world.program(&older_floe(), arguments));
+    floe(&["var", "put", &format!("nomad/jobs/{name}"), "word=hello"]).ok();
+    let template = format!("{{{{ with nomadVar \"nomad/jobs/{name}\" }}}}{{{{ .word }}}}{{{{ end }}}}");
+    let job = on_node(service(name, "cat /local/word; exec sleep 10000").template(&template, "local/word"), "c");
+    let file = world.file(&format!("{name}.json"), json!({ "Job": job.json() }).to_string());
+    floe(&["job", "plan", file.to_str().unwrap()]).fails(1, &[]);
+    floe(&["job", "run", file.to_str().unwrap()]).ok();
+    let alloc = id(&server.api().allocs(&job)[0]);
+    server.api().wait_output(&alloc, "t", "hello");
+    for (arguments, expected) in [
+        (&["job", "status", name][..], &alloc[..8]),
+        (&["alloc", "status", &alloc], "running"),
+        (&["alloc", "logs", &alloc], "hello"),
+        (&["alloc", "exec", &alloc, "cat", "/local/word"], "hello"),
+        (&["node", "status"], "early"),
+        (&["server", "members"], "s3"),
+    ] {
+        let output = floe(arguments).ok();
+        assert!(output.contains(expected), "{arguments:?}: {output}");
+    }
+    floe(&["job", "stop", name]).ok();
+    server.api().wait_status(&alloc, "complete");
+}
 
 mod slow {
     use super::*;
@@ -20,20 +50,32 @@ mod slow {
         world(|world| {
             // Lengthen the election timeout, so that even on a busy machine elections happen only when a server is down.
             let key = kek(world, "a.kek");
+            // Regions, uploads, backups and contexts came with the same release.
+            let has_files = run(world.program(&older_floe(), &["region", "list", "-help"])).code == Some(0);
+            let files = has_files.then(|| Files::new(world));
+            let configure = |builder| match &files {
+                Some(files) => files.configure(builder),
+                None => builder,
+            };
             let servers = three_servers_from(world, |builder| {
-                builder.older_build().set(|c| {
+                configure(builder).older_build().set(|c| {
                     c["server"]["raft_multiplier"] = json!(3);
                     c["keyring"] = json!({ "file": { "path": key } });
                 })
             });
-            let client = world.agent("c").client_of(&servers[0]).older_build().start();
+            let client = configure(world.agent("c")).client_of(&servers[0]).older_build().build();
+            client.crash_at(Some("restore: filling"));
+            client.start();
             let alloc = servers[0].api().run_one(&web("web"));
             let pid = client.task_pid(&alloc, "t");
             // Clients may be upgraded before the servers, too.
             let early = world.agent("early").client_of(&servers[0]).start();
-            let on_early = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "early" }]);
-            let early_alloc = servers[0].api().run_one(&web("early").set(|j| j["Constraints"] = on_early));
+            let early_alloc = servers[0].api().run_one(&on_node(web("early"), "early"));
             let early_pid = early.task_pid(&early_alloc, "t");
+            let files = files.as_ref().map(|files| (files, files.other_region()));
+            if let Some((files, far)) = &files {
+                files.create(&servers[0], far);
+            }
             let load = WriteLoad::default();
             servers.iter().for_each(|server| load.add(server));
             load.during(|| {
@@ -69,9 +111,23 @@ mod slow {
             }
             assert_eq!(members(&servers[0]).unwrap().len(), 3);
             assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
-            client.kill();
+            use_older_cli(world, &servers[0], "old-client");
             client.upgrade();
-            client.start();
+            client.crash_at(None);
+            if let Some((files, far)) = &files {
+                files.check(&servers[0], far, "old-client-upload");
+                // The older client crashes in the middle of a restore, and the upgraded one continues from its journal.
+                let restore = Running::start(world.program(&older_floe(), &["volume", "restore", "-yes", "data"]));
+                assert_eq!(client.wait().code(), None);
+                client.start();
+                assert!(restore.wait().success(), "{}", restore.stdout());
+                assert_eq!(std::fs::read_to_string(files.table()).unwrap(), "backed up");
+                files.check(&servers[0], far, "new-client-upload");
+            } else {
+                client.kill();
+                client.start();
+            }
+            use_older_cli(world, &servers[0], "new-client");
             assert_eq!(client.task_pid(&alloc, "t"), pid);
             // Once all servers are upgraded, use a feature that only the current build supports.
             for server in &servers {
