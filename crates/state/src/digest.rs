@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
 /// Identifies how rows are hashed. Digests are comparable only if their versions match: another release may encode a row differently, for
-/// example with an additional field.
-pub const DIGEST_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
+/// example with an additional field. The prefix does not follow floe's version, so that releases with the same encoding check each other.
+pub const DIGEST_VERSION: &str = "0.1.0/5";
 
 /// The initial buffer size. Most rows are smaller.
 const ROW_BYTES: usize = 4096;
