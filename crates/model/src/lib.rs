@@ -48,6 +48,7 @@ pub mod data_volume;
 pub mod declared;
 pub mod dependency;
 pub mod deployment;
+mod deprecated;
 pub mod device;
 pub mod diff;
 pub mod disconnect;

@@ -1,5 +1,7 @@
 //! The node: a machine that runs allocations.
 
+pub use crate::deprecated::node::*;
+
 use crate::{
     NodeId, StringMap,
     group::{Affinity, Constraint},
@@ -211,6 +213,8 @@ wire! {
 
 /// Node attribute: `true` if the NixOS generation has a kernel or initrd that the machine has not booted.
 pub const REBOOT_REQUIRED: &str = "os.nixos.reboot_required";
+/// The node attribute with the agent's build identifier, a hash of its sources. Agents before 0.4.0 do not set it.
+pub const REVISION_ATTRIBUTE: &str = "nomad.revision";
 /// Node attribute set by clients that can prefetch an allocation's images and packages, and report completion (see
 /// [`crate::Allocation::needs_prefetch`]).
 pub const PREFETCH_ATTRIBUTE: &str = "floe.fetches_first";

@@ -10,9 +10,10 @@ pub mod requirements;
 pub mod routes;
 mod routing;
 
+pub use crate::deprecated::service_modules::*;
 pub use health::{CheckState, CheckStates, CheckStatus};
 pub use interpolation::ServiceValues;
-pub use routing::Routing;
+pub use routing::{DEFAULT_SERVICE_PORT, Routing};
 
 use crate::{AllocId, JobId, Namespace, NodeId, StringMap, consul::ConsulConnect, task::WorkloadIdentity, time::Nanos};
 use std::collections::BTreeMap;

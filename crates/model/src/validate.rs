@@ -13,6 +13,7 @@ mod credentials;
 mod csi;
 mod driver;
 mod exposure;
+pub use crate::deprecated::validate::*;
 pub(crate) use driver::runs_images;
 pub use driver::{BUILTIN_DRIVERS, port_number};
 mod group;

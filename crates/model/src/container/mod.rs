@@ -7,6 +7,9 @@ pub mod moved_ports;
 pub mod network_volume;
 pub mod requirements;
 
+pub use crate::deprecated::container::*;
+pub use crate::deprecated::container_modules::*;
+
 use crate::{Task, Value, validate::runs_images};
 
 /// Iterates over a value that is either a single block or a list of blocks.

@@ -1,5 +1,7 @@
 //! The node attributes that container settings require, and the settings that older agents do not support.
 
+pub use crate::deprecated::container_requirements::*;
+
 use super::{
     SecurityOption, blocks,
     capabilities::Request,

@@ -1,5 +1,7 @@
 //! Detects service settings that older servers and clients would ignore.
 
+pub use crate::deprecated::service_requirements::*;
+
 use super::{PROVIDER_CONSUL, Service, ServiceCheck};
 use crate::TaskGroup;
 

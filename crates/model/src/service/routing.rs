@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The port on the service address for a dynamic port without `to`, since such a port's number differs between instances.
-const DEFAULT_SERVICE_PORT: u16 = 80;
+pub const DEFAULT_SERVICE_PORT: u16 = 80;
 
 wire! {
     /// The route to an instance. It only ever targets the instance's own ports, whatever address the job advertises.

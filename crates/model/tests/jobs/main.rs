@@ -4,6 +4,7 @@
 mod canonical;
 mod change;
 mod declared;
+mod deprecated;
 mod diff;
 mod generate;
 mod reference;
