@@ -1,22 +1,12 @@
 //! Decides from the output of `cargo test --no-fail-fast` which failed tests are retried in isolation.
 //!
-//! Tests with real clocks, processes and networks race with other load on the machine. A test that fails in the full run and passes alone
-//! is flaky: a bug in the test or in floe that must be fixed, but no reason to reject the change that hit it. Deterministic tests are never
-//! retried, and neither are many simultaneous failures, which point to another cause; see docs/decisions/0033-flaky-tests.md.
+//! Only the tests in tests/retries.txt are; see docs/decisions/0033-flaky-tests.md.
 
 use std::collections::BTreeSet;
 
 use crate::layers::{Kind, kind_of};
 
-/// Maximum number of flaky tests per run.
-const MAX_FLAKY: usize = 3;
-
-/// Tests that detect lost writes or non-linearizable histories, by package and name prefix. Such a bug rarely shows twice, so a retry would hide it.
-const NEVER_RETRIED: &[(&str, &[&str])] = &[
-    ("floe-store", &[""]),
-    ("floe-consensus", &[""]),
-    ("floe", &["durability::", "histories::", "grow::", "rolling::", "recover::", "data_dirs::"]),
-];
+const LIST: &str = include_str!("../../tests/retries.txt");
 
 /// The tests to retry in one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +19,10 @@ pub(crate) struct Retry {
 
 /// Returns the tests to retry, or the reason why the failure is final.
 pub(crate) fn plan(log: &str) -> Result<Vec<Retry>, String> {
+    plan_with(LIST, log)
+}
+
+fn plan_with(list: &str, log: &str) -> Result<Vec<Retry>, String> {
     let mut retries: Vec<Retry> = Vec::new();
     let mut failed = BTreeSet::new();
     for line in log.lines() {
@@ -43,17 +37,13 @@ pub(crate) fn plan(log: &str) -> Result<Vec<Retry>, String> {
                 return Err(format!("{target_args} ended without saying which test failed"));
             }
             let target = retryable_target(target_args).ok_or_else(|| format!("{target_args} failed, whose tests have no clock"))?;
-            if let Some(test) = tests.iter().find(|test| checks_durability(target_args, test)) {
-                return Err(format!("{test} checks durability or linearizability"));
+            if let Some(test) = tests.iter().find(|test| !is_listed(list, target_args, test)) {
+                return Err(format!("{test} is not in tests/retries.txt"));
             }
             retries.push(Retry { target, tests });
         }
     }
-    match retries.iter().map(|retry| retry.tests.len()).sum() {
-        0 => Err("it was no test that failed".to_owned()),
-        count if count > MAX_FLAKY => Err(format!("{count} tests failed, and at most {MAX_FLAKY} are run again")),
-        _ => Ok(retries),
-    }
+    if retries.is_empty() { Err("it was no test that failed".to_owned()) } else { Ok(retries) }
 }
 
 /// The name of the integration test in cargo's target arguments, if its crate does I/O. Unit tests are deterministic, so they are never
@@ -65,9 +55,14 @@ fn retryable_target(target: &str) -> Option<String> {
     }
 }
 
-fn checks_durability(target: &str, test: &str) -> bool {
-    let package = target.split_whitespace().nth(1);
-    NEVER_RETRIED.iter().any(|(name, prefixes)| package == Some(name) && prefixes.iter().any(|prefix| test.starts_with(prefix)))
+/// The name and the reason of each entry.
+fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
+    list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| line.split_once(" | ").unwrap_or((line, "")))
+}
+
+fn is_listed(list: &str, target: &str, test: &str) -> bool {
+    let package = target.split_whitespace().nth(1).unwrap_or_default();
+    entries(list).any(|(name, _)| name.split_once(' ') == Some((package, test)))
 }
 
 /// Whether this `cargo test` output shows that the test ran and passed.
@@ -79,6 +74,19 @@ pub(crate) fn has_passed(output: &str, test: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MAX_ENTRIES: usize = 8;
+    /// Steps, and prefixes of Rust tests, that do not check stored data. Every other test counts as a test of data.
+    const STEPS_WITHOUT_DATA: &[&str] = &["scenario stack", "scenario upgrade", "Nomad's Go client", "UI: smoke test", "UI: browser tests"];
+    const TESTS_WITHOUT_DATA: &[&str] = &["floe https::", "floe-network "];
+
+    fn may_be_listed(name: &str) -> bool {
+        STEPS_WITHOUT_DATA.contains(&name) || TESTS_WITHOUT_DATA.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    fn plan(log: &str) -> Result<Vec<Retry>, String> {
+        plan_with("floe-server two\nfloe t0\nfloe t1\nfloe a\nfloe-runtime t0\nfloe-scheduler t0\nfloe-consensus t0\nxtask t0", log)
+    }
 
     const SAMPLE_LOG: &str = "
      Running tests/recover.rs (target/debug/deps/recover-fb)
@@ -121,21 +129,28 @@ test two ... ok
     }
 
     #[test]
-    fn durability_tests_are_not_retried() {
+    fn one_unlisted_failure_is_final() {
+        assert_eq!(plan(&failure_log("floe", "--test e2e", 3)), Err("t2 is not in tests/retries.txt".to_owned()));
         assert!(plan(&failure_log("floe-store", "--test it", 1)).is_err());
-        assert!(plan(&failure_log("floe-consensus", "--test consensus", 1)).is_err());
-        for (module, is_retried) in [("durability", false), ("histories", false), ("logs", true)] {
-            let log = failure_log("floe", "--test e2e", 1).replace("t0", &format!("{module}::t0"));
-            assert_eq!(plan(&log).is_ok(), is_retried, "{module}");
+    }
+
+    #[test]
+    fn list_is_short_gives_reasons_and_has_no_test_of_data() {
+        assert!(entries(LIST).count() <= MAX_ENTRIES, "tests/retries.txt is full: fix one of its tests");
+        for (name, reason) in entries(LIST) {
+            assert!(!reason.trim().is_empty(), "{name} has no reason");
+            assert!(may_be_listed(name), "{name} counts as a test of data, so it may not be retried");
         }
     }
 
     #[test]
-    fn many_failures_are_not_retried() {
-        assert!(plan(&failure_log("floe", "--test e2e", MAX_FLAKY)).is_ok());
-        assert!(plan(&failure_log("floe", "--test e2e", MAX_FLAKY + 1)).is_err());
-        let spread = failure_log("floe", "--test e2e", MAX_FLAKY) + &failure_log("floe-network", "--test machine", 1);
-        assert!(plan(&spread).is_err());
+    fn tests_of_data_cannot_be_listed() {
+        let modules =
+            ["durability", "histories", "rolling", "data_dirs", "volume_faults", "volume_moves", "total_loss", "backup", "points"];
+        assert!(!modules.iter().any(|module| may_be_listed(&format!("floe {module}::t"))));
+        for name in ["floe-store t", "floe-consensus t", "scenario raft", "scenario total-loss", "VM: a cluster", "tests", "slow tests"] {
+            assert!(!may_be_listed(name), "{name}");
+        }
     }
 
     #[test]
