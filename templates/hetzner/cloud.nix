@@ -18,6 +18,8 @@ in
   };
   disko.devices.disk.main = {
     type = "disk";
+    # disko would reuse an earlier installation of which only the partition table was erased. This zeroes up to the root partition's superblock.
+    preCreateHook = ''blkid "$device" >&2 || blkdiscard --force --zeroout --length 1040MiB "$device"'';
     # Not /dev/sda, which can be an attached Hetzner Volume.
     device =
       if builtins.length disks == 1 then

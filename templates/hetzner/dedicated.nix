@@ -20,6 +20,8 @@ let
   };
   disk = device: {
     type = "disk";
+    # disko would reuse an earlier installation of which only the partition table was erased. This zeroes up to the root partition's superblock.
+    preCreateHook = ''blkid "$device" >&2 || blkdiscard --force --zeroout --length 1040MiB "$device"'';
     inherit device;
     content = {
       type = "gpt";
@@ -43,6 +45,8 @@ let
   mirror = format: mountpoint: {
     type = "mdadm";
     level = 1;
+    # Otherwise mdadm asks about it, and disko answers only one question.
+    extraArgs = [ "--bitmap=internal" ];
     content = {
       type = "filesystem";
       inherit format mountpoint;
