@@ -16,6 +16,9 @@ pub(crate) struct DeployArgs {
     /// Nix system to build for, such as aarch64-linux [default: that of most nodes]
     #[arg(long, value_name = "SYSTEM")]
     pub(crate) system: Option<String>,
+    /// Build on this host over SSH; NIX_SSHOPTS adds options for ssh
+    #[arg(long, value_name = "USER@HOST")]
+    pub(crate) build_host: Option<String>,
     /// Build and show the plan, but upload and submit nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -6,7 +6,7 @@ mod shared;
 pub(super) use order::depends_on;
 pub(super) use shared::{Role, SharedFiles};
 
-use super::deploy::{self, BuildRequest, Transfer};
+use super::deploy::{self, BuildOptions, BuildRequest, Store, Transfer};
 use crate::{
     args::{Global, JobFileArgs, VariableArgs},
     files::{ProjectDir, SearchPath, SourceDir, read_stdin, read_text},
@@ -35,22 +35,23 @@ impl Source {
     pub(super) async fn resolved_job(&self, client: &ApiClient, transfer: Transfer) -> anyhow::Result<Job> {
         let mut job = self.job.clone();
         if self.is_built {
-            deploy::attach_uploads(client, &mut job, transfer).await?;
+            deploy::attach_uploads(client, &mut job, &Store::Local, transfer).await?;
         }
         Ok(job)
     }
 }
 
-/// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built, for `system` if that is given.
+/// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built.
 /// Call it outside the async runtime.
-pub(super) fn read_all(global: &Global, args: &JobFileArgs, system: Option<&str>) -> anyhow::Result<Vec<Source>> {
+pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<BuildOptions<'_>>) -> anyhow::Result<Vec<Source>> {
     let file = SourceFile::read(&args.file, args.json, &args.variables)?;
     let sources = match file.with_input(floe_jobspec::parse_jobs)? {
         Ok(parsed) => file.sources(parsed, false),
         Err(JobFileError::Invalid(errors)) => bail!("{errors}"),
         Err(JobFileError::NeedsNix(needs)) => {
             ensure!(!file.is_stdin(), "{}\nNix cannot build standard input: save the job to a .nix file", needs.reason);
-            let request = BuildRequest { file: &args.file, args: needs.arguments, is_strict: args.variables.hcl2_strict, system };
+            let options = options.unwrap_or_default();
+            let request = BuildRequest { file: &args.file, args: needs.arguments, is_strict: args.variables.hcl2_strict, options };
             let json = deploy::build(global, &request).map_err(|error| match error.downcast_ref::<deploy::NotInstalled>() {
                 Some(missing) => anyhow!("{missing}\nNix is needed because of {}", needs.reason),
                 None => error,

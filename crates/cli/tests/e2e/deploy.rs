@@ -31,6 +31,10 @@ fn plain_files_are_deployed_without_nix() {
         world.floe(&["deploy", "-address", "http://127.0.0.1:1", file.to_str().unwrap()]).fails(1, &["cannot reach the agent"]);
 
         world.file("job.nix", job("raw_exec", "/bin/true"));
+        for invalid in ["", "root@", "@n1", "root@n1:22", "ssh://n1", "-v", "root@n1?x=y"] {
+            deploy(&[&format!("-build-host={invalid}")]).fails(1, &["write USER@HOST"]);
+        }
+        deploy(&["-dry-run", "-build-host", "root@[::1]"]).fails(0, &["Nothing to build on root@::1"]);
         assert!(deploy(&["-dry-run"]).ok().contains("1 create"));
         assert_eq!(agent.api().get("/v1/jobs"), serde_json::json!([]));
         let output = deploy(&["-detach"]).ok();

@@ -1,5 +1,10 @@
 //! CPU architectures: of the cluster's nodes, of this machine, and of the programs in a closure.
 
+use super::{
+    closure::{MAX_ARGUMENTS, Store},
+    host::BuildHost,
+    nix,
+};
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use std::{
@@ -42,17 +47,19 @@ pub(super) fn local_nix_system() -> String {
 ///
 /// A compiled `command` decides. Otherwise the programs in the `bin` directories do. If they differ, one that the nodes can run is chosen,
 /// since the others may be data. The result is empty for a closure without programs, which runs anywhere.
-pub(super) fn of_closure<'a>(command: Option<&Path>, paths: impl Iterator<Item = &'a String>, nodes: &[String]) -> anyhow::Result<String> {
-    let read = |file: PathBuf| read_format(&file).map(|format| (format, file));
-    let first_program = |path: &String| {
-        let mut files: Vec<PathBuf> = fs::read_dir(Path::new(path).join("bin")).ok()?.flatten().map(|entry| entry.path()).collect();
-        files.sort();
-        files.into_iter().find_map(read)
-    };
-    let programs: Vec<(Format, PathBuf)> = match command.and_then(|file| read(file.to_owned())) {
-        Some(program) => vec![program],
-        None => paths.filter_map(first_program).collect(),
-    };
+pub(super) fn of_closure<'a>(
+    store: &Store,
+    command: Option<&str>,
+    paths: impl Iterator<Item = &'a String>,
+    nodes: &[String],
+) -> anyhow::Result<String> {
+    let mut programs = first_programs(store, command.as_slice())?;
+    if programs.is_empty() {
+        let dirs: Vec<String> = paths.map(|path| format!("{path}/bin/")).collect();
+        for dirs in dirs.iter().map(String::as_str).collect::<Vec<_>>().chunks(MAX_ARGUMENTS) {
+            programs.extend(first_programs(store, dirs)?);
+        }
+    }
     let runs_on = |node: &String| programs.iter().find(|(format, _)| matches!(format, Format::Elf(name) if name == node));
     match nodes.iter().find_map(runs_on).or(programs.first()) {
         Some((Format::Elf(name), _)) => Ok((*name).to_owned()),
@@ -61,6 +68,38 @@ pub(super) fn of_closure<'a>(command: Option<&Path>, paths: impl Iterator<Item =
         }
         None => Ok(String::new()),
     }
+}
+
+/// The first compiled program, by name, at each of `places`: files, or directories that end in a slash.
+fn first_programs(store: &Store, places: &[&str]) -> anyhow::Result<Vec<(Format, PathBuf)>> {
+    if let Some(host) = store.host() {
+        return first_programs_on(host, places).with_context(|| format!("read the programs on {}", host.name));
+    }
+    let first = |place: &&str| {
+        let mut files: Vec<PathBuf> = if place.ends_with('/') {
+            fs::read_dir(place).ok()?.flatten().map(|entry| entry.path()).collect()
+        } else {
+            vec![PathBuf::from(place)]
+        };
+        files.sort();
+        files.into_iter().find_map(|file| Some((read_format(&file)?, file)))
+    };
+    Ok(places.iter().filter_map(first).collect())
+}
+
+fn first_programs_on(host: &BuildHost, places: &[&str]) -> anyhow::Result<Vec<(Format, PathBuf)>> {
+    /// Prints each file's first bytes in decimal, a colon, its path and a NUL.
+    const PRINT_HEADERS: &str = r#"show() { for f; do if [ -f "$f" ]; then od -An -v -tu1 -N20 "$f"; printf ":%s\0" "$f"; fi; done; }
+        for p; do case $p in */) show "$p".* "$p"*;; *) show "$p";; esac; done"#;
+    let parse = |record: &str| {
+        let (bytes, file) = record.split_once(':')?;
+        let header: Vec<u8> = bytes.split_whitespace().map(|byte| byte.parse().ok()).collect::<Option<_>>()?;
+        Some((parse_format(header.try_into().ok()?)?, PathBuf::from(file)))
+    };
+    let mut programs: Vec<_> = nix::run(&mut host.script(PRINT_HEADERS, places.iter().copied()))?.split('\0').filter_map(parse).collect();
+    programs.sort_by(|a, b| a.1.cmp(&b.1));
+    programs.dedup_by(|a, b| a.1.parent() == b.1.parent());
+    Ok(programs)
 }
 
 /// The format of a compiled program.
@@ -74,6 +113,10 @@ enum Format {
 fn read_format(file: &Path) -> Option<Format> {
     let mut header = [0; 20];
     File::open(file).ok()?.read_exact(&mut header).ok()?;
+    parse_format(header)
+}
+
+fn parse_format(header: [u8; 20]) -> Option<Format> {
     match header {
         [0x7f, b'E', b'L', b'F', .., low, high] => {
             ARCHITECTURES.iter().find(|(.., machine)| *machine == u16::from_le_bytes([low, high])).map(|(name, ..)| Format::Elf(name))
@@ -101,7 +144,7 @@ mod tests {
         let (script, amd, arm) = (package("script", &[b'#'; 30]), package("amd", &elf(62)), package("arm", &elf(183)));
         let mac = package("mac", &[[0xcf, 0xfa, 0xed, 0xfe]; 5].concat());
         let detect = |command: &str, paths: &[&String]| {
-            of_closure(Some(&Path::new(command).join("bin/run")), paths.iter().copied(), &["amd64".to_owned()])
+            of_closure(&Store::Local, Some(&format!("{command}/bin/run")), paths.iter().copied(), &["amd64".to_owned()])
         };
         assert_eq!(detect(&script, &[&script]).unwrap(), "");
         assert_eq!(detect(&script, &[&script, &arm]).unwrap(), "arm64");

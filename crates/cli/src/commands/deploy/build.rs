@@ -3,6 +3,7 @@
 use super::{
     architecture,
     flake::{self, LockedFlake},
+    host::BuildHost,
     nix,
 };
 use crate::{
@@ -30,8 +31,16 @@ pub(in crate::commands) struct BuildRequest<'a> {
     pub(in crate::commands) args: Map<String, Value>,
     /// Whether a variable that the file does not declare is an error.
     pub(in crate::commands) is_strict: bool,
+    pub(in crate::commands) options: BuildOptions<'a>,
+}
+
+/// For which system and where to build.
+#[derive(Clone, Copy, Default)]
+pub(in crate::commands) struct BuildOptions<'a> {
     /// The Nix system to build for; `None` selects that of the cluster's nodes.
-    pub(in crate::commands) system: Option<&'a str>,
+    pub(super) system: Option<&'a str>,
+    /// `None` builds on this machine.
+    pub(super) host: Option<&'a BuildHost>,
 }
 
 /// The result of entry.nix.
@@ -51,12 +60,19 @@ struct ContextEntry {
 
 /// Returns the file's jobs as the JSON text `{"job": {NAME: ...}}`, after building their store paths. It must not be called from async code.
 pub(in crate::commands) fn build(global: &Global, request: &BuildRequest<'_>) -> anyhow::Result<String> {
-    let system = request.system.map_or_else(|| cluster_system(global), |system| Ok(system.to_owned()))?;
+    let system = request.options.system.map_or_else(|| cluster_system(global), |system| Ok(system.to_owned()))?;
     let name = request.file.display();
     let evaluated = evaluate(request, &system).with_context(|| format!("evaluate {name}"))?;
     let derivations = evaluated.context.iter().filter(|(_, entry)| !entry.outputs.is_empty());
     let targets: Vec<String> = derivations.map(|(path, entry)| format!("{path}^{}", entry.outputs.join(","))).collect();
-    if !targets.is_empty() {
+    if targets.is_empty() {
+        return Ok(evaluated.json);
+    }
+    if let Some(host) = request.options.host {
+        host.connect()?;
+        host.receive(evaluated.context.keys())?;
+        host.build(&targets).with_context(|| format!("build {name} for {system} on {}", host.name))?;
+    } else {
         let built = nix::run(nix::command(&["build", "--no-link"]).args(&targets));
         built.map_err(|error| anyhow::anyhow!("build {name} for {system}: {error:#}{}", builder_advice(&system)))?;
     }
@@ -83,8 +99,8 @@ fn builder_advice(system: &str) -> String {
         return String::new();
     }
     format!(
-        "\nThis machine is {local}. If Nix lacks a builder for {system}, add one to `builders` in nix.conf, such as \
-         \"ssh-ng://root@NODE {system}\", or enable emulation (NixOS: boot.binfmt.emulatedSystems; macOS: nix-darwin's nix.linux-builder)"
+        "\nThis machine is {local}. If Nix lacks a builder for {system}, build on a host of that system, such as a node: \
+         floe deploy -build-host USER@HOST"
     )
 }
 

@@ -1,6 +1,6 @@
-//! Reads closures and NAR archives from the local Nix store.
+//! Reads closures and NAR archives from the Nix store of this machine or of a build host.
 
-use super::nix;
+use super::{host::BuildHost, nix};
 use crate::commands::upload::LocalBlob;
 use anyhow::{Context, ensure};
 use floe_model::upload::Blob;
@@ -8,15 +8,64 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read},
     path::Path,
-    process::{Child, Stdio},
+    process::{Child, Command, Stdio},
+    sync::Arc,
 };
 
-/// Store paths per command line, which the kernel limits in size.
-const MAX_ARGUMENTS: usize = 1_000;
+/// Store paths per command line. Over SSH they form one argument, which Linux limits to 128 KiB.
+pub(super) const MAX_ARGUMENTS: usize = 400;
 
-/// Has Nix fetch from its binary caches those of `paths` that are not in the store.
-pub(super) fn fetch_missing(paths: &BTreeSet<String>) -> anyhow::Result<()> {
-    let missing: Vec<&str> = paths.iter().map(String::as_str).filter(|path| Path::new(path).symlink_metadata().is_err()).collect();
+/// The Nix store that uploads are read from.
+#[derive(Clone)]
+pub(in crate::commands) enum Store {
+    Local,
+    Remote(Arc<BuildHost>),
+}
+
+impl Store {
+    pub(super) fn host(&self) -> Option<&BuildHost> {
+        match self {
+            Self::Local => None,
+            Self::Remote(host) => Some(host),
+        }
+    }
+
+    /// Returns a store that has all of `paths`, after fetching those that it lacked. A build host is not contacted just for local paths.
+    pub(super) fn providing(&self, paths: &BTreeSet<String>) -> anyhow::Result<Self> {
+        let Some(host) = self.host().filter(|host| host.is_connected() || !paths.iter().all(|path| is_local(path))) else {
+            return fetch_missing(paths).map(|()| Self::Local);
+        };
+        host.connect()?;
+        let missing = nix::run(&mut self.command(&["--check-validity", "--print-invalid"], paths))?;
+        let (local, absent): (Vec<_>, Vec<_>) =
+            paths.iter().filter(|path| missing.lines().any(|line| line == path.as_str())).partition(|path| is_local(path));
+        if !local.is_empty() {
+            host.receive(local)?;
+        }
+        if let Some(first) = absent.first() {
+            let fetched = nix::run(&mut self.command(&["--realise"], &absent));
+            fetched.with_context(|| format!("{first} is neither on this machine nor on {}, and was not fetched", host.name))?;
+        }
+        Ok(self.clone())
+    }
+
+    /// A `nix-store` command.
+    fn command<'a>(&self, flags: &[&'a str], paths: impl IntoIterator<Item = &'a (impl AsRef<str> + 'a)>) -> Command {
+        let arguments: Vec<&str> = flags.iter().copied().chain(paths.into_iter().map(AsRef::as_ref)).collect();
+        match self {
+            Self::Local => nix::store_command(&arguments),
+            Self::Remote(host) => host.command(["nix-store"].into_iter().chain(arguments)),
+        }
+    }
+}
+
+fn is_local(path: &str) -> bool {
+    Path::new(path).symlink_metadata().is_ok()
+}
+
+/// Has Nix fetch from its binary caches those of `paths` that are not in the local store.
+fn fetch_missing(paths: &BTreeSet<String>) -> anyhow::Result<()> {
+    let missing: Vec<&str> = paths.iter().map(String::as_str).filter(|path| !is_local(path)).collect();
     let Some(first) = missing.first() else { return Ok(()) };
     nix::run(nix::store_command(&["--realise"]).args(&missing)).map(drop).map_err(|error| {
         anyhow::anyhow!(
@@ -27,11 +76,11 @@ pub(super) fn fetch_missing(paths: &BTreeSet<String>) -> anyhow::Result<()> {
 }
 
 /// The closure of `roots`, with the hash and size of each path's NAR.
-pub(super) fn query(roots: &BTreeSet<String>) -> anyhow::Result<BTreeMap<String, Blob>> {
-    let listing = nix::run(nix::store_command(&["--query", "--requisites"]).args(roots))?;
+pub(super) fn query(store: &Store, roots: &BTreeSet<String>) -> anyhow::Result<BTreeMap<String, Blob>> {
+    let listing = nix::run(&mut store.command(&["--query", "--requisites"], roots))?;
     let mut closure = BTreeMap::new();
     for paths in listing.lines().collect::<Vec<_>>().chunks(MAX_ARGUMENTS) {
-        let registrations = nix::run(nix::store_command(&["--dump-db"]).args(paths))?;
+        let registrations = nix::run(&mut store.command(&["--dump-db"], paths))?;
         closure.extend(parse_registrations(&registrations).context("nix-store --dump-db printed an unknown format")?);
     }
     ensure!(roots.iter().all(|root| closure.contains_key(root)), "nix-store did not report all of the task's store paths");
@@ -57,10 +106,10 @@ fn parse_registrations(text: &str) -> Option<BTreeMap<String, Blob>> {
 }
 
 /// A store path's NAR, which is produced only if the uploader opens it.
-pub(super) fn nar_blob(path: String, blob: Blob) -> LocalBlob {
+pub(super) fn nar_blob(store: Store, path: String, blob: Blob) -> LocalBlob {
     let label = path.clone();
     let open = move || -> io::Result<Box<dyn Read + Send>> {
-        let child = nix::store_command(&["--dump", &path]).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+        let child = store.command(&["--dump"], [&path]).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         Ok(Box::new(NarReader(child)))
     };
     LocalBlob { blob, label, open: Box::new(open) }

@@ -4,10 +4,12 @@ mod architecture;
 mod build;
 mod closure;
 mod flake;
+mod host;
 mod nix;
 mod uploads;
 
-pub(super) use build::{BuildRequest, build};
+pub(super) use build::{BuildOptions, BuildRequest, build};
+pub(super) use closure::Store;
 pub(super) use nix::NotInstalled;
 pub(super) use uploads::{Transfer, attach_uploads};
 
@@ -15,12 +17,16 @@ use super::{block_on, client, job, plan, source};
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
 use floe_api::{ApiError, route::endpoint};
-use std::{path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode, sync::Arc};
 
 /// The job files that are used without an argument, in order of preference.
 const DEFAULT_FILES: [&str; 2] = ["jobs.nix", "job.nix"];
 
 pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    let store = match &args.build_host {
+        Some(destination) => Store::Remote(Arc::new(host::BuildHost::new(destination)?)),
+        None => Store::Local,
+    };
     let file = args.file.clone().map_or_else(default_file, Ok)?;
     let file = JobFileArgs { file, json: false, jobs: args.jobs.clone(), variables: args.variables.clone() };
     let client = client(global)?;
@@ -32,14 +38,19 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             _ => Ok(ExitCode::SUCCESS),
         }
     })?;
-    let mut sources = source::read_all(global, &file, args.system.as_deref())?;
+    let mut sources = source::read_all(global, &file, Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?;
     block_on(async {
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
-            attach_uploads(&client, &mut source.job, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;
+            attach_uploads(&client, &mut source.job, &store, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;
             // Planning and submitting must not attach the uploads again.
             source.is_built = false;
         }
+        if let Some(host) = store.host().filter(|host| !host.is_connected()) {
+            crate::output::note(&format!("Nothing to build on {}", host.name));
+        }
+        // The rollout needs no connection to the build host.
+        drop(store);
         plan::show_all(&client, &sources, args.verbose).await?;
         if args.dry_run {
             return Ok(ExitCode::SUCCESS);

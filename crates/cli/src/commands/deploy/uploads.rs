@@ -1,6 +1,10 @@
 //! Uploads the store paths that a job's tasks name, and makes the tasks refer to the uploads.
 
-use super::{architecture, closure, nix};
+use super::{
+    architecture,
+    closure::{self, Store},
+    nix,
+};
 use crate::{
     commands::{
         image::{LocalImage, Tagging},
@@ -22,6 +26,9 @@ const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 const IMAGE_KEY: &str = "image";
 /// Prefixes with which `image` can name a file or directory.
 const IMAGE_TRANSPORTS: [&str; 3] = ["docker-archive:", "oci-archive:", "oci:"];
+/// Prints the image in `$1` as an archive. A stream script must run on the build host, whose architecture it has.
+const PRINT_IMAGE: &str =
+    r##"if [ -d "$1" ]; then tar -C "$1" -chf - .; elif [ -x "$1" ] && [ "$(head -c2 "$1")" = "#!" ]; then "$1"; else cat "$1"; fi"##;
 
 /// Whether store paths and images are sent to the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,7 +38,7 @@ pub(in crate::commands) enum Transfer {
     Skip,
 }
 
-/// What a task needs from the local store.
+/// What a task needs from the Nix store.
 #[derive(Debug, PartialEq)]
 enum Upload {
     /// The closure of these paths.
@@ -42,28 +49,33 @@ enum Upload {
 
 /// Sets `config.closure` of Nix tasks, and replaces images from the store with their `images.floe` references. `client` must be in the job's
 /// namespace. A multiregion job's uploads go to each of its regions.
-pub(in crate::commands) async fn attach_uploads(client: &ApiClient, job: &mut Job, transfer: Transfer) -> anyhow::Result<()> {
+pub(in crate::commands) async fn attach_uploads(
+    client: &ApiClient,
+    job: &mut Job,
+    store: &Store,
+    transfer: Transfer,
+) -> anyhow::Result<()> {
     let submitted = job.clone();
     if submitted.regions().next().is_none() {
-        return attach_in_region(client, job, transfer).await;
+        return attach_in_region(client, job, store, transfer).await;
     }
     for (position, region) in submitted.regions().enumerate() {
         let (client, mut copy) = (client.clone().in_region(Some(region.to_owned())), submitted.clone());
-        attach_in_region(&client, &mut copy, transfer).await.with_context(|| format!("region {region:?}"))?;
+        attach_in_region(&client, &mut copy, store, transfer).await.with_context(|| format!("region {region:?}"))?;
         anyhow::ensure!(position == 0 || copy == *job, "region {region:?} needs other uploads than the job's first region");
         *job = copy;
     }
     Ok(())
 }
 
-async fn attach_in_region(client: &ApiClient, job: &mut Job, transfer: Transfer) -> anyhow::Result<()> {
-    let store = nix::store_dir();
+async fn attach_in_region(client: &ApiClient, job: &mut Job, store: &Store, transfer: Transfer) -> anyhow::Result<()> {
+    let store_dir = nix::store_dir();
     // Check all tasks before sending anything.
     let mut pending = Vec::new();
     for group in &mut job.task_groups {
         for task in &mut group.tasks {
             let label = format!("task {:?} of job {:?}", task.name, job.id.as_str());
-            if let Some(upload) = find_upload(&store, task, &group.services).context(label.clone())? {
+            if let Some(upload) = find_upload(&store_dir, task, &group.services).context(label.clone())? {
                 pending.push((task, label, upload));
             }
         }
@@ -72,7 +84,7 @@ async fn attach_in_region(client: &ApiClient, job: &mut Job, transfer: Transfer)
         return Ok(());
     }
     let nodes = architecture::of_nodes(client).await?;
-    let uploader = TaskUploader { client, job: job.id.as_str(), store: &store, nodes: &nodes, transfer };
+    let uploader = TaskUploader { client, job: job.id.as_str(), store, store_dir: &store_dir, nodes: &nodes, transfer };
     for (task, label, upload) in pending {
         let mut progress = Progress::new();
         let (result, noun) = match upload {
@@ -120,7 +132,8 @@ fn find_upload(store: &str, task: &Task, group_services: &[Service]) -> anyhow::
 struct TaskUploader<'a> {
     client: &'a ApiClient,
     job: &'a str,
-    store: &'a str,
+    store: &'a Store,
+    store_dir: &'a str,
     /// The architectures of the cluster's nodes.
     nodes: &'a [String],
     transfer: Transfer,
@@ -128,10 +141,10 @@ struct TaskUploader<'a> {
 
 impl TaskUploader<'_> {
     async fn attach_closure(&self, task: &mut Task, roots: &BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
-        closure::fetch_missing(roots)?;
-        let paths = closure::query(roots)?;
-        let command = task.config.get("command").and_then(Value::as_str).map(Path::new).filter(|file| file.starts_with(self.store));
-        let architecture = architecture::of_closure(command, paths.keys(), self.nodes)?;
+        let store = self.store.providing(roots)?;
+        let paths = closure::query(&store, roots)?;
+        let command = task.config.get("command").and_then(Value::as_str).filter(|file| Path::new(file).starts_with(self.store_dir));
+        let architecture = architecture::of_closure(&store, command, paths.keys(), self.nodes)?;
         let closure = ClosureManifest { architecture: architecture.clone(), paths };
         let manifest = serde_json::to_vec(&closure)?;
         task.config.insert(CLOSURE_KEY.to_owned(), upload::digest_of(&manifest).into());
@@ -140,14 +153,18 @@ impl TaskUploader<'_> {
         if self.transfer == Transfer::Skip {
             return Ok(None);
         }
-        let blobs = closure.paths.into_iter().map(|(path, blob)| closure::nar_blob(path, blob)).collect();
+        let blobs = closure.paths.into_iter().map(|(path, blob)| closure::nar_blob(store.clone(), path, blob)).collect();
         let name = format!("{}/{}", self.job, task.name);
         Ok(Some(upload::push(self.client, Push { kind: UploadKind::Closure, name, tag: None, architecture, manifest, blobs }).await?))
     }
 
     async fn attach_image(&self, task: &mut Task, file: &str, paths: &BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
-        closure::fetch_missing(paths)?;
-        let image = LocalImage::from_path(Path::new(file), self.nodes).await?;
+        let image = match self.store.providing(paths)? {
+            Store::Local => LocalImage::from_path(Path::new(file), self.nodes).await?,
+            Store::Remote(host) => {
+                LocalImage::from_output(host.script(PRINT_IMAGE, [file]), format!("{file} on {}", host.name), self.nodes).await?
+            }
+        };
         task.config.insert(IMAGE_KEY.to_owned(), image.reference().into());
         require_architecture(task, image.architecture());
         if self.transfer == Transfer::Skip {

@@ -12,6 +12,7 @@ use floe_model::upload::{Blob, UploadKind};
 use std::{
     io::{Cursor, Read},
     path::Path,
+    process::Command,
 };
 
 /// Whether a push moves the image's tag to it.
@@ -35,6 +36,11 @@ impl LocalImage {
     /// are none, any is accepted.
     pub(crate) async fn from_path(path: &Path, architectures: &[String]) -> anyhow::Result<Self> {
         Self::read(Source::Path(path.to_owned()), None, None, architectures.to_vec()).await
+    }
+
+    /// As [`Self::from_path`], for the archive that `command` prints. `label` describes it in messages.
+    pub(crate) async fn from_output(command: Command, label: String, architectures: &[String]) -> anyhow::Result<Self> {
+        Self::read(Source::Output(Box::new(command), label), None, None, architectures.to_vec()).await
     }
 
     /// Reads the image called `selected`, or the only one, for the `requested` architecture or else for one of the `nodes`.

@@ -24,6 +24,8 @@ const ERROR_LINES: usize = 10;
 pub(super) enum Source {
     Stdin,
     Path(PathBuf),
+    /// The archive that a command prints, and its description for messages.
+    Output(Box<Command>, String),
     /// An image in the first of these engines that has it.
     Engine(String, Vec<Engine>),
 }
@@ -61,6 +63,7 @@ impl Source {
         let (label, files) = match self {
             Self::Stdin => ("standard input".to_owned(), copy_stream(io::stdin().lock()).and_then(index)),
             Self::Path(path) => (path.display().to_string(), open_path(&path)),
+            Self::Output(command, label) => (label, copy_output(*command, "the command").and_then(index)),
             Self::Engine(name, engines) => return save_from_engine(&name, &engines),
         };
         Ok(Opened { files: files.with_context(|| format!("read the image in {label}"))?, label, reference: None })

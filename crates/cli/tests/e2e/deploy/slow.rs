@@ -5,6 +5,7 @@ use crate::{
     agent::{Agent, AgentBuilder},
     api::{id, text},
     command::{Running, run},
+    sshd::Sshd,
     world::{HOST, World, eventually, world},
 };
 use serde_json::{Value, json};
@@ -89,7 +90,7 @@ fn guide_takes_an_app_from_source_to_https() {
         let before = alloc_ids();
         assert_contains(&laptop.sh("floe deploy").ok(), "sent 0 of 3 store paths");
         let foreign = if cfg!(target_arch = "aarch64") { "x86_64-linux" } else { "aarch64-linux" };
-        laptop.sh(&format!("floe deploy -system {foreign}")).fails(1, &[&format!("a builder for {foreign}")]);
+        laptop.sh(&format!("floe deploy -system {foreign}")).fails(1, &[&format!("a builder for {foreign}"), "-build-host"]);
         let emulated = format!("NIX_CONFIG=\"$NIX_CONFIG\nextra-platforms = {foreign}\" floe deploy -system {foreign}");
         laptop.sh(&emulated).fails(1, &["arm64", "amd64"]);
         assert_eq!((alloc_ids(), server.api().get("/v1/job/app")["Version"].clone()), (before, json!(1)));
@@ -176,5 +177,77 @@ fn flake_jobs_get_images_variables_and_the_revision() {
 
         assert_contains(&in_ops("echo new >data.txt; floe job run -detach -job script jobs.nix").ok(), "sent 1 of 2 store paths");
         wait_output("script", &format!("new|{revision}-dirty|none|pure"));
+    });
+}
+
+const REMOTE_JOBS: &str = r#"{ pkgs, extra ? "" }:
+let
+  job = driver: config: { type = "batch"; group.g.task.t = { inherit driver config; }; };
+  container = image: job "docker" { inherit image; command = "/bin/sh"; };
+  script = pkgs.writeShellScriptBin "show" ''read -r text <"$1"; echo "got $text"'';
+in {
+  job.archive = container "${pkgs.image}";
+  job.stream = container "${pkgs.streamImage}";
+  job.directory = container "${pkgs.build "unpacked" { } "mkdir $out; tar -C $out -xf ${pkgs.image}"}";
+  job.program = job "nix" { command = "${pkgs.busybox}/bin/sh"; args = [ "-c" ":" extra ]; };
+  job.script = job "nix" { command = "${script}/bin/show"; args = [ "${./data.txt}" ]; };
+}"#;
+
+#[test]
+fn build_host_builds_and_supplies_the_uploads() {
+    let nix = nix_programs();
+    world(|world| {
+        let server = node(world, "n1", &nix).start();
+        let laptop = Workstation::new(world, &nix);
+        let foreign = if cfg!(target_arch = "aarch64") { "x86_64-linux" } else { "aarch64-linux" };
+        let builder = laptop.start_builder(foreign);
+        let _bare = Sshd::start_with(world, "bare", "ForceCommand PATH=/nonexistent /bin/sh -c \"$SSH_ORIGINAL_COMMAND\"");
+        laptop.sh("floe context add prod ssh://root@n1.example.com; echo data >data.txt").ok();
+        let options = format!("NIX_SSHOPTS='-p {}'", builder.port());
+        let deploy = |arguments: &str| laptop.sh(&format!("{options} floe deploy -detach -build-host root@{HOST} {arguments}"));
+        let plan_command = |command: &str| {
+            let job = format!(r#"{{ pkgs }}: {{ job.one.group.g.task.t = {{ driver = "nix"; config.command = "{command}"; }}; }}"#);
+            fs::write(laptop.file("job.nix"), job).unwrap();
+            deploy("-dry-run job.nix")
+        };
+
+        assert_contains(&plan_command("${./data.txt}").ok(), "1 create");
+        assert_eq!(builder.logins(), 0, "a source needs no build");
+        plan_command(r#"${pkgs.build "bad" { } "echo no luck; false"}"#).fails(1, &["no luck", &format!("on root@{HOST}")]);
+        plan_command("/nix/store/x6ibccl4li5bqnzzgc0b0197rlrrfsp5-hello").fails(1, &["-hello is neither on this machine nor on"]);
+
+        fs::write(laptop.file("jobs.nix"), REMOTE_JOBS).unwrap();
+        laptop.sh("floe deploy -build-host bare").fails(1, &["the build host bare has no Nix"]);
+        laptop.sh("NIX_SSHOPTS='-p 1' floe deploy -build-host builder").fails(1, &["cannot use the build host builder"]);
+        // The host builds what the workstation cannot, and the programs there show that these nodes cannot run it.
+        for job in ["program", "script"] {
+            deploy(&format!("-system {foreign} -job {job}")).fails(1, &["arm64", "amd64"]);
+        }
+        assert_contains(&deploy("-dry-run").ok(), "1 create");
+        assert_eq!((server.api().get("/v1/uploads"), server.api().get("/v1/jobs")), (json!([]), json!([])));
+
+        assert_contains(&deploy("-job script").ok(), "sent 3 of 3 store paths");
+        let is_done = |a: &&Value| a["ClientStatus"] == "complete";
+        let alloc =
+            server.api().wait("the job completes", "/v1/job/script/allocations", |all| all.as_array()?.iter().find(is_done).map(id));
+        server.api().wait_output(&alloc, "t", "got data");
+        let logins = builder.logins();
+        assert_contains(&deploy("").ok(), "sent 0 of 3 store paths");
+        assert_eq!(builder.logins() - logins, 3, "one login copies, one builds, and one reads");
+        for job in ["archive", "stream", "directory"] {
+            let job = server.api().get(&format!("/v1/job/{job}"));
+            assert_contains(text(&job["TaskGroups"][0]["Tasks"][0]["Config"]["image"]), "images.floe/tools:v1@sha256:");
+        }
+        // A task can mix the host's paths with one that only the workstation has.
+        assert_contains(&deploy("-job program -var extra=$(nix-store --add site)").ok(), "sent 1 of 2 store paths");
+        eventually("the connections are closed", || builder.connections().is_empty().then_some(()));
+
+        // No result entered the workstation's store, and building there gives the same job.
+        let has_result = || laptop.sh("ls /nix/store").ok().contains("-busybox\n");
+        assert!(!has_result());
+        let task = || server.api().get("/v1/job/script")["TaskGroups"][0]["Tasks"][0].clone();
+        let before = task();
+        laptop.sh("floe deploy -detach -job script").ok();
+        assert_eq!((has_result(), task()), (true, before));
     });
 }

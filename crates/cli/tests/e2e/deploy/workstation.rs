@@ -7,6 +7,7 @@ use crate::{
 };
 use std::{
     fs,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -60,6 +61,20 @@ impl<'a> Workstation<'a> {
         let url = flake.split('"').find(|text| text.starts_with("github:")).unwrap();
         workstation.edit("flake.nix", url, &format!("path:{}/nixpkgs", workstation.home.display()));
         workstation
+    }
+
+    /// Starts the host `builder`, which has its own /nix and also builds for `system`.
+    pub(super) fn start_builder(&self, system: &str) -> Sshd<'a> {
+        let home = self.home.join("builder");
+        for dir in ["root", "nix", "app"] {
+            fs::create_dir_all(home.join(dir)).unwrap();
+        }
+        let daemon = self.world.file("laptop/builder/bin/nix-daemon", "#!/bin/sh\nexec nix daemon \"$@\"\n");
+        fs::set_permissions(daemon, fs::Permissions::from_mode(0o755)).unwrap();
+        let exports = format!("export HOME=$1 PATH=$1/bin:{}:$PATH NIX_CONFIG='build-hook =\nextra-platforms = {system}'", self.nix);
+        fs::write(home.join("enter"), exports + ENTER).unwrap();
+        let settings = format!("ForceCommand unshare --mount sh -e {0}/enter {0} \"$SSH_ORIGINAL_COMMAND\"", home.display());
+        Sshd::start_with(self.world, "builder", &settings)
     }
 
     /// The path of a file in the project.
