@@ -8,8 +8,8 @@ use crate::schema::Types;
 
 /// Root types and files of the replicated schema: Raft log entries and state rows.
 const REPLICATED_ROOTS: &[&str] = &["state::Entry", "state::State", "consensus/src/server_id.rs"];
-/// Root types and files of the local schema, which only one machine reads: client state, shim records, images, log cursors and identity
-/// files.
+/// Root types and files of the local schema, which is not replicated: client state, shim records, images, log cursors, identity files,
+/// volume journals, contexts and the messages that link regions.
 const LOCAL_ROOTS: &[&str] = &[
     "client::Change",
     "storage/src/volumes/manifest.rs",
@@ -21,6 +21,13 @@ const LOCAL_ROOTS: &[&str] = &[
     "forward/src/table.rs",
     "agent/src/identity/file.rs",
     "agent/src/departure.rs",
+    "storage/src/csi/claims.rs",
+    "api::CsiClaim",
+    "storage/src/operations/fs_snapshot.rs",
+    "storage/src/operations/swap.rs",
+    "storage/src/transfer/journal.rs",
+    "cli/src/commands/connect/store.rs",
+    "server/src/federation/protocol.rs",
 ];
 
 /// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized. Replacements apply in
@@ -42,6 +49,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("client::Change RemoveVolume", "client::Change NoVolume"),
     ("storage::MadeVolume", "client::MadeVolume"),
     ("storage::Manifest", "client::Manifest"),
+    // The package version was 0.1.0 for as long as it was part of the digest version.
+    (r#"FORM "0.1.0/5""#, r#"FORM concat!(env!("CARGO_PKG_VERSION"), "/5")"#),
 ];
 
 /// Replaces the current Rust names in a member (a line describing one field or variant) with their recorded names. Only whole words are
@@ -81,8 +90,8 @@ impl SourceSchema {
         };
         let members = (replicated.iter().map(|member| format!("raft {member}")))
             .chain(local.difference(&replicated).map(|member| format!("local {member}")))
-            .map(|member| with_recorded_names(&member))
-            .chain([format!("FORM {}", constant("DIGEST_VERSION: &str")?)]);
+            .chain([format!("FORM {}", constant("DIGEST_VERSION: &str")?)])
+            .map(|member| with_recorded_names(&member));
         let tests = sources.values().flat_map(|text| text.split("#[test]").skip(1).chain(text.split("#[tokio::test").skip(1)));
         let tests = tests.filter_map(|rest| Some(rest.split_once("fn ")?.1.split_once('(')?.0.to_owned()));
         Ok(Self { members: members.collect(), cluster_version: constant("CLUSTER_VERSION: u32")?.parse()?, tests: tests.collect() })

@@ -95,6 +95,10 @@ fn is_ident(token: &TokenTree, expected: &str) -> bool {
     matches!(token, TokenTree::Ident(ident) if ident == expected)
 }
 
+fn is_visibility_scope(token: &TokenTree) -> bool {
+    group_tokens(token).first().is_some_and(|first| ["crate", "super", "in"].iter().any(|word| is_ident(first, word)))
+}
+
 fn braced_tokens(token: &TokenTree) -> Option<Vec<TokenTree>> {
     matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace).then(|| group_tokens(token))
 }
@@ -143,9 +147,7 @@ fn render(mut tokens: &[TokenTree]) -> String {
                 }
                 rest
             }
-            [word, scope, rest @ ..] if is_ident(word, "pub") && ["crate", "super"].contains(&render(&group_tokens(scope)).as_str()) => {
-                rest
-            }
+            [word, scope, rest @ ..] if is_ident(word, "pub") && is_visibility_scope(scope) => rest,
             [word, rest @ ..] if is_ident(word, "pub") => rest,
             [TokenTree::Ident(_), one, two, rest @ ..] if is_punct(one, ':') && is_punct(two, ':') => rest,
             [token, rest @ ..] => {
@@ -172,7 +174,7 @@ mod tests {
         let mut types = Types::default();
         let state = r#"//! Docs.
             #[derive(Serialize)] #[serde(tag = "t")]
-            pub(crate) enum Command { /** Docs. */ Put { job: Box<model::Job>, #[serde(default)] at: Map<u8, u8>, }, Unrelated }
+            pub(in crate::a) enum Command { /** Docs. */ Put { job: Box<model::Job>, #[serde(default)] at: Map<u8, u8>, }, Unrelated }
             #[derive(Serialize)] struct Unrelated { a: u8 }"#;
         types.add("state/src/a.rs", state).unwrap();
         types
