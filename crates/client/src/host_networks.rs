@@ -47,13 +47,16 @@ pub enum HostInterface {
 impl HostNetwork {
     /// The first matching address; loopback and link-local addresses come last.
     pub(crate) fn find<'a>(&self, addresses: &'a [Address], bridge: &str) -> Option<&'a Address> {
-        let device_name = match &self.interface {
-            HostInterface::Any => None,
-            HostInterface::DefaultRoute => Some(interfaces::default_interface()?),
-            HostInterface::Named(name) => Some(name.clone()),
+        let (ipv4_device, ipv6_device) = match &self.interface {
+            HostInterface::DefaultRoute => (interfaces::default_interface(), interfaces::uplink()),
+            _ => (None, None),
         };
-        let on_interface = addresses.iter().filter(|a| device_name.as_ref().map_or(a.device != bridge, |name| a.device == *name));
-        let parsed = on_interface.filter_map(|a| Some((a, a.ip.parse::<IpAddr>().ok()?)));
+        let is_on_interface = |(a, ip): &(&Address, IpAddr)| match &self.interface {
+            HostInterface::Any => a.device != bridge,
+            HostInterface::DefaultRoute => Some(&a.device) == if ip.is_ipv4() { ipv4_device.as_ref() } else { ipv6_device.as_ref() },
+            HostInterface::Named(name) => a.device == *name,
+        };
+        let parsed = addresses.iter().filter_map(|a| Some((a, a.ip.parse::<IpAddr>().ok()?))).filter(is_on_interface);
         let matching = parsed.filter(|(_, ip)| (self.cidrs.is_empty() && ip.is_ipv4()) || self.cidrs.iter().any(|cidr| cidr.contains(*ip)));
         matching.min_by_key(|(_, ip)| (ip.is_loopback(), matches!(ip, IpAddr::V4(ip) if ip.is_link_local()))).map(|(address, _)| address)
     }
@@ -64,8 +67,7 @@ pub(crate) type ResolvedNetworks = Vec<(HostNetworkInfo, Option<String>)>;
 
 impl HostNetworks {
     pub(crate) fn resolve(&self, bridge: &str) -> ResolvedNetworks {
-        let addresses =
-            if self.named.is_empty() { Vec::new() } else { [interfaces::ipv4_addresses(), interfaces::ipv6_addresses()].concat() };
+        let addresses = if self.named.is_empty() { Vec::new() } else { interfaces::all_addresses() };
         let resolve = |(name, network): (&String, &HostNetwork)| {
             let found = network.find(&addresses, bridge);
             let interface = match &network.interface {
@@ -107,7 +109,9 @@ impl HostNetworks {
         if !self.is_address_explicit && host_network::has_public_default(node) {
             return host_network::address(node, "").map(str::to_owned);
         }
-        let mapped = if self.binds_wildcard && !self.is_wildcard_explicit { interfaces::ipv4_addresses() } else { Vec::new() };
+        let is_ipv6 = host_network::address(node, "").is_some_and(|ip| ip.contains(':'));
+        let addresses = if is_ipv6 { interfaces::all_addresses } else { interfaces::ipv4_addresses };
+        let mapped = if self.binds_wildcard && !self.is_wildcard_explicit { addresses() } else { Vec::new() };
         mapped.into_iter().map(|address| address.ip).find(|ip| host_network::is_public(ip))
     }
 }

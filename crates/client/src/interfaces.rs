@@ -1,7 +1,11 @@
 //! Lists the host's network addresses, and picks the one at which the node's ports are reachable.
 
 use nix::ifaddrs::getifaddrs;
-use std::{fs, net::IpAddr};
+use std::{
+    fs,
+    io::ErrorKind,
+    net::{IpAddr, UdpSocket},
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
@@ -10,10 +14,22 @@ pub(crate) struct Address {
     pub(crate) prefix_len: u32,
 }
 
-/// Picks the configured address, else that of the default route's interface, else the first non-loopback address, else loopback.
-/// The tasks' own `bridge` is chosen only if its address is the configured one.
+/// Picks the configured address, else the IPv4 address of the default route's interface, else the first non-loopback one, else the IPv6
+/// address of the IPv6 default route's interface, else loopback. The tasks' own `bridge` is chosen only if its address is the configured one.
 pub(crate) fn address(configured: Option<IpAddr>, bridge: &str) -> Address {
-    choose(&ipv4_addresses(), default_interface().as_deref(), configured, bridge)
+    let (mut candidates, ipv6_uplink) = (ipv4_addresses(), default_ipv6_interface());
+    candidates.extend(ipv6_addresses().into_iter().filter(|a| configured.is_some() || Some(&a.device) == ipv6_uplink.as_ref()));
+    choose(&candidates, default_interface().as_deref(), configured, bridge)
+}
+
+/// Whether a task could not bind `ip`. Unlike a list of addresses, this also covers an IPv6 address that is still tentative.
+pub(crate) fn is_missing(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+/// The IPv4 addresses, followed by the IPv6 addresses.
+pub(crate) fn all_addresses() -> Vec<Address> {
+    [ipv4_addresses(), ipv6_addresses()].concat()
 }
 
 fn choose(all: &[Address], default: Option<&str>, configured: Option<IpAddr>, bridge: &str) -> Address {
@@ -21,7 +37,7 @@ fn choose(all: &[Address], default: Option<&str>, configured: Option<IpAddr>, br
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),
         None => all
             .iter()
-            .find(|a| Some(a.device.as_str()) == default)
+            .find(|a| Some(a.device.as_str()) == default && !a.ip.contains(':'))
             .or_else(|| all.iter().find(|a| a.device != "lo" && a.device != bridge))
             .or_else(|| all.first())
             .cloned(),
@@ -55,9 +71,25 @@ pub(crate) fn ipv4_addresses() -> Vec<Address> {
     .collect()
 }
 
-/// The interface of the default route.
+/// The interface of the IPv4 default route.
 pub fn default_interface() -> Option<String> {
     default_device(&fs::read_to_string("/proc/self/net/route").unwrap_or_default())
+}
+
+/// The interface of the IPv4 default route, else that of the IPv6 one.
+pub(crate) fn uplink() -> Option<String> {
+    default_interface().or_else(default_ipv6_interface)
+}
+
+fn default_ipv6_interface() -> Option<String> {
+    let routes = fs::read_to_string("/proc/self/net/ipv6_route").ok()?;
+    let defaults = routes.lines().filter_map(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let (prefix_len, metric, device) = (fields.nth(1)?, fields.nth(3)?, fields.nth(3)?);
+        // Routes that reject packets are listed on the loopback interface.
+        (prefix_len == "00" && device != "lo").then_some((u32::from_str_radix(metric, 16).ok()?, device))
+    });
+    defaults.min().map(|(_, device)| device.to_owned())
 }
 
 /// Parses the default route's interface from `/proc/net/route`.

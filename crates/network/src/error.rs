@@ -178,16 +178,6 @@ pub enum AttachError {
         /// The current holder.
         holder: PortHolder,
     },
-    /// The address does not belong to this host.
-    #[error("port {port}/{protocol} cannot be published on {host_ip}: this host has no such address")]
-    NotALocalAddress {
-        /// Port on the host.
-        port: u16,
-        /// Protocol of the port.
-        protocol: Protocol,
-        /// The requested address.
-        host_ip: IpAddr,
-    },
     /// The subnet has no free address.
     #[error("no address is left in subnet {subnet}: all {capacity} are taken; stop allocations or configure a larger subnet")]
     Exhausted {

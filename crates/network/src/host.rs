@@ -74,11 +74,6 @@ pub(crate) fn check_port_free(port: &Port) -> Result<(), AttachError> {
         Err(Errno::EADDRINUSE) => {
             Err(AttachError::PortInUse { port: port.host_port, protocol: port.protocol, host_ip: port.host_ip, holder: holder(port) })
         }
-        Err(Errno::EADDRNOTAVAIL) => Err(AttachError::NotALocalAddress {
-            port: port.host_port,
-            protocol: port.protocol,
-            host_ip: port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-        }),
         Err(e) => {
             let operation = format!("probe port {}/{}", port.host_port, port.protocol);
             Err(KernelError::refused(operation, e).into())
@@ -93,6 +88,8 @@ fn try_bind(port: &Port) -> Result<(), Errno> {
     };
     let family = if port.host_ip.is_some_and(|ip| ip.is_ipv6()) { AddressFamily::Inet6 } else { AddressFamily::Inet };
     let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
+    // The host may get the address later. Until then the port map has no effect, because it matches only local destinations.
+    setsockopt(&socket, sockopt::IpFreebind, &true)?;
     if port.protocol == Protocol::Tcp {
         // Ignore the lingering connections of a server that has just exited.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;

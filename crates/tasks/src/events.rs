@@ -3,6 +3,9 @@
 use crate::task::Exit;
 use floe_model::{Nanos, TaskEvent, Timestamp, alloc::event};
 
+/// The start of the driver message of a task that waits for an address of its node. Servers recognize the wait by it.
+pub const WAITING_FOR_ADDRESS: &str = "Waiting for an address";
+
 fn base(kind: &str, now: Timestamp, display: String) -> TaskEvent {
     TaskEvent { event_type: kind.to_owned(), time: now.0, display_message: display.clone(), message: display, ..TaskEvent::default() }
 }

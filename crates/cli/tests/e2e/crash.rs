@@ -48,7 +48,7 @@ fn pending_restart_happens_once_across_an_agent_crash() {
     });
 }
 
-fn shim_pid(agent: &Agent, alloc: &str) -> Pid {
+pub(crate) fn shim_pid(agent: &Agent, alloc: &str) -> Pid {
     let text = fs::read_to_string(agent.data().join(format!("client/shims/{alloc}.t/started.json"))).unwrap();
     let started: Value = serde_json::from_str(&text).unwrap();
     Pid::from_raw(i32::try_from(started["shim"]["pid"].as_i64().unwrap()).unwrap())

@@ -3,6 +3,8 @@
 mod containers;
 mod firewall;
 mod host_networks;
+mod ipv6_only;
+mod late_address;
 
 use crate::{command, http::Request, job::Job, world::World};
 use serde_json::json;

@@ -3,15 +3,18 @@
 //!
 //! It never stops a task, and a problem does not make the node ineligible.
 
+mod address_wait;
 mod attach;
 mod cni;
+pub(crate) mod ipv6;
 mod port_maps;
 
+pub(crate) use address_wait::wait_for_addresses;
 pub(crate) use attach::{attach, detach, status, zone};
 
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{config::ClientConfig, host::Host, host_networks::ResolvedNetworks, interfaces::default_interface, registry::Registry};
+use crate::{config::ClientConfig, host::Host, host_networks::ResolvedNetworks, interfaces::uplink, registry::Registry};
 use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
 use floe_network::{AttachRequest, Network};
 use std::{sync::Arc, time::Duration};
@@ -33,7 +36,7 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
         node.attributes
             .extend(config.network.subnet_ipv6.map(|subnet| (floe_model::container_network::BRIDGE_IPV6.to_owned(), subnet.to_string())));
         node.attributes.insert(TASK_BRIDGE.to_owned(), "1".to_owned());
-        problems = maintain(network, &uplinks(node, default_interface())).await.join("\n");
+        problems = maintain(network, &uplinks(node, uplink())).await.join("\n");
     }
     set_problems(node, problems);
 }
@@ -79,7 +82,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
 
 /// Resolves the host networks and finds the default route's interface.
 async fn scan(host: Arc<Host>) -> Option<(ResolvedNetworks, Option<String>)> {
-    let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), default_interface());
+    let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), uplink());
     tokio::task::spawn_blocking(read).await.ok()
 }
 

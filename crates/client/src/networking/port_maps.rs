@@ -3,7 +3,7 @@
 use crate::{config::ClientConfig, interfaces};
 use floe_model::{Allocation, Node, host_network, network::DEFAULT_HOST_NETWORK};
 use floe_network::{Attachment, PortMap, Protocol};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// One map per mapped port and protocol, on the address of the port's host network or on all addresses.
 pub(crate) fn port_maps(alloc: &Allocation, node: &Node) -> Result<Vec<PortMap>, String> {
@@ -29,15 +29,20 @@ pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientCon
     if config.host_networks.binds_wildcard {
         return stored;
     }
-    let address = match config.host_networks.named.get(DEFAULT_HOST_NETWORK) {
-        Some(default) => default.find(&interfaces::ipv4_addresses(), &config.network.bridge).cloned(),
-        None => Some(interfaces::address(config.advertise_ip, &config.network.bridge)),
-    };
-    let ip = address.and_then(|address| address.ip.parse().ok()).unwrap_or(Ipv4Addr::LOCALHOST);
+    let ip = default_address(config).unwrap_or(Ipv4Addr::LOCALHOST.into());
     for map in stored.iter_mut().flat_map(|attachment| &mut attachment.ports) {
-        map.host_ip.get_or_insert(ip.into());
+        map.host_ip.get_or_insert(ip);
     }
     stored
+}
+
+/// The address of ports that name no host network, if ports can be mapped on it.
+pub(super) fn default_address(config: &ClientConfig) -> Option<IpAddr> {
+    let address = match config.host_networks.named.get(DEFAULT_HOST_NETWORK) {
+        Some(default) => default.find(&interfaces::all_addresses(), &config.network.bridge)?.clone(),
+        None => interfaces::address(config.advertise_ip, &config.network.bridge),
+    };
+    address.ip.parse::<IpAddr>().ok().filter(|ip| *ip != Ipv6Addr::LOCALHOST)
 }
 
 #[cfg(test)]

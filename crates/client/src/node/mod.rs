@@ -93,6 +93,15 @@ impl Client {
         self.inner.components.services.dns.namespace_at(address)
     }
 
+    /// Sets attributes of the node, and removes those whose value is empty.
+    pub fn update_attributes(&self, attributes: &floe_model::StringMap) {
+        self.inner.components.host.node.send_modify(|node| {
+            let all = &mut Arc::make_mut(node).attributes;
+            all.retain(|name, _| !attributes.contains_key(name));
+            all.extend(attributes.clone().into_iter().filter(|(_, value)| !value.is_empty()));
+        });
+    }
+
     /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn reload(&self, config: ReloadableConfig) {
         let ReloadableConfig { node_class, meta, host_volumes, backup, gc_max_allocs, log_forwarders } = config;

@@ -57,7 +57,7 @@ impl Client {
     ///
     /// # Errors
     /// If the machine lacks something that every task needs, or the database cannot be used.
-    pub async fn start(config: ClientConfig, data_dir: &DataDir) -> Result<Client, StartError> {
+    pub async fn start(mut config: ClientConfig, data_dir: &DataDir) -> Result<Client, StartError> {
         let problems = floe_runtime::preflight();
         if !problems.is_empty() {
             let lines: Vec<String> = problems.iter().map(|p| format!("  * {}: {}", p.what, p.how_to_fix)).collect();
@@ -65,6 +65,7 @@ impl Client {
         }
         let paths = NodePaths::new(data_dir.path());
         let (db, mut saved) = open_state(&config, &paths, data_dir).await?;
+        networking::ipv6::apply_defaults(&mut config, saved.allocs.iter().filter(|alloc| !saved.is_terminal(alloc)));
         let (network, bridge_error, lost_networks) = restore::open_network(&config, &saved).await;
         let packages = Packages::open(paths.packages().to_owned(), saved.live_tasks(), config.peer_cache_url());
         let (images, packages) = tokio::join!(restore::open_images(&config, &paths, &saved, saved.live_tasks()), packages);

@@ -5,6 +5,7 @@ use crate::{
     components::Components,
     db::Change,
     events::{Event, send},
+    networking,
     steps::{Launch, Steps},
     task::{
         credentials::{Context, Credentials},
@@ -15,7 +16,9 @@ use crate::{
         setuid, spec,
     },
 };
-use floe_model::{Allocation, Timestamp, container_network::namespace_mode, disconnect::group_of, network::NetworkMode};
+use floe_model::{
+    Allocation, Timestamp, container_network::namespace_mode, disconnect::group_of, endpoint::with_current_addresses, network::NetworkMode,
+};
 use floe_node::{clock, crash};
 use floe_runtime::TaskProcess;
 use floe_tasks::env::Injected;
@@ -99,7 +102,7 @@ impl Runner {
 }
 
 impl Launcher {
-    async fn run(self, flush: Flush, cancel: CancellationToken) {
+    async fn run(mut self, flush: Flush, cancel: CancellationToken) {
         if flush == Flush::BeforeStart {
             if let Err(error) = self.components.db.flush().await {
                 tracing::error!(alloc = %self.alloc.id, task = %self.task, %error, "failed to write the client state before a poststop task");
@@ -125,10 +128,14 @@ impl Launcher {
     }
 
     /// Prepares everything that the task needs to start. Cancel-safe.
-    async fn prepare(&self) -> Result<Launch, LaunchFailure> {
+    async fn prepare(&mut self) -> Result<Launch, LaunchFailure> {
         if self.netns.is_none() && group_of(&self.alloc).is_some_and(|group| namespace_mode(group) != NetworkMode::Host) {
             // Never fall back to the host network.
             return Err("the allocation lost its network".to_owned().into());
+        }
+        networking::wait_for_addresses(&self.components.host, &self.alloc, &self.task, &self.events).await;
+        if let Some(moved) = with_current_addresses(&self.alloc, &self.components.host.node()) {
+            self.alloc = Arc::new(moved);
         }
         let mut launch = self.draft(Credentials::obtain(&self.alloc, &self.task, self.context()).await?).await?;
         crash::point("start: the task is drafted");

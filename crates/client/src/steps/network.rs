@@ -36,6 +36,7 @@ impl Step for Network {
                 tracing::warn!(alloc = %alloc.id, "the allocation's network was lost; restarting its tasks");
                 restoration.attachment = self.reconnect(alloc).await.unwrap_or_else(|error| {
                     tracing::error!(alloc = %alloc.id, %error, "failed to recreate the allocation's network");
+                    restoration.messages.push(format!("Failed to recreate the allocation's network: {error}"));
                     None
                 });
             }

@@ -100,9 +100,11 @@ async fn port_conflict_error_names_the_holder() {
     assert_eq!(*pid, std::process::id());
     assert!(error.to_string().starts_with("port 9000/tcp is already in use by the process "));
     drop(listener);
-    let elsewhere = port(Some("203.0.113.1".parse().unwrap()), 9000, 80, Protocol::Tcp);
-    let error = network.attach(request("b", &[elsewhere])).await.unwrap_err();
-    assert!(matches!(error, AttachError::NotALocalAddress { .. }));
+    // A listener on all addresses also holds the port on an address that the host does not have yet.
+    let _wildcard = in_netns(&world.host(), || std::net::TcpListener::bind("0.0.0.0:9001").unwrap());
+    let late = port(Some("203.0.113.1".parse().unwrap()), 9001, 80, Protocol::Tcp);
+    let error = network.attach(request("b", &[late])).await.unwrap_err();
+    assert!(matches!(error, AttachError::PortInUse { .. }), "{error:?}");
     // The refused requests left nothing behind, so their ports are free. Retry, because a process that another test has just forked holds
     // the listener until it calls exec.
     let mut retried = network.attach(request("b", &[tcp(9000), udp(8080)])).await;

@@ -9,11 +9,12 @@ use crate::{
 };
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, TaskGroup, Timestamp,
-    alloc::TaskPhase,
+    alloc::{TaskPhase, event},
     problem::Severity,
     service::{CheckState, CheckStatus},
 };
 use floe_state::State;
+use floe_tasks::events::WAITING_FOR_ADDRESS;
 use std::collections::BTreeSet;
 
 /// How long a new version may take to start if its group sets no `healthy_deadline`.
@@ -143,6 +144,9 @@ fn explain(state: &State, job: &Job, health: &GroupHealth<'_>, finding: Finding)
     }
     let is_missing = |alloc: &&Allocation| alloc.task_group == health.group.name && !is_running(state, alloc);
     let missing: Vec<_> = latest_allocs(state, job).into_iter().filter(is_missing).collect();
+    if let Some(alloc) = missing.iter().find(|alloc| address_wait(alloc).is_some()) {
+        return explain_address_wait(alloc, finding);
+    }
     let is_current = |alloc: &&&Allocation| alloc.client_status == AllocClientStatus::Failed || !alloc.is_terminal();
     if let Some(failure) = missing.iter().filter(is_current).filter_map(|alloc| crashes::history(state, alloc).pop()).next() {
         return failure.explain(finding, job);
@@ -153,6 +157,20 @@ fn explain(state: &State, job: &Job, health: &GroupHealth<'_>, finding: Finding)
     let reason =
         tasks.find_map(|(name, task)| Some(format!("Task {name:?} is waiting: {}", task.reason().filter(|_| task.started_at.is_never())?)));
     finding.causes(reason).next("The job's status shows what each instance is waiting for.", job_command("job status", job))
+}
+
+/// The event message of a task that waits for an address of its node.
+pub(super) fn address_wait(alloc: &Allocation) -> Option<String> {
+    let states = alloc.task_states.unpack();
+    states.values().filter(|task| task.state == TaskPhase::Pending && !alloc.is_terminal()).find_map(|task| {
+        let latest = task.events.iter().rfind(|e| [event::DRIVER, event::STARTED].contains(&e.event_type.as_str()))?;
+        latest.driver_message.starts_with(WAITING_FOR_ADDRESS).then(|| latest.driver_message.clone())
+    })
+}
+
+pub(super) fn explain_address_wait(alloc: &Allocation, finding: Finding) -> Finding {
+    let next = format!("Check the interface, DHCP or VPN on node {}. The task starts when the address is there.", alloc.node_name);
+    finding.causes(address_wait(alloc)).next(&next, format!("floe node status {}", floe_model::ids::short(alloc.node_id.as_str())))
 }
 
 /// Describes a failing check. Its output may come from the task, so the cause has only the part that the node wrote.

@@ -1,6 +1,9 @@
 //! Failed batch jobs, and failed, stuck or missed runs of periodic and parameterized jobs.
 
-use super::{crashes, placement};
+use super::{
+    availability::{address_wait, explain_address_wait},
+    crashes, placement,
+};
 use crate::{
     Finding, Kind,
     finding::Object,
@@ -57,7 +60,8 @@ fn severity(owner: &Job) -> Severity {
     if owner.periodic.is_some() { Severity::Critical } else { Severity::Warning }
 }
 
-/// Finds a placed allocation in which nothing runs, because a task waits for its first start, such as for a template's variable.
+/// Finds a placed allocation in which nothing runs, because a task waits for its first start, such as for a template's variable, or
+/// for an address.
 fn stuck(state: &State, owner: &Job, run: &Job, now: Timestamp) -> Option<Finding> {
     let is_waiting = |task: &TaskState| task.state == TaskPhase::Pending && task.started_at.is_never();
     let key = run.key();
@@ -69,13 +73,16 @@ fn stuck(state: &State, owner: &Job, run: &Job, now: Timestamp) -> Option<Findin
             return false;
         }
         let states = alloc.task_states.unpack();
-        (states.is_empty() || states.values().any(is_waiting))
+        (states.is_empty() || states.values().any(is_waiting) || address_wait(alloc).is_some())
             && tasks.all(|task| states.get(&task.name).is_none_or(|task| task.state != TaskPhase::Running))
     })?;
     let reasons = alloc.task_states.iter().filter(|(_, task)| is_waiting(task));
     let finding = Finding::new(Object::job(owner), Kind::RunStuck, severity(owner), &format!("Job {:?} does not start", owner.id))
         .cause(format!("Allocation {} was placed on node {} at {}.", alloc.id.short(), alloc.node_name, time(Timestamp(alloc.create_time))))
         .causes(reasons.filter_map(|(name, task)| Some(format!("Task {name:?} is waiting: {}", task.reason()?))));
+    if address_wait(alloc).is_some() {
+        return Some(explain_address_wait(alloc, finding).grace(START_TIME));
+    }
     Some(finding.next("Its events show each step.", format!("floe alloc status {}", alloc.id.short())).grace(START_TIME))
 }
 

@@ -25,6 +25,24 @@ mod slow {
     }
 
     #[test]
+    fn an_instance_on_an_ipv6_node_is_served() {
+        world(|world| {
+            let node = IngressNode::start(world, "n1", None, &json!({}));
+            node.host.run(|| crate::command::run(world.program("ip", &["address", "add", "2001:db8::1/64", "dev", "up0", "nodad"])).ok());
+            node.agent.terminate();
+            node.agent.reconfigure(|c| c["client"]["advertise_ip"] = json!("2001:db8::1"));
+            node.agent.start();
+            let _caddy = node.start_caddy();
+            node.api.run_one(&echo("shop", "shop", json!({ "Hostnames": ["shop.internal"] })));
+            assert_eq!(node.api.get("/v1/service/shop")[0]["Address"], "2001:db8::1");
+            node.wait_for("https://shop.internal/", "from shop");
+            let over_ipv6 = world.program("curl", &["-sSk", "-m", "60", "--connect-to", "::[2001:db8::1]:", "https://shop.internal/"]);
+            assert!(node.host.run(|| crate::command::run(over_ipv6)).ok().contains("from shop"));
+            assert!(!node.floe(&["doctor"]).stdout.contains("advice (ingress)"));
+        });
+    }
+
+    #[test]
     fn paths_headers_redirects_passwords_and_allow_lists_apply_to_their_own_route() {
         world(|world| {
             let (office, balancer) = (world.host(), world.host());
