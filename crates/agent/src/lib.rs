@@ -8,6 +8,7 @@ mod config;
 mod credentials;
 mod departure;
 pub mod files;
+mod host_health;
 mod identity;
 mod inhibitor;
 mod logging;
@@ -38,9 +39,20 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::OnceLock,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+static REVISION: OnceLock<&str> = OnceLock::new();
+
+/// Sets the build identifier that agents report. The binary supplies it, so that a new one recompiles no library.
+pub fn set_revision(revision: &'static str) {
+    REVISION.get_or_init(|| revision);
+}
+
+fn revision() -> &'static str {
+    REVISION.get().copied().unwrap_or_default()
+}
 
 /// Prints a warning at any log level, even before logging starts.
 fn print_warning(text: &str) {

@@ -11,7 +11,7 @@ use super::{
     temp_dir::TempDataDir,
     waiting::{Lifecycle, PendingJoin},
 };
-use crate::VERSION;
+use crate::{VERSION, revision};
 use anyhow::{Context, bail};
 use floe_api::{NodeApi, types::DrainSpec};
 use floe_client::{Client, ClientConfig, ReloadableConfig, Reserve, ResourceOverrides, TaskConnection};
@@ -235,6 +235,11 @@ impl Agent {
         if config.client {
             self.start_client(shared, servers, &agent).await?;
         }
+        // The state of a developer's machine is no problem of a development cluster.
+        if !config.is_dev {
+            let monitor = crate::host_health::monitor(self.server.clone(), self.client.clone());
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(monitor));
+        }
         let advertised = shared.rpc.parse::<SocketAddr>().ok().map(|advertised| advertised.ip());
         let acceptor = api::acceptor(config.api.as_ref(), self.server.as_ref(), advertised)?;
         for port in ports.all() {
@@ -317,7 +322,7 @@ impl Agent {
     /// Logs the agent's roles, API address and data directory.
     pub(crate) fn log_started(&self) {
         let address = format!("http://{}", self.http);
-        tracing::info!(%address, data = %self.data_dir.display(), version = VERSION, "floe agent started: {}", self.roles());
+        tracing::info!(%address, data = %self.data_dir.display(), version = VERSION, revision = revision(), "floe agent started: {}", self.roles());
     }
 
     /// Applies the reloadable parts of `config`, either all or none.
@@ -533,6 +538,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
     ServerConfig {
         name: config.name.clone(),
         version: VERSION,
+        revision: revision(),
         region: config.region.clone(),
         authoritative_region: config.authoritative_region.clone(),
         datacenter: config.datacenter.clone(),
@@ -575,6 +581,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         node_class,
         meta,
         version: VERSION,
+        revision: revision(),
         http_addr: shared.http.to_string(),
         // Nomad's clients try this address before the servers, and give up if it refuses them. A client agent refuses exec and file access.
         remote_api: remote_api.map(|api| (SocketAddr::new(api.bind, shared.http.port()), api.tls != ApiTls::Off)),
@@ -650,7 +657,7 @@ fn build_public_config(config: &AgentConfig, data_dir: &Path) -> serde_json::Val
         "Client": { "Enabled": config.client, "NodeClass": config.file.client.node_class, "Meta": config.file.client.meta },
         "ACL": { "Enabled": config.acl },
         "TLSConfig": { "EnableHTTP": config.api.as_ref().is_some_and(|api| api.tls != ApiTls::Off), "EnableRPC": config.tls },
-        "Version": { "Version": VERSION },
+        "Version": { "Version": VERSION, "Revision": revision() },
     })
 }
 

@@ -12,13 +12,16 @@ pub const PREFIX: &str = "os.nixos.";
 pub const GENERATION: &str = "os.nixos.generation";
 /// The NixOS version of the running system.
 pub const VERSION: &str = "os.nixos.version";
-/// `true` if the kernel, initrd or kernel modules of the running system, or of the next boot's system, differ from the booted ones.
+/// `true` if the kernel, initrd, kernel modules or kernel parameters of the running system, or of the next boot's system, differ from the
+/// booted ones.
 pub const REBOOT_REQUIRED: &str = floe_model::node::REBOOT_REQUIRED;
 /// The store path of the running system.
 pub const SYSTEM: &str = "os.nixos.system";
-/// The parts of a system that only a reboot replaces.
+/// The symlinks of a system that only a reboot replaces.
 pub const BOOT_PARTS: [&str; 3] = ["kernel", "initrd", "kernel-modules"];
 
+/// The file with a system's kernel command line.
+const KERNEL_PARAMS: &str = "kernel-params";
 const PROFILES: &str = "nix/var/nix/profiles";
 
 /// The store paths of a NixOS machine's running, booted and default (next boot) systems.
@@ -71,7 +74,8 @@ impl Systems {
     }
 
     fn is_reboot_required(&self) -> bool {
-        let parts = |system: &PathBuf| BOOT_PARTS.map(|part| fs::read_link(system.join(part)).ok());
+        let parts =
+            |system: &PathBuf| (BOOT_PARTS.map(|part| fs::read_link(system.join(part)).ok()), fs::read(system.join(KERNEL_PARAMS)).ok());
         let Some(booted) = self.booted.as_ref().map(parts) else { return false };
         self.default.iter().chain([&self.current]).any(|system| parts(system) != booted)
     }

@@ -2,6 +2,11 @@
 
 use floe_model::{JobId, Namespace, Nanos, wire};
 
+/// Member tag: the names of the server's notification receivers, separated by commas. Older servers omit it.
+pub const RECEIVERS_TAG: &str = "notification_receivers";
+/// Member tag: `true` if the server has a backup repository, else `false`. Older servers omit it.
+pub const HAS_BACKUP_REPOSITORY_TAG: &str = "has_backup_repository";
+
 wire! {
     /// A new silence. Empty selectors match every problem.
     pub struct SilenceRequest {

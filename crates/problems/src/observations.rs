@@ -1,6 +1,6 @@
 //! What the leader knows beyond the replicated state.
 
-use floe_model::{Nanos, Timestamp, problem::Hostname};
+use floe_model::{Nanos, StringMap, Timestamp, problem::Hostname};
 use std::collections::BTreeMap;
 
 /// The leader's observations. An empty field reports no problem.
@@ -22,10 +22,28 @@ pub struct Observations {
     pub regions: crate::find::Regions,
     /// Why replication from the authoritative region has stalled.
     pub replication_error: Option<String>,
-    /// Why the floating IP cannot be assigned: a problem and its fix, separated by `; `.
-    pub floating_ip: Option<String>,
+    /// What is wrong with the floating IP.
+    pub floating_ip: FloatingIpStatus,
     /// The last error of each receiver that has an undelivered message, by name.
     pub receiver_errors: BTreeMap<String, String>,
+}
+
+/// What is wrong with the floating IP. Each text is a problem and its fix, separated by `; `.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FloatingIpStatus {
+    /// Why the leader cannot assign it now.
+    pub error: Option<String>,
+    /// Whether it is known to be unassigned, or on a node that does not serve it.
+    pub is_down: bool,
+    /// Why a later failover would not work.
+    pub obstacles: Vec<String>,
+}
+
+impl FloatingIpStatus {
+    /// The error, followed by the obstacles.
+    pub fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.error.iter().chain(&self.obstacles)
+    }
 }
 
 /// A Raft member.
@@ -58,6 +76,8 @@ pub struct Machine {
     pub missing_uploads: Option<String>,
     /// The receivers that a server is configured with, separated by commas. `None` for clients and older servers.
     pub receivers: Option<String>,
+    /// A server's member tags, which describe its host.
+    pub tags: StringMap,
 }
 
 /// The usage of a file system.

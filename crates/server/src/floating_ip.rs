@@ -1,5 +1,7 @@
 //! Keeps a Hetzner floating IP on a healthy ingress node. Only the leader assigns it; `floe_control::floating_ip` decides where.
 
+mod preflight;
+
 use crate::{
     Server,
     hcloud::{Api, HcloudConfig},
@@ -8,6 +10,7 @@ use crate::{
 use bytes::Bytes;
 use floe_control::floating_ip::{Decision, Failover, Health, ServerId, impair_unresponsive};
 use floe_model::Node;
+use floe_problems::FloatingIpStatus;
 use floe_state::State;
 use futures::future::join_all;
 use hyper::Method;
@@ -58,9 +61,10 @@ pub async fn run(server: Server, config: FloatingIpConfig) {
         tokio::select! {
             () = run_as_leader(&server, &config, unresponsive) => {}
             () = probe(&server, &config, unresponsive_tx) => {}
+            () = preflight::run(&server, &config) => {}
             () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
         }
-        *server.floating_ip_warning() = None;
+        *server.floating_ip_status() = FloatingIpStatus::default();
     }
 }
 
@@ -94,7 +98,7 @@ async fn responds(address: SocketAddr) -> bool {
 }
 
 async fn run_as_leader(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Receiver<BTreeSet<ServerId>>) {
-    let mut assigner = Assigner { server, config, unresponsive, failover: Failover::default(), holder: None };
+    let mut assigner = Assigner { server, config, unresponsive, failover: Failover::default(), holder: None, last_known_holder: None };
     let (mut backoff, mut reported) = (Duration::ZERO, None);
     loop {
         let result = assigner.step().await;
@@ -103,7 +107,7 @@ async fn run_as_leader(server: &Server, config: &FloatingIpConfig, unresponsive:
         if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
             tracing::warn!(address = %config.address, problem, "cannot keep the floating IP on a healthy ingress node");
         }
-        *server.floating_ip_warning() = problem.as_ref().map(|problem| warning(config, problem));
+        assigner.report(problem.as_deref());
         reported = problem;
         sleep(backoff.max(TICK)).await;
     }
@@ -122,6 +126,8 @@ struct Assigner<'a> {
     failover: Failover,
     /// The Hetzner server that last held the address (`None` if unassigned), and the time of that observation.
     holder: Option<(Option<ServerId>, Instant)>,
+    /// Unlike `holder`, this is kept when a request fails.
+    last_known_holder: Option<Option<ServerId>>,
 }
 
 impl Assigner<'_> {
@@ -143,11 +149,22 @@ impl Assigner<'_> {
         })
     }
 
-    fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
+    fn report(&self, problem: Option<&str>) {
+        let is_failing = |holder| self.health(&self.server.view()).iter().any(|(id, health)| *id == holder && *health < Health::Draining);
+        let is_down = problem.is_some() && self.last_known_holder.is_some_and(|holder| holder.is_none_or(is_failing));
+        let mut status = self.server.floating_ip_status();
+        (status.error, status.is_down) = (problem.map(|problem| warning(self.config, problem)), is_down);
+    }
+
+    fn health(&self, state: &State) -> Vec<(ServerId, Health)> {
         let health = |name: &str| ingress_node(self.server, state, name).map_or(Health::Down, Health::of);
         let mut servers: Vec<_> = self.config.servers.iter().map(|(name, id)| (*id, health(name))).collect();
         impair_unresponsive(&mut servers, &self.unresponsive.borrow());
-        self.failover.observe(servers, self.server.now());
+        servers
+    }
+
+    fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
+        self.failover.observe(self.health(state), self.server.now());
         self.failover.decide(holder, self.server.now())
     }
 
@@ -155,7 +172,8 @@ impl Assigner<'_> {
     async fn reconcile(&mut self) -> Result<Decision, String> {
         self.holder = None;
         let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_TIMEOUT)?;
-        let holder = self.read_holder(&api).await?;
+        let holder = read_holder(&api, self.config).await?;
+        self.last_known_holder = Some(holder);
         // A deposed leader fails here, instead of competing with its successor.
         let state = self.server.consensus().linearizable().await.map_err(|error| error.to_string())?;
         let decision = self.decide(&state, holder);
@@ -170,19 +188,9 @@ impl Assigner<'_> {
         }
         tracing::info!(address = %self.config.address, node, server = target, "assigned the floating IP");
         self.failover.record_move(self.server.now());
+        self.last_known_holder = Some(Some(target));
         self.holder = Some((Some(target), Instant::now()));
         Ok(decision)
-    }
-
-    async fn read_holder(&self, api: &Api) -> Result<Option<ServerId>, String> {
-        let FloatingIpConfig { id, address, .. } = self.config;
-        let body = api.call(Method::GET, &format!("/floating_ips/{id}"), Bytes::new()).await;
-        let body = body.map_err(|failure| format!("read floating IP {id}: {}", failure.message))?;
-        let found = body.pointer("/floating_ip/ip").and_then(Value::as_str).unwrap_or_default();
-        if found != address.to_string() {
-            return Err(format!("floating IP {id} has the address {found:?}; correct floating_ip.id or floating_ip.address"));
-        }
-        Ok(body.pointer("/floating_ip/server").and_then(Value::as_u64))
     }
 
     async fn assign(&self, api: &Api, server: ServerId) -> Result<(), String> {
@@ -200,4 +208,15 @@ impl Assigner<'_> {
         let timed_out = |_| Err(format!("action {action} did not finish within {} s", ACTION_TIMEOUT.as_secs()));
         timeout(ACTION_TIMEOUT, finished).await.unwrap_or_else(timed_out)
     }
+}
+
+async fn read_holder(api: &Api, config: &FloatingIpConfig) -> Result<Option<ServerId>, String> {
+    let FloatingIpConfig { id, address, .. } = config;
+    let body = api.call(Method::GET, &format!("/floating_ips/{id}"), Bytes::new()).await;
+    let body = body.map_err(|failure| format!("read floating IP {id}: {}", failure.message))?;
+    let found = body.pointer("/floating_ip/ip").and_then(Value::as_str).unwrap_or_default();
+    if found != address.to_string() {
+        return Err(format!("floating IP {id} has the address {found:?}; correct floating_ip.id or floating_ip.address"));
+    }
+    Ok(body.pointer("/floating_ip/server").and_then(Value::as_u64))
 }

@@ -24,7 +24,8 @@ use floe_control::{
     keyring,
 };
 use floe_keyring::Keks;
-use floe_model::{JobType, Timestamp};
+use floe_model::{JobType, StringMap, Timestamp};
+use floe_problems::FloatingIpStatus;
 use floe_state::{Command, Outcome, State, command::Refusal};
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError, RwLock},
@@ -40,6 +41,8 @@ pub struct ServerConfig {
     pub name: String,
     /// The version of this build.
     pub version: &'static str,
+    /// The build identifier.
+    pub revision: &'static str,
     /// The server's region.
     pub region: String,
     /// The region from which ACL objects, namespaces and node pools are replicated, if any.
@@ -71,6 +74,7 @@ impl Default for ServerConfig {
         Self {
             name: "floe".to_owned(),
             version: "",
+            revision: "",
             region: floe_model::ids::DEFAULT_REGION.to_owned(),
             authoritative_region: None,
             datacenter: "dc1".to_owned(),
@@ -132,7 +136,8 @@ struct Inner {
     writes: Mutex<WriteStats>,
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
-    floating_ip_warning: Mutex<Option<String>>,
+    floating_ip_status: Mutex<FloatingIpStatus>,
+    host_health: Mutex<StringMap>,
     replication_error: Mutex<Option<String>>,
     notifications: watch::Sender<Arc<NotificationConfig>>,
     uploads: OnceLock<Arc<Uploads>>,
@@ -173,7 +178,8 @@ impl Server {
             writes: Mutex::default(),
             workers,
             providers: Default::default(),
-            floating_ip_warning: Mutex::default(),
+            floating_ip_status: Mutex::default(),
+            host_health: Mutex::default(),
             replication_error: Mutex::default(),
             notifications: watch::Sender::default(),
             uploads: OnceLock::new(),
@@ -231,9 +237,19 @@ impl Server {
         self.inner.notifications.subscribe()
     }
 
-    /// The reason why this server, as the leader, cannot assign the floating IP: a problem and its fix, separated by `; `.
-    pub(crate) fn floating_ip_warning(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        self.inner.floating_ip_warning.lock().unwrap_or_else(PoisonError::into_inner)
+    /// What this server, as the leader, finds wrong with the floating IP.
+    pub(crate) fn floating_ip_status(&self) -> std::sync::MutexGuard<'_, FloatingIpStatus> {
+        self.inner.floating_ip_status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the member tags that describe the health of this server's host. Empty ones are left out.
+    pub fn set_host_health(&self, mut tags: StringMap) {
+        tags.retain(|_, value| !value.is_empty());
+        *self.host_health() = tags;
+    }
+
+    pub(crate) fn host_health(&self) -> std::sync::MutexGuard<'_, StringMap> {
+        self.inner.host_health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The reason why this server, as the leader, cannot replicate from the authoritative region.

@@ -41,6 +41,11 @@ fn generation_and_reboot_follow_the_profile() {
     assert_eq!(state("b", 10), "10 false true");
     add(11, "c");
     assert_eq!([state("b", 11), state("c", 11), state("b", 10)], ["10 true false", "11 true true", "10 false false"]);
+    for (params, expected) in [("quiet", "10 false false"), ("quiet panic=10", "10 true false")] {
+        fs::write(root.join("a/kernel-params"), "quiet").unwrap();
+        fs::write(root.join("b/kernel-params"), params).unwrap();
+        assert_eq!(state("b", 10), expected);
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Problems in the CLI and the API, and their delivery to webhooks.
 
+mod host_health;
 mod receivers;
 mod slow;
 

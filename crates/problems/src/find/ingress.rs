@@ -1,7 +1,7 @@
 //! Ingress proxies, the floating IP, and the certificates of host names.
 
 use super::machines::{node_object, status_command};
-use crate::{Finding, Kind, Observations, finding::Object};
+use crate::{Finding, FloatingIpStatus, Kind, Observations, finding::Object};
 use floe_model::{
     Nanos, Node, NodeStatus, Timestamp,
     problem::{Hostname, ObjectType, Severity},
@@ -23,7 +23,7 @@ pub(super) fn check(state: &State, observed: &Observations, now: Timestamp) -> V
     let nodes: Vec<&Node> = state.nodes().map(|node| &**node).filter(is_ingress).collect();
     let has_working_proxy = nodes.iter().any(|node| !node.attributes.contains_key(INGRESS_PROBLEM));
     let mut found: Vec<_> = nodes.iter().flat_map(|node| [proxy_down(node, has_working_proxy), proxy_warning(node)]).flatten().collect();
-    found.extend(observed.floating_ip.as_deref().map(floating_ip));
+    found.extend(floating_ip(&observed.floating_ip));
     let mut seen = BTreeSet::new();
     for host in observed.hostnames.iter().filter(|host| !nodes.is_empty() && seen.insert(&host.hostname)) {
         // A certificate is ordered once the service has an instance and a proxy runs.
@@ -52,10 +52,16 @@ fn proxy_warning(node: &Node) -> Option<Finding> {
     Some(finding.next("Restart Caddy on that node after the change.", status_command(node)).grace(WARNING_GRACE))
 }
 
-fn floating_ip(warning: &str) -> Finding {
-    let (cause, fix) = warning.split_once("; ").unwrap_or((warning, "see the leader's log"));
-    let summary = "The floating IP is not under control";
-    Finding::new(Object::named(ObjectType::Cluster, "ingress"), Kind::FloatingIp, Severity::Warning, summary).cause(cause).next(fix, "")
+fn floating_ip(status: &FloatingIpStatus) -> Option<Finding> {
+    let parts = || status.warnings().map(|warning| warning.split_once("; ").unwrap_or((warning, "see the leader's log")));
+    let (_, fix) = parts().next()?;
+    let (severity, summary) = match &status.error {
+        Some(_) if status.is_down => (Severity::Critical, "The floating IP reaches no working ingress node"),
+        Some(_) => (Severity::Warning, "The floating IP is not under control"),
+        None => (Severity::Warning, "The floating IP may not fail over"),
+    };
+    let finding = Finding::new(Object::named(ObjectType::Cluster, "ingress"), Kind::FloatingIp, severity, summary);
+    Some(finding.causes(parts().map(|(cause, _)| cause)).next(fix, ""))
 }
 
 fn certificate(state: &State, host: &Hostname, can_order: bool, now: Timestamp) -> Option<Finding> {

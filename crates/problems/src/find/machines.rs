@@ -19,7 +19,6 @@ use std::{cell::LazyCell, collections::BTreeMap};
 const MAINTENANCE_GRACE: Nanos = Nanos::from_mins(15);
 /// How long a failing driver, device or log destination may take to recover.
 const COMPONENT_GRACE: Nanos = Nanos::from_mins(5);
-const REBOOT_GRACE: Nanos = Nanos::from_hours(24);
 /// A disk is short of space from the first percentage, and until it is below the second.
 const DISK_LOW_PERCENT: (f64, f64) = (90.0, 87.0);
 /// How far a clock may differ from the median of all machines.
@@ -47,7 +46,7 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
         if node.status.is_unreachable() {
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(|| down(node)));
         } else {
-            found.extend([full_disk(node), components(node), reboot(node)].into_iter().flatten());
+            found.extend([full_disk(node), components(node)].into_iter().flatten());
         }
     }
     // The median is the reference, so that a leader with a wrong clock is reported instead of all the others.
@@ -113,13 +112,6 @@ fn components(node: &Node) -> Option<Finding> {
             .next("Repair it on the node.", status_command(node))
             .grace(COMPONENT_GRACE)
     })
-}
-
-fn reboot(node: &Node) -> Option<Finding> {
-    node.attributes.get(floe_model::node::REBOOT_REQUIRED).filter(|value| *value == "true")?;
-    let finding = Finding::new(node_object(node), Kind::RebootRequired, Severity::Warning, &format!("Node {} needs a reboot", node.name))
-        .cause("Its NixOS generation has a kernel or initrd that it has not booted.");
-    Some(finding.next("Drain and reboot it. cluster apply does both.", "floe cluster apply").grace(REBOOT_GRACE))
 }
 
 fn low_disk(state: &State, object: Object<'_>, machine: &Machine) -> Option<Finding> {

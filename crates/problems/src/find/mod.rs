@@ -7,6 +7,7 @@ mod batch;
 mod cluster;
 mod crashes;
 mod deployments;
+pub mod host;
 mod ingress;
 mod machines;
 mod placement;
@@ -75,6 +76,7 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
 /// The problems of nodes, servers, ingress, volumes and the cluster.
 pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
     let mut found = machines::check(state, observed);
+    found.extend(host::check(state, observed, now));
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));
     found.extend(regions::check(&observed.regions));

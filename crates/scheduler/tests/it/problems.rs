@@ -316,6 +316,25 @@ fn a_leader_with_a_wrong_clock_is_reported_instead_of_the_others() {
 }
 
 #[test]
+fn a_failed_unit_of_a_server_is_notified_after_five_minutes_unlike_a_rebuilding_array() {
+    use find::host::{FAILED_UNITS, MONITORED, REBUILDING_ARRAYS};
+    let mut cluster = Cluster::new(0);
+    let tags = [MONITORED, FAILED_UNITS, REBUILDING_ARRAYS].map(|name| (name.to_owned(), "x".to_owned())).into();
+    cluster.observed.machines = [("s".to_owned(), Machine { name: "s".to_owned(), tags, ..Machine::default() })].into();
+    assert_eq!((cluster.titles(290).len(), cluster.kinds()), (0, vec!["raid-rebuilding", "unit-failed"]));
+    assert_eq!(cluster.titles(60), ["Warning: A systemd unit of s has failed"]);
+}
+
+#[test]
+fn a_floating_ip_that_may_not_fail_over_is_a_warning_until_it_is_down() {
+    let mut cluster = Cluster::new(0);
+    cluster.observed.floating_ip.obstacles = vec!["the token may not write; replace it".to_owned()];
+    assert_eq!(cluster.titles(60), ["Warning: The floating IP may not fail over"]);
+    (cluster.observed.floating_ip.error, cluster.observed.floating_ip.is_down) = (Some("refused".to_owned()), true);
+    assert_eq!(cluster.titles(60), ["Critical: The floating IP reaches no working ingress node"]);
+}
+
+#[test]
 fn problems_and_queues_are_bounded() {
     let mut cluster = Cluster::new(0);
     for count in [MAX_PROBLEMS, MAX_PROBLEMS + 5] {

@@ -172,7 +172,7 @@ impl Monitor<'_> {
         let snapshots = self.server.snapshots().into_iter();
         let snapshots =
             snapshots.map(|(label, status)| SnapshotTarget { label: label.to_owned(), interval, last: status.last, error: status.error });
-        let (servers, snapshots, floating_ip) = (servers.collect(), snapshots.collect(), self.server.floating_ip_warning().clone());
+        let (servers, snapshots, floating_ip) = (servers.collect(), snapshots.collect(), self.server.floating_ip_status().clone());
         let shared = self.shared();
         let mut machines = shared.machines.clone();
         machines.retain(|id, _| state.node(&id.as_str().into()).is_none_or(|node| !node.status.is_unreachable()));

@@ -5,7 +5,11 @@ use crate::{
     Server,
     http::{Agent, builds, proxy},
 };
-use floe_api::{CLOCK_TAG, node::HostStats};
+use floe_api::{
+    CLOCK_TAG,
+    node::HostStats,
+    problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG},
+};
 use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, wire};
 use floe_problems::{Disk, Machine};
 use futures::{StreamExt, stream};
@@ -13,11 +17,9 @@ use http_body_util::{BodyExt, Limited};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// The member tags with a server's data directory and its usage, the number of root keys that it cannot decrypt, its receivers, and the
-/// cluster's name.
+/// The member tags with a server's data directory and its usage, the number of root keys that it cannot decrypt, and the cluster's name.
 const DISK_TAG: &str = "disk_usage";
 const ROOT_KEYS_TAG: &str = "unavailable_root_keys";
-const RECEIVERS_TAG: &str = "notification_receivers";
 const CLUSTER_NAME_TAG: &str = "cluster_name";
 /// The member tag with the uploads that a server failed to copy.
 const UPLOADS_TAG: &str = "missing_uploads";
@@ -42,9 +44,10 @@ pub(crate) async fn own_tags(server: &Server, data_dir: Option<String>) -> Strin
         (ROOT_KEYS_TAG, Some(server.root_keys().undecryptable().len().to_string())),
         (UPLOADS_TAG, server.uploads().ok().and_then(|uploads| uploads.problem())),
         (RECEIVERS_TAG, Some(receivers.join(", "))),
+        (HAS_BACKUP_REPOSITORY_TAG, Some(server.backups().repository().is_some().to_string())),
         (CLUSTER_NAME_TAG, Some(config.cluster_name.clone()).filter(|name| !name.is_empty())),
     ];
-    tags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    tags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).chain(server.host_health().clone()).collect()
 }
 
 /// The percentages of used space and inodes, as `df` computes them.
@@ -71,6 +74,7 @@ fn of_server(name: &str, tags: &StringMap, window: (Timestamp, Timestamp)) -> Op
         unavailable_root_keys: tags.get(ROOT_KEYS_TAG).and_then(|count| count.parse().ok()).unwrap_or(0),
         missing_uploads: tags.get(UPLOADS_TAG).cloned(),
         receivers: tags.get(RECEIVERS_TAG).cloned(),
+        tags: tags.clone(),
         ..Machine::default()
     })
 }

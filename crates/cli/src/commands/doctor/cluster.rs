@@ -151,7 +151,10 @@ impl Cluster {
             .map(|(name, _)| name)
             .collect();
         let fix = "floe cluster apply drains and reboots it";
-        Ok(names.into_iter().map(|name| finding(format!("{name} has a new kernel or initrd that it has not booted"), fix)).collect())
+        Ok(names
+            .into_iter()
+            .map(|name| finding(format!("{name} has a new kernel, initrd or kernel command line that it has not booted"), fix))
+            .collect())
     }
 }
 

@@ -5,6 +5,7 @@ mod ingress;
 mod machine;
 mod network;
 mod problems;
+mod setup;
 
 use crate::{
     args::DoctorArgs,
@@ -27,6 +28,15 @@ struct Finding {
 
 fn finding(problem: impl Into<String>, fix: impl Into<String>) -> Finding {
     Finding { problem: problem.into(), fix: fix.into() }
+}
+
+/// A finding that does not change the exit code.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Advice {
+    name: &'static str,
+    #[serde(flatten)]
+    finding: Finding,
 }
 
 /// A check's findings, or why it could not run.
@@ -71,22 +81,27 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
         ("generations", cluster.pending_reboots()),
     ];
     let mut checks = Vec::from(outcomes.map(Check::new));
-    checks.push(Check::new(("problems", problems::check(client, &checks).await)));
+    let open = super::problems::all(client).await.map_err(cluster::explain);
+    checks.push(Check::new(("problems", borrow_result(&open).map(|open| problems::findings(open, &checks)))));
+    let advice: Vec<_> = open.iter().flatten().filter_map(problems::advice).chain(setup::missing(&cluster)).collect();
     if args.json {
-        output::json(&serde_json::json!({ "Checks": checks }))?;
+        output::json(&serde_json::json!({ "Checks": checks, "Advice": advice }))?;
     } else {
-        show(&checks);
+        show(&checks, &advice);
     }
     Ok(if checks.iter().all(|check| check.findings.is_empty()) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FINDINGS) })
 }
 
-fn show(checks: &[Check]) {
+fn show(checks: &[Check], advice: &[Advice]) {
     let rows: Vec<_> = checks.iter().map(|check| vec![check.name.to_owned(), output::status(check.status), check.reason.clone()]).collect();
     output::line(columns(&rows));
     for check in checks {
         for Finding { problem, fix } in &check.findings {
             output::line(format!("\n{}: {problem}\n  Fix: {fix}", output::bold(check.name)));
         }
+    }
+    for Advice { name, finding: Finding { problem, fix } } in advice {
+        output::line(format!("\n{} ({name}): {problem}\n  Next: {fix}", output::bold("advice")));
     }
 }
 

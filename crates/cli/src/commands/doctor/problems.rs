@@ -1,9 +1,11 @@
 //! Reports the problems that the servers have found.
 
-use super::{Check, CheckResult, cluster::explain, finding};
-use crate::commands::problems::{all, headline};
-use floe_api::ApiClient;
+use super::{Advice, Check, Finding, finding};
+use crate::commands::problems::headline;
 use floe_model::problem::Problem;
+
+/// The kinds of problem with which the cluster may be working as intended.
+const ADVISORY_KINDS: [&str; 3] = ["nixpkgs-outdated", "raid-rebuilding", "unit-failed"];
 
 /// The check that looks for the same fault directly, and so also works without a leader.
 fn direct_check(problem: &Problem) -> Option<&'static str> {
@@ -17,13 +19,17 @@ fn direct_check(problem: &Problem) -> Option<&'static str> {
     })
 }
 
-/// Leaves out the problems that one of `checks` has already reported.
-pub(super) async fn check(client: &ApiClient, checks: &[Check]) -> CheckResult {
+/// Leaves out advice, and the problems that one of `checks` has already reported.
+pub(super) fn findings(problems: &[Problem], checks: &[Check]) -> Vec<Finding> {
     let has_failed = |name: &str| checks.iter().any(|check| check.name == name && !check.findings.is_empty());
-    let problems = all(client).await.map_err(explain)?.into_iter().filter(|problem| !direct_check(problem).is_some_and(has_failed));
-    let describe = |problem: Problem| {
-        let command = if problem.command.is_empty() { String::new() } else { format!(" ({})", crate::output::in_region(&problem.command)) };
-        finding(format!("{}. {}", headline(&problem), problem.cause.join(" ")), format!("{}{command}", problem.next_step))
-    };
-    Ok(problems.map(describe).collect())
+    problems.iter().filter(|problem| advice(problem).is_none() && !direct_check(problem).is_some_and(has_failed)).map(describe).collect()
+}
+
+pub(super) fn advice(problem: &Problem) -> Option<Advice> {
+    ADVISORY_KINDS.into_iter().find(|kind| problem.kind == *kind).map(|name| Advice { name, finding: describe(problem) })
+}
+
+fn describe(problem: &Problem) -> Finding {
+    let command = if problem.command.is_empty() { String::new() } else { format!(" ({})", crate::output::in_region(&problem.command)) };
+    finding(format!("{}. {}", headline(problem), problem.cause.join(" ")), format!("{}{command}", problem.next_step))
 }

@@ -49,6 +49,8 @@ pub(super) struct Project {
     pub(super) faults: Vec<Fault>,
     /// Create requests take effect, but get no response while this is set.
     pub(super) stalls: bool,
+    /// Whether the token may only read.
+    pub(super) is_read_only: bool,
     actions: Vec<Value>,
     last_id: u64,
     is_shut_down: bool,
@@ -155,6 +157,8 @@ impl Project {
         let server = id("/v1/servers/").filter(|id| self.servers.contains_key(id));
         let action = id("/v1/actions/").and_then(|id| self.actions.iter().find(|action| action["id"] == id)).cloned();
         Some(match (method, path, server, action) {
+            _ if self.is_read_only && method != "GET" => error(403, "token_readonly", "the token is read-only"),
+            ("PUT", "/v1/floating_ips/42", ..) if body == b"{}" => (200, json!({ "floating_ip": self.floating_ip() })),
             ("GET", "/v1/servers", ..) => (200, self.list(query)),
             ("POST", "/v1/servers", ..) => return self.create(serde_json::from_slice(body).unwrap()),
             ("GET", "/v1/floating_ips/42", ..) => (200, json!({ "floating_ip": self.floating_ip() })),

@@ -34,14 +34,48 @@ fn unassignable_floating_ip_is_reported_and_not_moved() {
         wait_reported(world, &server, "check floating_ip.hcloud.token_file");
         private_file(world, "hcloud.token", cloud::TOKEN);
         wait_reported(world, &server, "correct floating_ip.id or floating_ip.address");
-        for (holder, message) in [(Some(9), "assigned to server 9, which is not in"), (None, "no node in floating_ip.servers is a ready")] {
+        let no_node = "no node in floating_ip.servers is a ready";
+        for (holder, message, severity) in
+            [(None, no_node, "critical"), (Some(9), "assigned to server 9, which is not in", "warning"), (Some(1), no_node, "critical")]
+        {
             server.terminate();
             server.reconfigure(|c| c["floating_ip"]["address"] = json!(FLOATING_ADDRESS));
             cloud.project().floating_holder = holder;
             server.start();
             wait_reported(world, &server, message);
+            server.api().wait(severity, "/v1/problems", |open| {
+                open.as_array()?.iter().any(|problem| problem["Kind"] == "floating-ip" && problem["Severity"] == severity).then_some(())
+            });
         }
         assert_eq!(cloud.project().assignments, [0_u64; 0]);
+    });
+}
+
+#[test]
+fn a_read_only_token_and_wrong_server_ids_are_reported_before_any_move() {
+    world(|world| {
+        let cloud = Cloud::start();
+        let mut config = floating_ip_config(world, &cloud);
+        config["servers"]["n3"] = json!(3);
+        let set_address = |id: u64, ip: &str| cloud.project().servers.get_mut(&id).unwrap()["private_net"] = json!([{ "ip": ip }]);
+        set_address(2, "192.0.2.1");
+        cloud.project().is_read_only = true;
+        cloud.project().floating_holder = Some(1);
+        let agent = world.agent("n1").set(|c| c["floating_ip"] = config).start();
+        let faults =
+            ["the API token may not write", "server 2 (n2) has the address of node n1", "server 3 (n3) is not in the token's project"];
+        faults.iter().for_each(|fault| wait_reported(world, &agent, fault));
+        let wait_listed = |is_listed: bool| {
+            let matches = |open: &Value| faults.iter().all(|fault| open.to_string().contains(fault) == is_listed).then_some(());
+            agent.api().wait("the problem follows the faults", "/v1/problems", matches);
+        };
+        wait_listed(true);
+        set_address(1, "192.0.2.1");
+        set_address(2, "192.0.2.2");
+        cloud.project().add("another-name", json!({}));
+        cloud.project().is_read_only = false;
+        wait_listed(false);
+        assert!(!agent.log().contains("server 1 (n1)") && cloud.project().assignments.is_empty());
     });
 }
 

@@ -1,0 +1,29 @@
+//! Advice on the optional parts of a cluster that are not set up.
+
+use super::{Advice, cluster::Cluster, finding};
+use floe_api::problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG};
+use floe_model::service::ingress::INGRESS_PORT;
+
+/// Gives no advice on what it cannot read, such as the settings of older servers.
+pub(super) fn missing(cluster: &Cluster) -> impl Iterator<Item = Advice> {
+    let all_servers_report = |tag: &str, value: &str| {
+        let mut values = cluster.members.iter().flatten().filter_map(|member| member.tags.get(tag)).peekable();
+        values.peek().is_some() && values.all(|found| found == value)
+    };
+    let lacks_ingress = cluster.nodes.as_ref().is_ok_and(|nodes| nodes.iter().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
+    let ingress = lacks_ingress.then(|| advice("ingress", "no node serves host names", "hosts.NAME.ingress = true;", "client.ingress"));
+    let backups = all_servers_report(HAS_BACKUP_REPOSITORY_TAG, "false").then(|| {
+        let line = r#"cluster.backup = { repository = "sftp://USER@HOST:23/floe"; hostKey = "ssh-ed25519 KEY"; };"#;
+        advice("backups", "volumes cannot be backed up", line, "backup")
+    });
+    let notifications = all_servers_report(RECEIVERS_TAG, "").then(|| {
+        let line = r#"cluster.notifications.webhook.chat = { format = "slack"; urlFile = "slack-url"; };"#;
+        advice("notifications", "problems are sent to no receiver", line, "notifications")
+    });
+    [ingress, backups, notifications].into_iter().flatten()
+}
+
+fn advice(name: &'static str, consequence: &str, inventory_line: &str, block: &str) -> Advice {
+    let fix = format!("configure the agents' {block} block, or add to the inventory: {inventory_line}");
+    Advice { name, finding: finding(format!("not set up, so {consequence}"), fix) }
+}
