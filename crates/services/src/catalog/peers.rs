@@ -17,6 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
     sync::Arc,
     time::Duration,
 };
@@ -27,7 +28,11 @@ const OPEN_RETRY: Duration = Duration::from_secs(60);
 /// When to reset the proxy's connections to an unreachable host, in rounds since it became unreachable. Without a reset, a request on a
 /// pooled connection would hang for many minutes. The first delay allows for the proxy's next DNS lookup; the second lets WebSockets and
 /// slow requests survive a short outage.
-const RESETS: [(u64, Reset); 2] = [(1, Reset::Stalled), (20, Reset::All)];
+const RESETS: [(RangeInclusive<u64>, Reset); 2] = [(1..=4, Reset::Stalled), (20..=20, Reset::All)];
+/// After a reset, the proxy repeats the request on its next idle connection to the same host, where it stalls again. So a round makes
+/// several passes, at most one for each of the 32 idle connections that Caddy keeps.
+const MAX_RESET_PASSES: usize = 32;
+const RESET_PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs until dropped. Idle while no service spans two hosts.
 pub(super) async fn run(writer: Arc<Writer>, is_current: watch::Receiver<bool>, has_ingress: bool) {
@@ -76,7 +81,7 @@ impl Prober {
                 avoided = unreachable;
             }
             for (rounds, scope) in RESETS.into_iter().filter(|_| self.has_ingress) {
-                let due = lost_at_round.iter().filter(|(_, since)| **since + rounds == round);
+                let due = lost_at_round.iter().filter(|(_, since)| rounds.contains(&(round - **since)));
                 reset_connections(due.flat_map(|(host, _)| catalog.ingress_endpoints_on(*host)).collect(), scope).await;
             }
             if catalog.peers().next().is_none() {
@@ -107,12 +112,24 @@ async fn reset_connections(ports: BTreeSet<SocketAddr>, scope: Reset) {
     if ports.is_empty() {
         return;
     }
-    let result = tokio::task::spawn_blocking(move || sockets::reset(&ports, scope).map_err(|error| floe_errors::chain(&error))).await;
+    let result = tokio::task::spawn_blocking(move || reset_until_none_is_left(&ports, scope)).await;
     match result.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(0) => {}
         Ok(count) => tracing::info!(count, "reset ingress connections to an unreachable machine"),
         Err(error) => tracing::warn!(error, "failed to reset ingress connections to an unreachable machine, so requests on them hang"),
     }
+}
+
+fn reset_until_none_is_left(ports: &BTreeSet<SocketAddr>, scope: Reset) -> Result<usize, String> {
+    let mut total = 0;
+    for _ in 0..MAX_RESET_PASSES {
+        match sockets::reset(ports, scope).map_err(|error| floe_errors::chain(&error))? {
+            0 => break,
+            count => total += count,
+        }
+        std::thread::sleep(RESET_PAUSE);
+    }
+    Ok(total)
 }
 
 fn outcome(dial: Option<TcpProbe>) -> DialOutcome {

@@ -8,9 +8,11 @@ mod slow {
     };
     use serde_json::json;
 
-    /// Responds to each request with the node's name, and keeps the connection open.
-    const KEEP_ALIVE: &str =
-        r#"while read -r line; do [ -n "${line%?}" ] || printf 'HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n%s;' "$1"; done"#;
+    /// Responds to each request with the node's name, and keeps the connection open. Paths under `/slow` take two seconds.
+    const KEEP_ALIVE: &str = r#"while read -r line; do
+        case $line in "GET /slow"*) busybox sleep 2 ;; esac
+        [ -n "${line%?}" ] || printf 'HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n%s;' "$1"
+    done"#;
 
     #[test]
     fn connections_to_a_dead_machine_do_not_hang() {
@@ -28,7 +30,8 @@ mod slow {
             let socket = n1.host.run(|| Running::start(n1.request(&upgrade)));
             // Wait long enough for n2 to have responded to a ping.
             socket.wait_for("tick 10\n");
-            assert!(fetch_all().contains("n2;"));
+            // Leave Caddy with more idle connections to n2 than the next requests use.
+            assert!(n1.curl(n1.host, &["--insecure", "--parallel", "https://site.internal/slow[1-50]"]).stdout.contains("n2;"));
 
             partition(&[n1.host, n2.host], &[(n1.host, n2.host)]);
             assert_eq!(fetch_all(), "n1;".repeat(20));
