@@ -102,6 +102,8 @@ mod slow {
             ca.resolve_to(&other);
             let (first, _second) = (issuer.start_caddy(), other.start_caddy());
             [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
+            // If the other Caddy ran first, its node remains the issuer until its next sync, and would fail the first challenge.
+            eventually("the other node forwards challenges", || other.admin("/config/", &[]).contains("X-Floe-Challenge").then_some(()));
 
             // Add each host name while earlier certificate orders are still in progress.
             let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
