@@ -39,6 +39,9 @@ let
   place = address: port: "${if isIpv6 address then "[${address}]" else address}:${toString port}";
   serverList = map (address: place address cluster.rpcPort) addresses;
 
+  # No IP address is known then: tailnet.nix sets addresses and firewall rules by interface.
+  hasTailnet = cluster.tailnet != null;
+
   hasHostSecrets = cluster.secrets != null;
   isEncrypted = hasHostSecrets && cluster.secrets != "files";
 
@@ -137,7 +140,7 @@ let
       map (name: {
         name = addressOf name;
         value = [ name ];
-      }) (builtins.attrNames hosts)
+      }) (lib.optionals (!hasTailnet) (builtins.attrNames hosts))
     );
     services.openssh.enable = lib.mkDefault true;
     users.users = lib.mkIf (cluster.sshKeys != [ ]) {
@@ -199,6 +202,7 @@ let
     ]
     ++ lib.optional (host.hetzner != null) self.nixosModules.hetzner
     ++ lib.optional (host.wireguard != null) ./tunnel-retry.nix
+    ++ lib.optional hasTailnet ./tailnet.nix
     ++ lib.optional isEncrypted (
       import ./secrets.nix {
         inherit host;
@@ -206,6 +210,7 @@ let
         hasHcloudToken = cluster.hcloudTokenFile != null;
         notificationSecrets = builtins.attrNames cluster.notificationSecrets;
         backupSecrets = builtins.attrNames (backupOf host).secrets;
+        extraSecrets = builtins.attrNames host.extraSecrets;
         federationSecrets = builtins.filter (name: name != null) (
           map (peer: peer.secretName) (builtins.attrValues peers)
         );
@@ -224,8 +229,15 @@ let
       networking.wireguard = lib.mkIf (host.wireguard != null) (wireguard host);
       # Who has no key gets no answer there.
       networking.firewall.allowedUDPPorts = lib.optional (host.wireguard != null) host.wireguard.port;
+      # The other hosts admit only this address, so connections must not come from a temporary one.
+      networking.tempAddresses = lib.mkIf (
+        host.wireguard == null && isIpv6 host.address && builtins.attrNames hosts != [ host.name ]
+      ) (lib.mkDefault "enabled");
+      services.tailscale.authKeyFile = lib.mkIf hasTailnet (
+        lib.mkDefault host.extraSecrets.tailscale-auth-key
+      );
       services.floe = lib.mkMerge [
-        {
+        (lib.mkIf (!hasTailnet) {
           bindAddress = lib.mkDefault host.address;
           firewallPeers = lib.mkDefault (
             builtins.concatMap addressesOf (
@@ -233,6 +245,8 @@ let
             )
             ++ poolPeers
           );
+        })
+        {
           server.enable = host.isServer;
           client.enable = host.isClient;
           backup = builtins.mapAttrs (_: lib.mkDefault) (backupOf host).options;
@@ -280,7 +294,9 @@ let
         (lib.mkIf host.isClient {
           client = {
             # Services are reached where the cluster's own traffic goes: the default route of a machine in the cloud leads to the public network.
-            advertiseAddress = lib.mkIf (!lib.hasPrefix "127." host.address) (lib.mkDefault host.address);
+            advertiseAddress = lib.mkIf (!hasTailnet && !lib.hasPrefix "127." host.address) (
+              lib.mkDefault host.address
+            );
             bindWildcardDefaultHostNetwork = lib.mkIf (cluster.bindWildcardDefaultHostNetwork != null) (
               lib.mkDefault cluster.bindWildcardDefaultHostNetwork
             );
@@ -304,12 +320,16 @@ let
     // lib.optionalAttrs (host.hetzner != null) {
       floe.hetzner = {
         inherit (host.hetzner) kind;
+        ipv4 = lib.mkDefault (
+          host.hetzner.ipv4
+            or (if host.publicAddress != null && !isIpv6 host.publicAddress then true else null)
+        );
         ipv6 = host.hetzner.ipv6 or null;
         vlan = host.hetzner.vlan or null;
         privateGateway = host.hetzner.gateway or null;
         interface = host.hetzner.interface or null;
         disks = lib.mkIf (host.hetzner.disks or null != null) host.hetzner.disks;
-        privateAddress = host.outerAddress;
+        privateAddress = host.givenAddress;
         privateNetwork = lib.mkDefault cluster.privateNetwork;
         floatingIp = lib.mkIf (
           cluster.floatingIp != null && host.ingress && hetznerIds ? ${host.name}

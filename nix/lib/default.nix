@@ -23,6 +23,8 @@ rec {
     };
   # The job options, for a call of lib.evalModules. The result is in `config.rendered`.
   jobModule = (import ./jobs { inherit (nixpkgs) lib; }).module;
+  # What a host whose root is reset at boot must keep, besides /etc/floe.
+  stateDirectories = import ./state-directories.nix;
   # An inventory's errors, warnings, hosts and servers, or its regions, without nixpkgs.
   readInventory = import ./regions.nix (import ./inventory.nix);
 }

@@ -5,7 +5,8 @@
 #   warnings  what is allowed and unwise
 #   cluster   with its defaults
 #   hosts     by name, each with its defaults and with `name`, `isServer`, `isClient`; where hosts speak through WireGuard, `address` is the one in the
-#             tunnel, `outerAddress` the one that was given, and `wireguard` has all that is to be known of the host's end
+#             tunnel, `outerAddress` the one that was given, and `wireguard` has all that is to be known of the host's end; on a tailnet, both
+#             are its MagicDNS name; `givenAddress` is always the one that was given
 #   pools     the autoscaled pools by name, each with its defaults and with `name`
 #   servers   the names of those that are servers, in order
 # regions.nix checks what concerns several regions, and completes cluster.federation.peers.
@@ -41,6 +42,8 @@ let
     bindWildcardDefaultHostNetwork = null;
     hostNetworks = { };
     wireguard = null;
+    tailnet = null;
+    extraSecrets = [ ];
     privateNetwork = "10.0.0.0/16";
     hcloudTokenFile = null;
     floatingIp = null;
@@ -85,6 +88,7 @@ let
     targetHost = null;
     targetUser = "root";
     recipient = null;
+    extraSecrets = [ ];
     hetzner = null;
     wireguard = null;
   };
@@ -97,6 +101,7 @@ let
   hetznerKeys = {
     kind = null;
     id = null;
+    ipv4 = null;
     ipv6 = null;
     vlan = null;
     gateway = null;
@@ -137,8 +142,18 @@ let
     ) (filter (key: !(known ? ${key})) (attrNames set));
 
   ipv4 = "(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])(\\.(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])){3}";
-  isAddress =
-    text: isString text && (match ipv4 text != null || match "[0-9a-fA-F]*:[0-9a-fA-F:]*" text != null);
+  isIpv6 =
+    text:
+    let
+      groups = "[0-9a-fA-F]{1,4}(:[0-9a-fA-F]{1,4})*";
+      written = length (filter (part: isString part && part != "") (builtins.split ":" text));
+    in
+    matches groups text && written == 8 || matches "(${groups})?::(${groups})?" text && written < 8;
+  isIpv6Range =
+    text:
+    matches "[^/]+/(12[0-8]|1[01][0-9]|[1-9]?[0-9])" text
+    && isIpv6 (builtins.head (builtins.split "/" text));
+  isAddress = text: isIpv4 text || isIpv6 text;
   # 32 bytes in base64, so that the last letter before = has two bits that are nothing.
   isPublicKey = text: isString text && match "[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=" text != null;
   isName = text: match "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?" text != null;
@@ -165,12 +180,25 @@ let
   isId = value: builtins.isInt value && value > 0;
   isStrings = value: isList value && all isString value;
 
-  isMirror =
-    disks:
-    isList disks
-    && length disks == 2
-    && all (disk: isString disk && match "/dev/disk/by-id/.+" disk != null) disks
-    && builtins.elemAt disks 0 != builtins.elemAt disks 1;
+  diskErrors =
+    at: kind: disks:
+    let
+      isStable = isList disks && all (matches "/dev/disk/by-(id|path)/.+") disks;
+      stable = "under /dev/disk/by-id/ or /dev/disk/by-path/";
+      volumes = if isList disks then filter (matches ".*HC_Volume.*") disks else [ ];
+    in
+    if volumes != [ ] then
+      map (
+        disk:
+        "${at}: ${show disk} is a Hetzner Volume, which the installation would erase; name the server's own disk"
+      ) volumes
+    else if kind == "cloud" then
+      when (
+        !(isStable && length disks == 1)
+      ) "${at}: must be a list of one path ${stable}; names such as /dev/sda can change between boots"
+    else
+      when (!(isStable && length disks == 2 && builtins.elemAt disks 0 != builtins.elemAt disks 1))
+        "${at}: must be two different paths ${stable}; names such as /dev/nvme0n1 can change between boots";
 
   given = if isAttrs inventory then inventory else { };
   givenCluster = if isAttrs (given.cluster or null) then given.cluster else { };
@@ -456,6 +484,31 @@ let
   };
   backup = if givenBackup == null then null else builtins.mapAttrs backupOf repositories;
 
+  # The operator's own secrets that floe delivers to a host: the path of each, by name.
+  extraSecretsOf =
+    host:
+    builtins.listToAttrs (
+      map (name: {
+        inherit name;
+        value = "${if secretPrefix == null then secretPrefixes.files else secretPrefix}extra-${name}";
+      }) (cluster.extraSecrets ++ host.extraSecrets ++ when hasTailnet "tailscale-auth-key")
+    );
+  extraSecretErrors =
+    at: value:
+    when (!(isList value && all isSecretName value))
+      "${at}.extraSecrets: must be a list of names of files in the secrets directory (lowercase letters, digits and -; not ${list ownSecrets})";
+
+  hasTailnet = cluster.tailnet != null;
+  tailnetErrors =
+    when (hasTailnet && !(matches "([a-z0-9][a-z0-9-]*\\.)+[a-z][a-z0-9-]*" cluster.tailnet))
+      "cluster.tailnet: ${show cluster.tailnet} is not a domain; use the tailnet's MagicDNS domain, such as tail1234.ts.net"
+    ++ when (
+      hasTailnet && hasTunnel
+    ) "cluster.tailnet: cannot be combined with WireGuard; remove one of them"
+    ++
+      when (hasTailnet && givenPools != { })
+        "cluster.tailnet: cannot be combined with pools, because a new machine has no auth key; use a private network instead, or remove the pools";
+
   portRule = rule (port: isId port && port >= 1024 && port <= 65535) "a port from 1024 to 65535";
   regionRule = rule (
     name: isString name && isName name
@@ -574,12 +627,14 @@ let
     name: host:
     let
       h = hostKeys // (if isAttrs host then host else { });
+      outerAddress = if isString cluster.tailnet then "${name}.${cluster.tailnet}" else h.address;
     in
     h
     // {
-      inherit name;
-      address = if hasTunnel && !wireguard.prepare then h.wireguard.address else h.address;
-      outerAddress = h.address;
+      inherit name outerAddress;
+      address = if hasTunnel && !wireguard.prepare then h.wireguard.address else outerAddress;
+      givenAddress = h.address;
+      extraSecrets = extraSecretsOf h;
       federationAddress =
         if h.federationAddress != null then
           h.federationAddress
@@ -600,6 +655,7 @@ let
         else
           null;
       datacenter = if h.datacenter == null then cluster.datacenter else h.datacenter;
+      system = if h.system == null then hostKeys.system else h.system;
       region = if h.region == null then cluster.region else h.region;
       targetHost =
         if h.targetHost != null then
@@ -720,8 +776,8 @@ let
         n.interface != null && n.defaultRoute == true
       ) "${at}: sets both interface and defaultRoute; remove one"
       ++ when (
-        n.cidr != null && !(isRange n.cidr)
-      ) "${at}.cidr: ${show n.cidr} is not an IPv4 range, such as 203.0.113.0/24"
+        n.cidr != null && !(isRange n.cidr || isIpv6Range n.cidr)
+      ) "${at}.cidr: ${show n.cidr} is not an IPv4 range, such as 203.0.113.0/24, nor an IPv6 range"
       ++ when (!(isBool n.defaultRoute)) "${at}.defaultRoute: must be true or false"
       ++
         concatMap
@@ -765,12 +821,14 @@ let
         ++ when (
           has host "role" && !(elem host.role roles)
         ) "${at}.role: ${show host.role} is not a role; use one of ${list roles}"
-        ++ when (
-          !(has host "address")
-        ) "${at}.address: is missing; set the IP address at which the other hosts reach it"
-        ++ when (
-          has host "address" && !(isAddress host.address)
-        ) "${at}.address: ${show host.address} is not an IP address; put a DNS name in targetHost"
+        ++
+          when (!(has host "address"))
+            "${at}.address: is missing; set the IP address ${
+              if hasTailnet then "that it has outside the tailnet" else "at which the other hosts reach it"
+            }"
+        ++
+          when (has host "address" && !(isAddress host.address))
+            "${at}.address: ${show host.address} is not an IP address; put a DNS name in targetHost, or a tailnet's domain in cluster.tailnet"
         ++ when (
           has host "publicAddress" && !(isAddress host.publicAddress)
         ) "${at}.publicAddress: ${show host.publicAddress} is not an IP address"
@@ -823,6 +881,7 @@ let
         ++
           when (!isEncrypted && has host "recipient")
             "${at}.recipient: is for encrypted secrets; remove it, or set cluster.secrets to agenix or sops-nix"
+        ++ extraSecretErrors at (host.extraSecrets or [ ])
         ++ tunnelErrors at host
         ++ when (
           host ? hetzner && host.hetzner != null && !(isAttrs host.hetzner)
@@ -855,7 +914,6 @@ let
                   "vlan"
                   "gateway"
                   "interface"
-                  "disks"
                 ]
             ++ when (
               has host.hetzner "id" && !(isId host.hetzner.id && host.hetzner.kind or null == "cloud")
@@ -863,9 +921,21 @@ let
             ++ when (
               has host.hetzner "interface" && !(isString host.hetzner.interface && host.hetzner.interface != "")
             ) "${at}.hetzner.interface: must be the name of the port that is plugged in, such as enp7s0"
-            ++
-              when (has host.hetzner "disks" && !(isMirror host.hetzner.disks))
-                "${at}.hetzner.disks: must be two different paths under /dev/disk/by-id/; names such as /dev/nvme0n1 can change between boots"
+            ++ when (
+              has host.hetzner "ipv6" && !(isIpv6Range host.hetzner.ipv6)
+            ) "${at}.hetzner.ipv6: must be an IPv6 address with its prefix length, such as 2001:db8::1/64"
+            ++ when (
+              has host.hetzner "ipv4" && !(isBool host.hetzner.ipv4)
+            ) "${at}.hetzner.ipv4: must be true or false; put the address in publicAddress"
+            ++ when (
+              host.hetzner.ipv4 or null == false && isIpv4 (host.publicAddress or null)
+            ) "${at}.hetzner.ipv4: is false, so the host would not get its publicAddress; correct one of them"
+            ++ (
+              if has host.hetzner "disks" then
+                diskErrors "${at}.hetzner.disks" (host.hetzner.kind or null) host.hetzner.disks
+              else
+                [ ]
+            )
           else
             [ ]
         )
@@ -988,6 +1058,26 @@ let
         !(builtins.any mayHoldFloatingIp names)
       ) "cluster.floatingIp: no host can hold it; set ingress = true and hetzner.id on cloud hosts";
 
+  # Not errors, because a host's own modules may set addresses and firewall peers.
+  ipv6Warnings =
+    let
+      having = isFamily: filter (name: isFamily (givenHosts.${name}.address or null)) names;
+      lacksIpv6 =
+        name:
+        hetzners.${name}.kind or null == "cloud"
+        && !(has hetzners.${name} "ipv6")
+        && builtins.any (key: isIpv6 (givenHosts.${name}.${key} or null)) [
+          "address"
+          "publicAddress"
+        ];
+    in
+    when (!hasTunnel && !hasTailnet && having isIpv4 != [ ] && having isIpv6 != [ ])
+      "hosts: some addresses are IPv4 (${list (having isIpv4)}) and others IPv6 (${list (having isIpv6)}), and the firewalls admit a host only from its own address; use one family, WireGuard or a tailnet"
+    ++ map (
+      name:
+      "hosts.${name}.hetzner.ipv6: is not set, so the installed system will not have its IPv6 address; set it to that address with /64"
+    ) (filter lacksIpv6 names);
+
   clusterErrors =
     unknown "cluster" clusterKeys givenCluster
     ++ when (
@@ -1054,6 +1144,8 @@ let
     ) "cluster.sshKeys: must be a list of public keys, each a line as in ~/.ssh/id_ed25519.pub"
     ++ hostNetworksErrors "cluster.hostNetworks" cluster.hostNetworks
     ++ wireguardErrors
+    ++ tailnetErrors
+    ++ extraSecretErrors "cluster" cluster.extraSecrets
     ++ when (
       names != [ ] && count == 0
     ) "hosts: none is a server; give one host the role server or both"
@@ -1108,5 +1200,6 @@ in
       name:
       when (isAttrs givenPools.${name} && !(has givenPools.${name} "image"))
         "pools.${name}.image: is not set, so the pool gets no machines; upload a snapshot of pool-${name}, and set its ID"
-    ) (attrNames givenPools);
+    ) (attrNames givenPools)
+    ++ ipv6Warnings;
 }

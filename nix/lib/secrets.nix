@@ -10,6 +10,8 @@
   backupSecrets ? [ ],
   # The names of the secrets of cluster.federation.peers.
   federationSecrets ? [ ],
+  # The names of the operator's own secrets for this host.
+  extraSecrets ? [ ],
   # Finds a file beside the inventory.
   find,
 }:
@@ -20,6 +22,7 @@ let
     "host-secret"
   ]
   ++ backupSecrets
+  ++ map (name: "extra-${name}") extraSecrets
   ++ (
     if host.isServer then
       [

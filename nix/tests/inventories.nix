@@ -56,7 +56,13 @@ let
   notifications = import ./notifications.nix { inherit self lib; };
   backup = import ./backup.nix { inherit self lib; };
   regions = import ./regions.nix { inherit self lib; };
-  others = pools.expected // notifications.expected // backup.expected // regions.expected;
+  companions = import ./companions.nix { inherit self lib; };
+  others =
+    pools.expected
+    // notifications.expected
+    // backup.expected
+    // regions.expected
+    // companions.expected;
   expected = others // {
     only-servers-get-the-shared-secrets = {
       found = ofTemplate (config: config.systemd.services.floe.serviceConfig.LoadCredential);
@@ -428,6 +434,7 @@ let
       is = {
         address = [ "10.0.1.2/24" ];
         linkConfig.MTUBytes = "1400";
+        linkConfig.RequiredForOnline = false;
         vlanConfig.Id = 4000;
       };
     };
@@ -468,7 +475,12 @@ let
   };
 in
 {
-  machines = pools.machines // notifications.machines // backup.machines // regions.machines;
+  machines =
+    pools.machines
+    // notifications.machines
+    // backup.machines
+    // regions.machines
+    // companions.machines;
   count =
     builtins.length (builtins.attrNames refused) + builtins.length (builtins.attrNames expected);
   problems =

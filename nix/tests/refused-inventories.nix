@@ -514,6 +514,96 @@ in
     };
     says = "hosts.a.hetzner.disks: must be two different paths under /dev/disk/by-id/";
   };
+  a-cloud-disk-by-an-unstable-name = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "cloud";
+        disks = [ "/dev/sda" ];
+      };
+    };
+    says = "hosts.a.hetzner.disks: must be a list of one path";
+  };
+  two-cloud-disks = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "cloud";
+        disks = [
+          "/dev/disk/by-id/a"
+          "/dev/disk/by-path/b"
+        ];
+      };
+    };
+    says = "hosts.a.hetzner.disks: must be a list of one path";
+  };
+  a-volume-as-system-disk = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "cloud";
+        disks = [ "/dev/disk/by-id/scsi-0HC_Volume_42" ];
+      };
+    };
+    says = "is a Hetzner Volume";
+  };
+  ipv6-without-a-prefix-length = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "cloud";
+        ipv6 = "2001:db8::1";
+      };
+    };
+    says = "hosts.a.hetzner.ipv6: must be an IPv6 address with its prefix length";
+  };
+  a-tailnet-without-a-domain = {
+    inventory = with' { cluster.tailnet = true; };
+    says = "cluster.tailnet: true is not a domain";
+  };
+  a-tailnet-with-wireguard = {
+    inventory = tunnelled { cluster.tailnet = "tail1234.ts.net"; };
+    says = "cluster.tailnet: cannot be combined with WireGuard";
+  };
+  a-tailnet-with-pools = {
+    inventory = with' (pooled { } // { cluster.tailnet = "tail1234.ts.net"; });
+    says = "cluster.tailnet: cannot be combined with pools";
+  };
+  a-server-secret-as-an-extra-one = {
+    inventory = with' { cluster.extraSecrets = [ "keyring-key" ]; };
+    says = "cluster.extraSecrets: must be a list of names";
+  };
+  an-extra-secret-by-path = {
+    inventory = with' { hosts.a.extraSecrets = [ "../key" ]; };
+    says = "hosts.a.extraSecrets: must be a list of names";
+  };
+  a-truncated-ipv6-address = {
+    inventory = with' { hosts.a.address = "2001:db8:1"; };
+    says = "is not an IP address";
+  };
+  an-ipv6-address-with-two-gaps = {
+    inventory = with' { hosts.a.address = "2001::1::2"; };
+    says = "is not an IP address";
+  };
+  host-network-with-a-bad-ipv6-range = {
+    inventory = with' { cluster.hostNetworks.public.cidr = "2001:db8::/129"; };
+    says = "nor an IPv6 range";
+  };
+  an-address-as-hetzner-ipv4 = {
+    inventory = with' {
+      hosts.a.hetzner = {
+        kind = "cloud";
+        ipv4 = "192.0.2.1";
+      };
+    };
+    says = "hosts.a.hetzner.ipv4: must be true or false";
+  };
+  a-public-ipv4-address-without-ipv4 = {
+    inventory = with' {
+      hosts.a.publicAddress = "192.0.2.1";
+      hosts.a.hetzner = {
+        kind = "cloud";
+        ipv4 = false;
+      };
+    };
+    says = "hosts.a.hetzner.ipv4: is false";
+  };
   backup-as-a-string = {
     inventory = with' { cluster.backup = "s3:https://s3.example.com/floe"; };
     says = "cluster.backup: must be a set";

@@ -1,7 +1,7 @@
 //! A validated inventory with its defaults filled in. It is decoded from the output of the Nix validation rules (`nix/lib/inventory.nix`),
 //! so nothing is validated again here.
 
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
@@ -81,6 +81,8 @@ pub struct Cluster {
     pub ssh_keys: Vec<String>,
     /// The links to other regions; `None` if the inventory declares none.
     pub federation: Option<Federation>,
+    /// The MagicDNS domain of the tailnet through which the agents communicate, if any.
+    pub tailnet: Option<String>,
 }
 
 /// A cluster's links to other regions.
@@ -157,7 +159,7 @@ pub enum SecretDelivery {
 pub struct Host {
     /// Name of the host and of its agent.
     pub name: String,
-    /// The address at which other agents reach the host.
+    /// The address at which other agents reach the host: an IP address, or its name on a tailnet.
     pub address: String,
     /// The address outside the WireGuard tunnels. Equals `address` unless that is a tunnel address.
     pub outer_address: String,
@@ -181,6 +183,29 @@ pub struct Host {
     pub wireguard: Option<Tunnel>,
     /// The public key used to encrypt the host's secrets with agenix or sops-nix.
     pub recipient: Option<String>,
+    /// The operator's own secrets for this host: each one's name in the secrets directory, and its path on the host.
+    pub extra_secrets: BTreeMap<String, String>,
+    /// The public IP address, if declared.
+    pub public_address: Option<String>,
+    /// The Nix system, such as `x86_64-linux`.
+    pub system: String,
+    /// The network and disks of a machine at Hetzner.
+    pub hetzner: Option<Hetzner>,
+}
+
+/// A host's Hetzner settings.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Hetzner {
+    /// `cloud` or `dedicated`.
+    pub kind: String,
+    /// The public IPv6 address, with its prefix length.
+    pub ipv6: Option<String>,
+    /// The VLAN ID of a dedicated server's vSwitch.
+    pub vlan: Option<u16>,
+    /// The port of a dedicated server that is plugged in.
+    pub interface: Option<String>,
+    /// Stable names of the disks that an installation erases: one of a cloud server, two of a dedicated server.
+    pub disks: Option<Vec<String>>,
 }
 
 /// A host's WireGuard settings.
@@ -242,6 +267,17 @@ impl DeclaredCluster {
         self.endpoint_at(&host.address)
     }
 
+    /// Whether an agent at `endpoint` is where `host` should be. A tailnet assigns addresses itself, so any of its addresses will do.
+    pub(crate) fn is_at(&self, host: &Host, endpoint: &str) -> bool {
+        let is_assigned = |at: SocketAddr| is_tailnet_address(at.ip()) && at.port() == self.cluster.rpc_port;
+        is_same_endpoint(endpoint, &self.endpoint(host)) || (self.cluster.tailnet.is_some() && endpoint.parse().is_ok_and(is_assigned))
+    }
+
+    /// Whether the inventory declares a tailnet, and `endpoint` has an address of another network.
+    pub(crate) fn is_outside_tailnet(&self, endpoint: &str) -> bool {
+        self.cluster.tailnet.is_some() && endpoint.parse().is_ok_and(|at: SocketAddr| !is_tailnet_address(at.ip()))
+    }
+
     /// Whether a host whose agent is at `endpoint` is about to move from its outer address to its tunnel address.
     pub(crate) fn moves_to_tunnel_address(&self, host: &Host, endpoint: &str) -> bool {
         host.address != host.outer_address && is_same_endpoint(endpoint, &self.endpoint_at(&host.outer_address))
@@ -250,6 +286,14 @@ impl DeclaredCluster {
     fn endpoint_at(&self, address: &str) -> String {
         let port = self.cluster.rpc_port;
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+    }
+}
+
+/// Whether an address is in 100.64.0.0/10 or fd7a:115c:a1e0::/48, from which Tailscale and Headscale assign them.
+fn is_tailnet_address(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => matches!(ip.octets(), [100, 64..=127, ..]),
+        IpAddr::V6(ip) => matches!(ip.segments(), [0xfd7a, 0x115c, 0xa1e0, ..]),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Differences between an inventory and a running cluster.
 
 use crate::{
-    declared::{DeclaredCluster, Federation, Host, Role, is_same_endpoint},
+    declared::{DeclaredCluster, Federation, Host, Role},
     matching::{HostPair, Matches},
     running::{Node, RunningCluster, RunningFederation, Server},
 };
@@ -96,7 +96,7 @@ pub(crate) fn diff_host(declared: &DeclaredCluster, running: &RunningCluster, pa
     if let Some(name) = name {
         record("name", &host.name, name);
     }
-    if let Some(address) = address_of(pair.server, node).filter(|a| !is_same_endpoint(a, &endpoint)) {
+    if let Some(address) = address_of(pair.server, node).filter(|a| !declared.is_at(host, a)) {
         record("address", &endpoint, address);
     }
     let server = pair.server.filter(|_| host.role.is_server());

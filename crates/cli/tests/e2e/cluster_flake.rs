@@ -151,6 +151,17 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         assert_eq!(file_names(&world.dir().join("site/secrets/w")), of_client);
         assert_eq!(decrypt("s", "s/backup-credentials").ok(), "of servers");
         assert_eq!(decrypt("w", "w/backup-password").ok(), read(world, ".floe-secrets/site/backup-password"));
+
+        world.file("site/hosts.nix", read(world, "site/hosts.nix").replace("w = {", r#"w = { extraSecrets = [ "own" ];"#));
+        cluster(world, &["secrets", "site"]).fails(1, &["own, which does not exist: put the secret there"]);
+        world.file(".floe-secrets/site/own", "a secret of the operator");
+        cluster(world, &["secrets", "site"]).ok();
+        assert_eq!(decrypt("w", "w/extra-own").ok(), "a secret of the operator");
+        assert!(!world.dir().join("site/secrets/s/extra-own.age").exists());
+        let leak = world.file("site/notes", "a secret of the operator");
+        cluster(world, &["secrets", "site"]).fails(1, &["notes contains an unencrypted secret"]);
+        fs::remove_file(leak).unwrap();
+
         fs::remove_file(world.dir().join(".floe-secrets/site/backup-password")).unwrap();
         cluster(world, &["secrets", "site", "-renew", "w"]).fails(1, &["backup-password, which does not exist: restore it"]);
         fs::remove_dir_all(world.dir().join(".floe-secrets")).unwrap();

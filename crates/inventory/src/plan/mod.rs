@@ -63,6 +63,17 @@ pub enum PlanError {
         /// The cluster's region.
         running: String,
     },
+    /// A running member would have to move into the tailnet, where the others could not reach it yet.
+    #[error(
+        "{name} is at {endpoint}, outside the tailnet, and cluster.tailnet cannot move a running member: remove it, connect the hosts with \
+         services.tailscale, set each host's address to its tailnet address, follow floe cluster plan, and then set cluster.tailnet"
+    )]
+    OutsideTailnet {
+        /// The agent's name.
+        name: String,
+        /// Its RPC `host:port`.
+        endpoint: String,
+    },
     /// The cluster has lost quorum.
     #[error(
         "{healthy} of {voters} voting servers are healthy, and quorum needs {needed}: nothing can be changed until {} respond again. If \
@@ -87,7 +98,7 @@ pub enum PlanError {
 /// Plans the steps from `running` to `declared`. A cluster without servers is bootstrapped: see [`bootstrap_plan`].
 ///
 /// # Errors
-/// If the cluster has no quorum or no leader, or is in a different region.
+/// If the cluster has no quorum or no leader, or is in a different region or outside the declared tailnet.
 pub fn plan(declared: &DeclaredCluster, running: &RunningCluster) -> Result<Plan, PlanError> {
     if running.servers.is_empty() {
         return Ok(bootstrap_plan(declared));
@@ -120,6 +131,11 @@ fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
 pub(crate) fn check_cluster(declared: &DeclaredCluster, running: &RunningCluster) -> Result<(), PlanError> {
     if let Some(region) = running.region.as_ref().filter(|r| **r != declared.cluster.region) {
         return Err(PlanError::Region { declared: declared.cluster.region.clone(), running: region.clone() });
+    }
+    let servers = running.servers.iter().filter(|s| s.is_healthy).map(|s| (&s.name, &s.address));
+    let nodes = running.nodes.iter().filter(|n| n.is_reachable()).filter_map(|n| Some((&n.name, n.address.as_ref()?)));
+    if let Some((name, endpoint)) = servers.chain(nodes).find(|(_, endpoint)| declared.is_outside_tailnet(endpoint)) {
+        return Err(PlanError::OutsideTailnet { name: name.clone(), endpoint: endpoint.clone() });
     }
     let voters = running.voters().count();
     let missing = sorted(running.voters().filter(|s| !s.is_healthy).map(|s| s.name.clone()));
@@ -234,6 +250,10 @@ impl Planner<'_> {
     /// Keeps firewalls open for departing and moving hosts, whose addresses are missing from the new peer lists that the other hosts switch
     /// to. Raft members leave after the servers are switched and before clients are admitted; clients leave last.
     fn keep_firewalls_open(&mut self) {
+        // The firewalls admit the whole tailnet.
+        if self.declared.cluster.tailnet.is_some() {
+            return;
+        }
         let changes = self.changes();
         let pairs = &self.matched.pairs;
         let pair_with_role = |n: usize, is_server: bool| pairs.get(n).filter(|p| p.host.role.is_server() == is_server);

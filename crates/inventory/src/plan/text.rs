@@ -80,6 +80,7 @@ pub(super) fn secrets(declared: &DeclaredCluster, servers: &[&Host]) -> StepText
     }
     setup.append(&mut commands);
     setup.extend(servers.iter().filter_map(|h| copy_tunnel_key(declared, h)));
+    setup.extend(servers.iter().flat_map(|h| copy_extra_secrets(declared, h)));
     StepText {
         title: "Generate the shared secrets and copy them to each server".to_owned(),
         reason: "use a secure channel: ssh, or deploy them to these paths with sops-nix or agenix".to_owned(),
@@ -193,10 +194,16 @@ pub(super) fn await_voter(host: &Host) -> StepText {
 }
 
 pub(super) fn transfer_leadership(from: &str, to: &Member, cause: &str) -> StepText {
+    // Raft does not know a server by its tailnet name.
+    let peer = match &to.id {
+        _ if to.address.parse::<core::net::SocketAddr>().is_ok() => format!("-peer-address {}", to.address),
+        Some(id) => format!("-peer-id {id}"),
+        None => format!("-peer-id ID    # that of {} in `{LIST_PEERS}`", to.name),
+    };
     StepText {
         title: format!("Transfer leadership to {}", to.name),
         reason: format!("{from} is the leader, and {cause}"),
-        commands: vec![format!("floe operator raft transfer-leadership -peer-address {}", to.address)],
+        commands: vec![format!("floe operator raft transfer-leadership {peer}")],
         wait: format!("`{LIST_PEERS}` shows {} as the leader", to.name),
     }
 }
@@ -224,7 +231,14 @@ fn token_commands(declared: &DeclaredCluster, host: &Host, flags: &str) -> Vec<S
     [create_secrets_directory(declared), create, copy_secret(&file, host, path)]
         .into_iter()
         .chain(copy_tunnel_key(declared, host))
+        .chain(copy_extra_secrets(declared, host))
         .collect()
+}
+
+/// The commands that copy the operator's own secrets to a host. Those under `/run` come from agenix or sops-nix.
+fn copy_extra_secrets(declared: &DeclaredCluster, host: &Host) -> Vec<String> {
+    let files = host.extra_secrets.iter().filter(|(_, path)| !path.starts_with("/run/"));
+    files.map(|(name, path)| copy_secret(&format!("{}/{name}", secrets_directory(declared)), host, path)).collect()
 }
 
 /// The command that copies a host's WireGuard private key. The inventory has the public key.

@@ -1,5 +1,7 @@
 //! Property tests that run plans for arbitrary clusters and inventories against a cluster model.
 
+mod tailnet;
+
 use crate::support::{Machine, declared, host, node, running, server};
 use floe_inventory::{
     DeclaredCluster, Node, PlanError, Role, RunningCluster, Server, bootstrap_plan, diff, plan,

@@ -107,7 +107,9 @@ fn even_server_count_warns_and_all_fields_are_decoded() {
            hosts.b = { address = \"10.0.0.2\"; role = \"both\"; pool = \"fast\"; tags = [ \"t\" \"u\" ]; meta.rack = \"r1\"; publicAddress = \"192.0.2.1\"; }; }",
     )
     .unwrap();
-    assert_eq!(validation.warnings, ["2 servers tolerate no more failures than 1"]);
+    let [even, mixed] = validation.warnings.as_slice() else { panic!("{:?}", validation.warnings) };
+    assert_eq!(even, "2 servers tolerate no more failures than 1");
+    assert!(mixed.contains("some addresses are IPv4 (b) and others IPv6 (a)"), "{mixed}");
     let declared = validation.regions[0].clone();
     let (a, b) = (&declared.hosts["a"], &declared.hosts["b"]);
     assert_eq!((declared.endpoint(a).as_str(), declared.endpoint(b).as_str()), ("[fd00::1]:5000", "10.0.0.2:5000"));

@@ -20,6 +20,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> DeclaredCluster
         host_secret_file: None,
         ssh_keys: Vec::new(),
         federation: None,
+        tailnet: None,
     };
     DeclaredCluster { cluster, hosts: hosts.into_iter().map(|h| (h.name.clone(), h)).collect() }
 }
@@ -40,6 +41,10 @@ pub(crate) fn host(name: &str, number: u8, role: Role, datacenter: &str) -> Host
         target_user: "root".to_owned(),
         wireguard: None,
         recipient: None,
+        extra_secrets: Default::default(),
+        public_address: None,
+        system: "x86_64-linux".to_owned(),
+        hetzner: None,
     }
 }
 

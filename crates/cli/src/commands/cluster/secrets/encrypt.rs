@@ -23,7 +23,11 @@ fn encrypted_files<'a>(project: &'a Project, host: &'a Host) -> Vec<(SecretKind<
         Some(SecretDelivery::Files) | None => return Vec::new(),
     };
     let kinds = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != SecretKind::Wireguard);
-    let prefix = |kind: SecretKind<'_>| if matches!(kind, SecretKind::Notification(_)) { "notify-" } else { "" };
+    let prefix = |kind: SecretKind<'_>| match kind {
+        SecretKind::Notification(_) => "notify-",
+        SecretKind::Extra(_) => "extra-",
+        _ => "",
+    };
     kinds.map(|kind| (kind, directory(project, host).join(format!("{}{}.{extension}", prefix(kind), kind.name())))).collect()
 }
 

@@ -5,6 +5,8 @@
 //!                         keyring-key         servers
 //!                         hcloud-token        servers; created by the operator
 //!                         NAME                servers, if cluster.notifications names it; created by the operator
+//!                         NAME                the hosts whose extraSecrets name it; created by the operator
+//!                         tailscale-auth-key  the hosts, with cluster.tailnet; created by the operator
 //!                         backup-*            the hosts, with cluster.backup; see the `backup` module
 //!                         federation.A.B      servers of the regions A and B; see the `federation` module
 //!                         HOST.host-secret    that host
@@ -30,6 +32,7 @@ use anyhow::{Context, bail};
 use floe_inventory::{DeclaredCluster, Host, SecretDelivery};
 use floe_pki::{BootstrapSecret, HostSecret, Role};
 use std::{
+    collections::BTreeSet,
     fs,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
@@ -40,6 +43,8 @@ use zeroize::Zeroizing;
 const MAX_SECRET_BYTES: usize = 4096;
 /// The flake is not searched for a shorter secret, such as a password that is also an ordinary word.
 const MIN_SEARCHED_BYTES: usize = 16;
+/// `cluster.tailnet` adds this to every host's extra secrets.
+const TAILSCALE_AUTH_KEY: SecretKind<'static> = SecretKind::Extra("tailscale-auth-key");
 
 /// A kind of secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +60,8 @@ pub(crate) enum SecretKind<'a> {
     Backup(&'a str),
     /// The secret of a link between two regions, by name.
     Federation(&'a str),
+    /// A file of the operator's that the agent does not read, by name.
+    Extra(&'a str),
 }
 
 impl<'a> SecretKind<'a> {
@@ -65,17 +72,17 @@ impl<'a> SecretKind<'a> {
             SecretKind::Keyring => "keyring-key",
             SecretKind::Wireguard => "wireguard-key",
             SecretKind::Hcloud => "hcloud-token",
-            SecretKind::Notification(name) | SecretKind::Backup(name) | SecretKind::Federation(name) => name,
+            SecretKind::Notification(name) | SecretKind::Backup(name) | SecretKind::Federation(name) | SecretKind::Extra(name) => name,
         }
     }
 
-    /// Whether a running agent picks up a new or changed secret of this kind.
+    /// Whether the agent can keep running when a secret of this kind is new or changed.
     pub(crate) fn needs_no_restart(self) -> bool {
-        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_) | SecretKind::Federation(_))
+        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_) | SecretKind::Federation(_) | SecretKind::Extra(_))
     }
 }
 
-/// Returns the secrets that a host receives, with their paths on that host. Of the cluster-wide secrets, clients receive only those for backups.
+/// Returns the secrets that a host receives, with their paths on that host. Of floe's cluster-wide secrets, clients receive only those for backups.
 pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(SecretKind<'a>, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
@@ -90,7 +97,15 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
     let notifications = notifications.map(|(name, path)| (SecretKind::Notification(name), path.as_str()));
     let backup = cluster.backup_secrets(host.role).map(|(name, path)| (SecretKind::Backup(name), path));
     let federation = cluster.federation_secrets().filter(|_| is_server).map(|(name, path)| (SecretKind::Federation(name), path));
-    paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).chain(notifications).chain(backup).chain(federation).collect()
+    let extra = host.extra_secrets.iter().map(|(name, path)| (SecretKind::Extra(name), path.as_str()));
+    paths
+        .into_iter()
+        .filter_map(|(kind, path)| Some((kind, path?)))
+        .chain(notifications)
+        .chain(backup)
+        .chain(federation)
+        .chain(extra)
+        .collect()
 }
 
 /// The secrets directory on the operator's machine.
@@ -125,7 +140,12 @@ impl SecretStore {
     pub(super) fn for_project(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
         let store = Self::of_cluster(&project.declared.cluster.name, project, args)?;
         let federation = project.declared.cluster.federation_secrets().map(|(name, _)| SecretKind::Federation(name));
-        let kinds = [SecretKind::Keyring, backup::PASSWORD, backup::SSH_KEY].into_iter().chain(federation);
+        let extra: BTreeSet<&str> =
+            project.declared.hosts.values().flat_map(|host| host.extra_secrets.keys()).map(String::as_str).collect();
+        let kinds = [SecretKind::Keyring, backup::PASSWORD, backup::SSH_KEY]
+            .into_iter()
+            .chain(federation)
+            .chain(extra.into_iter().map(SecretKind::Extra));
         let keys = kinds.map(|kind| store.read(kind, "")).collect::<anyhow::Result<Vec<_>>>()?;
         let texts = keys.iter().flatten().filter_map(|key| std::str::from_utf8(key).ok()).map(str::trim);
         project.ensure_no_secrets(&texts.filter(|text| text.len() >= MIN_SEARCHED_BYTES).collect::<Vec<_>>())?;
@@ -140,7 +160,8 @@ impl SecretStore {
             | SecretKind::Hcloud
             | SecretKind::Notification(_)
             | SecretKind::Backup(_)
-            | SecretKind::Federation(_) => self.dir.join(kind.name()),
+            | SecretKind::Federation(_)
+            | SecretKind::Extra(_) => self.dir.join(kind.name()),
         }
     }
 
@@ -163,9 +184,16 @@ impl SecretStore {
                 "copy it from the other region's secrets directory or servers; for a new link, create it with openssl rand -base64 32, and \
                  give it to both regions"
             }
+            TAILSCALE_AUTH_KEY => "put a reusable Tailscale auth key there",
+            SecretKind::Extra(_) => "put the secret there, or remove it from extraSecrets",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
-        self.read(kind, host)?.with_context(|| format!("{host} needs {}, which does not exist: {remedy}", self.path(kind, host).display()))
+        let problem = match self.read(kind, host)? {
+            Some(bytes) if matches!(kind, SecretKind::Extra(_)) && bytes.trim_ascii().is_empty() => "is empty",
+            Some(bytes) => return Ok(bytes),
+            None => "does not exist",
+        };
+        bail!("{host} needs {}, which {problem}: {remedy}", self.path(kind, host).display())
     }
 
     fn write(&self, kind: SecretKind<'_>, host: &str, text: &str) -> anyhow::Result<()> {
@@ -256,8 +284,13 @@ fn create_all(project: &Project, args: &SecretsArgs) -> anyhow::Result<()> {
     written.extend(store.update_encrypted(project)?);
     written.iter().for_each(|path| output::line(format!("Wrote {}", path.display())));
     if args.copy {
-        copy_all(&store, declared)?;
-    } else if written.is_empty() {
+        return copy_all(&store, declared);
+    }
+    if delivery == SecretDelivery::Files {
+        let mut extra = declared.hosts.values().flat_map(|host| host.extra_secrets.keys().map(move |name| (host, name)));
+        extra.try_for_each(|(host, name)| store.require(SecretKind::Extra(name), &host.name).map(drop))?;
+    }
+    if written.is_empty() {
         output::line(format!("All secrets exist in {}", store.dir.display()));
     } else if delivery != SecretDelivery::Files {
         output::note("if the flake is a Git repository, git add the encrypted files");

@@ -69,7 +69,8 @@ impl SecretStore {
                     | SecretKind::Hcloud
                     | SecretKind::Notification(_)
                     | SecretKind::Backup(_)
-                    | SecretKind::Federation(_),
+                    | SecretKind::Federation(_)
+                    | SecretKind::Extra(_),
                     Some(local),
                     Some(remote),
                 ) => local != *remote,
