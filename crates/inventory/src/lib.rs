@@ -9,6 +9,8 @@
 //! | [`diff`] | the differences between the two |
 //! | [`plan`] | the steps that remove the differences, in an order that keeps quorum |
 //! | [`deploy`] | the steps of `floe cluster apply`, which also considers the machines and their generations |
+//! | [`machine`] | whether a machine fits its configuration, and the entry for a new one |
+//! | [`edit`] | adds a host to the text of an inventory |
 //!
 //! The CLI queries the cluster, reads files and prints. This crate uses no clock, file system or network.
 #![forbid(unsafe_code)]
@@ -16,6 +18,8 @@
 pub mod declared;
 pub mod deploy;
 pub mod diff;
+pub mod edit;
+pub mod machine;
 mod matching;
 pub mod plan;
 pub mod read;

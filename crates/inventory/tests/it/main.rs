@@ -4,6 +4,8 @@
 mod support;
 
 mod deployments;
+mod edits;
+mod machines;
 mod plan_text;
 mod plans;
 mod rules;

@@ -1,0 +1,54 @@
+//! What a host's NixOS configuration expects of its machine.
+
+use serde::Deserialize;
+
+/// The result of [`Requirements::EXPRESSION`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Requirements {
+    /// The Nix system.
+    pub system: String,
+    /// The version of its kernel.
+    pub kernel: String,
+    /// The disks that disko partitions.
+    pub disks: Vec<LayoutDisk>,
+    /// The names of the RAID arrays that disko creates.
+    pub arrays: Vec<String>,
+    /// The disks to which GRUB is written for a BIOS.
+    pub grub_devices: Vec<String>,
+    /// Whether the boot loader supports UEFI; `None` for one other than GRUB and systemd-boot.
+    pub boots_by_uefi: Option<bool>,
+    /// Its file systems.
+    pub mounts: Vec<Mount>,
+    /// Whether it declares cluster jobs.
+    pub has_jobs: bool,
+}
+
+impl Requirements {
+    /// A Nix function of a NixOS configuration. It reads the options themselves, so it works with any template and any version of floe.
+    pub const EXPRESSION: &str = include_str!("requirements.nix");
+}
+
+/// A disk of a disko layout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LayoutDisk {
+    /// Its path.
+    pub device: String,
+    /// Whether the layout sets `destroy = false`. disko still creates the partitions and file systems that are missing.
+    pub is_kept: bool,
+    /// The labels of its partitions, by which disko and the system find them.
+    pub labels: Vec<String>,
+}
+
+/// A configured file system.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Mount {
+    /// Where it is mounted.
+    pub path: String,
+    /// What is mounted.
+    pub device: Option<String>,
+    /// Its type.
+    pub fs_type: String,
+}
