@@ -3,35 +3,87 @@ FLAKE = "/root/test"
 PROFILE = "/nix/var/nix/profiles/system"
 HOSTS = [m for m in machines if m.name != "admin"]
 
-NIX = """#!/bin/sh
+SYSTEM_DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_1"
+VOLUME = "/dev/disk/by-id/scsi-0HC_Volume_7"
+
+# A host's layout is for the disk in its entry of hosts.nix, unless the file `device` names another.
+EVALUATE = f"""
+evaluate() {{
+  host=${{1#.#}} && host=${{host#nixosConfigurations.}} && host=${{host%%.*}}
+  system=$(readlink -e "$(cat /root/systems/$host)/specialisation/$(cat generation)")
+  disk=$(cat device 2>/dev/null || sed -n "/^ *$host = /,/}};/p" hosts.nix | grep -o '/dev/[^"]*' || echo {SYSTEM_DISK})
+}}
+"""
+NIX = f"""#!/bin/sh
 set -eu
-case "$3 $4" in
-  "build --out-link")
-    host=${6#.#nixosConfigurations.}
-    system=$(cat /root/systems/${host%%.*})/specialisation/$(cat generation)
-    ln -s "$(readlink -e "$system")" "$5" ;;
+{EVALUATE}
+shift 2
+echo "$*" >>/root/nix-calls
+case "$1 $2" in
+  "eval --json")
+    evaluate "$3"
+    jobs=$(test -e "$system/etc/floe/cluster-jobs" && echo true || echo false)
+    printf '{{"system": "%s-linux", "hasJobs": %s, "disks": [{{"device": "%s"}}]}}' "$(cat architecture 2>/dev/null || uname -m)" $jobs "$disk" ;;
+  "eval --raw") evaluate "$3"; echo "$system" ;;
+  "build --no-link") evaluate "$4"; echo "$system" ;;
+  "build --out-link") evaluate "$4"; ln -s "$system" "$3"; echo "$host" >"/root/host-of-$(echo "$system" | tr / -)" ;;
   "copy --substitute-on-destination") ;;
+  "run --inputs-from") shift 5; exec /root/installer "$@" ;;
   *) exit 1 ;;
 esac
 """
 NIXOS_ANYWHERE = f"""#!/bin/sh
 set -eu
-[ "$1 $4 $5 $6 $7 $9" = "--store-paths --build-on local --copy-host-keys --extra-files --target-host" ]
-tar -C "$8" -cpf- . | ssh "${{10}}" "tar -C / -xf- --no-same-owner && chmod 755 / && touch /etc/NIXOS &&
-  nix-env -p {PROFILE} --set $3 && $3/bin/switch-to-configuration switch"
+{EVALUATE}
+while [ $# -gt 0 ]; do
+  case $1 in
+    --phases) phases=$2 ;;
+    --target-host) target=$2 ;;
+    --extra-files) files=$2 ;;
+    --store-paths) evaluate "$(cat "/root/host-of-$(echo "$3" | tr / -)")"; shift ;;
+    --flake) evaluate "$2" ;;
+    --copy-host-keys) shift; continue ;;
+    --build-on | --kexec | --ssh-option) ;;
+    *) exit 1 ;;
+  esac
+  shift 2
+done
+for phase in $(echo "$phases" | tr , ' '); do
+  case $phase in
+    kexec) ssh "$target" '[ ! -e /root/at-kexec ] || sh /root/at-kexec' ;;
+    disko) ssh "$target" "mke2fs -qF -t ext4 -L installed $disk" ;;
+    install)
+      tar -C "$files" -cpf- . | ssh "$target" "tar -C / -xf- --no-same-owner && chmod 755 / && touch /etc/NIXOS &&
+        nix-env -p {PROFILE} --set $system && $system/bin/switch-to-configuration switch" ;;
+  esac
+done
+"""
+# Gives a machine the named disks, as /dev/loop0, /dev/loop1 and so on.
+ATTACH = """#!/bin/sh
+set -eu
+losetup --detach-all
+mkdir -p /dev/disk/by-id
+rm -f /dev/disk/by-id/scsi-*
+for name; do
+  truncate --size 8M "/root/${name##*/}"
+  ln -s "$(losetup --find --show "/root/${name##*/}")" "$name"
+done
 """
 
 
-def set_up():
-    """Lets admin log in everywhere, and creates the flake."""
+def set_up(template=None):
+    """Lets admin log in everywhere, and creates the flake. Without a template, `declare` sets its inventory."""
     start_all()
     key = admin.succeed("ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 </dev/null && cat /root/.ssh/id_ed25519.pub")
     write(admin, "/root/bin/nix", NIX, "0755")
-    write(admin, "/root/bin/nixos-anywhere", NIXOS_ANYWHERE, "0755")
-    admin.succeed(f"floe cluster init -floe git+file:///floe {FLAKE} >&2")
-    write(admin, f"{FLAKE}/hosts.nix", "builtins.fromJSON (builtins.readFile ./inventory.json)")
+    write(admin, "/root/installer", NIXOS_ANYWHERE, "0755")
+    admin.succeed(f"floe cluster init -floe git+file:///floe -template {template or 'default'} {FLAKE} >&2")
+    if template is None:
+        write(admin, f"{FLAKE}/hosts.nix", "builtins.fromJSON (builtins.readFile ./inventory.json)")
     for host in HOSTS:
         write(host, "/root/.ssh/authorized_keys", key)
+        write(host, "/root/attach", ATTACH, "0755")
+        host.succeed(f"/root/attach {SYSTEM_DISK}")
         base = host.succeed(f"base=$(readlink -e /run/booted-system) && nix-env -p {PROFILE} --set $base && sync && echo $base")
         write(admin, f"/root/systems/{host.name}", base)
         host.wait_for_open_port(22)

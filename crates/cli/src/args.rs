@@ -34,7 +34,8 @@ mod volume_data;
 
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
 pub(crate) use cluster::{
-    ApplyArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, InventoryArgs, ProjectArgs, SecretsArgs, SecretsTool,
+    ApplyArgs, ClusterAddArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, HostKind, HostRole, InventoryArgs,
+    ProjectArgs, SecretsArgs, SecretsTool,
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, SessionArgs};
@@ -250,7 +251,7 @@ pub(crate) enum Command {
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Print the version
+    /// Print the version, and on standard error the build's revision
     Version,
 }
 
@@ -474,6 +475,9 @@ pub(crate) struct NodeStatusArgs {
 pub(crate) enum ServerCommand {
     /// List the servers
     Members {
+        /// Also show each server's revision, which identifies its build
+        #[arg(long)]
+        verbose: bool,
         /// Print JSON
         #[arg(long)]
         json: bool,

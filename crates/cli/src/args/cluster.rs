@@ -8,6 +8,10 @@ use std::path::PathBuf;
 pub(crate) enum ClusterCommand {
     /// Create a flake with an inventory and a first job, and the cluster's secrets outside it
     Init(ClusterInitArgs),
+    /// Inspect a machine over SSH, and add it to the inventory
+    #[command(after_help = "The machine is not changed. The entry is also printed: add it yourself if the inventory computes its hosts.\n\
+        NIX_SSHOPTS adds options for ssh.")]
+    Add(ClusterAddArgs),
     /// Install, upgrade, add and remove hosts over SSH until the cluster matches its flake
     #[command(after_help = "Exit code: 0 on success, 2 if -dry-run found changes, 1 on error.\n\
         Regions are deployed one after another, the authoritative one first; -region selects one.\n\
@@ -97,6 +101,53 @@ pub(crate) struct ClusterInitArgs {
     pub(crate) secrets_dir: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum HostRole {
+    Server,
+    Client,
+    Both,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum HostKind {
+    Cloud,
+    Dedicated,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterAddArgs {
+    /// SSH login of the machine, such as root@203.0.113.2
+    #[arg(value_name = "USER@HOST")]
+    pub(crate) destination: String,
+    /// Inventory file, or the directory that contains hosts.nix
+    #[arg(value_name = "PATH", default_value = ".")]
+    pub(crate) path: PathBuf,
+    /// Name of the host [default: the first label of HOST, or host-N]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Role of the host [default: both for the first host, then client]
+    #[arg(long, value_name = "ROLE")]
+    pub(crate) role: Option<HostRole>,
+    /// Serve HTTPS ingress on this host
+    #[arg(long)]
+    pub(crate) ingress: bool,
+    /// Address at which the other hosts reach it [default: its private address]
+    #[arg(long, value_name = "IP")]
+    pub(crate) ip: Option<String>,
+    /// System disk, by any of its names; twice for a dedicated server [default: the only possible choice]
+    #[arg(long, value_name = "DEVICE")]
+    pub(crate) disk: Vec<String>,
+    /// Kind of Hetzner server [default: cloud for a virtual machine]
+    #[arg(long, value_name = "KIND")]
+    pub(crate) kind: Option<HostKind>,
+    /// VLAN ID of a dedicated server's vSwitch; needs -ip
+    #[arg(long, value_name = "ID", requires = "ip")]
+    pub(crate) vlan: Option<u16>,
+    /// Only print the entry
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct SecretsArgs {
     #[command(flatten)]
@@ -128,6 +179,15 @@ pub(crate) struct ApplyArgs {
     /// Leave these hosts as they are, and do not contact them
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     pub(crate) skip: Vec<String>,
+    /// Build on these hosts of the inventory, each for the hosts of its architecture
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    pub(crate) build_host: Vec<String>,
+    /// Path of the nixos-anywhere to install with [default: that of the flake's nixpkgs]
+    #[arg(long, value_name = "FILE", value_parser = existing_file)]
+    pub(crate) installer: Option<String>,
+    /// URL or file of the installer's kexec image [default: that of nixos-images for NixOS 25.05]
+    #[arg(long, value_name = "IMAGE", value_parser = url_or_file)]
+    pub(crate) installer_image: Option<String>,
     /// How long a host may take to become healthy before it rolls back
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = Nanos::parse)]
     pub(crate) timeout: Nanos,
@@ -140,6 +200,15 @@ pub(crate) struct ApplyArgs {
     /// Print the plan and the progress as JSON, one event per line
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// Makes the path absolute, because the installer runs in the flake's directory.
+fn existing_file(text: &str) -> std::io::Result<String> {
+    std::fs::metadata(text).and_then(|_| std::path::absolute(text)).map(|path| path.display().to_string())
+}
+
+fn url_or_file(text: &str) -> std::io::Result<String> {
+    if text.contains("://") { Ok(text.to_owned()) } else { existing_file(text) }
 }
 
 #[derive(Debug, Args)]

@@ -64,7 +64,7 @@ fn format(path: &Path, args: &FmtArgs) -> anyhow::Result<bool> {
 }
 
 /// Replaces a file atomically, keeping its mode.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize()?;
     let old = path.metadata()?;
     let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;

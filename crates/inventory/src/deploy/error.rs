@@ -10,7 +10,8 @@ pub enum DeployError {
     Cluster(#[from] PlanError),
     #[error(
         "{host} is a cluster member, but no server in the inventory responds with a leader: run floe doctor on a server. At least one \
-         current server must stay in the inventory; if quorum is lost for good, use floe operator recover"
+         current server must stay in the inventory; if quorum is lost for good, use floe operator recover. If {host} belongs to \
+         another cluster, correct its address, or reset it"
     )]
     NoCluster { host: String },
     #[error(

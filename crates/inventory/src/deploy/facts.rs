@@ -9,6 +9,8 @@ pub struct System {
     pub path: String,
     /// The store paths of its kernel, initrd and kernel modules.
     pub boot_parts: Vec<String>,
+    /// Its kernel's command line.
+    pub kernel_params: String,
     /// The text of its `floe.service`; empty if it has none.
     pub agent_unit: String,
     /// Its `system.switch.inhibitors`. NixOS refuses a live switch between systems that have different values for an inhibitor.
@@ -31,6 +33,12 @@ pub struct Facts {
     pub is_installed: bool,
     /// Whether the agent's data directory holds cluster membership state.
     pub has_joined: bool,
+    /// Whether that state is a server's.
+    pub has_server_state: bool,
+    /// Whether systemd reports the agent as started.
+    pub is_agent_active: bool,
+    /// The cluster's name in its agent's configuration. Only servers have it.
+    pub cluster_name: Option<String>,
     /// The name in its agent's configuration.
     pub agent_name: Option<String>,
     /// The hosts that the agent lets join, with their roles (`server.hosts` in its configuration).
@@ -67,8 +75,14 @@ impl Facts {
 
     /// Whether activating `target` requires a reboot.
     pub fn needs_reboot(&self, target: &Target) -> bool {
+        let (old, new) = (&self.booted, &target.system);
+        old.boot_parts != new.boot_parts || old.kernel_params != new.kernel_params || self.inhibits_switch(target)
+    }
+
+    /// Whether NixOS refuses a live switch to `target`.
+    pub(super) fn inhibits_switch(&self, target: &Target) -> bool {
         let inhibits = |(name, new)| self.current.inhibitors.get::<String>(name).is_some_and(|old| old != new);
-        self.booted.boot_parts != target.system.boot_parts || target.system.inhibitors.iter().any(inhibits)
+        target.system.inhibitors.iter().any(inhibits)
     }
 
     /// Whether a switch to `target` restarts the agent, and does not just reload it.

@@ -11,15 +11,17 @@
 
 mod error;
 mod facts;
+mod repair;
 mod step;
 
 pub use error::DeployError;
 pub use facts::{Facts, System, Target};
+pub use repair::repair;
 pub use step::{Activation, Step};
 
 use crate::{
     DeclaredCluster, Host, Role, RunningCluster,
-    declared::{is_same_endpoint, majority},
+    declared::majority,
     diff::address_of,
     matching::{HostPair, Matches},
     plan::{check_cluster, host_of},
@@ -146,7 +148,7 @@ fn check_member(declared: &DeclaredCluster, pair: &HostPair<'_>, facts: &Facts) 
     }
     let to = declared.endpoint(pair.host);
     match address_of(pair.server, pair.node)
-        .filter(|from| !is_same_endpoint(from, &to) && !declared.moves_to_tunnel_address(pair.host, from))
+        .filter(|from| !declared.is_at(pair.host, from) && !declared.moves_to_tunnel_address(pair.host, from))
     {
         Some(from) => Err(DeployError::AddressChange { host, from: from.to_owned(), to }),
         None => Ok(()),

@@ -31,6 +31,13 @@ pub enum Step {
     },
     /// Activate the new system, and roll back unless the host becomes healthy.
     Activate(Activation),
+    /// Give a server of a cluster without a leader its secrets and the new system, and restart its agent.
+    Repair {
+        /// The host.
+        host: String,
+        /// Whether the new system cannot be activated without a reboot.
+        reboot: bool,
+    },
     /// Wait until a new host is a healthy member.
     Join {
         /// The host.
@@ -66,6 +73,7 @@ impl Step {
         match self {
             Step::Activate(Activation { host, .. })
             | Step::Install { host }
+            | Step::Repair { host, .. }
             | Step::Join { host }
             | Step::Undrain { host, .. }
             | Step::Remove { host, .. } => Some(host),
@@ -85,6 +93,10 @@ impl fmt::Display for Step {
             Step::Activate(Activation { host, drain, id, restarts_agent, .. }) => {
                 let agent = if *restarts_agent && id.is_some() { " (the agent restarts)" } else { "" };
                 write!(f, "{host}: {}switch to the new generation{agent}", prefix(*drain))
+            }
+            Step::Repair { host, reboot } => {
+                let action = if *reboot { "reboot into" } else { "restart the agent on" };
+                write!(f, "{host}: copy missing secrets, {action} the new generation")
             }
             Step::Join { host } => write!(f, "{host}: join the cluster"),
             Step::Undrain { host, .. } => write!(f, "{host}: make the node eligible again"),

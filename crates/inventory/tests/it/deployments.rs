@@ -3,7 +3,7 @@
 use crate::support::{declared, host, node, server};
 use floe_inventory::{
     DeclaredCluster, Role, RunningCluster, Server,
-    deploy::{DeployError, Facts, Machine, Step, System, Target, deploy, may_stop},
+    deploy::{DeployError, Facts, Machine, Step, System, Target, deploy, may_stop, repair},
 };
 use floe_model::NodeStatus;
 use proptest::prelude::*;
@@ -91,6 +91,7 @@ impl Scenario {
                 };
                 format!("{}{verb}-{}", if a.drain { "drain+" } else { "" }, a.host)
             }
+            Step::Repair { host, .. } => format!("repair-{host}"),
             Step::Join { host } => format!("join-{host}"),
             Step::Undrain { host, .. } => format!("undrain-{host}"),
             Step::Remove { host, drain, .. } => format!("{}remove-{host}", if *drain { "drain+" } else { "" }),
@@ -145,6 +146,30 @@ fn only_reboots_drain_and_the_leader_is_upgraded_last() {
         scenario("A", "A").target("k1", "u1").facts("a", |f| drop(f.current.inhibitors.insert("dbus".to_owned(), "dbus".into())));
     inhibited.machines.get_mut("a").unwrap().target.system.inhibitors.insert("dbus".to_owned(), "broker".into());
     assert_eq!(inhibited.steps(), "reboot-a");
+}
+
+#[test]
+fn changed_kernel_parameters_need_a_reboot() {
+    assert_eq!(scenario("A", "A").facts("a", |f| f.booted.kernel_params = "quiet".to_owned()).steps(), "reboot-a");
+}
+
+#[test]
+fn servers_are_repaired_only_if_a_majority_has_its_data() {
+    let leaderless = |from, to| {
+        let mut s = scenario(from, to);
+        s.machines.values_mut().for_each(|m| (m.facts.has_server_state, m.facts.is_agent_active) = (m.facts.has_joined, true));
+        s
+    };
+    let hosts = |s: Scenario| repair(&s.declared, &s.machines).iter().filter_map(Step::host).collect::<String>();
+    let stop = |facts: &mut Facts| facts.is_agent_active = false;
+    assert_eq!(hosts(leaderless("ABCd", "ABCd")), "");
+    assert_eq!(hosts(leaderless("ABCd", "ABCd").facts("a", |f| f.lacks_secrets = true).facts("c", stop).facts("d", stop)), "ca");
+    assert_eq!(hosts(leaderless("ABC", "ABC").target("k2", "u2").facts("b", stop)), "bac");
+    assert_eq!(hosts(leaderless("A", "ABC").facts("a", stop)), "a");
+    assert_eq!(hosts(leaderless("ABC", "A").facts("a", stop)), "");
+    assert_eq!(hosts(leaderless("ABC", "ABC").facts("a", stop).skip("b").skip("c")), "");
+    assert_eq!(hosts(leaderless("A", "A").facts("a", stop).facts("a", |f| f.cluster_name = Some("other".to_owned()))), "");
+    assert_eq!(hosts(leaderless("A", "A").facts("a", stop).facts("a", |f| f.agent_name = Some("b".to_owned()))), "");
 }
 
 #[test]

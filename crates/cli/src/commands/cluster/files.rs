@@ -5,10 +5,11 @@ use crate::{
     files::{SourceDir, read_bounded},
     output,
 };
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use floe_inventory::{FileKind, ReadError, Validation, check_data, check_file, file_kind, read::region_files};
 use floe_jobspec::Files as _;
 use floe_nixlang::NixPath;
+use serde_json::Value;
 use std::{
     collections::BTreeMap,
     fs,
@@ -110,6 +111,27 @@ fn validation(file: &Path) -> anyhow::Result<Validation> {
     let data = nix::evaluate(file, &reason)?;
     output::note(&format!("{}: evaluated by nix eval, because the built-in evaluator does not support it: {reason}", file.display()));
     check_data(&data).map_err(|e| anyhow!("{}: {e}", file.display()))
+}
+
+/// Returns the text of an inventory, and its value without validation.
+pub(super) fn read_unchecked(file: &Path) -> anyhow::Result<(String, Value)> {
+    let (name, dir) = open(file)?;
+    let source = fs::read_to_string(file).with_context(|| format!("read inventory {}", file.display()))?;
+    let value = match evaluate_as(file, &source) {
+        Ok(value) => value,
+        Err(error) => match check_file(&name, &dir) {
+            Err(ReadError::Invalid(reason)) => bail!(reason),
+            _ => serde_json::from_str(&nix::evaluate(file, &error.to_string())?).context("read the output of nix eval")?,
+        },
+    };
+    ensure!(value.get("cluster").or(value.get("regions")).is_some(), "{} is not an inventory: it has no cluster", file.display());
+    Ok((source, value))
+}
+
+/// Evaluates `source` as if it were the text of `file`.
+pub(super) fn evaluate_as(file: &Path, source: &str) -> anyhow::Result<Value> {
+    let (name, dir) = open(file)?;
+    Ok(floe_nixlang::eval_file(&name, source, &dir, &floe_nixlang::Limits::default())?)
 }
 
 /// Returns a file's name and its containing directory.

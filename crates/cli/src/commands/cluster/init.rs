@@ -9,6 +9,8 @@ use crate::{
     files, output,
 };
 use anyhow::{Context, bail, ensure};
+use floe_inventory::edit::nix_string;
+use serde_json::Value;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -56,15 +58,33 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
         let project = Project::open_first(&dir)?;
         project.declared.hosts.values().try_for_each(|host| store.issue_host_secret(host, false).map(drop))?;
     }
-    let recipients = if args.secrets == SecretsTool::Files { "" } else { ", each with its recipient" };
     let secrets_flag = if args.secrets_dir.is_some() { format!("-secrets-dir {} ", store.dir.display()) } else { String::new() };
     output::line(format!(
         "Created the cluster {name} in {dir}.\nIts secrets are in {secrets}. Back them up: snapshots cannot be restored without keyring-key.\n\n\
-         1. List your machines in {dir}/hosts.nix{recipients}.\n2. Run: floe cluster apply {secrets_flag}{dir}",
+         1. Add each machine to hosts.nix: floe cluster add root@ADDRESS {dir}\n2. Run: floe cluster apply {secrets_flag}{dir}",
         dir = args.dir.display(),
         secrets = store.dir.display()
     ));
     Ok(ExitCode::SUCCESS)
+}
+
+/// The hosts of the inventory in `file` that are a template's examples.
+pub(super) fn example_hosts(file: &Path, inventory: &Value) -> anyhow::Result<Vec<String>> {
+    // The default template's hosts could be real ones, once the flake has been built.
+    let is_unused = !std::path::absolute(file)?.ancestors().any(|dir| dir.join("flake.lock").exists());
+    let mut names = Vec::new();
+    for (_, text) in [DEFAULT, HETZNER].into_iter().flatten().filter(|(name, _)| *name == "hosts.nix") {
+        let template = super::files::evaluate_as(file, text)?;
+        for (name, example) in template.get("hosts").and_then(Value::as_object).into_iter().flatten() {
+            let Some(host) = inventory.get("hosts").and_then(|hosts| hosts.get(name)) else { continue };
+            let is_example = match example.get("publicAddress") {
+                Some(_) => ["/publicAddress", "/targetHost", "/hetzner/ipv6"].iter().all(|key| host.pointer(key) == example.pointer(key)),
+                None => is_unused && host == example,
+            };
+            names.extend(is_example.then(|| name.clone()));
+        }
+    }
+    Ok(names)
 }
 
 fn name(args: &ClusterInitArgs, dir: &Path) -> anyhow::Result<String> {
@@ -124,9 +144,4 @@ fn fill_template(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]
         lines.extend(replaced.into_iter().map(|line| format!("{indent}{line}\n")));
     }
     lines.concat()
-}
-
-/// Quotes `text` as a Nix string literal.
-fn nix_string(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$"))
 }

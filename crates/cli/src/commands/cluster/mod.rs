@@ -1,5 +1,6 @@
 //! `floe cluster ...`: inventories and the clusters they declare.
 
+mod add;
 mod apply;
 mod compare;
 mod files;
@@ -28,6 +29,7 @@ const EXIT_DIFFERENT: u8 = 2;
 pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Init(args) => init::command(args),
+        ClusterCommand::Add(args) => add::command(args),
         ClusterCommand::Apply(args) => apply::command(args, global.region.as_deref()),
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),
         ClusterCommand::Jobs(args) => super::block_on(jobs::command(super::client(global)?, args)),
@@ -50,7 +52,12 @@ pub(super) fn ssh_access(path: &Path) -> anyhow::Result<(Vec<String>, Vec<String
 }
 
 fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
-    let inventories = files::read(&args.path)?;
+    let mut inventories = files::read(&args.path)?;
+    for Validation { regions, warnings, .. } in inventories.iter_mut().filter_map(|inventory| inventory.validation.as_mut().ok()) {
+        for host in regions.iter().flat_map(|declared| declared.hosts.values()) {
+            warnings.extend(floe_inventory::machine::placeholders(host).iter().map(|text| format!("hosts.{}.{text}", host.name)));
+        }
+    }
     if args.json {
         output::json(&show::validation_json(&inventories))?;
     } else {

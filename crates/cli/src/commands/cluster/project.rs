@@ -73,6 +73,15 @@ impl Project {
     }
 }
 
+/// Adds the region in which an error occurred, and those that were not reached.
+pub(super) fn stopped_at(project: &Project, all: &[Project], error: anyhow::Error) -> anyhow::Error {
+    let later: Vec<&str> = all.iter().map(Project::region).skip_while(|region| *region != project.region()).skip(1).collect();
+    match later.is_empty() {
+        true => project.name_region(error),
+        false => error.context(format!("region {} (stopped before {})", project.region(), later.join(", "))),
+    }
+}
+
 /// Fails if a flag names a host that is in none of the selected regions.
 pub(super) fn check_host_names(projects: &[Project], flag: &str, names: &[String]) -> anyhow::Result<()> {
     match (names.iter().find(|name| projects.iter().all(|project| !project.declared.hosts.contains_key(*name))), projects) {

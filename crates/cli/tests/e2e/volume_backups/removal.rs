@@ -15,6 +15,7 @@ operation=$1
 shift
 case $operation in
   probe) printf '\n@@ %s\n%b\n' installed yes joined yes current.path "$SYSTEM" default.path "$SYSTEM" booted.parts '-\n-\n-' digests none ;;
+  hardware) printf '\n@@ %s\n%s\n' installed yes joined server architecture x86_64 ;;
   lock) echo locked && exec cat >/dev/null ;;
   request)
     for argument; do
@@ -24,7 +25,12 @@ case $operation in
     curl --silent --globoff --noproxy '*' --header "X-Nomad-Token: $(cat "/run/floe/tokens/$PORT")" --write-out '\n@@ %{http_code}\n' "$@" ;;
 esac
 "#;
-const NIX: &str = "#!/bin/sh\nuntil [ \"$1\" = --out-link ]; do shift; done\nln -s \"$SYSTEM\" \"$2\"\n";
+const NIX: &str = r#"#!/bin/sh
+case $3 in
+  eval) echo '{"system": "x86_64-linux"}' ;;
+  build) ln -s "$SYSTEM" "$5" ;;
+esac
+"#;
 
 mod slow {
     use super::*;

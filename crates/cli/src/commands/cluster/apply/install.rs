@@ -1,14 +1,21 @@
 //! Installs NixOS on an empty machine with nixos-anywhere, whose messages go to standard error.
+//!
+//! nixos-anywhere first only boots its installer. The disks are checked again there, because that is the kernel that will erase them.
 
-use super::{POLL_INTERVAL, tools::nix};
-use crate::commands::cluster::remote::{Remote, ssh_options};
+use super::{
+    Apply, POLL_INTERVAL,
+    preflight::Inspected,
+    tools::{self, nix},
+};
+use crate::commands::cluster::remote::{Login, Remote, ssh_options};
 use anyhow::{Context, bail, ensure};
-use floe_inventory::Host;
+use floe_inventory::{Host, machine::check_installer};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
 use std::{
+    ffi::OsStr,
     path::Path,
     process::{Child, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -18,27 +25,96 @@ use std::{
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// SSH settings that nixos-anywhere always overrides.
 const IGNORED_SETTINGS: [&str; 3] = ["userknownhostsfile", "globalknownhostsfile", "stricthostkeychecking"];
+/// The time limit if the machine also compiles floe.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
+/// The installer image, without its system and extension. This release has ended, so its kernel no longer changes.
+const IMAGE: &str = "https://github.com/nix-community/nixos-images/releases/download/nixos-25.05/nixos-kexec-installer-noninteractive";
 
-/// Erases a machine and installs a system plus the files in `extra`. The machine keeps its SSH host keys.
-pub(super) fn run(flake: &Path, host: &Host, disko_script: &str, system: &str, extra: &Path) -> anyhow::Result<()> {
-    let (name, destination) = (&host.name, Remote(host).destination());
-    let settings = ssh_settings(&ssh_options(), &destination).with_context(|| format!("{name}: it was not erased"))?;
-    let is_on_path = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("nixos-anywhere").is_file());
-    let mut command = if is_on_path { Command::new("nixos-anywhere") } else { nix() };
-    if !is_on_path {
-        command.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
+/// The installation of one host.
+pub(super) struct Installation<'a> {
+    pub(super) apply: &'a Apply<'a>,
+    pub(super) machine: &'a Inspected<'a>,
+    /// The store path of its system.
+    pub(super) system: &'a str,
+    /// `None` with a build host: the machine then builds the script itself.
+    pub(super) disko_script: Option<&'a str>,
+}
+
+impl Installation<'_> {
+    /// Erases the machine, and installs the system and the files in `extra`. The machine keeps its SSH host keys.
+    pub(super) fn run(&self, extra: &Path) -> anyhow::Result<()> {
+        let host = self.machine.host;
+        let builder = self.apply.builder(host).filter(|builder| builder.name != host.name);
+        self.prepare(builder).with_context(|| format!("{}: it was not erased", host.name))?;
+        let install = |phases| self.phases(phases, &["--copy-host-keys".as_ref(), "--extra-files".as_ref(), extra.as_os_str()]);
+        let store = tools::store_url("ssh", "root", host) + "?remote-store=local%3Froot=%2Fmnt";
+        let result = match builder {
+            None => install("disko,install,reboot"),
+            Some(_) => self
+                .phases("disko", &[])
+                .and_then(|()| tools::copy_system(builder, &store, self.system))
+                .and_then(|()| install("install,reboot")),
+        };
+        result.with_context(|| host.name.clone())
     }
-    command.args(["--store-paths", disko_script, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
-    command.args(["--target-host", &destination]).args(settings.iter().flat_map(|setting| ["--ssh-option", setting]));
-    let child = command.current_dir(flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn().context("run nixos-anywhere")?;
-    let Some(status) = wait_with_timeout(child, INSTALL_TIMEOUT).context("wait for nixos-anywhere")? else {
-        bail!(
-            "{name}: nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
-            INSTALL_TIMEOUT.as_secs() / 60
-        );
-    };
-    ensure!(status.success(), "{name}: nixos-anywhere failed ({status}): fix the error above, and run this command again");
-    Ok(())
+
+    /// Everything that can fail while the disks are intact.
+    fn prepare(&self, builder: Option<&Host>) -> anyhow::Result<()> {
+        let (Inspected { host, hardware, needs }, flake) = (self.machine, &self.apply.project.flake);
+        if let Some(builder) = builder {
+            tools::build_on(flake, host, builder)?.with_context(|| format!("the build on {} failed: fix the error above", builder.name))?;
+        }
+        self.phases("kexec", &["--kexec".as_ref(), self.image()?.as_ref()])?;
+        let installer = Login { user: "root", ..Remote(host).login() }.hardware(&[])?;
+        let errors = check_installer(hardware, &installer, needs);
+        ensure!(errors.is_empty(), "it now runs the installer, until its next reboot:\n- {}", errors.join("\n- "));
+        // Without store paths, nixos-anywhere reads the flake again.
+        let is_unchanged = self.disko_script.is_some() || tools::requirements(flake, host)? == *needs;
+        ensure!(is_unchanged, "its configuration has changed since it was checked: run this command again");
+        Ok(())
+    }
+
+    /// The URL or local file of the installer image.
+    fn image(&self) -> anyhow::Result<String> {
+        let hardware = &self.machine.hardware;
+        let image = self.apply.args.installer_image.clone().unwrap_or_else(|| format!("{IMAGE}-{}.tar.gz", hardware.system()));
+        if hardware.is_installer || !hardware.is_ipv6_only() || !image.starts_with("https://github.com/") {
+            return Ok(image);
+        }
+        // GitHub has no IPv6, and nixos-anywhere would fetch the image through a third party's proxy.
+        let json = tools::output(nix().args(["store", "prefetch-file", "--json", &image]))?.with_context(|| format!("download {image}"))?;
+        let fetched: serde_json::Value = serde_json::from_str(&json).context("read the output of nix store prefetch-file")?;
+        Ok(fetched.get("storePath").and_then(|path| path.as_str()).context("nix store prefetch-file printed no store path")?.to_owned())
+    }
+
+    fn phases(&self, phases: &str, arguments: &[&OsStr]) -> anyhow::Result<()> {
+        let host = self.machine.host;
+        let destination = Remote(host).login().destination();
+        let mut command = self.apply.args.installer.as_ref().map_or_else(locked_installer, Command::new);
+        command.args(["--phases", phases, "--target-host", &destination]).args(arguments);
+        match self.disko_script {
+            Some(script) => command.args(["--store-paths", script, self.system, "--build-on", "local"]),
+            None => command.args(["--flake", &format!(".#{}", host.name), "--build-on", "remote"]),
+        };
+        command.args(ssh_settings(&ssh_options(), &destination)?.iter().flat_map(|setting| ["--ssh-option", setting]));
+        let child = command.current_dir(&self.apply.project.flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn();
+        let timeout = if self.disko_script.is_none() && phases.contains("install") { BUILD_TIMEOUT } else { INSTALL_TIMEOUT };
+        let Some(status) = wait_with_timeout(child.context("run nixos-anywhere")?, timeout).context("wait for nixos-anywhere")? else {
+            bail!(
+                "nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
+                timeout.as_secs() / 60
+            );
+        };
+        ensure!(status.success(), "nixos-anywhere failed ({status}): fix the error above, and run this command again");
+        Ok(())
+    }
+}
+
+/// The nixos-anywhere of the nixpkgs in the flake's lock file.
+fn locked_installer() -> Command {
+    let mut nix = nix();
+    nix.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
+    nix
 }
 
 /// Returns `None` if the child had to be terminated.

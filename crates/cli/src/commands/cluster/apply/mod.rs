@@ -4,7 +4,9 @@
 mod activate;
 mod health;
 mod install;
+mod preflight;
 mod regions;
+mod repair;
 mod report;
 mod run;
 mod silence;
@@ -19,13 +21,15 @@ use super::{
     secrets::{self, SecretStore, Upload},
 };
 use crate::args::ApplyArgs;
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use floe_inventory::{
     Host,
-    deploy::{DeployError, Deployment, Facts, Machine, Step, Target, deploy},
+    deploy::{Activation, DeployError, Deployment, Facts, Machine, Step, Target, deploy},
+    machine::disk_report,
 };
-use report::Reporter;
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use preflight::Survey;
+use report::{Disks, Reporter};
+use std::{collections::BTreeMap, time::Duration};
 use tools::Nix;
 
 /// Number of planning attempts before a possibly transient error is reported.
@@ -48,6 +52,7 @@ struct Apply<'a> {
     args: &'a ApplyArgs,
     project: &'a Project,
     store: &'a SecretStore,
+    survey: &'a Survey<'a>,
     /// The declared hosts that are not skipped.
     hosts: Vec<&'a Host>,
     api: RemoteApi<'a>,
@@ -55,11 +60,11 @@ struct Apply<'a> {
 }
 
 /// Deploys one region. Returns whether its plan had any steps.
-fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, report: &Reporter) -> anyhow::Result<bool> {
+fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Survey<'_>, report: &Reporter) -> anyhow::Result<bool> {
     let declared = &project.declared;
     let hosts: Vec<&Host> = declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
     let servers: Vec<&Host> = hosts.iter().copied().filter(|host| host.role.is_server()).collect();
-    let apply = Apply { args, project, store, hosts, api: RemoteApi::new(servers.clone()), report };
+    let apply = Apply { args, project, store, survey, hosts, api: RemoteApi::new(servers.clone()), report };
 
     let probes = apply.probe()?;
     let mut locks = Locks::acquire(servers.iter().copied().filter(|_| !args.dry_run))?;
@@ -67,26 +72,64 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, report: &Repo
         apply.create_secrets(&probes)?;
     }
     let nix = Nix::new(&project.flake)?;
-    let build = |host: &&Host| {
-        report.preparing(&host.name, "building");
-        Ok((host.name.clone(), nix.build_system(host)?))
-    };
-    let targets = apply.hosts.iter().map(build).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
-    let prepared = apply.prepare(&nix, &targets)?;
-    let steps = &prepared.deployment.steps;
-    report.plan(&prepared.machines, steps, prepared.is_first_start);
-    apply.check_volumes(steps)?;
-    if args.dry_run || steps.is_empty() {
-        return Ok(!steps.is_empty());
+    let targets = apply.hosts.iter().map(|host| Ok((host.name.clone(), apply.build(&nix, host)?))).collect::<anyhow::Result<_>>()?;
+    match apply.plan(&targets) {
+        Ok(prepared) => apply.roll_out(&nix, prepared, &mut locks),
+        Err(error) if repair::is_leaderless(&error) => {
+            apply.repair(error, &targets, &mut locks)?;
+            if !args.dry_run {
+                let result = apply.plan(&targets).and_then(|prepared| apply.roll_out(&nix, prepared, &mut locks));
+                result.context("the cluster has a leader again, but the plan after the repair stopped")?;
+            }
+            Ok(true)
+        }
+        Err(error) => Err(error),
     }
-    report::confirm(steps, args.yes, &args.erase)?;
-    apply.copy_systems(&prepared)?;
-    let mut run = || run::StepRunner { apply: &apply, prepared: &prepared }.run_all(&mut locks);
-    if prepared.is_first_start { run() } else { silence::during(&servers, run) }?;
-    Ok(true)
 }
 
 impl Apply<'_> {
+    /// Shows a plan, and carries it out once it is confirmed. Returns whether it has any steps.
+    fn roll_out(&self, nix: &Nix<'_>, mut prepared: Prepared<'_>, locks: &mut Locks<'_>) -> anyhow::Result<bool> {
+        let disks = self.prepare(nix, &mut prepared)?;
+        let steps = &prepared.deployment.steps;
+        self.report.plan(&prepared.machines, steps, &disks, prepared.is_first_start);
+        self.check_volumes(steps)?;
+        if self.args.dry_run || steps.is_empty() {
+            return Ok(!steps.is_empty());
+        }
+        report::confirm(steps, &disks, self.args.yes, &self.args.erase)?;
+        self.copy_systems(&prepared)?;
+        let servers: Vec<&Host> = self.hosts.iter().copied().filter(|host| host.role.is_server()).collect();
+        let mut run = || run::StepRunner { apply: self, prepared: &prepared }.run_all(locks);
+        if prepared.is_first_start { run() } else { silence::during(&servers, run) }?;
+        Ok(true)
+    }
+
+    /// The host that builds for `host`; `None` for the workstation.
+    fn builder(&self, host: &Host) -> Option<&Host> {
+        self.survey.builder(host, &self.args.build_host).map(|builder| builder.host)
+    }
+
+    fn build(&self, nix: &Nix<'_>, host: &Host) -> anyhow::Result<Target> {
+        let Some(builder) = self.builder(host) else {
+            self.report.preparing(&host.name, "building");
+            return nix.build_system(host);
+        };
+        // An earlier region may have installed it.
+        if self.survey.get(&builder.name)?.hardware.is_installed || Remote(builder).login().hardware(&[])?.is_installed {
+            self.report.preparing(&host.name, &format!("building on {}", builder.name));
+            return nix.build_system_on(host, builder);
+        }
+        ensure!(
+            !self.survey.get(&host.name)?.hardware.is_installed && (self.args.dry_run || self.hosts.contains(&builder)),
+            "-build-host {}: it has no NixOS yet, so it cannot build for {1}: use -build-host {1}",
+            builder.name,
+            host.name
+        );
+        self.report.preparing(&host.name, &format!("evaluating; {} builds it during the installation", builder.name));
+        nix.evaluate_system(host)
+    }
+
     fn probe(&self) -> anyhow::Result<BTreeMap<String, Probe>> {
         let declared = &self.project.declared;
         probe_all(&self.hosts, |host| secrets::probe_paths(declared, host))
@@ -106,20 +149,41 @@ impl Apply<'_> {
         Ok(())
     }
 
-    fn prepare(&self, nix: &Nix<'_>, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
-        let mut prepared = self.plan(targets)?;
-        let steps = &mut prepared.deployment.steps;
+    /// Completes a plan, and returns the disks of the hosts that it installs.
+    fn prepare(&self, nix: &Nix<'_>, prepared: &mut Prepared<'_>) -> anyhow::Result<Disks<'_>> {
         if !(self.args.dry_run && prepared.is_first_start) {
-            self.hosts.iter().zip(prepared.uploads.values()).try_for_each(|(host, uploads)| self.store.check_available(host, uploads))?;
+            self.check_secrets(prepared)?;
         }
-        let has_jobs = targets.values().any(|target| Path::new(&target.system.path).join("etc/floe/cluster-jobs").exists());
+        let steps = &mut prepared.deployment.steps;
+        // A build host is installed before those that it builds for.
+        let is_preparation = |step: &Step| matches!(step, Step::Install { .. } | Step::Activate(Activation { id: None, .. }));
+        for new in steps.split_mut(|step| !is_preparation(step)) {
+            new.sort_by_key(|step| !self.args.build_host.iter().any(|name| step.host() == Some(name)));
+        }
+        let (mut disks, mut has_jobs) = (Disks::new(), false);
+        for host in &self.hosts {
+            let machine = self.survey.get(&host.name)?;
+            has_jobs |= machine.needs.has_jobs;
+            if steps.contains(&Step::Install { host: host.name.clone() }) {
+                ensure!(
+                    !machine.hardware.is_installed,
+                    "{}: it ran NixOS when it was checked, and no longer does: run this command again",
+                    host.name
+                );
+                disks.insert(&host.name, disk_report(&machine.hardware, &machine.needs));
+                if self.builder(host).is_none() {
+                    prepared.disko_scripts.insert(host.name.clone(), nix.build_disko_script(host)?);
+                }
+            }
+        }
         if has_jobs && (!steps.is_empty() || !self.run_jobs("-dry-run")?.0) {
             steps.push(Step::Jobs);
         }
-        for host in self.hosts.iter().filter(|host| steps.contains(&Step::Install { host: host.name.clone() })) {
-            prepared.disko_scripts.insert(host.name.clone(), nix.build_disko_script(host)?);
-        }
-        Ok(prepared)
+        Ok(disks)
+    }
+
+    fn check_secrets(&self, prepared: &Prepared<'_>) -> anyhow::Result<()> {
+        self.hosts.iter().zip(prepared.uploads.values()).try_for_each(|(host, uploads)| self.store.check_available(host, uploads))
     }
 
     /// Probes the hosts. First rolls back any unconfirmed (trial) generation that an interrupted run left behind, unless it is the target
@@ -155,21 +219,31 @@ impl Apply<'_> {
     }
 
     fn observe_and_plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
+        let observed = self.observe(targets)?;
+        let running = RemoteApi::new(self.joined_servers(&observed.machines)).running_cluster().ok();
+        Ok(Prepared { deployment: deploy(&self.project.declared, running.as_ref(), &observed.machines)?, ..observed })
+    }
+
+    fn joined_servers(&self, machines: &BTreeMap<String, Machine>) -> Vec<&Host> {
+        let hosts = self.hosts.iter().zip(machines.values());
+        hosts.filter(|(host, machine)| host.role.is_server() && machine.facts.has_joined).map(|(host, _)| *host).collect()
+    }
+
+    /// Probes the hosts, and returns a plan without steps.
+    fn observe(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared<'_>> {
         let declared = &self.project.declared;
-        let (mut machines, mut uploads, mut members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let (mut machines, mut uploads) = (BTreeMap::new(), BTreeMap::new());
         // All three iterators are sorted by host name.
         for ((host, probe), target) in self.hosts.iter().zip(self.probe_after_rollback(targets)?.into_values()).zip(targets.values()) {
             let missing = self.store.missing_on(declared, host, &probe)?;
-            members.extend((host.role.is_server() && probe.facts.has_joined).then_some(*host));
             let notifications = missing.iter().filter(|upload| upload.kind.needs_no_restart()).count();
             let facts =
                 Facts { lacks_secrets: missing.len() > notifications, lacks_notification_secrets: notifications > 0, ..probe.facts };
             machines.insert(host.name.clone(), Machine { facts, target: target.clone() });
             uploads.insert(host.name.clone(), missing);
         }
-        let is_first_start = members.is_empty();
-        let deployment = deploy(declared, RemoteApi::new(members).running_cluster().ok().as_ref(), &machines)?;
-        Ok(Prepared { deployment, machines, uploads, disko_scripts: BTreeMap::new(), is_first_start })
+        let is_first_start = self.joined_servers(&machines).is_empty();
+        Ok(Prepared { deployment: Deployment::default(), machines, uploads, disko_scripts: BTreeMap::new(), is_first_start })
     }
 
     /// Runs `floe cluster jobs` on a server. Returns whether it succeeded, and its output.
@@ -181,9 +255,11 @@ impl Apply<'_> {
 
     fn copy_systems(&self, prepared: &Prepared<'_>) -> anyhow::Result<()> {
         for (host, Machine { facts, target }) in self.hosts.iter().zip(prepared.machines.values()) {
-            if facts.is_installed && facts.current.path != target.system.path {
+            let builder = self.builder(host);
+            if facts.is_installed && facts.current.path != target.system.path && builder != Some(host) {
                 self.report.preparing(&host.name, "copying its system");
-                tools::copy_system(host, &target.system.path)?;
+                tools::copy_system(builder, &tools::store_url("ssh", &host.target_user, host), &target.system.path)
+                    .with_context(|| format!("{}: copying its system failed, and no host was changed", host.name))?;
             }
         }
         Ok(())

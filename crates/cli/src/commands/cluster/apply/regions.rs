@@ -1,12 +1,12 @@
 //! Deploys the regions of an inventory one after another, and then checks the links that they declare.
 
-use super::{POLL_INTERVAL, report::Reporter};
+use super::{POLL_INTERVAL, preflight::Survey, report::Reporter};
 use crate::{
     args::ApplyArgs,
     commands::cluster::{
         EXIT_DIFFERENT,
         init::EXAMPLE_KEY,
-        project::{Project, check_host_names},
+        project::{Project, check_host_names, stopped_at},
         remote::RemoteApi,
         secrets::SecretStore,
     },
@@ -31,18 +31,13 @@ fn apply_all(args: &ApplyArgs, region: Option<&str>, report: &Reporter) -> anyho
     let projects = Project::open(&args.project.path, region)?;
     let stores = projects.iter().map(|project| SecretStore::for_project(project, &args.project)).collect::<anyhow::Result<Vec<_>>>()?;
     check_arguments(&projects, args)?;
+    let survey = Survey::take(&projects, args, report)?;
     let mut has_changes = false;
-    for (n, (project, store)) in projects.iter().zip(&stores).enumerate() {
+    for (project, store) in projects.iter().zip(&stores) {
         if project.is_one_of_several {
             report.region(project.region());
         }
-        has_changes |= super::apply(args, project, store, report).map_err(|error| {
-            let later: Vec<&str> = projects.iter().skip(n + 1).map(Project::region).collect();
-            match later.is_empty() {
-                true => project.name_region(error),
-                false => error.context(format!("region {} (stopped before {})", project.region(), later.join(", "))),
-            }
-        })?;
+        has_changes |= super::apply(args, project, store, &survey, report).map_err(|error| stopped_at(project, &projects, error))?;
     }
     if args.dry_run {
         return Ok(if has_changes { ExitCode::from(EXIT_DIFFERENT) } else { ExitCode::SUCCESS });
@@ -57,6 +52,10 @@ fn apply_all(args: &ApplyArgs, region: Option<&str>, report: &Reporter) -> anyho
 fn check_arguments(projects: &[Project], args: &ApplyArgs) -> anyhow::Result<()> {
     check_host_names(projects, "-skip", &args.skip)?;
     check_host_names(projects, "-erase", &args.erase)?;
+    check_host_names(projects, "-build-host", &args.build_host)?;
+    if let Some(host) = args.build_host.iter().find(|host| args.skip.contains(host)) {
+        bail!("-build-host {host}: a skipped host is not contacted");
+    }
     if let Some(host) = args.abandon_volumes.iter().find(|host| projects.iter().any(|project| project.declared.hosts.contains_key(*host))) {
         bail!("-abandon-volumes {host}: the flag is for removed hosts, and this one is in the inventory");
     }

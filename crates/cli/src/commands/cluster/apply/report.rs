@@ -2,13 +2,19 @@
 
 use crate::output::{self, Progress, columns};
 use anyhow::{bail, ensure};
-use floe_inventory::deploy::{Machine, Step};
+use floe_inventory::{
+    deploy::{Machine, Step},
+    machine::DiskReport,
+};
 use serde_json::json;
 use std::{
     cell::RefCell,
     collections::BTreeMap,
     io::{IsTerminal, Write},
 };
+
+/// The disks of each host that is to be installed.
+pub(super) type Disks<'a> = BTreeMap<&'a str, Vec<DiskReport>>;
 
 pub(super) struct Reporter {
     is_json: bool,
@@ -31,7 +37,7 @@ impl Reporter {
         self.print(&json!({ "Event": "preparing", "Host": host, "Message": message }), &format!("{host}: {message}"));
     }
 
-    pub(super) fn plan(&self, machines: &BTreeMap<String, Machine>, steps: &[Step], is_first_start: bool) {
+    pub(super) fn plan(&self, machines: &BTreeMap<String, Machine>, steps: &[Step], disks: &Disks<'_>, is_first_start: bool) {
         let mut rows = vec![["Host", "Generation", "System", "Reboot"].map(output::bold).to_vec()];
         let mut hosts = Vec::new();
         for (name, Machine { facts, target }) in machines {
@@ -50,10 +56,14 @@ impl Reporter {
         let title = match (steps.is_empty(), is_first_start) {
             (true, _) => "The cluster matches the inventory: there is nothing to do",
             (false, true) => "Plan for a new cluster:",
+            _ if matches!(steps, [Step::Repair { .. }, ..]) => {
+                "The cluster has no leader. Plan for its repair, after which apply plans again:"
+            }
             (false, false) => "Plan:",
         };
-        let list: String = steps.iter().zip(1..).map(|(step, n)| format!("\n{n:>3}. {step}")).collect();
-        let event = json!({ "Event": "plan", "FirstStart": is_first_start, "Hosts": hosts, "Steps": steps });
+        let details = |step: &Step| if let Step::Install { host } = step { disk_lines(disks, host) } else { String::new() };
+        let list: String = steps.iter().zip(1..).map(|(step, n)| format!("\n{n:>3}. {step}{}", details(step))).collect();
+        let event = json!({ "Event": "plan", "FirstStart": is_first_start, "Hosts": hosts, "Steps": steps, "Disks": disks });
         self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
     }
 
@@ -119,6 +129,10 @@ impl Reporter {
     }
 }
 
+fn disk_lines(disks: &Disks<'_>, host: &str) -> String {
+    disks.get(host).into_iter().flatten().map(|disk| format!("\n       {}  {disk}", if disk.erased { "ERASE" } else { "keep " })).collect()
+}
+
 fn prompt(question: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
     write!(anstream::stderr(), "{question}")?;
@@ -127,7 +141,7 @@ fn prompt(question: &str) -> anyhow::Result<String> {
 }
 
 /// Prompts to confirm the plan, unless `yes`, and then to confirm erasing each host that is not in `erasable`.
-pub(super) fn confirm(steps: &[Step], yes: bool, erasable: &[String]) -> anyhow::Result<()> {
+pub(super) fn confirm(steps: &[Step], disks: &Disks<'_>, yes: bool, erasable: &[String]) -> anyhow::Result<()> {
     let is_interactive = std::io::stdin().is_terminal();
     let installs = steps.iter().filter(|step| matches!(step, Step::Install { .. })).filter_map(Step::host);
     let unconfirmed: Vec<&str> = installs.filter(|host| !erasable.iter().any(|name| name == host)).collect();
@@ -141,7 +155,7 @@ pub(super) fn confirm(steps: &[Step], yes: bool, erasable: &[String]) -> anyhow:
     }
     for host in unconfirmed {
         ensure!(
-            prompt(&format!("All data on {host} will be erased. Type its name to confirm: "))? == host,
+            prompt(&format!("The disks of {host}:{}\nType the host's name to erase the marked disks: ", disk_lines(disks, host)))? == host,
             "cancelled; no host was changed"
         );
     }

@@ -3,7 +3,7 @@
 use super::{
     Apply, POLL_INTERVAL, Prepared,
     health::{ServiceHealth, member_problem},
-    install,
+    install::Installation,
 };
 use crate::commands::cluster::{
     remote::{ClusterView, Locks, Remote, probe_all},
@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use floe_api::types::{DrainSpec, NodeDrainRequest};
 use floe_inventory::{
     Host,
-    deploy::{Machine, Step},
+    deploy::{Activation, Machine, Step},
 };
 use floe_model::{StringMap, declared::MAX_OWNER_BYTES};
 use std::time::{Duration, Instant};
@@ -49,6 +49,14 @@ impl StepRunner<'_> {
         match step {
             Step::Install { host } => self.install(host),
             Step::Activate(activation) => self.activate(activation),
+            // The remaining servers are then changed by an ordinary plan, which keeps quorum.
+            Step::Repair { .. } if self.apply.api.has_leader() => {
+                self.apply.report.waiting("skipped: the cluster has a leader");
+                Ok(())
+            }
+            Step::Repair { host, reboot } => {
+                self.activate(&Activation { host: host.clone(), id: None, drain: false, reboot: *reboot, restarts_agent: true })
+            }
             Step::Join { host } => self.join(self.host(host)?.0),
             Step::Undrain { host, id } => self.undrain(self.host(host)?.0, id),
             Step::Remove { host, id, is_server, drain } => {
@@ -112,9 +120,10 @@ impl StepRunner<'_> {
         // Probe again: the plan may be stale by now, and nixos-anywhere does not check the host key.
         let facts = probe()?;
         ensure!(!facts.is_installed && !facts.has_joined, "{name}: it is no longer empty, and was not erased: run this command again");
-        let disko_script = self.prepared.disko_scripts.get(name).context("invariant: an installation has a disk layout")?;
+        let disko_script = self.prepared.disko_scripts.get(name).map(String::as_str);
         let extra = secrets::stage(self.apply.store, host, self.uploads(host)?)?;
-        install::run(&self.apply.project.flake, host, disko_script, &machine.target.system.path, extra.path())?;
+        let (apply, system) = (self.apply, &machine.target.system.path);
+        Installation { apply, machine: apply.survey.get(name)?, system, disko_script }.run(extra.path())?;
         let has_booted = || match probe() {
             Ok(facts) if facts.is_installed => Ok(()),
             Ok(_) => bail!("it still runs the installer or a rescue system"),
@@ -218,7 +227,10 @@ impl StepRunner<'_> {
 
 /// The tail of a host's activation log and agent journal, for appending to an error.
 pub(super) fn journal_tail(remote: Remote<'_>) -> String {
-    let text = remote.run(&["journal"]).unwrap_or_default();
+    quote_log(&remote.run(&["journal"]).unwrap_or_default())
+}
+
+pub(super) fn quote_log(text: &str) -> String {
     // Replace control characters: the text comes from the host, and must not control the terminal.
     text.lines().map(|line| format!("\n  | {}", line.replace(char::is_control, " "))).collect()
 }

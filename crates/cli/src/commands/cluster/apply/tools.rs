@@ -1,11 +1,14 @@
 //! Runs Nix on the operator's machine. Nix's messages go to standard error.
+//!
+//! With a build host, only the evaluation is local. The results never enter the local store, which refuses unsigned paths from most users.
 
-use crate::commands::cluster::remote::ssh_options;
+use crate::commands::cluster::remote::{Remote, ssh_options};
 use anyhow::{Context, ensure};
 use floe_api::nixos::BOOT_PARTS;
 use floe_inventory::{
     Host,
     deploy::{System, Target},
+    machine::Requirements,
 };
 use std::{
     fs,
@@ -25,6 +28,41 @@ pub(super) fn nix() -> Command {
     nix
 }
 
+/// Returns Nix's output; `None` if it fails.
+pub(super) fn output(nix: &mut Command) -> anyhow::Result<Option<String>> {
+    let output = nix.stderr(Stdio::inherit()).output().context("run nix (is it installed?)")?;
+    Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned()))
+}
+
+fn installable(host: &Host, attribute: &str) -> String {
+    format!(".#nixosConfigurations.{}.config.system.build.{attribute}", host.name)
+}
+
+fn build_failed(host: &Host) -> String {
+    format!("{}: the build failed, and no host was changed: fix the error above", host.name)
+}
+
+/// The URL of a host's Nix store.
+pub(super) fn store_url(scheme: &str, user: &str, host: &Host) -> String {
+    let address = &host.target_host;
+    if address.contains(':') { format!("{scheme}://{user}@[{address}]") } else { format!("{scheme}://{user}@{address}") }
+}
+
+/// Evaluates what a host's configuration expects of its machine.
+pub(super) fn requirements(flake: &Path, host: &Host) -> anyhow::Result<Requirements> {
+    let configuration = format!(".#nixosConfigurations.{}", host.name);
+    let json = output(nix().args(["eval", "--json", &configuration, "--apply", Requirements::EXPRESSION]).current_dir(flake))?;
+    serde_json::from_str(&json.with_context(|| build_failed(host))?).with_context(|| format!("{}: read the output of nix eval", host.name))
+}
+
+/// Builds a host's system in the store of `builder`, and returns its path; `None` if that fails.
+pub(super) fn build_on(flake: &Path, host: &Host, builder: &Host) -> anyhow::Result<Option<String>> {
+    let mut nix = nix();
+    nix.args(["build", "--no-link", "--print-out-paths", &installable(host, "toplevel")]);
+    nix.args(["--eval-store", "auto", "--store", &store_url("ssh-ng", &builder.target_user, builder)]);
+    output(nix.env("NIX_SSHOPTS", ssh_options()).current_dir(flake))
+}
+
 impl<'a> Nix<'a> {
     pub(super) fn new(flake: &'a Path) -> anyhow::Result<Self> {
         Ok(Self { flake, roots: tempfile::Builder::new().prefix("floe-apply-").tempdir().context("create a temporary directory")? })
@@ -33,17 +71,18 @@ impl<'a> Nix<'a> {
     /// Builds `config.system.build.ATTRIBUTE` of a host; `None` if that fails.
     fn build(&self, host: &Host, attribute: &str) -> anyhow::Result<Option<String>> {
         let link = self.roots.path().join(format!("{}-{attribute}", host.name));
-        let mut nix = nix();
-        nix.arg("build").arg("--out-link").arg(&link).arg(format!(".#nixosConfigurations.{}.config.system.build.{attribute}", host.name));
-        let status = nix.current_dir(self.flake).stdout(std::io::stderr()).status().context("run nix (is it installed?)")?;
-        let path =
-            || link.canonicalize().map(|path| path.display().to_string()).with_context(|| format!("find what nix built for {}", host.name));
-        status.success().then(path).transpose()
+        let built = output(nix().args(["build", "--out-link"]).arg(&link).arg(installable(host, attribute)).current_dir(self.flake))?;
+        let path = |_| {
+            link.canonicalize().map(|path| path.display().to_string()).with_context(|| format!("find what nix built for {}", host.name))
+        };
+        built.map(path).transpose()
     }
 
     pub(super) fn build_system(&self, host: &Host) -> anyhow::Result<Target> {
-        let path = self.build(host, "toplevel")?;
-        let path = path.with_context(|| format!("{}: the build failed, and no host was changed: fix the error above", host.name))?;
+        let path = self.build(host, "toplevel")?.with_context(|| match host.system.starts_with(std::env::consts::ARCH) {
+            true => build_failed(host),
+            false => format!("{}. If your Nix cannot build for {}, add -build-host {}", build_failed(host), host.system, host.name),
+        })?;
         let file = |name: &str| Path::new(&path).join(name);
         let text = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
         let part = |name: &str| fs::read_link(file(name)).map_or_else(|_| "-".to_owned(), |part| part.display().to_string());
@@ -51,6 +90,7 @@ impl<'a> Nix<'a> {
             boot_bytes: ["kernel", "initrd"].into_iter().filter_map(|name| fs::metadata(file(name)).ok()).map(|found| found.len()).sum(),
             system: System {
                 boot_parts: BOOT_PARTS.map(part).to_vec(),
+                kernel_params: text("kernel-params").trim().to_owned(),
                 agent_unit: text("etc/systemd/system/floe.service"),
                 inhibitors: serde_json::from_str(&text("switch-inhibitors")).unwrap_or_default(),
                 path: path.clone(),
@@ -58,28 +98,30 @@ impl<'a> Nix<'a> {
         })
     }
 
+    pub(super) fn build_system_on(&self, host: &Host, builder: &Host) -> anyhow::Result<Target> {
+        Remote(builder).built_system(&build_on(self.flake, host, builder)?.with_context(|| build_failed(host))?)
+    }
+
+    /// Evaluates a system that can be built only during the installation.
+    pub(super) fn evaluate_system(&self, host: &Host) -> anyhow::Result<Target> {
+        let path = output(nix().args(["eval", "--raw", &installable(host, "toplevel.outPath")]).current_dir(self.flake))?;
+        Ok(Target { system: System { path: path.with_context(|| build_failed(host))?, ..System::default() }, boot_bytes: 0 })
+    }
+
     /// Builds the disko script that partitions a host's disks.
     pub(super) fn build_disko_script(&self, host: &Host) -> anyhow::Result<String> {
-        self.build(host, "diskoScript")?.with_context(|| {
-            format!(
-                "{}: it does not run NixOS, and its disk layout could not be built: describe its disks with disko, as the hetzner template \
-                 does, or install NixOS on it yourself",
-                host.name
-            )
-        })
+        self.build(host, "diskoScript")?.with_context(|| build_failed(host))
     }
 }
 
-/// Copies a system to its host, which fetches what it can from its own binary caches.
-pub(super) fn copy_system(host: &Host, system: &str) -> anyhow::Result<()> {
-    let address = if host.target_host.contains(':') { format!("[{}]", host.target_host) } else { host.target_host.clone() };
+/// Copies a system to the store at the URL `to`, which fetches what it can from its own binary caches.
+pub(super) fn copy_system(builder: Option<&Host>, to: &str, system: &str) -> anyhow::Result<()> {
     let mut nix = nix();
-    nix.args(["copy", "--substitute-on-destination", "--no-check-sigs", "--to", &format!("ssh://{}@{address}", host.target_user), system]);
-    let status = nix.env("NIX_SSHOPTS", ssh_options()).stdout(std::io::stderr()).status().context("run nix")?;
+    nix.args(["copy", "--substitute-on-destination", "--no-check-sigs", "--to", to, system]);
+    nix.args(builder.iter().flat_map(|builder| ["--from".to_owned(), store_url("ssh-ng", &builder.target_user, builder)]));
     ensure!(
-        status.success(),
-        "{}: copying its system failed, and no host was changed. If its store is full, run nix-collect-garbage there",
-        host.name
+        output(nix.env("NIX_SSHOPTS", ssh_options()))?.is_some(),
+        "nix copy failed. If the store is full, run nix-collect-garbage there"
     );
     Ok(())
 }

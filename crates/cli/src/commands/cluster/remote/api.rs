@@ -68,7 +68,7 @@ fn send(host: &Host, method: &str, path: &str, body: &str) -> anyhow::Result<Res
 impl Remote<'_> {
     /// Starts a DELETE request that continues after this process has exited. Its result is not known.
     pub(crate) fn delete_in_background(self, path: &str) -> anyhow::Result<()> {
-        self.start(&["request", "--request", "DELETE", path]).map(drop)
+        self.login().start(&["request", "--request", "DELETE", path]).map(drop)
     }
 
     /// Returns the ID of this host's agent, or fails if the agent is unhealthy.
@@ -147,6 +147,12 @@ impl<'a> RemoteApi<'a> {
             let [health, nodes, allocs, jobs] = get(host, paths)?;
             Ok(ClusterView { health: health.json()?, nodes: nodes.json()?, allocs: allocs.json()?, jobs: jobs.json()? })
         })
+    }
+
+    /// Whether a server responds and knows a leader.
+    pub(crate) fn has_leader(&self) -> bool {
+        let health = self.try_servers(|host| get(host, ["/v1/operator/autopilot/health"]).and_then(|[health]| health.json()));
+        health.is_ok_and(|health: OperatorHealthReply| health.servers.iter().any(|server| server.leader && server.healthy))
     }
 
     pub(crate) fn node(&self, id: &str) -> anyhow::Result<Node> {

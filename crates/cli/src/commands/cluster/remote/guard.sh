@@ -82,7 +82,10 @@ switch() {
     fi
   fi
   report rolling-back
+  # Afterwards the journal would end with the previous generation's messages.
+  agent_error=$(systemctl is-active --quiet floe.service || journalctl --no-pager --quiet --output cat --lines 3 _SYSTEMD_UNIT=floe.service)
   activate "$previous" || finish stuck
+  [ -z "$agent_error" ] || printf 'floe: the agent of the new generation logged:\n%s\n' "$agent_error"
   finish rolled-back
 }
 

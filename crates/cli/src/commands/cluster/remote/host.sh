@@ -13,6 +13,8 @@ describe() {
   readlink -e "$2" || true
   section "$1.parts"
   for part in kernel initrd kernel-modules; do readlink "$2/$part" || echo -; done
+  section "$1.params"
+  cat "$2/kernel-params" 2>/dev/null || true
   section "$1.unit"
   cat "$2/etc/systemd/system/floe.service" 2>/dev/null || true
   section "$1.inhibitors"
@@ -48,12 +50,72 @@ failed_units() {
   reply=$(echo "$reply" | cut -d' ' -f1)
 }
 
+is_installer() { grep -Eqs '^VARIANT_ID="?installer' /etc/os-release; }
+is_installed() { [ -e /etc/NIXOS ] && ! is_installer; }
+
+membership() {
+  section installed
+  if is_installed; then echo yes; fi
+  section joined
+  if [ -e /var/lib/floe/server/raft.redb ]; then echo server; elif [ -e /var/lib/floe/client/state.redb ]; then echo client; fi
+}
+
+# hardware PERSISTENT_PATH...
+hardware() {
+  membership
+  section installer
+  if is_installer; then
+    echo yes
+    # It may have just booted. A disk that is still missing afterwards is reported as such.
+    udevadm settle --timeout 30 >&2 || true
+  fi
+  section uefi
+  if [ -d /sys/firmware/efi ]; then echo yes; fi
+  section virtual
+  if systemd-detect-virt --quiet --vm 2>/dev/null || grep -Eqsw 'hypervisor|vServer' /proc/cpuinfo /sys/class/dmi/id/product_name; then echo yes; fi
+  section boot-id
+  cat /proc/sys/kernel/random/boot_id
+  section host-key
+  cut -d' ' -f1,2 /etc/ssh/ssh_host_ed25519_key.pub 2>/dev/null || true
+  section addresses
+  ip -o address show scope global
+  section devices
+  # A host that is a container may see no block devices.
+  lsblk --json --bytes --paths --output-all || is_installed
+  section signatures
+  # Status 2 means that it found none.
+  is_installed || blkid -c /dev/null -o export || [ $? = 2 ]
+  section links
+  for link in /dev/disk/*/* /dev/md/*; do
+    if [ -b "$link" ]; then printf '%s %s\n' "$link" "$(readlink -e "$link")"; fi
+  done
+  section volume-groups
+  if ! is_installed && command -v pvs >/dev/null; then pvs --readonly --noheadings --options pv_name,vg_name 3<&-; fi
+  section volatile
+  for path; do
+    existing=$path
+    until [ -e "$existing" ]; do existing=$(dirname "$existing"); done
+    case $(stat -f -c %T "$existing") in tmpfs | ramfs) echo "$path" ;; esac
+  done
+  section kernel
+  uname -r
+  # The last section shows that the output is complete.
+  section architecture
+  uname -m
+}
+
+# built SYSTEM
+built() {
+  describe built "$1"
+  section sizes
+  stat -L -c %s "$1/kernel" "$1/initrd" 2>/dev/null || true
+}
+
 # probe SECRET_FILE...
 probe() {
-  section installed
-  if [ -e /etc/NIXOS ] && ! grep -Eq '^VARIANT_ID="?installer' /etc/os-release; then echo yes; fi
-  section joined
-  if [ -e /var/lib/floe/server/raft.redb ] || [ -e /var/lib/floe/client/state.redb ]; then echo yes; fi
+  membership
+  section agent
+  systemctl is-active floe.service 2>/dev/null || true
   section config
   cat /etc/floe/agent.json 2>/dev/null || true
   describe current /run/current-system
@@ -102,7 +164,13 @@ status() {
 
 journal() {
   tail -n 20 $state/log 2>/dev/null || true
-  journalctl --no-pager --quiet --output cat --lines 5 --unit floe.service || true
+  agent_log
+}
+
+# systemd's lines about a restarting unit would displace the agent's own.
+agent_log() {
+  journalctl --no-pager --quiet --output cat --boot --lines 5 _SYSTEMD_UNIT=floe.service | uniq
+  journalctl --no-pager --quiet --output cat --boot --lines 2 UNIT=floe.service || true
 }
 
 # put PATH CONTENT_AS_PRINTF_ESCAPES...

@@ -17,7 +17,7 @@ struct LockSession(Child);
 
 impl LockSession {
     fn open(host: &Host, holder: &str) -> anyhow::Result<Self> {
-        let remote = Remote(host);
+        let remote = Remote(host).login();
         let mut child = remote.start(&["lock", holder])?;
         let lines = child.stdout.take().into_iter().flat_map(|stdout| BufReader::new(stdout).lines().map_while(Result::ok));
         let Some(response) = lines.into_iter().find(|line| line == "locked" || line.starts_with("held by ")) else {

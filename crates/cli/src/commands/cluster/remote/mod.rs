@@ -1,12 +1,13 @@
 //! Runs operations on a host over SSH. The operations are defined in `host.sh`.
 
 mod api;
+mod hardware;
 mod lock;
 mod probe;
 
 pub(super) use api::{ClusterView, NodeVolumes, RemoteApi};
 pub(super) use lock::Locks;
-pub(super) use probe::{Probe, Trial, probe_all};
+pub(super) use probe::{Probe, Trial, on_each, probe_all};
 
 use anyhow::{Context, anyhow};
 use floe_inventory::Host;
@@ -35,10 +36,32 @@ pub(super) fn ssh_options() -> String {
 #[derive(Clone, Copy)]
 pub(crate) struct Remote<'a>(pub(super) &'a Host);
 
-impl Remote<'_> {
+impl<'a> Remote<'a> {
+    pub(super) fn login(self) -> Login<'a> {
+        Login { name: &self.0.name, user: &self.0.target_user, target: &self.0.target_host, is_declared: true }
+    }
+
+    /// As [`Login::run`].
+    pub(super) fn run(self, operation: &[&str]) -> anyhow::Result<String> {
+        self.login().run(operation)
+    }
+}
+
+/// SSH access to a machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Login<'a> {
+    /// What errors call it.
+    pub(super) name: &'a str,
+    pub(super) user: &'a str,
+    pub(super) target: &'a str,
+    /// Whether it is in the inventory.
+    pub(super) is_declared: bool,
+}
+
+impl Login<'_> {
     /// `user@host`.
     pub(super) fn destination(self) -> String {
-        format!("{}@{}", self.0.target_user, self.0.target_host)
+        format!("{}@{}", self.user, self.target)
     }
 
     /// Runs an operation of `host.sh`, and returns its output.
@@ -53,8 +76,8 @@ impl Remote<'_> {
     /// Starts an operation, and leaves its standard input open.
     fn start(self, operation: &[&str]) -> anyhow::Result<Child> {
         let mut ssh = Command::new("ssh");
-        ssh.args(ssh_options().split_whitespace()).args(["-T", "-l", &self.0.target_user, "--", &self.0.target_host]);
-        ssh.arg(if self.0.target_user == "root" { "sh -s" } else { "sudo -n sh -s" });
+        ssh.args(ssh_options().split_whitespace()).args(["-T", "-l", self.user, "--", self.target]);
+        ssh.arg(if self.user == "root" { "sh -s" } else { "sudo -n sh -s" });
         let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = spawned.context("run ssh (is OpenSSH installed?)")?;
         let args = Zeroizing::new(operation.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "));
@@ -68,7 +91,7 @@ impl Remote<'_> {
     }
 
     fn failure(self, code: Option<i32>, stderr: &str) -> anyhow::Error {
-        let (name, target, destination) = (&self.0.name, &self.0.target_host, self.destination());
+        let (name, target, destination) = (self.name, self.target, self.destination());
         let last = stderr.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("no message");
         match code {
             Some(SSH_FAILED) if stderr.contains("REMOTE HOST IDENTIFICATION HAS CHANGED") => anyhow!(
@@ -77,6 +100,9 @@ impl Remote<'_> {
             ),
             Some(SSH_FAILED) if stderr.contains("Permission denied") => {
                 anyhow!("{name}: {destination} rejected the login: authorize your SSH key there, and load it with ssh-add ({last})")
+            }
+            Some(SSH_FAILED) if !self.is_declared => {
+                anyhow!("{destination} is unreachable ({last}): start the machine, or correct its address")
             }
             Some(SSH_FAILED) => anyhow!(
                 "{name}: {destination} is unreachable ({last}): start the machine, correct its address, or remove it from the inventory; \

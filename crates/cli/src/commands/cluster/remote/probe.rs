@@ -1,10 +1,10 @@
 //! Reads a host's state and activation progress from the output of `host.sh`.
 
 use super::Remote;
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use floe_inventory::{
     Host,
-    deploy::{Facts, System},
+    deploy::{Facts, System, Target},
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -13,18 +13,18 @@ use std::collections::BTreeMap;
 const CONCURRENCY: usize = 16;
 
 /// Script output, split into sections that each start with a line `@@ NAME`.
-struct Sections<'a>(BTreeMap<&'a str, &'a str>);
+pub(super) struct Sections<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Sections<'a> {
-    fn parse(text: &'a str) -> Self {
+    pub(super) fn parse(text: &'a str) -> Self {
         Self(text.split("\n@@ ").skip(1).filter_map(|part| part.split_once('\n')).collect())
     }
 
-    fn text(&self, name: &str) -> &'a str {
+    pub(super) fn text(&self, name: &str) -> &'a str {
         self.0.get(name).map_or("", |text| text.trim())
     }
 
-    fn has(&self, name: &str) -> bool {
+    pub(super) fn has(&self, name: &str) -> bool {
         !self.text(name).is_empty()
     }
 
@@ -33,9 +33,21 @@ impl<'a> Sections<'a> {
         System {
             path: part("path").to_owned(),
             boot_parts: part("parts").lines().map(str::to_owned).collect(),
+            kernel_params: part("params").to_owned(),
             agent_unit: part("unit").to_owned(),
             inhibitors: serde_json::from_str(part("inhibitors")).unwrap_or_default(),
         }
+    }
+}
+
+impl Remote<'_> {
+    /// Describes a system in this host's store.
+    pub(crate) fn built_system(self, path: &str) -> anyhow::Result<Target> {
+        let text = self.run(&["built", path])?;
+        let sections = Sections::parse(&text);
+        ensure!(sections.has("built.path"), "{}: {path} is missing, although it was just built there", self.0.name);
+        let boot_bytes = sections.text("sizes").lines().filter_map(|size| size.parse::<u64>().ok()).sum();
+        Ok(Target { system: sections.system("built"), boot_bytes })
     }
 }
 
@@ -56,6 +68,9 @@ impl Probe {
         let facts = Facts {
             is_installed: sections.has("installed"),
             has_joined: sections.has("joined"),
+            has_server_state: sections.text("joined") == "server",
+            is_agent_active: sections.text("agent") == "active",
+            cluster_name: config.pointer("/server/cluster_name").and_then(Value::as_str).map(str::to_owned),
             agent_name: config.get("name").and_then(Value::as_str).map(str::to_owned),
             admitted_hosts: config
                 .pointer("/server/hosts")
@@ -76,14 +91,18 @@ impl Probe {
     }
 }
 
-/// Probes hosts concurrently, and hashes the secret files that `secrets` lists for each. The error names every host that failed.
+/// Probes hosts concurrently, and hashes the secret files that `secrets` lists for each.
 pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> + Sync) -> anyhow::Result<BTreeMap<String, Probe>> {
-    let probe = |host: &Host| {
+    on_each(hosts, |host| {
         let paths = secrets(host);
         let operation: Vec<&str> = ["probe"].into_iter().chain(paths.iter().map(String::as_str)).collect();
         let text = Remote(host).run(&operation)?;
         Probe::parse(&text).ok_or_else(|| anyhow!("{}: unexpected output over SSH: the login must have a shell and coreutils", host.name))
-    };
+    })
+}
+
+/// Runs `probe` on hosts concurrently. The error names every host that failed.
+pub(crate) fn on_each<T: Send>(hosts: &[&Host], probe: impl Fn(&Host) -> anyhow::Result<T> + Sync) -> anyhow::Result<BTreeMap<String, T>> {
     let (mut probes, mut errors) = (BTreeMap::new(), Vec::new());
     for batch in hosts.chunks(CONCURRENCY) {
         std::thread::scope(|scope| {

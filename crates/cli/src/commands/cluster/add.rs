@@ -1,0 +1,161 @@
+//! `floe cluster add`: inspects a machine over SSH, and writes its entry into the inventory. It changes nothing on the machine.
+
+use super::{files, init, remote::Login};
+use crate::{
+    args::{ClusterAddArgs, HostKind, HostRole},
+    output,
+};
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_inventory::{
+    Role, check_data, edit,
+    machine::{self, EntryOptions, Hardware, Platform, Requirements},
+};
+use serde_json::{Map, Value, json};
+use std::{
+    io::{ErrorKind, Seek, Write},
+    path::Path,
+    process::{Command, ExitCode},
+};
+
+type Entry = Vec<(&'static str, Value)>;
+
+/// Parts of the inventory's errors that a later step resolves, and that therefore do not stop a host from being added.
+const RESOLVED_LATER: [&str; 4] = ["cluster.evenServers", "none is a server", ".wireguard: is missing", ".recipient: is missing"];
+
+pub(super) fn command(args: &ClusterAddArgs) -> anyhow::Result<ExitCode> {
+    let file = if args.path.is_dir() { args.path.join("hosts.nix") } else { args.path.clone() };
+    let (source, mut inventory) = files::read_unchecked(&file)?;
+    let examples = init::example_hosts(&file, &inventory)?;
+    if let Some(hosts) = inventory.get_mut("hosts").and_then(Value::as_object_mut) {
+        hosts.retain(|name, _| !examples.contains(name));
+    }
+    let (name, entry, hardware) = inspect(args, &file, &inventory)?;
+    let (expected, has_regions) = (with_host(&inventory, &name, &entry), inventory.get("regions").is_some());
+    let remaining =
+        if has_regions { Vec::new() } else { validate(&inventory, &expected).with_context(|| format!("{name} was not added"))? };
+    let text = examples.iter().try_fold(source.clone(), |text, name| edit::remove_host(&text, name));
+    let text = text.filter(|_| !has_regions).and_then(|text| edit::add_host(&text, &name, &entry));
+    // An edit counts only if the file then means exactly what was intended.
+    let text = text.filter(|text| files::evaluate_as(&file, text).is_ok_and(|found| found == expected));
+    output::line(edit::host_text(&name, &entry, "  "));
+    machine::disk_report(&hardware, &Requirements::default()).iter().for_each(|disk| output::note(&format!("Disk: {disk}")));
+    match text {
+        _ if args.dry_run => {}
+        None => output::warning(&format!(
+            "{} was not changed, because its hosts are computed or in regions: add this entry yourself",
+            file.display()
+        )),
+        Some(text) => {
+            ensure!(std::fs::read_to_string(&file)? == source, "{} has changed meanwhile: run this command again", file.display());
+            crate::commands::fmt::replace(&file, &text).with_context(|| format!("write {}", file.display()))?;
+            let removed = if examples.is_empty() { String::new() } else { format!(", in place of the examples {}", examples.join(", ")) };
+            output::note(&format!("Added {name} to {}{removed}. When all hosts are listed, run floe cluster apply.", file.display()));
+        }
+    }
+    remaining.iter().for_each(|error| output::warning(&format!("before you apply: {error}")));
+    if let Some(path) = entry.iter().find(|(key, _)| *key == "hardware").and_then(|(_, path)| path.as_str())
+        && !file.with_file_name(path).exists()
+    {
+        output::warning(&format!("before you apply: write {path}, with the machine's file systems and boot loader"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the host's name and entry, and its machine.
+fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Result<(String, Entry, Hardware)> {
+    let (user, target) = args.destination.rsplit_once('@').unwrap_or(("root", &args.destination));
+    let target = target.trim_matches(['[', ']']);
+    let is_name = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    ensure!(
+        is_name(user) && (is_name(target) || target.parse::<std::net::Ipv6Addr>().is_ok()),
+        "{:?} is not USER@HOST; set a port in ~/.ssh/config or NIX_SSHOPTS",
+        args.destination
+    );
+    let regions = inventory.get("regions").and_then(Value::as_array).into_iter().flatten().chain([inventory]);
+    let hosts: Map<String, Value> = regions.filter_map(|region| region.get("hosts")?.as_object().cloned()).flatten().collect();
+    let hardware = Login { name: target, user, target, is_declared: false }.hardware(&[])?;
+    let is_its_own = |address: &str| address == target || hardware.addresses.iter().any(|own| address.parse() == Ok(own.ip));
+    let is_this_machine =
+        |host: &Value| ["targetHost", "publicAddress", "address"].iter().find_map(|key| host.get(key)?.as_str()).is_some_and(is_its_own);
+    if let Some((name, _)) = hosts.iter().find(|(_, host)| is_this_machine(host)) {
+        bail!("{target} is already in {}, as {name}: remove that entry to have it written again", file.display());
+    }
+    let name = args.name.clone().unwrap_or_else(|| default_name(target, &hosts));
+    ensure!(!hosts.contains_key(&name), "{} already has a host named {name}: choose another -name", file.display());
+    let role = match args.role {
+        Some(HostRole::Server) => Role::Server,
+        Some(HostRole::Both) => Role::Both,
+        None if hosts.is_empty() => Role::Both,
+        Some(HostRole::Client) | None => Role::Client,
+    };
+    let is_hetzner = ["cloud.nix", "dedicated.nix"].iter().any(|layout| file.with_file_name(layout).exists());
+    let is_cloud = args.kind.map(|kind| kind == HostKind::Cloud).or(is_hetzner.then_some(hardware.is_virtual));
+    let platform = is_cloud.map(|is_cloud| if is_cloud { Platform::Cloud } else { Platform::Dedicated });
+    let peers: Vec<&str> = hosts.values().filter_map(|host| host.get("address")?.as_str()).collect();
+    let is_tunnelled =
+        ["/cluster/tailnet", "/cluster/wireguard"].iter().any(|key| inventory.pointer(key).is_some_and(|value| !value.is_null()));
+    let address = args.ip.as_deref();
+    let options = EntryOptions {
+        name: &name,
+        user,
+        target,
+        role,
+        platform,
+        address,
+        disks: &args.disk,
+        vlan: args.vlan,
+        peers: &peers,
+        is_tunnelled,
+    };
+    let mut entry = machine::entry(&hardware, &options).map_err(|error| anyhow!("{target} was not added: {error}"))?;
+    entry.extend(args.ingress.then(|| ("ingress", json!(true))));
+    entry.extend(recipient(inventory, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
+    Ok((name, entry, hardware))
+}
+
+/// The first label of a DNS name, or the first free `host-N`.
+fn default_name(target: &str, hosts: &Map<String, Value>) -> String {
+    match target.parse::<std::net::IpAddr>() {
+        Ok(_) => (1..=hosts.len() + 1).map(|n| format!("host-{n}")).find(|name| !hosts.contains_key(name)).unwrap_or_default(),
+        Err(_) => target.split('.').next().unwrap_or(target).to_ascii_lowercase(),
+    }
+}
+
+/// The key for which the host's secrets are encrypted. The installation keeps the SSH host key.
+fn recipient(inventory: &Value, host_key: &str) -> anyhow::Result<Option<String>> {
+    match inventory.pointer("/cluster/secrets").and_then(Value::as_str).filter(|_| !host_key.is_empty()) {
+        Some("agenix") => Ok(Some(host_key.to_owned())),
+        Some("sops-nix") => {
+            let mut input = tempfile::tempfile().context("create a temporary file")?;
+            writeln!(input, "{host_key}").and_then(|()| input.rewind()).context("write a temporary file")?;
+            let output = match Command::new("ssh-to-age").stdin(input).output() {
+                // The inventory's own error then names the command.
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                result => result.context("run ssh-to-age")?,
+            };
+            ensure!(output.status.success(), "ssh-to-age failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+            Ok(Some(String::from_utf8_lossy(&output.stdout).trim().to_owned()))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn with_host(inventory: &Value, name: &str, entry: &Entry) -> Value {
+    let mut inventory = inventory.clone();
+    for (key, value) in entry {
+        let mut path = ["hosts", name].into_iter().chain(key.split('.'));
+        if let Some(slot) = path.try_fold(&mut inventory, |set, key| Some(set.as_object_mut()?.entry(key).or_insert_with(|| json!({})))) {
+            slot.clone_from(value);
+        }
+    }
+    inventory
+}
+
+/// Fails if the host adds an error to the inventory. Returns the errors that remain.
+fn validate(before: &Value, after: &Value) -> anyhow::Result<Vec<String>> {
+    let (known, errors) = (check_data(&before.to_string())?.errors, check_data(&after.to_string())?.errors);
+    let is_fatal = |error: &&String| !known.contains(error) && !RESOLVED_LATER.iter().any(|part| error.contains(part));
+    let fatal: Vec<&str> = errors.iter().filter(is_fatal).map(String::as_str).collect();
+    ensure!(fatal.is_empty(), "{}", fatal.join("\n"));
+    Ok(errors)
+}

@@ -1,0 +1,79 @@
+//! Inspects the machines of all regions, and compares them with their configurations, before anything is built or changed.
+
+use super::{report::Reporter, tools};
+use crate::{
+    args::ApplyArgs,
+    commands::cluster::{
+        project::{Project, stopped_at},
+        remote::{Remote, on_each},
+        secrets,
+    },
+    output,
+};
+use anyhow::{Context, bail, ensure};
+use floe_inventory::{
+    Host,
+    machine::{self, Hardware, PERSISTENT_PATHS, Requirements},
+};
+use std::collections::BTreeMap;
+
+/// A host whose machine fits its configuration.
+pub(super) struct Inspected<'a> {
+    pub(super) host: &'a Host,
+    pub(super) hardware: Hardware,
+    pub(super) needs: Requirements,
+}
+
+/// The hosts of a run that are not skipped, by name.
+pub(super) struct Survey<'a>(BTreeMap<&'a str, Inspected<'a>>);
+
+impl<'a> Survey<'a> {
+    /// Prints the warnings, and fails with the errors of all hosts.
+    pub(super) fn take(projects: &'a [Project], args: &ApplyArgs, report: &Reporter) -> anyhow::Result<Self> {
+        let (mut survey, mut errors) = (Self(BTreeMap::new()), Vec::new());
+        for project in projects {
+            errors.extend(survey.inspect(project, args, report).map_err(|error| stopped_at(project, projects, error))?);
+        }
+        ensure!(errors.is_empty(), "the machines do not match the inventory, and no host was changed:\n- {}", errors.join("\n- "));
+        Ok(survey)
+    }
+
+    fn inspect(&mut self, project: &'a Project, args: &ApplyArgs, report: &Reporter) -> anyhow::Result<Vec<String>> {
+        let hosts: Vec<&Host> = project.declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
+        let machines =
+            on_each(&hosts, |host| match (Remote(host).login().hardware(&persistent_paths(project, host)), machine::placeholders(host)) {
+                (Err(error), left) if !left.is_empty() => {
+                    bail!("{error:#}\n{}: {}; floe cluster add writes a real entry", host.name, left.join("; "))
+                }
+                (result, _) => result,
+            })?;
+        let mut errors = Vec::new();
+        for (host, hardware) in hosts.into_iter().zip(machines.into_values()) {
+            report.preparing(&host.name, "checking the machine");
+            let needs = tools::requirements(&project.flake, host)?;
+            let mut found = machine::check(host, &hardware, &needs, &persistent_paths(project, host));
+            if let Some(twin) = self.0.values().find(|other| !hardware.is_installed && other.hardware.boot_id == hardware.boot_id) {
+                found.errors.push(format!("it is the same machine as {}: correct its address or targetHost", twin.host.name));
+            }
+            found.warnings.iter().for_each(|warning| output::warning(&format!("{}: {warning}", host.name)));
+            errors.extend(found.errors.iter().map(|error| format!("{}: {error}", host.name)));
+            self.0.insert(&host.name, Inspected { host, hardware, needs });
+        }
+        Ok(errors)
+    }
+
+    pub(super) fn get(&self, name: &str) -> anyhow::Result<&Inspected<'a>> {
+        self.0.get(name).with_context(|| format!("invariant: {name} is not skipped, so it was inspected"))
+    }
+
+    /// The first of the `candidates` that has the architecture of `host`.
+    pub(super) fn builder(&self, host: &Host, candidates: &[String]) -> Option<&Inspected<'a>> {
+        let system = &self.0.get(host.name.as_str())?.needs.system;
+        candidates.iter().filter_map(|name| self.0.get(name.as_str())).find(|builder| builder.needs.system == *system)
+    }
+}
+
+fn persistent_paths(project: &Project, host: &Host) -> Vec<String> {
+    let secrets = secrets::probe_paths(&project.declared, host).into_iter().filter(|path| !path.starts_with("/run/"));
+    PERSISTENT_PATHS.map(str::to_owned).into_iter().chain(secrets).collect()
+}
