@@ -2,10 +2,13 @@
 
 use crate::{journal, settings::Settings};
 use floe_catalog::Catalog;
-use floe_model::service::{CheckStatus, feed::Instance};
+use floe_model::service::{CheckStatus, DEFAULT_SERVICE_PORT, feed::Instance};
 use floe_network::{Backend, Network, Subnet};
 use floe_node::paths::NodePaths;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddrV4},
+};
 
 /// The catalog restored from the journal, with its service addresses programmed into the kernel.
 pub(crate) struct Restored {
@@ -38,9 +41,19 @@ pub(super) fn backends_by_address(catalog: &Catalog, addresses: impl IntoIterato
     let backends = |address| {
         let mut usable = catalog.instances_at(address).filter(|instance| backend(instance).is_some()).collect();
         catalog.prefer_reachable(&mut usable);
-        usable.into_iter().filter_map(backend).collect()
+        let declared: BTreeSet<u16> =
+            catalog.instances_at(address).filter_map(|instance| Some(instance.routing.as_ref()?.service_port)).collect();
+        let own_ports = usable.iter().copied().filter_map(on_own_port).filter(|backend| !declared.contains(&backend.service_port));
+        usable.iter().copied().filter_map(backend).chain(own_ports).collect()
     };
     addresses.into_iter().map(|address| (address, backends(address))).collect()
+}
+
+/// Before cluster version 14, a dynamic port without `to` had its own number on the service address, and callers may still use it. The
+/// catalog does not tell such a port from one with `to = 80`.
+fn on_own_port(instance: &Instance) -> Option<Backend> {
+    let routing = instance.routing.as_deref().filter(|routing| routing.service_port == DEFAULT_SERVICE_PORT)?;
+    Some(Backend { service_port: routing.port, ..backend(instance)? })
 }
 
 fn backend(instance: &Instance) -> Option<Backend> {

@@ -122,3 +122,22 @@ fn node_avoids_a_dead_peer_but_not_a_frozen_agent_during_a_server_outage() {
         far.wait_ready();
     });
 }
+
+#[test]
+fn dynamic_port_answers_on_port_80_and_on_its_own_number() {
+    world(|world| {
+        let [(_, server), (host, _)] = two_nodes(world, |_, _| {});
+        for node in ["n1", "n2"] {
+            let name = format!("on-{node}");
+            let job = on_node(node, checked_web(&name)).group(|g| g["Networks"][0]["DynamicPorts"][0]["To"] = json!(0));
+            let alloc = server.api().run_one(&job);
+            let own = server.api().wait("it is registered", &format!("/v1/service/{name}"), |all| all[0]["Port"].as_u64());
+            let address = eventually("it resolves", || host.run(|| lookup("172.26.64.1:53", &format!("{name}.service.floe")).ok()));
+            for port in [80, u16::try_from(own).unwrap()] {
+                let page =
+                    eventually("it responds", || host.run(|| Request::get("/").send((address, port).into()).ok().map(|page| page.text())));
+                assert_eq!(page.trim(), alloc);
+            }
+        }
+    });
+}
