@@ -85,7 +85,7 @@ fn limits(job_limits: &Limits) -> floe_nixlang::Limits {
 pub(crate) fn evaluate(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), ParseErrors> {
     let (dir, mut warnings) = (JobDir::new(input), Vec::new());
     let args = arguments(input, &dir, &mut warnings)?;
-    let evaluation = floe_nixlang::evaluate(&dir.request(&args)).map_err(|error| report(&error, &dir, input.name))?;
+    let evaluation = evaluate_typed_or_text(input, &dir, &args).map_err(|error| report(&error, &dir, input.name))?;
     warnings.extend(evaluation.messages);
     Ok((evaluation.value, warnings))
 }
@@ -95,7 +95,7 @@ pub(crate) fn evaluate_jobs(input: &ParseInput<'_>) -> Result<(Json, Vec<String>
     let (dir, mut warnings) = (JobDir::new(input), Vec::new());
     let arguments = arguments(input, &dir, &mut warnings)?;
     let request = dir.request(&arguments);
-    let reason = match floe_nixlang::evaluate(&request) {
+    let reason = match evaluate_typed_or_text(input, &dir, &arguments) {
         Ok(Evaluation { value, messages, .. }) => {
             // Beside `job`, no attribute is a job's name, and `defaults` may have a `group` of its own.
             let has_jobs = value.get("job").is_some();
@@ -112,6 +112,34 @@ pub(crate) fn evaluate_jobs(input: &ParseInput<'_>) -> Result<(Json, Vec<String>
         },
     };
     Err(JobFileError::NeedsNix(NeedsNix { reason, arguments }))
+}
+
+/// Earlier releases passed numbers and booleans as strings, so a job may convert or interpolate them. After a type error, tries strings.
+/// A failed `assert` or a `throw` is the job's own verdict on the value, and stands.
+fn evaluate_typed_or_text(input: &ParseInput<'_>, dir: &JobDir<'_>, args: &Map<String, Json>) -> Result<Evaluation, EvalError> {
+    let error = match floe_nixlang::evaluate(&dir.request(args)) {
+        Err(error) if error.kind == ErrorKind::Evaluation => error,
+        result => return result,
+    };
+    let (mut as_text, mut names) = (args.clone(), Vec::new());
+    for (name, value) in args.iter().filter(|(_, value)| value.is_number() || value.is_boolean()) {
+        let given = input.variables.flags.get(name).or_else(|| input.variables.environment.get(name));
+        // A variable file may have overridden the environment.
+        if let Some(text) = given.filter(|text| serde_json::from_str::<Json>(text).is_ok_and(|parsed| parsed == *value)) {
+            as_text.insert(name.clone(), Json::from(text.as_str()));
+            names.push(name.as_str());
+        }
+    }
+    if names.is_empty() {
+        return Err(error);
+    }
+    let Ok(mut evaluation) = floe_nixlang::evaluate(&dir.request(&as_text)) else { return Err(error) };
+    evaluation.messages.push(format!(
+        "passing {} as text, because the job fails with the type of the default: {}",
+        names.join(", "),
+        error.message
+    ));
+    Ok(evaluation)
 }
 
 /// Names the argument or top-level attribute that only real Nix understands, if the file has one.

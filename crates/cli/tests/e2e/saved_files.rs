@@ -95,6 +95,17 @@ fn nix_variables_take_the_type_of_their_default_and_typos_are_refused() {
 }
 
 #[test]
+fn nix_job_that_takes_a_number_as_text_gets_a_warning() {
+    world(|world| {
+        let job = nix_job("{ n ? 1 }: assert n != 0;", "env.V = \"v${n}\";");
+        let parsed = parse(world, "j.nix", &job, &["-var", "n=1.10"]);
+        assert!(parsed.stderr.contains("passing n as text"), "{parsed:#?}");
+        assert_eq!(env(parsed), json!({"V": "v1.10"}));
+        parse(world, "j.nix", &job, &["-var", "n=0"]).fails(1, &["assertion"]);
+    });
+}
+
+#[test]
 fn var_put_reads_common_files_and_does_not_print_the_values() {
     world(|world| {
         let key = kek(world, "kek");
