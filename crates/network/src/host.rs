@@ -170,9 +170,9 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_host_is_refused() {
+    fn a_port_is_free_on_an_address_that_the_host_does_not_have_yet() {
         let host_ip = Some(Ipv4Addr::new(203, 0, 113, 7).into());
-        let port = Port { protocol: Protocol::Udp, host_port: 53, host_ip, container_port: 53 };
-        assert!(matches!(check_port_free(&port), Err(AttachError::NotALocalAddress { .. })));
+        let port = Port { protocol: Protocol::Udp, host_port: 0, host_ip, container_port: 53 };
+        check_port_free(&port).unwrap();
     }
 }
