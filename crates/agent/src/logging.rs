@@ -7,6 +7,9 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt, 
 const FLOE_CRATES: [&str; 9] =
     ["floe", "floe_client", "floe_server", "floe_consensus", "floe_store", "floe_runtime", "floe_network", "floe_scheduler", "floe_rpc"];
 
+/// Parts of the client that earlier releases logged as `floe_client`.
+const CLIENT_CRATES: [&str; 4] = ["floe_node", "floe_services", "floe_storage", "floe_inputs"];
+
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
 /// A handle for changing the log level at run time.
@@ -51,5 +54,31 @@ fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     // openraft logs every election step as a warning, and calls during shutdown as errors. floe logs the relevant events itself, and
     // reports a Raft failure as the reason why the agent stopped. The same goes for rustls and failed handshakes.
     let default = format!("{library},openraft=off,rustls=off,{own}");
-    EnvFilter::try_new(std::env::var("FLOE_LOG").unwrap_or(default)).context("FLOE_LOG")
+    EnvFilter::try_new(std::env::var("FLOE_LOG").map_or(default, |filter| with_client_crates(&filter))).context("FLOE_LOG")
+}
+
+/// Repeats each `floe_client` directive for [`CLIENT_CRATES`], unless the filter already tells them apart.
+fn with_client_crates(filter: &str) -> String {
+    let mut directives = vec![filter.to_owned()];
+    if !CLIENT_CRATES.iter().any(|name| filter.contains(name)) {
+        for rest in filter.split(',').filter_map(|directive| directive.strip_prefix("floe_client")) {
+            directives.extend(CLIENT_CRATES.map(|name| format!("{name}{rest}")));
+        }
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn floe_client_covers_the_crates_that_were_part_of_it() {
+        let logs_dns = |filter| {
+            let subscriber = tracing_subscriber::registry().with(EnvFilter::new(with_client_crates(filter)));
+            tracing::subscriber::with_default(subscriber, || tracing::enabled!(target: "floe_services::dns", tracing::Level::DEBUG))
+        };
+        assert!(logs_dns("warn,floe_client=debug") && logs_dns("floe_client::dns=debug"));
+        assert!(!logs_dns("floe_client::csi=debug") && !logs_dns("floe_client=debug,floe_services=warn"));
+    }
 }

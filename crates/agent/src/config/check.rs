@@ -91,9 +91,6 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
             "client.gc_disk_usage_threshold {percent}: use 0 to 100 percent; 100 keeps allocations until the servers garbage-collect them"
         );
     }
-    if let Some(max) = client.gc_max_allocs.filter(|max| *max < 0) {
-        bail!("client.gc_max_allocs {max}: use the number of finished allocations whose files are kept, or 0 for no limit");
-    }
     if let Some(invalid) = client.max_kill_timeout.filter(|max| *max <= Nanos::ZERO) {
         bail!("client.max_kill_timeout {invalid}: use more than 0s so that tasks can shut down gracefully; the default is 30s");
     }

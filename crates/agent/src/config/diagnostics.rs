@@ -46,6 +46,7 @@ pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
             "consul.address is not encrypted: keys and services can be read and changed on the way; use https://, or a local Consul agent",
         ),
         (!config.client && file.client.consul_api.enabled == Some(true), "ignoring client.consul_api: only clients serve it"),
+        (file.client.gc_max_allocs.is_some_and(|max| max < 0), "client.gc_max_allocs is negative, which counts as 0: no limit"),
         (
             config.rpc_port != 4648 && join_addresses().any(|address| address.ends_with(":4648")),
             "port 4648 is Nomad's gossip port; join servers on their RPC port, by default 4647",

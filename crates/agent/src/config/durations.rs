@@ -1,5 +1,5 @@
-//! Durations that decode, but not to what was meant. Negative ones and small numbers, which count as nanoseconds, are refused. Others that
-//! are unlikely to be meant get a warning.
+//! Durations that decode, but not to what was meant. They keep their value and get a warning, because an agent that started with them
+//! must still start after an upgrade.
 
 use super::document::{get, take};
 use floe_model::Nanos;
@@ -13,6 +13,9 @@ const MIN_NUMBER: Nanos = Nanos::from_millis(1);
 const MIN_PLAUSIBLE: Nanos = Nanos::from_secs(1);
 
 const HEARTBEAT_KEYS: [&str; 2] = ["server.heartbeat_grace", "server.min_heartbeat_ttl"];
+
+/// No release accepted a negative duration or a small number for these keys, so they are refused.
+const STRICT_KEYS: [&str; 2] = ["server.failed_alloc_gc_threshold", "server.upload_gc_threshold"];
 
 /// The duration keys that have no minimum of their own.
 const KEYS: [&str; 20] = [
@@ -48,12 +51,11 @@ fn keys(document: &mut Value) -> Vec<String> {
 
 /// Removes the invalid durations from the document, and describes each.
 pub(super) fn take_invalid(document: &mut Value) -> Vec<String> {
-    let keys = keys(document);
-    let describe = |key: String| {
-        let reason = problem(get(document, &key)?)?;
-        take(document, &key).map(|value| format!("{key} {value} {reason}"))
+    let describe = |key: &str| {
+        let reason = problem(get(document, key)?)?;
+        take(document, key).map(|value| format!("{key} {value} {reason}"))
     };
-    keys.into_iter().filter_map(describe).collect()
+    STRICT_KEYS.into_iter().filter_map(describe).collect()
 }
 
 /// Describes the valid durations that are unlikely to be meant.
@@ -62,7 +64,9 @@ pub(super) fn warnings(document: &mut Value) -> Vec<String> {
     let describe = |key: String| {
         let value = &*get(document, &key)?;
         let duration = Nanos::deserialize(value).ok().filter(|duration| *duration < MIN_PLAUSIBLE)?;
-        if value == "" || value.is_number() && duration != Nanos::ZERO {
+        if duration < Nanos::ZERO {
+            Some(format!("{key} {value} is negative: write a duration such as \"30s\", or remove it"))
+        } else if value == "" || value.is_number() && duration != Nanos::ZERO {
             Some(format!("{key} {value} counts as {duration}: write a string such as \"30s\" or \"4h\""))
         } else {
             HEARTBEAT_KEYS.contains(&key.as_str()).then(|| format!("{key} is below {MIN_PLAUSIBLE}, so healthy nodes may be marked down"))
@@ -95,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn negative_durations_and_small_numbers_are_refused_by_name() {
-        for key in super::KEYS.into_iter().chain(["client.log_forward.all.batch_wait"]) {
+    fn negative_durations_and_small_numbers_are_refused_for_strict_keys() {
+        for key in super::STRICT_KEYS {
             for (value, reason) in [(json!(30), "30 has no unit"), (json!("-1s"), "\"-1s\" is negative")] {
                 let error = error(key, value).unwrap_or_default();
                 assert!(error.contains(&format!("{key} {reason}")), "{key}: {error}");
@@ -107,8 +111,19 @@ mod tests {
     }
 
     #[test]
+    fn other_keys_treat_a_small_number_as_nanoseconds() {
+        for key in super::KEYS.into_iter().filter(|key| !super::STRICT_KEYS.contains(key)) {
+            let refusal = error(key, json!(30));
+            assert_eq!(refusal, error(key, json!("30ns")), "{key}");
+            assert!(!refusal.unwrap_or_default().contains("unknown key"), "{key}");
+        }
+    }
+
+    #[test]
     fn implausible_durations_get_a_warning() {
         let cases = [
+            ("heartbeat_grace", json!(30), Some("30 counts as 30ns")),
+            ("job_gc_threshold", json!("-1s"), Some("\"-1s\" is negative")),
             ("node_gc_threshold", json!(2_592_000), Some("2592000 counts as 2.592ms")),
             ("heartbeat_grace", json!(""), Some("\"\" counts as 0s")),
             ("heartbeat_grace", json!("100ms"), Some("is below 1s")),

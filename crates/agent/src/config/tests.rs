@@ -95,9 +95,9 @@ fn drain_on_shutdown_is_opt_in_with_a_bounded_deadline() {
     assert_eq!(load("drain_on_shutdown {}").unwrap(), spec(Nanos::from_mins(10), false));
     assert_eq!(load("drain_on_shutdown {\ndeadline = \"25m\"\nignore_system_jobs = true\n}").unwrap(), spec(Nanos::from_mins(25), true));
     assert_eq!(load("drain_on_shutdown {\nforce = true\n}").unwrap(), spec(Nanos(-1), false), "a forced drain does not wait");
-    for (invalid, reason) in [("0s", "at most 25m"), ("-1s", "is negative"), ("25m1s", "at most 25m")] {
+    for invalid in ["0s", "-1s", "25m1s"] {
         let error = load(&format!("drain_on_shutdown {{\ndeadline = \"{invalid}\"\n}}")).unwrap_err();
-        assert!(error.contains(reason), "{error}");
+        assert!(error.contains("at most 25m"), "{error}");
     }
 }
 
@@ -180,7 +180,6 @@ fn invalid_settings_are_rejected() {
     assert!(error("memory_total_mb = 0").contains("memory_total_mb must be more than 0"));
     assert!(error("min_dynamic_port = 32001").contains("are not a valid range"));
     assert!(error("gc_disk_usage_threshold = 101").contains("use 0 to 100 percent"));
-    assert!(error("gc_max_allocs = -1").contains("or 0 for no limit"));
     assert!(error("max_kill_timeout = \"0s\"").contains("use more than 0s"));
     assert!(error("chroot_env = { \"/etc\" = \"/etc/\" }").contains("contains the machine's keys"));
     assert!(error("chroot_env = { \"/srv\" = \"/tmp\" }").contains("has its own \"/tmp\""));
