@@ -1,4 +1,7 @@
-//! Sets the `web_ui` cfg if the web UI bundle has been built, and selects the linker options of a release build.
+//! Sets the `web_ui` cfg if the web UI bundle has been built, computes the build identifier, and selects a release build's linker options.
+
+#[path = "src/revision.rs"]
+mod revision;
 
 use std::{env, fs, io, path::Path, process::Command};
 
@@ -7,6 +10,7 @@ const LINKER_OPTIONS: [&str; 2] = ["-Wl,-z,pack-relative-relocs", "-Wl,--icf=all
 
 fn main() -> io::Result<()> {
     detect_ui();
+    set_revision()?;
     // A cross build cannot run the probe.
     if variable("PROFILE") == "release" && variable("HOST") == variable("TARGET") {
         for option in LINKER_OPTIONS {
@@ -15,6 +19,17 @@ fn main() -> io::Result<()> {
             }
         }
     }
+    Ok(())
+}
+
+fn set_revision() -> io::Result<()> {
+    let root = Path::new(&variable("CARGO_MANIFEST_DIR")).join("../..");
+    let sources = revision::sources(&root)?;
+    // Directories also hold tests, so watch only files. A new file is not compiled until one of these names it.
+    for name in &sources {
+        println!("cargo::rerun-if-changed={}", root.join(name).display());
+    }
+    println!("cargo::rustc-env=FLOE_REVISION={}", revision::hash(&root, &sources)?);
     Ok(())
 }
 
@@ -37,8 +52,6 @@ fn links_and_runs(option: &str) -> io::Result<bool> {
 fn detect_ui() {
     println!("cargo::rustc-check-cfg=cfg(web_ui)");
     let ui = Path::new(&variable("CARGO_MANIFEST_DIR")).join("../../ui");
-    // Watch only the stamp file, which is written once. rustc tracks the bundle itself, so a changed bundle rebuilds the binary but not the
-    // tests.
     let stamp = ui.join("dist/stamp");
     if stamp.exists() {
         println!("cargo::rustc-cfg=web_ui");

@@ -14,6 +14,8 @@ mod files;
 mod output;
 #[cfg(test)]
 mod reference;
+#[cfg(test)]
+mod revision;
 mod unsupported;
 
 use clap::{CommandFactory, FromArgMatches};
@@ -26,6 +28,8 @@ const _: () =
 
 /// The version of this build.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The build identifier: a hash of the compiled sources.
+pub(crate) const REVISION: &str = env!("FLOE_REVISION");
 
 fn main() -> ExitCode {
     let mut raw: Vec<std::ffi::OsString> = std::env::args_os().collect();
@@ -50,6 +54,7 @@ fn main() -> ExitCode {
     }
     #[cfg(web_ui)]
     floe_server::http::install_ui(include_str!("../../../ui/dist/bundle.json"));
+    agent::set_revision(REVISION);
     raw = argv::normalise(raw);
     if let Some(reason) = unsupported::reason(&raw) {
         output::error(&anyhow::anyhow!(reason));

@@ -27,6 +27,8 @@ pub struct ClientConfig {
     pub meta: StringMap,
     /// The version of this build.
     pub version: &'static str,
+    /// The build identifier.
+    pub revision: &'static str,
     /// The address of the node's HTTP API, `host:port`.
     pub http_addr: String,
     /// Where this agent serves the whole API to other machines, if it does, and whether with TLS.

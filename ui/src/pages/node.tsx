@@ -214,6 +214,8 @@ export function NodePage({ id }: { id: string }): VNode {
                   ["Datacenter", node.Datacenter],
                   ["Node pool", node.NodePool],
                   ["Class", node.NodeClass],
+                  ["Version", node.Attributes["nomad.version"]],
+                  ["Revision", node.Attributes["nomad.revision"]],
                   ["NixOS", nixosOf(node.Attributes)],
                   ["Kernel", node.Attributes["kernel.version"]],
                   ["Cores", node.NodeResources.Cpu.TotalCpuCores],

@@ -15,6 +15,7 @@ export function ServersPage(): VNode {
   const { servers, snapshots, nodes } = useCluster();
   // Unlike their health, the list of members is known without a leader.
   const raft = useResource("", () => get("/v1/operator/raft/configuration", {}), { everyMs: 5000 });
+  const members = useResource("", () => get("/v1/agent/members", {}), { everyMs: 15_000 });
   const isLed = useStore(hasLeader);
   const health = isLed && !servers.error ? servers.data : undefined;
   return (
@@ -27,6 +28,7 @@ export function ServersPage(): VNode {
             const rows = peers.map((peer) => ({
               ...peer,
               health: health?.Servers.find((server) => server.ID === peer.ID),
+              revision: members.data?.Members.find((member) => member.Tags.id === peer.ID)?.Tags.revision,
               // A server that is also a client reports its NixOS generation as a node.
               attributes: nodes.data?.find((node) => node.Name === peer.Node)?.Attributes,
             }));
@@ -59,6 +61,7 @@ export function ServersPage(): VNode {
                     { title: "Term", class: "wide number", cell: (row) => row.health?.LastTerm },
                     { title: "Log index", class: "wide number", cell: (row) => row.health?.LastIndex },
                     { title: "Version", class: "wide", cell: (row) => row.health?.Version },
+                    { title: "Revision", class: "wide", cell: (row) => row.revision },
                     { title: "Since", class: "wide", cell: (row) => <Ago time={row.health?.StableSince} /> },
                     rows.some((row) => nixosOf(row.attributes)) && {
                       title: "NixOS",

@@ -123,7 +123,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Plugin { command } => block_on(volume::plugin_command(&client(global)?, &command)),
         Command::Volume { command } => block_on(volume::command(&client(global)?, &command)),
         Command::Server { command } => match command {
-            ServerCommand::Members { json } => block_on(server::members(&client(global)?, json)),
+            ServerCommand::Members { json, verbose } => block_on(server::members(&client(global)?, json, verbose)),
             ServerCommand::BootstrapSecret => Ok(server::bootstrap_secret()),
             ServerCommand::KeyringKey { out } => server::keyring_key(out.as_deref()),
             ServerCommand::Token(args) => block_on(server::token(&client(global)?, &args)),
@@ -152,6 +152,8 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Version => {
             crate::output::line(format!("floe v{}", crate::VERSION));
+            // Scripts take all of standard output for the version.
+            crate::output::note(&format!("Revision {}", crate::REVISION));
             Ok(ExitCode::SUCCESS)
         }
     }

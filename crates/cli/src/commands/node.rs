@@ -199,6 +199,9 @@ fn show_header(node: &Node, verbose: bool) {
             ("Reboot Required", value(nixos::REBOOT_REQUIRED)),
         ]);
     }
+    for (label, attribute) in [("Build", "nomad.version"), ("Revision", floe_model::node::REVISION_ATTRIBUTE)] {
+        rows.extend(node.attributes.get(attribute).map(|value| (label, value.clone())));
+    }
     output::line(pairs(&rows));
 }
 

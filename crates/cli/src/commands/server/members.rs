@@ -13,7 +13,7 @@ use std::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the servers. The table exits with 1 if the leader of another region is unknown.
-pub(in crate::commands) async fn members(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) async fn members(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<ExitCode> {
     // Ask the agent's own region, which also responds while the selected one is down.
     let mut listed = client.clone().in_region(None).call(endpoint::AgentMembers, &[], &()).await?.value;
     if client.region().is_some_and(|region| listed.members.iter().all(|member| tag(member, "region") != region)) {
@@ -32,7 +32,7 @@ pub(in crate::commands) async fn members(client: &ApiClient, json: bool) -> anyh
     if json {
         output::json(&members)?;
     } else {
-        show(&members);
+        show(&members, verbose);
     }
     for (region, error) in leaders.iter().filter_map(|(region, leader)| Some((region, leader.as_ref().err()?))) {
         output::warning(&format!("the leader of region {region:?} is unknown: {error}"));
@@ -62,7 +62,7 @@ fn has_address(member: &AgentMember, address: &str) -> bool {
     address.rsplit_once(':').is_some_and(|(host, port)| host.trim_matches(['[', ']']) == member.addr && port == tag(member, "port"))
 }
 
-fn show(members: &[AgentMember]) {
+fn show(members: &[AgentMember], verbose: bool) {
     let rows = members.iter().map(|member| {
         let tag = |name| tag(member, name).to_owned();
         [
@@ -75,8 +75,10 @@ fn show(members: &[AgentMember]) {
             ("Build", tag("build")),
             ("Datacenter", tag("dc")),
             ("Region", tag("region")),
+            ("Revision", member.tags.get("revision").map_or("-", String::as_str).to_owned()),
         ]
     });
     let header = format!("Name, Address, Port, Status, Leader, {}Build, Datacenter, Region", layout::pick("", "Raft Version, "));
+    let header = header + if verbose { ", Revision" } else { "" };
     output::line(layout::table(&header, rows));
 }

@@ -1,0 +1,87 @@
+//! `floe cluster add`, and the refusals of `apply` that need no build. `ssh` replays what a Debian VM with three NVMe disks reported; the
+//! third disk has an array named `root`. The scenario `install` covers real SSH and the installation.
+
+use crate::{
+    command::{Outcome, run},
+    world::{World, world},
+};
+use serde_json::json;
+use std::{fs, os::unix::fs::PermissionsExt};
+
+const DISK: &str = "/dev/disk/by-id/nvme-QEMU_NVMe_Ctrl_";
+
+fn cluster(world: &World, arguments: &str) -> Outcome {
+    let mut command = world.command(&["cluster"].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>());
+    command.current_dir(world.dir()).env("HOME", world.dir()).env("PATH", format!("{}/bin:/usr/bin:/bin", world.dir().display()));
+    run(command)
+}
+
+fn init(world: &World, flags: &str) {
+    world.file("machine", include_str!("rescue-system.txt"));
+    for (name, script) in [("bin/ssh", "cat ~/machine"), ("bin/nix", "[ $3 = eval ] && cat ~/requirements")] {
+        fs::set_permissions(world.file(name, format!("#!/bin/sh\n{script}\n")), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    world.file(".ssh/id_ed25519.pub", "ssh-ed25519 AAAAC3Nza me");
+    cluster(world, &format!("init -floe git+file:///src/floe {flags} site")).ok();
+}
+
+fn inventory(world: &World) -> String {
+    fs::read_to_string(world.dir().join("site/hosts.nix")).unwrap()
+}
+
+#[test]
+fn a_machine_replaces_the_examples_once_its_entry_is_valid() {
+    world(|world| {
+        init(world, "-template hetzner -secrets agenix");
+        let (before, add) = (inventory(world), "add n1.invalid site -disk /dev/nvme1n1");
+        cluster(world, "add n1.invalid site").fails(1, &["choose with -disk", "third (2048 MiB, QEMU NVMe Ctrl): linux_raid_member"]);
+        cluster(world, "add n1.invalid:22 site").fails(1, &["is not USER@HOST"]);
+        cluster(world, &format!("{add} -name N_1")).fails(1, &["a host name may contain"]);
+        cluster(world, &format!("{add} -role server -ingress")).fails(1, &["is for hosts that run tasks"]);
+        assert!(cluster(world, &format!("{add} -dry-run")).ok().contains("recipient = \"ssh-ed25519 "));
+        assert_eq!(inventory(world), before);
+
+        cluster(world, add).ok();
+        let after = inventory(world);
+        assert!(after.contains(&format!("\n      hetzner.disks = [ \"{DISK}second\" ];\n")) && !after.contains("control-1"), "{after}");
+        assert_eq!(after.split("  hosts = {").next(), before.split("  hosts = {").next());
+        cluster(world, "check site").ok();
+        cluster(world, add).fails(1, &["is already in site/hosts.nix, as n1"]);
+        let second = cluster(world, "add n2.invalid site -disk /dev/nvme1n1 -ip 10.0.2.16 -role both");
+        assert!(second.stderr.contains("before you apply: hosts: 2 are servers"), "{}", second.stderr);
+        assert!(inventory(world).contains("n2 = {"));
+    });
+}
+
+#[test]
+fn hosts_that_may_be_real_or_are_computed_stay() {
+    world(|world| {
+        init(world, "-template default");
+        world.file("site/flake.lock", "{}");
+        assert!(cluster(world, "add n1.invalid site").stderr.contains("write hardware/n1.nix"));
+        assert!(cluster(world, "check site").ok().contains("3 servers, 1 may fail; 4 clients"));
+
+        let computed = r#"{ lib }: { cluster.name = "site"; hosts = lib.mapAttrs (_: address: { inherit address; role = "both"; }) { a = "10.0.0.1"; }; }"#;
+        world.file("site/hosts.nix", computed);
+        let outcome = cluster(world, "add n1.invalid site");
+        assert!(outcome.stderr.contains("add this entry yourself"), "{}", outcome.stderr);
+        assert!(outcome.ok().starts_with("n1 = {\n  address = \"10.0.2.15\";"));
+        assert_eq!(inventory(world), computed);
+    });
+}
+
+#[test]
+fn apply_names_placeholders_and_foreign_arrays_before_it_builds() {
+    world(|world| {
+        init(world, "-template hetzner");
+        assert!(cluster(world, "check site").stderr.contains("hosts.worker-1.hetzner.ipv6: 2001:db8:1::1 is a placeholder"));
+        let apply = |disks: [String; 2]| {
+            let disks = disks.map(|device| json!({ "device": device }));
+            world.file("requirements", json!({ "system": "x86_64-linux", "arrays": ["root"], "disks": disks }).to_string());
+            cluster(world, "apply site -yes -erase worker-1")
+        };
+        apply(["FIRST", "SECOND"].map(|n| format!("/dev/disk/by-id/nvme-REPLACE-WITH-{n}-DISK")))
+            .fails(1, &["FIRST-DISK is a placeholder", "SECOND-DISK is a placeholder", "worker-1: hetzner.ipv6", "no host was changed"]);
+        apply(["first", "second"].map(|n| format!("{DISK}{n}"))).fails(1, &["third belongs to an array named root", "the same machine as"]);
+    });
+}
