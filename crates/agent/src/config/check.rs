@@ -21,6 +21,9 @@ pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
     if let Some(short) = server.root_key_rotation_threshold.filter(|t| *t < MIN_ROTATION_THRESHOLD) {
         bail!("server.root_key_rotation_threshold {short} is too short: use at least {MIN_ROTATION_THRESHOLD}");
     }
+    if let Some(invalid) = server.root_key_gc_threshold.filter(|t| *t < Nanos::ZERO) {
+        bail!("server.root_key_gc_threshold {invalid} is negative: use 0s or more");
+    }
     let max = u16::from(Timings::MAX_FACTOR);
     if let Some(factor) = server.raft_multiplier.filter(|factor| !(1..=max).contains(factor)) {
         bail!("server.raft_multiplier is {factor}: use 1 for a local network, and up to {max} for slower ones");
