@@ -1,6 +1,9 @@
 //! A manually driven test cluster: takes nodes, jobs and client reports, and logs the resulting plans as text.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::expect_used, unreachable_pub)]
 
+#[path = "../../../../state/tests/it/support/recording.rs"]
+mod recording;
+
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, EvalStatus, Evaluation, Job, JobKey, JobType, Nanos, Node, NodeStatus, Task,
     TaskGroup, TaskState, Timestamp,
@@ -71,6 +74,7 @@ impl World {
     pub fn run(&mut self, command: Command) -> Outcome {
         let entry = Entry { stamp: Stamp { now: self.now, seed: self.seed() }, command };
         let index = self.state.index() + 1;
+        recording::record(index, &entry);
         self.state.apply(index, &entry).outcome
     }
 

@@ -1,6 +1,8 @@
 //! Small builders for the tests of the state machine.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, unreachable_pub)]
 
+pub mod recording;
+
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobKey, JobType, Node, Task, TaskGroup, TaskState, Timestamp,
     alloc::TaskPhase,
@@ -28,6 +30,7 @@ impl StateMachine {
         let stamp = Stamp { now: Timestamp(1_700_000_000_000_000_000 + index.cast_signed() * 1_000_000_000), seed: (index, 7) };
         let entry = Entry { stamp, command };
         self.log.push((index, entry.clone()));
+        recording::record(index, &entry);
         self.state.apply(index, &entry)
     }
     pub fn register(&mut self, job: Job) -> Outcome {
