@@ -1,0 +1,3 @@
+server {
+  job_gc_threshold = "-1h"
+}

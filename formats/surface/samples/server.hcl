@@ -1,0 +1,9 @@
+name = "sample"
+
+acl {
+  enabled = false
+}
+
+server {
+  enabled = true
+}

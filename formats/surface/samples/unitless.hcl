@@ -1,0 +1,3 @@
+server {
+  heartbeat_grace = 30
+}

@@ -1,0 +1,11 @@
+job "unplaced" {
+  type = "batch"
+
+  task "t" {
+    driver = "exec"
+
+    config {
+      command = "/bin/true"
+    }
+  }
+}
