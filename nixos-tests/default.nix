@@ -46,9 +46,11 @@ let
   # The scenarios of `floe cluster apply`.
   deployed = [
     "apply"
+    "install"
     "lifecycle"
     "regions"
     "rollback"
+    "tailnet"
     "total-loss"
     "upgrade"
   ];
@@ -66,6 +68,7 @@ builtins.listToAttrs (
       "firewall"
       "gpu-cdi"
       "grow"
+      "install"
       "jobs-declared"
       "lifecycle"
       "quorum-loss"
@@ -78,6 +81,7 @@ builtins.listToAttrs (
       "snapshot-restore"
       "stack"
       "switch-keeps-tasks"
+      "tailnet"
       "total-loss"
       "upgrade"
       "wireguard"
