@@ -2,7 +2,7 @@
 {
   cluster.name = "ipv6";
   cluster.secrets = "files";
-  cluster.hostNetworks.public.cidr = "2000::/3";
+  cluster.hostNetworks.public.defaultRoute = true;
 
   hosts.one = {
     address = "2001:db8:1::1";
@@ -14,5 +14,6 @@
   hosts.two = {
     address = "2001:db8:2::1";
     role = "client";
+    hostNetworks.public.cidr = "2000::/3";
   };
 }

@@ -184,6 +184,17 @@ let
     ];
   };
 
+  # The agent cannot tell a missing IPv4 default route from a late one.
+  hostNetworksOf =
+    host:
+    builtins.mapAttrs (
+      _: network:
+      if host.hetzner.ipv4 or null == false && network.defaultRoute or false then
+        { cidr = "2000::/3"; } // network
+      else
+        network
+    ) host.hostNetworks;
+
   backupOf =
     host:
     if cluster.backup == null then
@@ -300,7 +311,7 @@ let
             bindWildcardDefaultHostNetwork = lib.mkIf (cluster.bindWildcardDefaultHostNetwork != null) (
               lib.mkDefault cluster.bindWildcardDefaultHostNetwork
             );
-            hostNetworks = builtins.mapAttrs (_: lib.mkDefault) host.hostNetworks;
+            hostNetworks = builtins.mapAttrs (_: lib.mkDefault) (hostNetworksOf host);
             # Unlike RPC, task traffic is not authenticated, so addresses outside the tunnel are not trusted with it.
             firewall.peers = lib.mkIf (host.address != host.outerAddress) (
               lib.mkDefault (map addressOf (builtins.attrNames (removeAttrs hosts [ host.name ])))

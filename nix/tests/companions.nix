@@ -204,6 +204,10 @@ in
         "2000::/3"
       ];
     };
+    default-route-of-a-host-without-ipv4-is-ipv6 = {
+      found = (hostsOf "ipv6").one.services.floe.configuration.client.host_network.public.cidr;
+      is = "2000::/3";
+    };
     hetzner-ipv4-is-declared-or-inferred = {
       found = map (config: config.floe.hetzner.ipv4) [
         (hostsOf "ipv6").one
