@@ -3,7 +3,7 @@
 //! A node with an IPv4 address gets none of them, even without an IPv4 default route: its DHCP lease may only be late.
 
 use super::port_maps::default_address;
-use crate::{HostInterface, config::ClientConfig, interfaces};
+use crate::{config::ClientConfig, host_networks::HostInterface, interfaces};
 use floe_model::{Allocation, host_network, network::DEFAULT_HOST_NETWORK};
 use floe_network::{NetworkConfig, Subnet, config::MIN_IPV6_MTU};
 use std::{
