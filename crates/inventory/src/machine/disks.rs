@@ -94,6 +94,19 @@ pub(super) fn check_layout(hardware: &Hardware, needs: &Requirements, found: &mu
     }
 }
 
+/// A system finds its partitions by label, and a disk that was attached after the installation may have the same.
+pub(super) fn check_labels(hardware: &Hardware, needs: &Requirements, found: &mut Findings) {
+    for label in needs.mounts.iter().filter_map(|mount| mount.device.as_ref()?.strip_prefix("/dev/disk/by-partlabel/")) {
+        let disks: Vec<_> = hardware.disks().into_iter().filter(|disk| has_label(disk, label)).collect();
+        if disks.len() > 1 {
+            found.warn(format!(
+                "the next boot may mount the wrong {label}: rename it with sfdisk --part-label on one of:{}",
+                listing(&disks)
+            ));
+        }
+    }
+}
+
 fn has_label(disk: &Disk<'_>, label: &str) -> bool {
     disk.device.children.iter().any(|partition| partition.partlabel.as_deref() == Some(label))
 }

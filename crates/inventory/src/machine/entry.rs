@@ -116,7 +116,7 @@ fn hetzner(
     let (kind, count) = if platform == Platform::Cloud { ("cloud", 1) } else { ("dedicated", 2) };
     let mut entry = vec![("hardware", json!(format!("{kind}.nix"))), ("hetzner.kind", json!(kind))];
     entry.extend(ips.iter().find(|ip| ip.is_ipv6() && is_public(**ip)).map(|ip| ("hetzner.ipv6", json!(format!("{ip}/64")))));
-    entry.extend(hardware.is_ipv6_only().then(|| ("hetzner.ipv4", json!(false))));
+    entry.extend(hardware.is_ipv6_only().then_some(("hetzner.ipv4", json!(false))));
     if let Some(vlan) = options.vlan {
         let address = options.address.and_then(|address| address.parse::<Ipv4Addr>().ok());
         let [a, b, c, _] = address.ok_or("-vlan needs -ip, with the host's IPv4 address in the vSwitch subnet")?.octets();

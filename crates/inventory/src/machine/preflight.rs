@@ -59,7 +59,8 @@ pub fn check(host: &Host, hardware: &Hardware, needs: &Requirements, persistent:
     if !hardware.is_installed {
         disks::check_layout(hardware, needs, &mut found);
         check_firmware(hardware, needs, &mut found);
-    } else if !hardware.has_joined {
+    } else {
+        disks::check_labels(hardware, needs, &mut found);
         check_root_device(hardware, needs, &mut found);
     }
     disks::check_grub(hardware, needs, &mut found);
@@ -114,7 +115,7 @@ fn check_firmware(hardware: &Hardware, needs: &Requirements, found: &mut Finding
 fn check_root_device(hardware: &Hardware, needs: &Requirements, found: &mut Findings) {
     let device = needs.mounts.iter().find(|mount| mount.path == "/").and_then(|mount| mount.device.as_ref());
     let is_link = |path: &&String| path.starts_with("/dev/disk/") || path.starts_with("/dev/md/");
-    if let Some(device) = device.filter(is_link).filter(|path| !hardware.links.contains_key(*path)) {
+    if let Some(device) = device.filter(is_link).filter(|path| !hardware.has_joined && !hardware.links.contains_key(*path)) {
         found.error(format!(
             "it runs NixOS, but has no {device} to mount at /, so it would not boot again: put the output of nixos-generate-config \
              --show-hardware-config into its hardware file, or boot a rescue system to have it installed"

@@ -159,6 +159,16 @@ fn a_machine_that_would_not_boot_is_refused() {
 }
 
 #[test]
+fn a_volume_with_the_root_partitions_label_is_reported() {
+    let label = |part: &mut Device| part.partlabel = Some("root".to_owned());
+    let root = Mount { path: "/".to_owned(), device: Some("/dev/disk/by-partlabel/root".to_owned()), ..Mount::default() };
+    let member =
+        cloud(&[SYSTEM, VOLUME], SYSTEM).installed().part(0, label).with(|c| (c.hardware.has_joined, c.needs.mounts) = (true, vec![root]));
+    member.passes();
+    member.part(1, label).warns("may mount the wrong root");
+}
+
+#[test]
 fn addresses_are_compared() {
     let case = |ipv6: &str| {
         cloud(&[SYSTEM], SYSTEM).with(|c| c.host.hetzner = serde_json::from_value(json!({ "kind": "cloud", "ipv6": ipv6 })).unwrap())

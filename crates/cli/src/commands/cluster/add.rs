@@ -1,6 +1,6 @@
 //! `floe cluster add`: inspects a machine over SSH, and writes its entry into the inventory. It changes nothing on the machine.
 
-use super::{files, init, remote::Login};
+use super::{files, init, recipient::recipient, remote::Login};
 use crate::{
     args::{ClusterAddArgs, HostKind, HostRole},
     output,
@@ -11,11 +11,7 @@ use floe_inventory::{
     machine::{self, EntryOptions, Hardware, Platform, Requirements},
 };
 use serde_json::{Map, Value, json};
-use std::{
-    io::{ErrorKind, Seek, Write},
-    path::Path,
-    process::{Command, ExitCode},
-};
+use std::{path::Path, process::ExitCode};
 
 type Entry = Vec<(&'static str, Value)>;
 
@@ -108,8 +104,9 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
         is_tunnelled,
     };
     let mut entry = machine::entry(&hardware, &options).map_err(|error| anyhow!("{target} was not added: {error}"))?;
-    entry.extend(args.ingress.then(|| ("ingress", json!(true))));
-    entry.extend(recipient(inventory, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
+    let tool = inventory.pointer("/cluster/secrets").and_then(|name| serde_json::from_value(name.clone()).ok());
+    entry.extend(args.ingress.then_some(("ingress", json!(true))));
+    entry.extend(recipient(tool, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
     Ok((name, entry, hardware))
 }
 
@@ -118,25 +115,6 @@ fn default_name(target: &str, hosts: &Map<String, Value>) -> String {
     match target.parse::<std::net::IpAddr>() {
         Ok(_) => (1..=hosts.len() + 1).map(|n| format!("host-{n}")).find(|name| !hosts.contains_key(name)).unwrap_or_default(),
         Err(_) => target.split('.').next().unwrap_or(target).to_ascii_lowercase(),
-    }
-}
-
-/// The key for which the host's secrets are encrypted. The installation keeps the SSH host key.
-fn recipient(inventory: &Value, host_key: &str) -> anyhow::Result<Option<String>> {
-    match inventory.pointer("/cluster/secrets").and_then(Value::as_str).filter(|_| !host_key.is_empty()) {
-        Some("agenix") => Ok(Some(host_key.to_owned())),
-        Some("sops-nix") => {
-            let mut input = tempfile::tempfile().context("create a temporary file")?;
-            writeln!(input, "{host_key}").and_then(|()| input.rewind()).context("write a temporary file")?;
-            let output = match Command::new("ssh-to-age").stdin(input).output() {
-                // The inventory's own error then names the command.
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                result => result.context("run ssh-to-age")?,
-            };
-            ensure!(output.status.success(), "ssh-to-age failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-            Ok(Some(String::from_utf8_lossy(&output.stdout).trim().to_owned()))
-        }
-        _ => Ok(None),
     }
 }
 

@@ -10,6 +10,7 @@ mod jobs;
 mod nix;
 mod project;
 mod query;
+mod recipient;
 mod remote;
 mod secrets;
 mod show;

@@ -47,6 +47,9 @@ fn a_machine_replaces_the_examples_once_its_entry_is_valid() {
         assert_eq!(after.split("  hosts = {").next(), before.split("  hosts = {").next());
         cluster(world, "check site").ok();
         cluster(world, add).fails(1, &["is already in site/hosts.nix, as n1"]);
+        world.file("requirements", json!({ "system": "x86_64-linux", "disks": [{ "device": format!("{DISK}second") }] }).to_string());
+        world.file("machine", include_str!("rescue-system.txt").replace("ssh-ed25519 AAAA", "ssh-ed25519 BBBB"));
+        cluster(world, "apply site").fails(1, &["n1: the machine could not decrypt its secrets"]);
         let second = cluster(world, "add n2.invalid site -disk /dev/nvme1n1 -ip 10.0.2.16 -role both");
         assert!(second.stderr.contains("before you apply: hosts: 2 are servers"), "{}", second.stderr);
         assert!(inventory(world).contains("n2 = {"));

@@ -5,6 +5,7 @@ use crate::{
     args::ApplyArgs,
     commands::cluster::{
         project::{Project, stopped_at},
+        recipient::recipient,
         remote::{Remote, on_each},
         secrets,
     },
@@ -13,7 +14,7 @@ use crate::{
 use anyhow::{Context, bail, ensure};
 use floe_inventory::{
     Host,
-    machine::{self, Hardware, PERSISTENT_PATHS, Requirements},
+    machine::{self, Findings, Hardware, PERSISTENT_PATHS, Requirements},
 };
 use std::collections::BTreeMap;
 
@@ -55,6 +56,7 @@ impl<'a> Survey<'a> {
             if let Some(twin) = self.0.values().find(|other| !hardware.is_installed && other.hardware.boot_id == hardware.boot_id) {
                 found.errors.push(format!("it is the same machine as {}: correct its address or targetHost", twin.host.name));
             }
+            check_recipient(project, host, &hardware, &mut found)?;
             found.warnings.iter().for_each(|warning| output::warning(&format!("{}: {warning}", host.name)));
             errors.extend(found.errors.iter().map(|error| format!("{}: {error}", host.name)));
             self.0.insert(&host.name, Inspected { host, hardware, needs });
@@ -71,6 +73,23 @@ impl<'a> Survey<'a> {
         let system = &self.0.get(host.name.as_str())?.needs.system;
         candidates.iter().filter_map(|name| self.0.get(name.as_str())).find(|builder| builder.needs.system == *system)
     }
+}
+
+/// A rescue system may have another host key at each boot.
+fn check_recipient(project: &Project, host: &Host, hardware: &Hardware, found: &mut Findings) -> anyhow::Result<()> {
+    let Some(declared) = host.recipient.as_ref().filter(|_| !hardware.is_installed) else { return Ok(()) };
+    let is_same_type = |own: &String| ["age1", "ssh-ed25519"].iter().any(|kind| own.starts_with(kind) && declared.starts_with(kind));
+    match recipient(project.declared.cluster.secrets, &hardware.host_key)?.filter(is_same_type) {
+        Some(own) if declared.starts_with(&own) => {}
+        Some(own) => found.errors.push(format!(
+            "the machine could not decrypt its secrets: set recipient = {own:?}, and delete secrets/{} in the flake",
+            host.name
+        )),
+        None => {
+            found.warnings.push("its recipient was not checked, which needs an Ed25519 host key, and ssh-to-age for sops-nix".to_owned())
+        }
+    }
+    Ok(())
 }
 
 fn persistent_paths(project: &Project, host: &Host) -> Vec<String> {
