@@ -88,7 +88,9 @@ impl CrashOutput {
 async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str, failed_at: i64) -> anyhow::Result<Vec<(LogKind, Line)>> {
     let events = || alloc.task_states.get(task).into_iter().flat_map(|state| &state.events);
     let last_before = |kind: &str, end: i64| events().filter(|e| e.event_type == kind && e.time < end).map(|e| e.time).max();
-    let since = last_before(event::STARTED, failed_at).and_then(|started| last_before(event::TERMINATED, started)).map(Timestamp);
+    // The shim reads a run's last output after it has taken the exit's time, but before the restart is decided.
+    let previous_end = |started| last_before(event::TERMINATED, started).max(last_before(event::RESTARTING, started));
+    let since = last_before(event::STARTED, failed_at).and_then(previous_end).map(Timestamp);
     let mut lines = Vec::new();
     for (kind, count) in LINES {
         let options = Options { tail_lines: Some(count), since, whole_lines: true, timeout: Some(NODE_TIMEOUT), ..Options::default() };
