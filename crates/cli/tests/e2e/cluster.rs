@@ -286,14 +286,22 @@ fn removal_preserves_quorum_and_indeterminate_writes_are_reported() {
             floe(target, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])
                 .fails(1, &["1 of the resulting 2 voters are reachable"]);
         }
-        write_retrying(&first, "still");
-        others[1].signal(Signal::SIGSTOP);
         let file = "job \"doubt\" {\n group \"g\" {\n count = 0\n task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n }\n }\n}";
         let file = world.file("doubt.hcl", file);
-        let run = || floe(&first, &["job", "run", "-detach", file.to_str().unwrap()]);
-        run().fails(1, &["may still be applied"]);
-        others[1].signal(Signal::SIGCONT);
-        eventually("the cluster accepts writes again", || run().code.filter(|code| *code == 0));
+        let run = |server: &Agent| floe(server, &["job", "run", "-detach", file.to_str().unwrap()]);
+        // A write that arrives after the leader has noticed its lost quorum is refused for certain, so that attempt does not count.
+        let mut attempts = (0..5).map(|n| {
+            write_retrying(&first, &format!("still-{n}"));
+            let current = leader(&servers, &first);
+            let follower = if current.name() == first.name() { others[1] } else { &first };
+            follower.signal(Signal::SIGSTOP);
+            let outcome = run(current);
+            follower.signal(Signal::SIGCONT);
+            outcome
+        });
+        let in_time = attempts.find(|outcome| !outcome.stderr.contains("register-job: no cluster leader"));
+        in_time.expect("a write reaches the leader").fails(1, &["may still be applied"]);
+        eventually("the cluster accepts writes again", || run(&first).code.filter(|code| *code == 0));
     });
 }
 
