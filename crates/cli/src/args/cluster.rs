@@ -44,7 +44,7 @@ pub(crate) enum ClusterCommand {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InventoryArgs {
     /// Inventory file (hosts.nix), or a directory of inventories; diff and plan take exactly one
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", default_value = "hosts.nix")]
     pub(crate) path: PathBuf,
     /// Print JSON
     #[arg(long)]

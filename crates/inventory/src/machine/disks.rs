@@ -7,6 +7,8 @@ use std::fmt;
 /// The link that modules/hetzner-boot.nix makes just before GRUB is written.
 const SYSTEM_DISK_LINK: &str = "/dev/floe-system-disk";
 
+const LAYOUT_FILE: &str = "in the host's hardware file, or copy the template's present cloud.nix, which reads hetzner.disks";
+
 /// A disk, as it is shown before an installation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -78,11 +80,11 @@ pub(super) fn check_layout(hardware: &Hardware, needs: &Requirements, found: &mu
         };
         if disk.is_hetzner_volume() && !(wanted.is_kept && wanted.labels.iter().all(|label| has_label(&disk, label))) {
             found.error(format!(
-                "{path} is a Hetzner Volume, which floe never erases: name the system disk in the layout. Its disks:{}",
+                "{path} is a Hetzner Volume, which floe never erases: name the system disk {LAYOUT_FILE}. Its disks:{}",
                 listing(&all)
             ));
         } else if all.iter().any(|other| (wanted.is_kept || !erased.contains(other)) && can_swap(path, &disk, other)) {
-            found.error(format!("{path} can be another disk after each boot: replace it in the layout with one of:{}", listing(&all)));
+            found.error(format!("{path} can be another disk after each boot: name it by ID {LAYOUT_FILE}. Its disks:{}", listing(&all)));
         } else if listed.iter().filter(|other| **other == disk).count() > 1 {
             found.error(format!("{path} is {}, which the layout names twice. Its disks:{}", disk.device.name, listing(&all)));
         } else if !wanted.is_kept {
@@ -128,8 +130,8 @@ fn check_contents(hardware: &Hardware, disk: &Disk<'_>, labels: &[String], found
                 "{name} is mounted at {path}, and is not the system disk: name another disk, or unmount it if its data may be erased"
             ));
         }
-        _ if was_installed => {
-            found.warn(format!("{name} holds an earlier installation. To keep it, leave the rescue system or installer by a reboot"))
+        _ if was_installed && (mounts.is_empty() || !is_interrupted) => {
+            found.warn(format!("{name} holds an earlier installation, which may be unfinished or have data that you need"))
         }
         _ => {}
     }

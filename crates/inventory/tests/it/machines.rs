@@ -126,7 +126,8 @@ fn absent_and_mounted_disks_are_refused() {
     case().mounted(0, "/").passes();
     let mounted = case().mounted(0, "/mnt").part(0, |part| part.partlabel = Some("disk-main-root".to_owned()));
     mounted.fails("is mounted at /mnt");
-    mounted.with(|c| c.hardware.is_installer = true).warns("holds an earlier installation");
+    mounted.clone().with(|c| c.hardware.is_installer = true).passes();
+    mounted.part(0, |part| part.mountpoints.clear()).warns("holds an earlier installation");
 }
 
 #[test]

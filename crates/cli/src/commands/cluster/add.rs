@@ -49,12 +49,22 @@ pub(super) fn command(args: &ClusterAddArgs) -> anyhow::Result<ExitCode> {
         }
     }
     remaining.iter().for_each(|error| output::warning(&format!("before you apply: {error}")));
-    if let Some(path) = entry.iter().find(|(key, _)| *key == "hardware").and_then(|(_, path)| path.as_str())
-        && !file.with_file_name(path).exists()
-    {
-        output::warning(&format!("before you apply: write {path}, with the machine's file systems and boot loader"));
-    }
+    advice(args, &file, &entry, &hardware).iter().for_each(|text| output::warning(&format!("before you apply: {text}")));
     Ok(ExitCode::SUCCESS)
+}
+
+/// What the inventory's own rules cannot see.
+fn advice(args: &ClusterAddArgs, file: &Path, entry: &Entry, hardware: &Hardware) -> Vec<String> {
+    let is_absent = |ip: &&String| args.vlan.is_none() && hardware.addresses.iter().all(|own| ip.parse() != Ok(own.ip));
+    let address = args.ip.as_ref().filter(is_absent).map(|ip| format!("check {ip}, which is on none of the machine's network interfaces"));
+    let path = entry.iter().find(|(key, _)| *key == "hardware").and_then(|(_, path)| path.as_str());
+    let layout = path.and_then(|path| match std::fs::read_to_string(file.with_file_name(path)) {
+        Ok(text) => {
+            text.contains("device = \"/dev/sda\"").then(|| format!("update {path}, which names /dev/sda and ignores hetzner.disks"))
+        }
+        Err(error) => Some(format!("write {path}, with the machine's file systems and boot loader ({})", error.kind())),
+    });
+    address.into_iter().chain(layout).collect()
 }
 
 /// Returns the host's name and entry, and its machine.

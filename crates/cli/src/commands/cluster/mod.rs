@@ -30,6 +30,9 @@ const EXIT_DIFFERENT: u8 = 2;
 pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Init(args) => init::command(args),
+        ClusterCommand::Add(_) if global.address.as_ref().is_some_and(|address| !address.contains("://")) => {
+            bail!("-address selects an agent, and this command contacts none: set the host's address with -ip")
+        }
         ClusterCommand::Add(args) => add::command(args),
         ClusterCommand::Apply(args) => apply::command(args, global.region.as_deref()),
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),

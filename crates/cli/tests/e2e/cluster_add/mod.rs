@@ -50,8 +50,11 @@ fn a_machine_replaces_the_examples_once_its_entry_is_valid() {
         world.file("requirements", json!({ "system": "x86_64-linux", "disks": [{ "device": format!("{DISK}second") }] }).to_string());
         world.file("machine", include_str!("rescue-system.txt").replace("ssh-ed25519 AAAA", "ssh-ed25519 BBBB"));
         cluster(world, "apply site").fails(1, &["n1: the machine could not decrypt its secrets"]);
+        cluster(world, "add n2.invalid site -address 10.0.2.16").fails(1, &["with -ip"]);
+        world.file("site/cloud.nix", r#"{ disko.devices.disk.main.device = "/dev/sda"; }"#);
         let second = cluster(world, "add n2.invalid site -disk /dev/nvme1n1 -ip 10.0.2.16 -role both");
         assert!(second.stderr.contains("before you apply: hosts: 2 are servers"), "{}", second.stderr);
+        assert!(second.stderr.contains("check 10.0.2.16") && second.stderr.contains("update cloud.nix"), "{}", second.stderr);
         assert!(inventory(world).contains("n2 = {"));
     });
 }

@@ -61,7 +61,12 @@ impl Reporter {
             }
             (false, false) => "Plan:",
         };
-        let details = |step: &Step| if let Step::Install { host } = step { disk_lines(disks, host) } else { String::new() };
+        let is_stopped = |host: &str| machines.get(host).is_some_and(|machine| machine.facts.has_joined && !machine.facts.is_agent_active);
+        let details = |step: &Step| match step {
+            Step::Install { host } => disk_lines(disks, host),
+            Step::Activate(activation) if is_stopped(&activation.host) => "\n       its agent is not running".to_owned(),
+            _ => String::new(),
+        };
         let list: String = steps.iter().zip(1..).map(|(step, n)| format!("\n{n:>3}. {step}{}", details(step))).collect();
         let event = json!({ "Event": "plan", "FirstStart": is_first_start, "Hosts": hosts, "Steps": steps, "Disks": disks });
         self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
