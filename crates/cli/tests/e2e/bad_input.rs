@@ -6,10 +6,10 @@ use crate::{
     command::{Outcome, run},
     http::Request,
     job::{Job, service},
-    world::{World, create_public_dir, eventually, world},
+    world::{World, create_public_dir, eventually, unmount, world},
 };
 use nix::{
-    mount::{MntFlags, MsFlags, mount, umount, umount2},
+    mount::{MntFlags, MsFlags, mount, umount2},
     unistd::{Gid, Uid, chown},
 };
 use serde_json::json;
@@ -199,7 +199,7 @@ fn commands_that_need_root_report_it() {
         eventually("the server responds", || server.api().try_get("/v1/status/leader"));
         running.signal(nix::sys::signal::Signal::SIGTERM);
         assert!(running.wait().success());
-        umount(&binary).unwrap();
+        unmount(&binary);
     });
 }
 
@@ -359,6 +359,6 @@ fn full_disk_is_reported_and_loses_no_acknowledged_write() {
         agent.api().run_one(&service("after", "exec sleep 10000"));
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
-        umount(&data).unwrap();
+        unmount(&data);
     });
 }

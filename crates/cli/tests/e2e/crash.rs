@@ -7,7 +7,7 @@ use crate::{
     job::{batch, seconds, service, web},
     restart::port,
     traffic::{page, wait_page},
-    world::{HOST, World, eventually, world},
+    world::{HOST, World, eventually, unmount, world},
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -104,7 +104,7 @@ fn lost_firewall_rules_and_bridge_are_recreated() {
         // If the allocation's network namespace is gone, its task has to be restarted.
         agent.kill();
         let netns = format!("/run/n1/netns/{alloc}");
-        nix::mount::umount(netns.as_str()).unwrap();
+        unmount(netns.as_str());
         fs::remove_file(&netns).unwrap();
         agent.start();
         agent.api().wait_alloc(&alloc, "runs", |a| a["TaskStates"]["t"]["State"] == "running");
@@ -125,7 +125,7 @@ fn tasks_restart_after_a_reboot() {
         kill(shim, Signal::SIGKILL).unwrap();
         eventually("the task is gone", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
         let netns = format!("/run/n1/netns/{alloc}");
-        nix::mount::umount(netns.as_str()).unwrap();
+        unmount(netns.as_str());
         fs::remove_dir_all("/run/n1").unwrap();
         fs::remove_dir_all("/run/floe").unwrap();
         run_on_host(world, "nft", &["delete", "table", "ip", agent.bridge()]);

@@ -9,9 +9,9 @@ use crate::{
     images::{image, job, registry::Registry, store_entries},
     job::{Job, batch, service, web},
     restart::{assert_untouched, start_serving},
-    world::{World, eventually, world},
+    world::{World, eventually, unmount, world},
 };
-use nix::mount::{MsFlags, mount, umount};
+use nix::mount::{MsFlags, mount};
 use serde_json::json;
 use std::{fs, io::Write, path::PathBuf};
 
@@ -73,7 +73,7 @@ fn image_pull_succeeds_once_space_is_free() {
         eventually("no partial files are left", || (unfinished() == 0).then_some(()));
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 
@@ -104,7 +104,7 @@ fn artifacts_and_templates_succeed_once_space_is_free() {
         assert_eq!(agent.api().wait_output(&allocs[1], "t", "large"), "500000 /local/large\n");
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 
@@ -165,7 +165,7 @@ fn full_disk_marks_the_node_unhealthy_and_reruns_no_task() {
         assert_eq!(api.logs(&once, "t", "stdout"), "ran\n");
         assert_eq!(events(&api.alloc(&once), "t").iter().filter(|kind| *kind == "Started").count(), 1);
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 
@@ -192,7 +192,7 @@ fn directories_are_collected_when_inodes_run_low() {
         assert_eq!(world.floe(&["alloc", "logs", &failed]).ok(), "the reason\n");
         world.floe(&["alloc", "logs", &allocs[0]]).fails(1, &["garbage-collected because the node used more than 80% of its inodes"]);
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 
@@ -226,7 +226,7 @@ mod slow {
             assert_eq!(agent.api().alloc(&small)["ClientDescription"], "Tasks are running");
             agent.api().stop_all_jobs();
             assert!(agent.terminate().success());
-            umount(&disk.0).unwrap();
+            unmount(&disk.0);
         });
     }
 }

@@ -9,10 +9,9 @@ use crate::{
     images::{image, job as container},
     job::{Job, service},
     packages::with_nix,
-    world::{World, eventually, world},
+    world::{World, eventually, unmount, world},
 };
 use floe_images::Digest;
-use nix::mount::umount;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, ffi::OsString, fs};
 
@@ -108,7 +107,7 @@ fn an_uploaded_store_path_replaces_neither_the_hosts_nor_another_namespaces() {
         eventually("the node keeps only the running closure", || (files(&agent, "client/closures/blobs") == 2).then_some(()));
         api.stop_all_jobs();
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 
@@ -137,7 +136,7 @@ fn bad_uploads_name_the_cause_and_unused_ones_leave_nothing() {
         eventually("the unused image is collected", || (files(&agent, "uploads") == 0).then_some(()));
         assert_eq!(agent.api().get("/v1/uploads"), json!([]));
         assert!(agent.terminate().success());
-        umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 

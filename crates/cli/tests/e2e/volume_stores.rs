@@ -2,13 +2,13 @@
 
 mod slow;
 
+use crate::world::unmount;
 use crate::{
     agent::{Agent, AgentBuilder},
     integrations::programs::shell,
     volume_backups::fixtures::Repository,
     world::World,
 };
-use nix::mount::umount;
 use serde_json::{Value, json};
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
@@ -69,7 +69,7 @@ fn check_fidelity(world: &World, agent: AgentBuilder<'_>) -> String {
     }
     assert_eq!(shell(world, "ls outside; cat outside/file"), "file\nprivate\n");
     assert_no_staging(world, &agent);
-    umount(&mounted).unwrap();
+    unmount(&mounted);
     let node = world.floe(&["node", "status", "-self", "-json"]).json();
     node["Attributes"]["backup.restic.version"].as_str().unwrap().to_owned()
 }

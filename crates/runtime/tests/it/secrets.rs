@@ -111,6 +111,7 @@ fn a_disk_that_an_operator_mounted_there_is_left_alone() {
         remove_private_mount(&allocs).unwrap();
         remove_private_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 1);
-        nix::mount::umount(&allocs).unwrap();
+        // A process that another test has just forked holds this test's files until it calls exec.
+        nix::mount::umount2(&allocs, nix::mount::MntFlags::MNT_DETACH).unwrap();
     });
 }

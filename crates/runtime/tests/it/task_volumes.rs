@@ -140,7 +140,7 @@ fn later_mounts_propagate_only_when_requested() {
     process.kill_all();
     fixture.finish(&handle);
     drop(earlier);
-    eventually("both mounts to be gone", || {
-        Command::new("umount").arg(&data).status().unwrap().success() && Command::new("umount").arg(&data).status().unwrap().success()
-    });
+    for mount in ["the upper mount to be gone", "the lower mount to be gone"] {
+        eventually(mount, || Command::new("umount").arg(&data).status().unwrap().success());
+    }
 }

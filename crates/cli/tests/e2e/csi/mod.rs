@@ -10,7 +10,7 @@ use crate::{
     agent::{Agent, AgentBuilder},
     api::{id, text},
     job::{Job, service},
-    world::{World, eventually, world},
+    world::{World, eventually, unmount, world},
 };
 use serde_json::{Value, json};
 use std::{
@@ -132,7 +132,7 @@ fn unmount_plugin_directories() {
         mounts.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.starts_with("/run/") && point.contains("/csi/"))
     {
         assert!(point.ends_with("/mounts/disks"), "{point} is still mounted");
-        nix::mount::umount(point).unwrap();
+        unmount(point);
     }
 }
 

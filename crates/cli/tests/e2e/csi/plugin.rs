@@ -15,11 +15,12 @@
 #[path = "../../../../storage/src/csi/proto.rs"]
 mod proto;
 
+use crate::world::unmount;
 use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{HeaderMap, Request, Response, body::Frame, body::Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use nix::mount::{MsFlags, mount, umount};
+use nix::mount::{MsFlags, mount};
 use prost::Message;
 use std::{convert::Infallible, env, fs, io::Write, path::PathBuf};
 
@@ -132,7 +133,7 @@ impl Plugin {
                 fs::write(marker, "").unwrap();
             }
         };
-        let unbind = |path: &str, marker: PathBuf| fs::remove_file(marker).iter().for_each(|()| umount(path).unwrap());
+        let unbind = |path: &str, marker: PathBuf| fs::remove_file(marker).iter().for_each(|()| unmount(path));
         match method {
             "NodeStageVolume" => {
                 let request: proto::NodeStage = decode(body);

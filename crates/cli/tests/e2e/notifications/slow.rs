@@ -13,7 +13,7 @@ use crate::{
     job::service,
     keyring::{kek, wait_keys_settled},
     stack::slow::prepare_example,
-    world::{World, eventually, world},
+    world::{World, eventually, unmount, world},
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -209,7 +209,7 @@ fn each_fault_of_the_stack_sends_one_message_and_one_recovery() {
         assert_eq!(stack.webhook.messages("/all")[stack.seen.get()]["Status"], "test", "nothing came after the last recovery");
         servers[0].api().stop_all_jobs();
         assert!(spare.terminate().success());
-        nix::mount::umount(&disk.0).unwrap();
+        unmount(&disk.0);
     });
 }
 

@@ -5,9 +5,9 @@ use crate::{
     containers::{docker, output},
     images::{driver_failure, registry::Registry},
     job::{Job, batch},
-    world::{World, create_public_dir, world},
+    world::{World, create_public_dir, unmount, world},
 };
-use nix::mount::{MsFlags, mount, umount};
+use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -103,7 +103,7 @@ pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
         assert_contains(&agent.api().get("/v1/job/user/allocations").to_string(), &["Running with the node's user IDs"]);
         let uid_map = output(&agent, &bind(job("disk", "cat /proc/self/uid_map"), &local.join("disk")));
         assert_ne!(uid_map.split_whitespace().nth(1), Some("0"), "a task without a share keeps its user namespace");
-        [share, local.join("disk")].iter().for_each(|path| umount(path).unwrap());
+        [share, local.join("disk")].iter().for_each(unmount);
     });
 }
 

@@ -133,6 +133,12 @@ pub(crate) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> 
     }
 }
 
+/// Unmounts once the mount is unused. A process that another test has just forked holds this test's files until it calls exec.
+pub(crate) fn unmount(path: impl AsRef<Path>) {
+    let attempt = || Some(nix::mount::umount(path.as_ref())).filter(|result| *result != Err(nix::errno::Errno::EBUSY));
+    eventually(&format!("{} to be unused", path.as_ref().display()), attempt).unwrap();
+}
+
 /// A file bind-mounted over another one, in this world only. Unmounted on drop.
 pub(crate) struct BindMount(&'static str);
 

@@ -214,7 +214,8 @@ impl TestMount {
 
 impl Drop for TestMount {
     fn drop(&mut self) {
-        let unmounted = Command::new("umount").arg(&self.0).status();
+        // A process that another test has just forked holds this test's files until it calls exec.
+        let unmounted = Command::new("umount").arg("--lazy").arg(&self.0).status();
         assert!(std::thread::panicking() || unmounted.is_ok_and(|status| status.success()), "unmount {}", self.0.display());
     }
 }
