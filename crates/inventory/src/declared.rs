@@ -198,6 +198,8 @@ pub struct Host {
 pub struct Hetzner {
     /// `cloud` or `dedicated`.
     pub kind: String,
+    /// Whether the public interface has an IPv4 address, if that is declared.
+    pub ipv4: Option<bool>,
     /// The public IPv6 address, with its prefix length.
     pub ipv6: Option<String>,
     /// The VLAN ID of a dedicated server's vSwitch.

@@ -119,7 +119,12 @@ fn hetzner(
     entry.extend(hardware.is_ipv6_only().then_some(("hetzner.ipv4", json!(false))));
     if let Some(vlan) = options.vlan {
         let address = options.address.and_then(|address| address.parse::<Ipv4Addr>().ok());
-        let [a, b, c, _] = address.ok_or("-vlan needs -ip, with the host's IPv4 address in the vSwitch subnet")?.octets();
+        let [a, b, c, last] = address.ok_or("-vlan needs -ip, with the host's IPv4 address in the vSwitch subnet")?.octets();
+        if matches!(last, 0 | 1 | 255) {
+            return Err(format!(
+                "{a}.{b}.{c}.{last} is reserved in the vSwitch subnet: set -ip to one of {a}.{b}.{c}.2 to {a}.{b}.{c}.254"
+            ));
+        }
         entry.extend([("hetzner.vlan", json!(vlan)), ("hetzner.gateway", json!(format!("{a}.{b}.{c}.1")))]);
     }
     let disks = system_disks(hardware, options.disks)?;

@@ -161,7 +161,14 @@ impl Hardware {
 
     /// Whether IPv6 is its only way to the Internet.
     pub fn is_ipv6_only(&self) -> bool {
-        self.ips().any(is_public) && self.ips().filter(|ip| is_public(*ip)).all(|ip| ip.is_ipv6())
+        self.ips().any(is_public) && self.ips().filter(|ip| is_public(*ip)).all(|ip| ip.is_ipv6()) && self.uplink_ipv4().is_none()
+    }
+
+    /// The IPv4 address of the interface that has a public address. Behind NAT it is private.
+    pub(super) fn uplink_ipv4(&self) -> Option<IpAddr> {
+        let is_uplink = |name: &str| self.addresses.iter().any(|address| address.interface == name && is_public(address.ip));
+        let mut ips = self.addresses.iter().filter(|address| is_uplink(&address.interface)).map(|address| address.ip);
+        ips.find(|ip| ip.is_ipv4() && (is_public(*ip) || is_private(*ip)))
     }
 }
 

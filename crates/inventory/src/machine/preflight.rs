@@ -134,6 +134,10 @@ fn check_addresses(host: &Host, hardware: &Hardware, found: &mut Findings) {
             "the machine does not have its address {ip}, only {present}: correct it, or attach the machine to the private network"
         ));
     }
+    if let Some(ip) = hardware.uplink_ipv4().filter(|_| host.hetzner.as_ref().is_some_and(|hetzner| hetzner.ipv4 == Some(false))) {
+        let text = format!("hetzner.ipv4: is false, so the machine would lose its address {ip}: remove the setting to keep it");
+        if [&host.target_host, &host.outer_address].contains(&&ip.to_string()) { found.error(text) } else { found.warn(text) }
+    }
     if host.hetzner.is_none() || hardware.has_joined {
         return;
     }

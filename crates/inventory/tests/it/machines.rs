@@ -220,4 +220,17 @@ fn an_entry_makes_no_guess() {
     assert_eq!((&dedicated["hetzner.disks"], &dedicated["hetzner.gateway"]), (&json!([SPARE, SYSTEM]), &json!("10.0.1.1")));
     let ipv6_only = case().with(|c| c.hardware.addresses[0].ip = [100, 65, 0, 1].into()).entry(&[SYSTEM], |_| ()).unwrap();
     assert_eq!((&ipv6_only["publicAddress"], &ipv6_only["hetzner.ipv4"]), (&json!("3fff:0:0:1::1"), &json!(false)));
+    for reserved in ["10.0.1.0", "10.0.1.1", "10.0.1.255"] {
+        let entry = case().entry(&[], |o| (o.platform, o.address, o.vlan) = (Some(Platform::Dedicated), Some(reserved), Some(4000)));
+        assert!(entry.unwrap_err().contains("is reserved in the vSwitch subnet"));
+    }
+}
+
+#[test]
+fn a_machine_behind_nat_keeps_ipv4() {
+    let mut case = cloud(&[SYSTEM], SYSTEM).with(|c| c.hardware.addresses[0].ip = [192, 168, 0, 2].into());
+    assert_eq!(case.entry(&[], |o| (o.target, o.address) = ("192.168.0.2", Some("10.0.0.2"))).unwrap().get("hetzner.ipv4"), None);
+    case.host.hetzner = serde_json::from_value(json!({ "kind": "cloud", "ipv4": false, "ipv6": "3fff:0:0:1::1/64" })).unwrap();
+    case.warns("would lose its address 192.168.0.2");
+    case.with(|c| c.host.target_host = "192.168.0.2".to_owned()).fails("would lose its address 192.168.0.2");
 }
