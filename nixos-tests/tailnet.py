@@ -19,7 +19,10 @@ with subtest("no machine is erased without an auth key"):
     for host in (one, two, three):
         host.succeed("rm /etc/NIXOS")
     declare("first")
-    t.assertIn("tailscale-auth-key, which does not exist", apply(INSTALL, status=1))
+    t.assertIn("tailscale-auth-key, which does not exist", apply("-dry-run", status=2))
+    refusal = apply(INSTALL, status=1)
+    t.assertIn("tailscale-auth-key, which does not exist", refusal)
+    t.assertNotIn("building", refusal)
     write(admin, AUTH_KEY, "\n")
     t.assertIn("tailscale-auth-key, which is empty", apply(INSTALL, status=1))
     one.fail("test -e /etc/NIXOS")

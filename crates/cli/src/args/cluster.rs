@@ -183,7 +183,7 @@ pub(crate) struct ApplyArgs {
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     pub(crate) build_host: Vec<String>,
     /// Path of the nixos-anywhere to install with [default: that of the flake's nixpkgs]
-    #[arg(long, value_name = "FILE", value_parser = existing_file)]
+    #[arg(long, value_name = "FILE", value_parser = executable_file)]
     pub(crate) installer: Option<String>,
     /// URL or file of the installer's kexec image [default: that of nixos-images for NixOS 25.05]
     #[arg(long, value_name = "IMAGE", value_parser = url_or_file)]
@@ -204,7 +204,16 @@ pub(crate) struct ApplyArgs {
 
 /// Makes the path absolute, because the installer runs in the flake's directory.
 fn existing_file(text: &str) -> std::io::Result<String> {
-    std::fs::metadata(text).and_then(|_| std::path::absolute(text)).map(|path| path.display().to_string())
+    if !std::fs::metadata(text)?.is_file() {
+        return Err(std::io::Error::other("it is not a file"));
+    }
+    std::path::absolute(text).map(|path| path.display().to_string())
+}
+
+fn executable_file(text: &str) -> std::io::Result<String> {
+    let path = existing_file(text)?;
+    nix::unistd::access(text, nix::unistd::AccessFlags::X_OK).map_err(|_| std::io::Error::other("it is not executable"))?;
+    Ok(path)
 }
 
 fn url_or_file(text: &str) -> std::io::Result<String> {

@@ -16,7 +16,8 @@ use std::{path::Path, process::ExitCode};
 type Entry = Vec<(&'static str, Value)>;
 
 /// Parts of the inventory's errors that a later step resolves, and that therefore do not stop a host from being added.
-const RESOLVED_LATER: [&str; 4] = ["cluster.evenServers", "none is a server", ".wireguard: is missing", ".recipient: is missing"];
+const RESOLVED_LATER: [&str; 5] =
+    ["cluster.evenServers", "none is a server", ".wireguard: is missing", ".recipient: is missing", ".hetzner.ipv6: is missing"];
 
 pub(super) fn command(args: &ClusterAddArgs) -> anyhow::Result<ExitCode> {
     let file = if args.path.is_dir() { args.path.join("hosts.nix") } else { args.path.clone() };

@@ -39,6 +39,8 @@ fn a_machine_replaces_the_examples_once_its_entry_is_valid() {
         cluster(world, &format!("{add} -name N_1")).fails(1, &["a host name may contain"]);
         cluster(world, &format!("{add} -role server -ingress")).fails(1, &["is for hosts that run tasks"]);
         assert!(cluster(world, &format!("{add} -dry-run")).ok().contains("recipient = \"ssh-ed25519 "));
+        let dedicated = cluster(world, &format!("{add} -disk /dev/nvme0n1 -kind dedicated -dry-run"));
+        assert!(dedicated.stderr.contains("before you apply: hosts.n1.hetzner.ipv6: is missing"), "{}", dedicated.stderr);
         assert_eq!(inventory(world), before);
 
         cluster(world, add).ok();
@@ -81,6 +83,8 @@ fn apply_names_placeholders_and_foreign_arrays_before_it_builds() {
     world(|world| {
         init(world, "-template hetzner");
         assert!(cluster(world, "check site").stderr.contains("hosts.worker-1.hetzner.ipv6: 2001:db8:1::1 is a placeholder"));
+        cluster(world, "apply site -installer site").fails(1, &["it is not a file"]);
+        cluster(world, "apply site -installer machine").fails(1, &["it is not executable"]);
         let apply = |disks: [String; 2]| {
             let disks = disks.map(|device| json!({ "device": device }));
             world.file("requirements", json!({ "system": "x86_64-linux", "arrays": ["root"], "disks": disks }).to_string());

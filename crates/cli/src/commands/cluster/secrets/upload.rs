@@ -83,6 +83,15 @@ impl SecretStore {
         Ok(uploads)
     }
 
+    /// Fails if the host lacks a secret that floe cannot create, and the operator has not supplied it.
+    pub(crate) fn check_supplied(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<()> {
+        use SecretKind::{Bootstrap, Federation, Keyring};
+        let is_created = |kind| matches!(kind, SecretKind::Host | Bootstrap | Keyring | Federation(_) | backup::PASSWORD | backup::SSH_KEY);
+        let is_on_host = |path: &str| probe.facts.is_installed && probe.digests.contains_key(path);
+        let mut needed = file_secrets(declared, host).filter(|(kind, path)| !is_created(*kind) && !is_on_host(path));
+        needed.try_for_each(|(kind, _)| self.require(kind, &host.name).map(drop))
+    }
+
     /// Fails unless these secrets exist or can be issued.
     pub(crate) fn check_available(&self, host: &Host, uploads: &[Upload<'_>]) -> anyhow::Result<()> {
         let mut sources = uploads.iter().map(|upload| if upload.kind == SecretKind::Host { SecretKind::Bootstrap } else { upload.kind });
