@@ -19,6 +19,7 @@ set -eu
 {EVALUATE}
 shift 2
 echo "$*" >>/root/nix-calls
+while [ "$1" = build ] && [ -e /root/hold-builds ]; do sleep 1; done
 case "$1 $2" in
   "eval --json")
     evaluate "$3"

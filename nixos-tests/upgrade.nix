@@ -42,6 +42,8 @@ import ./deployed.nix {
       boot.initrd.availableKernelModules = lib.optional (config.declaration == "kernel") "dummy";
       services.floe = {
         client.reserved.memory = lib.mkIf (config.declaration != "first") 16;
+        # A busy VM stalls for longer than the default election timeout, and the scenario must know who leads.
+        settings.server.raft_multiplier = 10;
         # The load generator reads the service's instances here.
         api.address = config.services.floe.bindAddress;
         api.openFirewall = true;

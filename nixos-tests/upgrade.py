@@ -13,6 +13,16 @@ while :; do
   sleep 0.3
 done >>/root/requests
 """
+# In the first health report that passes through it, one follower is unhealthy, as after a late heartbeat.
+LAGGING_SSH = r"""#!/bin/sh
+PATH=${PATH#/root/bin:}
+script=$(cat)
+if [ ! -e /root/lagged ] && printf '%s\n' "$script" | grep -q '^set -- .*autopilot/health'; then
+  printf '%s\n' "$script" | ssh "$@" | sed -E 's/("Leader":false[^}]*"Healthy":)true/\1false/' | tee /root/lagged
+else
+  printf '%s\n' "$script" | ssh "$@"
+fi
+"""
 
 
 def priority():
@@ -43,22 +53,32 @@ with subtest("an upgrade restarts the agents, the leader last, and no task"):
     serving = [host for host in HOSTS if host.name in running(one, "web")]
     tasks, agents, first_leader = [task(host) for host in serving], [agent(host) for host in HOSTS], leader(one)
     declare("next")
+    admin.succeed("touch /root/hold-builds")
     start_apply()
+    # The leader changes after apply has started, and before it plans.
+    wait_for_event("the build", lambda event: event.get("Message") == "building")
+    successor = next(name for name in NAMES if name != first_leader)
+    one.succeed(f"floe operator raft transfer-leadership -peer-address 192.168.1.{NAMES.index(successor) + 2}:4647 >&2")
+    wait_for("another server leads", lambda: leader(one) == successor)
+    admin.succeed("rm /root/hold-builds")
     seen = wait_for_event("the plan", lambda event: event["Event"] == "plan")
     steps = events()[seen - 1]["Steps"]
-    last = next(host for host in HOSTS if host.name == steps[2]["Host"])
-    # An election may have happened while apply was preparing the hosts.
-    if last.name != first_leader:
-        t.assertEqual(leader(last), last.name, says(last))
+    t.assertEqual([step["Do"] for step in steps], ["activate"] * 3 + ["jobs"])
+    t.assertEqual(steps[2]["Host"], successor, says(one))
+    t.assertFalse(any(step["Reboot"] or step["Drain"] for step in steps[:3]), steps)
     wait_for_event("the end", lambda event: event["Event"] == "finished")
     admin.wait_until_fails("test -e /run/systemd/transient/apply.service")
     admin.succeed("rm /root/events")
-    t.assertEqual(len(steps), 4)
     t.assertEqual([task(host) for host in serving], tasks)
     t.assertTrue(all(agent(host) != old for host, old in zip(HOSTS, agents)))
     t.assertEqual(priority(), 20)
     sent = requests()
     t.assertGreater(sent, 10)
+
+with subtest("a server that lags for a moment is not restarted"):
+    write(admin, "/root/bin/ssh", LAGGING_SSH, "0755")
+    t.assertIn("there is nothing to do", apply("-dry-run"))
+    t.assertIn('"Healthy":false', admin.succeed("rm /root/bin/ssh && cat /root/lagged"))
 
 with subtest("a new initrd drains and reboots each host"):
     declare("kernel")

@@ -12,7 +12,15 @@ use floe_api::{
 use floe_inventory::{Host, RunningCluster};
 use floe_model::{Allocation, Node, host_volume::VolumeClaim, problem::Silence};
 use serde::{Serialize, de::DeserializeOwned};
-use std::cell::Cell;
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+/// How long a server must stay unhealthy before a plan treats it so. One late heartbeat is enough for the leader to report it.
+const LAG_GRACE: Duration = Duration::from_secs(10);
+/// The leader updates its health report this often.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Response {
     status: u16,
@@ -149,10 +157,13 @@ impl<'a> RemoteApi<'a> {
         })
     }
 
+    fn health(&self) -> anyhow::Result<OperatorHealthReply> {
+        self.try_servers(|host| get(host, ["/v1/operator/autopilot/health"]).and_then(|[health]| health.json()))
+    }
+
     /// Whether a server responds and knows a leader.
     pub(crate) fn has_leader(&self) -> bool {
-        let health = self.try_servers(|host| get(host, ["/v1/operator/autopilot/health"]).and_then(|[health]| health.json()));
-        health.is_ok_and(|health: OperatorHealthReply| health.servers.iter().any(|server| server.leader && server.healthy))
+        self.health().is_ok_and(|health| health.servers.iter().any(|server| server.leader && server.healthy))
     }
 
     pub(crate) fn node(&self, id: &str) -> anyhow::Result<Node> {
@@ -179,8 +190,22 @@ impl<'a> RemoteApi<'a> {
         Ok(node)
     }
 
-    /// Queries the servers, and the nodes that the autoscaler did not create.
+    /// Queries the servers, and the nodes that the autoscaler did not create. Waits up to [`LAG_GRACE`] for unhealthy servers.
     pub(crate) fn running_cluster(&self) -> anyhow::Result<RunningCluster> {
+        let mut running = self.sample_cluster()?;
+        let started = Instant::now();
+        while running.servers.iter().any(|server| !server.is_healthy) && started.elapsed() < LAG_GRACE {
+            std::thread::sleep(HEALTH_INTERVAL);
+            let earlier = std::mem::replace(&mut running.servers, self.health()?.servers.into_iter().map(query::to_server).collect());
+            // Busy servers may lag in turns. Quorum is checked again before a server stops.
+            for server in &mut running.servers {
+                server.is_healthy |= earlier.iter().any(|old| old.id == server.id && old.is_healthy);
+            }
+        }
+        Ok(running)
+    }
+
+    fn sample_cluster(&self) -> anyhow::Result<RunningCluster> {
         self.try_servers(|host| {
             let [health, agent, stubs, pools] =
                 get(host, ["/v1/operator/autopilot/health", "/v1/agent/self", "/v1/nodes", query::SCALING_POOLS])?;
