@@ -1,7 +1,7 @@
 start_all()
 # NixOS links files in /etc to the store, and a job file may not follow a link out of its directory.
 left.succeed("cp -rL /etc/stack /root/stack")
-# A starting instance can occupy a VM's only CPU for a minute. One late check would then take the only other instance out of service.
+# Every check of the app logs in to the database. While an instance starts on the same VM, that can take over two seconds each time.
 left.succeed("sed -i 's/timeout  = \"2s\"/timeout = \"20s\"/' /root/stack/1-db.hcl /root/stack/2-app.hcl")
 
 

@@ -27,6 +27,9 @@ job "app" {
         path     = "/health"
         interval = "2s"
         timeout  = "2s"
+
+        # The check queries the database. Without this, one slow moment there takes all instances out of service at once.
+        failures_before_critical = 3
       }
     }
 

@@ -11,7 +11,7 @@ import psycopg2  # type: ignore
 
 
 def query(sql: str) -> int:
-    with closing(psycopg2.connect(connect_timeout=5)) as connection, connection, connection.cursor() as cursor:
+    with closing(psycopg2.connect(connect_timeout=30)) as connection, connection, connection.cursor() as cursor:
         cursor.execute(sql)
         return int(cursor.fetchone()[0])
 

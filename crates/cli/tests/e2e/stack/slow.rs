@@ -1,16 +1,21 @@
 //! Slow tests that build three images and wait through outages.
 
 use crate::{
-    api::id,
-    command::{Running, run},
+    api::{Api, id, text},
+    command::{Outcome, Running, run},
     world::{HOST, World, eventually, world, world_with_defaults},
 };
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde_json::json;
 use std::{collections::BTreeSet, path::Path, process::Command, thread, time::Duration};
 
 /// Length of a simulated outage, well above the default heartbeat TTL plus grace period.
 const OUTAGE: Duration = Duration::from_secs(25);
+/// Long enough for one health check of each instance to time out, and too short for three.
+const DATABASE_STALL: Duration = Duration::from_secs(7);
 
 /// Builds the images, which needs the machine's own network, and returns the example's directory.
 pub(crate) fn prepare_example() -> &'static str {
@@ -24,14 +29,34 @@ fn number(page: &str, name: &str) -> u64 {
     page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap_or_else(|| panic!("no {name:?} in {page}"))
 }
 
+fn request(world: &World) -> Outcome {
+    let to = format!("app.localhost:8443:{HOST}:8443");
+    let curl = world.program("curl", &["-sS", "--fail", "--insecure", "--connect-to", &to, "https://app.localhost:8443/"]);
+    world.outside(|| run(curl))
+}
+
+/// Every instance's health check queries the database, so a slow one must neither withdraw them all nor fail a request.
+fn stall_database(world: &World, api: &Api, postgres: Pid) {
+    kill(postgres, Signal::SIGSTOP).unwrap();
+    let (response, instances) = thread::scope(|scope| {
+        let stall = scope.spawn(|| {
+            thread::sleep(DATABASE_STALL);
+            let instances = api.get("/v1/service/app");
+            kill(postgres, Signal::SIGCONT).unwrap();
+            instances
+        });
+        (request(world), stall.join().unwrap())
+    });
+    let statuses: Vec<_> = instances.as_array().unwrap().iter().map(|instance| text(&instance["Status"])).collect();
+    assert_eq!((response.stderr.as_str(), statuses), ("", vec!["passing"; 2]));
+}
+
 /// Requests the page from another machine until both instances have responded with `greeting`. The visit count, which the database stores,
 /// must grow with each request.
 fn visit(world: &World, greeting: &str, visits: &mut u64) {
     let mut instances = BTreeSet::new();
     eventually("both instances respond through the proxy", || {
-        let to = format!("app.localhost:8443:{HOST}:8443");
-        let curl = world.program("curl", &["--silent", "--fail", "--insecure", "--connect-to", &to, "https://app.localhost:8443/"]);
-        let page = Some(world.outside(|| run(curl)).stdout).filter(|page| !page.is_empty())?;
+        let page = Some(request(world).stdout).filter(|page| !page.is_empty())?;
         assert!(page.starts_with(greeting), "{page}");
         assert!(number(&page, "visits: ") > *visits, "database rows were lost: {visits} visits before, now {page}");
         *visits = number(&page, "visits: ");
@@ -89,6 +114,7 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
         let pid = client.task_pid(&db, "postgres");
         let mut visits = 0;
         visit(world, "Hello from floe", &mut visits);
+        stall_database(world, &api, Pid::from_raw(pid));
         let mut check = |event: &str| {
             // A batch job that completes proves that the node has processed all earlier server decisions.
             let probe = api.run_one(&crate::job::batch(event, "true"));
