@@ -180,7 +180,7 @@ impl Ingress {
             routes: self.routes.routes(),
             issuer,
         };
-        let plan = self.certificates.plan(hosts, |host| is_issuer && caddy::can_order(host, features), clock::now());
+        let plan = self.certificates.plan(hosts, is_issuer, |host| caddy::can_order(host, features), clock::now());
         self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)
     }
 

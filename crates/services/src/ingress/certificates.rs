@@ -23,6 +23,8 @@ pub(super) struct Plan {
     pub(super) local: Vec<(String, String)>,
     /// The managed host names for which Caddy has yet to obtain a certificate.
     pub(super) ordered: BTreeSet<String>,
+    /// The host names for which another node, the issuer, has yet to obtain a certificate.
+    pub(super) awaited: BTreeSet<String>,
 }
 
 struct ParsedCertificate {
@@ -114,8 +116,8 @@ impl Certificates {
 
     /// Decides which certificates Caddy manages and which it only loads. Caddy keeps managing a certificate that it obtained until another
     /// replaces it, even on a node that is no longer the issuer, so no chain is in both lists or moves between them. For the other host
-    /// names, Caddy orders the certificates that are due, if `may_order` allows it.
-    pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
+    /// names, the issuer's Caddy orders the certificates that are due, if `can_order` allows it.
+    pub(super) fn plan(&self, hosts: &[String], is_issuer: bool, can_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         for host in hosts {
             if let Some(local) = self.preferred_local(host) {
@@ -124,9 +126,12 @@ impl Certificates {
                 continue;
             }
             plan.lists.loaded.extend(self.usable_shared(host).map(ParsedCertificate::pair));
-            if may_order(host) && self.shared_validity(host).is_none_or(|validity| validity.renew_at() <= now) {
+            let is_due = can_order(host) && self.shared_validity(host).is_none_or(|validity| validity.renew_at() <= now);
+            if is_due && is_issuer {
                 plan.lists.managed.push(host.clone());
                 plan.ordered.insert(host.clone());
+            } else if is_due {
+                plan.awaited.insert(host.clone());
             }
         }
         plan
@@ -195,7 +200,7 @@ mod tests {
             ("the operator's", valid_from("", 990), valid_from("ca", 900), [false, false], "990", 0),
         ] {
             let certificates = Certificates { directory: "ca".to_owned(), shared, local };
-            let plans = [true, false].map(|is_issuer| certificates.plan(&["a".to_owned()], |_| is_issuer, Timestamp(1_000)).lists);
+            let plans = [true, false].map(|is_issuer| certificates.plan(&["a".to_owned()], is_issuer, |_| true, Timestamp(1_000)).lists);
             assert_eq!(plans.each_ref().map(|lists| !lists.managed.is_empty()), managed, "{case}");
             assert_eq!(plans.map(|lists| lists.loaded.into_iter().map(|pair| pair.0).collect::<String>()), [loaded; 2], "{case}");
             assert_eq!(certificates.to_upload(true).len(), uploads, "{case}");

@@ -11,16 +11,41 @@ use tokio::time::Instant;
 /// How long a reload for new host names or certificates waits for ACME orders in progress. A reload cancels those orders, and the CA counts
 /// each new attempt.
 const ORDER_WAIT: Duration = Duration::from_secs(20);
+/// How long such a reload waits for the issuer's orders on a node that forwards challenges. A reload may close the CA's connection, which
+/// fails the order. Longer than [`ORDER_WAIT`], at the end of which the issuer starts more orders.
+const FORWARD_WAIT: Duration = Duration::from_secs(30);
 /// How long Caddy gets to read its own certificates, which it does in the background.
 const READ_WAIT: Duration = Duration::from_secs(3);
 
+/// The issuer's orders, as another node infers them from the certificates that are due.
+#[derive(Default)]
+struct RemoteOrders {
+    since: Option<Instant>,
+    /// The host names that outlasted a wait. They start no other, so a name that always fails delays reloads only once.
+    overdue: BTreeSet<String>,
+}
+
+impl RemoteOrders {
+    /// Returns whether a reload should wait.
+    fn update(&mut self, awaited: &BTreeSet<String>, now: Instant) -> bool {
+        self.overdue.retain(|host| awaited.contains(host));
+        if self.since.is_some_and(|since| now.duration_since(since) > FORWARD_WAIT) {
+            self.overdue.clone_from(awaited);
+        }
+        self.since = (self.overdue != *awaited).then_some(self.since.unwrap_or(now));
+        self.since.is_some()
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Loader {
-    /// The routes and the orders of the last configuration.
+    /// The routes, the issuer's address and the orders of the last configuration.
     routes: Routes,
+    issuer: Option<String>,
     ordered: BTreeSet<String>,
     /// The unfinished orders that a reload started, and when it started them.
     in_progress: Option<(BTreeSet<String>, Instant)>,
+    remote_orders: RemoteOrders,
     /// Whether Caddy has the DNS provider module but rejected its settings.
     is_provider_refused: bool,
 }
@@ -28,7 +53,7 @@ pub(super) struct Loader {
 impl Loader {
     /// Whether a configuration may be waiting for orders.
     pub(super) fn is_waiting(&self) -> bool {
-        self.in_progress.is_some()
+        self.in_progress.is_some() || self.remote_orders.since.is_some()
     }
 
     /// Detects the running Caddy's features, with a warning for each missing one.
@@ -56,14 +81,18 @@ impl Loader {
     }
 
     /// Brings Caddy's configuration up to date. Changes that only add host names or certificates are deferred while ACME orders are in
-    /// progress.
+    /// progress, here or on the issuer.
     pub(super) async fn load(&mut self, proxy: &Proxy, mut inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
         self.in_progress.take_if(|(hosts, since)| hosts.is_disjoint(&plan.ordered) || since.elapsed() > ORDER_WAIT);
+        let expects_challenges = self.remote_orders.update(&plan.awaited, Instant::now());
+        let forwards_to_issuer = inputs.issuer.is_some() && inputs.issuer == self.issuer.as_deref();
         if self.in_progress.is_some() && only_adds_hosts(&self.routes, inputs.routes) {
             return Ok(());
         }
         if !proxy.has_marked_config().await? {
             reset_cache(proxy, &inputs, &plan).await?;
+        } else if expects_challenges && forwards_to_issuer && only_adds_hosts(&self.routes, inputs.routes) {
+            return Ok(());
         }
         let mut outcome = proxy.load(caddy::config(&inputs, &plan.lists)).await?;
         if let Some(reason) = outcome.as_ref().err().filter(|reason| inputs.features.has_dns_provider && reason.contains("DNS provider")) {
@@ -78,6 +107,7 @@ impl Loader {
             self.in_progress = Some((started, Instant::now()));
         }
         self.ordered = plan.ordered;
+        self.issuer = inputs.issuer.map(str::to_owned);
         self.routes.clone_from(inputs.routes);
         Ok(())
     }
@@ -114,4 +144,26 @@ async fn reset_cache(proxy: &Proxy, inputs: &Inputs<'_>, plan: &Plan) -> Result<
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_remote_orders_is_bounded() {
+        let (mut orders, start) = (RemoteOrders::default(), Instant::now());
+        for (case, seconds, awaited, waits) in [
+            ("nothing is due", 0, "", false),
+            ("a new name", 10, "a", true),
+            ("the next order", 39, "b", true),
+            ("more names do not extend the wait", 41, "b c", false),
+            ("a name that keeps failing", 42, "b", false),
+            ("due again", 43, "b c", true),
+            ("obtained", 44, "b", false),
+        ] {
+            let awaited = awaited.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(orders.update(&awaited, start + Duration::from_secs(seconds)), waits, "{case}");
+        }
+    }
 }

@@ -8,8 +8,11 @@ mod slow {
         job::Job,
         world::{World, eventually, hosts::Host, world},
     };
+    use nix::sys::signal::Signal;
     use serde_json::{Value, json};
     use std::{
+        io::{self, Write},
+        net::TcpStream,
         path::PathBuf,
         sync::{
             Mutex,
@@ -77,6 +80,16 @@ mod slow {
             nodes
         }
 
+        /// Starts both Caddies, the issuer's first, and waits until challenges reach the issuer through the other node.
+        fn validate_through(&self, other: &IngressNode<'_>, issuer: &IngressNode<'_>) -> [Running; 2] {
+            self.resolve_to(other);
+            let caddies = [issuer, other].map(IngressNode::start_caddy);
+            [issuer, other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
+            // A node learns of a new issuer at its next sync, and fails challenges until then.
+            eventually("the other node forwards challenges", || other.admin("/config/", &[]).contains("X-Floe-Challenge").then_some(()));
+            caddies
+        }
+
         /// Sends a request with certificate verification. Returns curl's error on failure.
         fn request(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
             let curl = || node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
@@ -99,11 +112,7 @@ mod slow {
         world(|world| {
             let ca = Ca::start(world, 86_400);
             let [issuer, other] = ca.nodes();
-            ca.resolve_to(&other);
-            let (first, _second) = (issuer.start_caddy(), other.start_caddy());
-            [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
-            // If the other Caddy ran first, its node remains the issuer until its next sync, and would fail the first challenge.
-            eventually("the other node forwards challenges", || other.admin("/config/", &[]).contains("X-Floe-Challenge").then_some(()));
+            let [first, _second] = ca.validate_through(&other, &issuer);
 
             // Add each host name while earlier certificate orders are still in progress.
             let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
@@ -130,6 +139,29 @@ mod slow {
             thread::sleep(Duration::from_secs(2));
             assert_eq!(ca.request(client, "blog.example.com"), Ok(()));
             client.agent.start();
+        });
+    }
+
+    /// A reload closes the connections that have not sent a request yet. If one is the CA's, the order fails.
+    #[test]
+    fn a_new_host_name_does_not_interrupt_a_challenge_on_another_node() {
+        world(|world| {
+            let ca = Ca::start(world, 86_400);
+            let [issuer, other] = ca.nodes();
+            let _caddies = ca.validate_through(&other, &issuer);
+            issuer.api.run_one(&job_on_server("shop", &[]));
+
+            ca.pebble.signal(Signal::SIGSTOP);
+            let mut challenge = ca.host.run(|| TcpStream::connect((other.host.ip(), 80))).unwrap();
+            issuer.api.submit(&job_on_server("shop", &[SHOP.to_owned()]));
+            [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("without_certificate", SHOP));
+            challenge.write_all(format!("GET /.well-known/acme-challenge/token HTTP/1.0\r\nHost: {SHOP}\r\n\r\n").as_bytes()).unwrap();
+            let response = io::read_to_string(challenge).unwrap();
+            assert!(response.contains("\r\nVia: "), "the challenge was not forwarded: {response:?}");
+
+            ca.pebble.signal(Signal::SIGCONT);
+            ca.wait_served(&other, SHOP);
+            assert_eq!(ca.count("Added order"), 1);
         });
     }
 
