@@ -204,6 +204,8 @@ pub struct Hetzner {
     pub ipv6: Option<String>,
     /// The VLAN ID of a dedicated server's vSwitch.
     pub vlan: Option<u16>,
+    /// The gateway of the vSwitch subnet.
+    pub gateway: Option<String>,
     /// The port of a dedicated server that is plugged in.
     pub interface: Option<String>,
     /// Stable names of the disks that an installation erases: one of a cloud server, two of a dedicated server.

@@ -116,10 +116,12 @@ fn hetzner(
     let (kind, count) = if platform == Platform::Cloud { ("cloud", 1) } else { ("dedicated", 2) };
     let mut entry = vec![("hardware", json!(format!("{kind}.nix"))), ("hetzner.kind", json!(kind))];
     entry.extend(ips.iter().find(|ip| ip.is_ipv6() && is_public(**ip)).map(|ip| ("hetzner.ipv6", json!(format!("{ip}/64")))));
-    entry.extend(hardware.is_ipv6_only().then_some(("hetzner.ipv4", json!(false))));
+    let needs_ipv4 = hardware.is_reached_by_uplink_ipv4(options.target)
+        || hardware.uplink_ipv4().is_some_and(|ip| options.address == Some(&ip.to_string()));
+    entry.extend((hardware.is_ipv6_only() && !needs_ipv4).then_some(("hetzner.ipv4", json!(false))));
     if let Some(vlan) = options.vlan {
-        let address = options.address.and_then(|address| address.parse::<Ipv4Addr>().ok());
-        let [a, b, c, last] = address.ok_or("-vlan needs -ip, with the host's IPv4 address in the vSwitch subnet")?.octets();
+        let address = options.address.and_then(|address| address.parse::<Ipv4Addr>().ok()).filter(Ipv4Addr::is_private);
+        let [a, b, c, last] = address.ok_or("-vlan needs -ip, with the host's private IPv4 address in the vSwitch subnet")?.octets();
         if matches!(last, 0 | 1 | 255) {
             return Err(format!(
                 "{a}.{b}.{c}.{last} is reserved in the vSwitch subnet: set -ip to one of {a}.{b}.{c}.2 to {a}.{b}.{c}.254"

@@ -161,14 +161,24 @@ impl Hardware {
 
     /// Whether IPv6 is its only way to the Internet.
     pub fn is_ipv6_only(&self) -> bool {
-        self.ips().any(is_public) && self.ips().filter(|ip| is_public(*ip)).all(|ip| ip.is_ipv6()) && self.uplink_ipv4().is_none()
+        self.ips().any(is_public)
+            && self.ips().filter(|ip| is_public(*ip)).all(|ip| ip.is_ipv6())
+            && !self.uplink_ipv4().is_some_and(is_private)
     }
 
     /// The IPv4 address of the interface that has a public address. Behind NAT it is private.
     pub(super) fn uplink_ipv4(&self) -> Option<IpAddr> {
-        let is_uplink = |name: &str| self.addresses.iter().any(|address| address.interface == name && is_public(address.ip));
-        let mut ips = self.addresses.iter().filter(|address| is_uplink(&address.interface)).map(|address| address.ip);
-        ips.find(|ip| ip.is_ipv4() && (is_public(*ip) || is_private(*ip)))
+        self.addresses.iter().filter(|address| self.is_on_uplink(address)).map(|address| address.ip).find(IpAddr::is_ipv4)
+    }
+
+    /// Whether a connection to `target` arrives at that address, directly or through NAT.
+    pub(super) fn is_reached_by_uplink_ipv4(&self, target: &str) -> bool {
+        let is_elsewhere = |ip: IpAddr| ip.is_loopback() || self.addresses.iter().any(|own| own.ip == ip && !self.is_on_uplink(own));
+        self.uplink_ipv4().is_some() && target.parse().is_ok_and(|ip: IpAddr| ip.is_ipv4() && !is_elsewhere(ip))
+    }
+
+    fn is_on_uplink(&self, address: &Address) -> bool {
+        self.addresses.iter().any(|other| other.interface == address.interface && is_public(other.ip))
     }
 }
 

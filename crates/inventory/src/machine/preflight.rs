@@ -136,7 +136,14 @@ fn check_addresses(host: &Host, hardware: &Hardware, found: &mut Findings) {
     }
     if let Some(ip) = hardware.uplink_ipv4().filter(|_| host.hetzner.as_ref().is_some_and(|hetzner| hetzner.ipv4 == Some(false))) {
         let text = format!("hetzner.ipv4: is false, so the machine would lose its address {ip}: remove the setting to keep it");
-        if [&host.target_host, &host.outer_address].contains(&&ip.to_string()) { found.error(text) } else { found.warn(text) }
+        if hardware.is_reached_by_uplink_ipv4(&host.target_host) || host.outer_address == ip.to_string() {
+            found.error(text);
+        } else if !hardware.is_ipv6_only() {
+            found.warn(text);
+        }
+    }
+    if host.hetzner.as_ref().is_some_and(|hetzner| hetzner.gateway.as_ref() == Some(&host.outer_address)) {
+        found.error(format!("its address {} is its hetzner.gateway: choose another in the vSwitch subnet", host.outer_address));
     }
     if host.hetzner.is_none() || hardware.has_joined {
         return;

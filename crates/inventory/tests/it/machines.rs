@@ -218,7 +218,8 @@ fn an_entry_makes_no_guess() {
     let dedicated =
         case().entry(&[], |o| (o.platform, o.address, o.vlan) = (Some(Platform::Dedicated), Some("10.0.1.2"), Some(4000))).unwrap();
     assert_eq!((&dedicated["hetzner.disks"], &dedicated["hetzner.gateway"]), (&json!([SPARE, SYSTEM]), &json!("10.0.1.1")));
-    let ipv6_only = case().with(|c| c.hardware.addresses[0].ip = [100, 65, 0, 1].into()).entry(&[SYSTEM], |_| ()).unwrap();
+    let ipv6_only =
+        case().with(|c| c.hardware.addresses[0].ip = [100, 65, 0, 1].into()).entry(&[SYSTEM], |o| o.target = "3fff:0:0:1::1").unwrap();
     assert_eq!((&ipv6_only["publicAddress"], &ipv6_only["hetzner.ipv4"]), (&json!("3fff:0:0:1::1"), &json!(false)));
     for reserved in ["10.0.1.0", "10.0.1.1", "10.0.1.255"] {
         let entry = case().entry(&[], |o| (o.platform, o.address, o.vlan) = (Some(Platform::Dedicated), Some(reserved), Some(4000)));
@@ -231,6 +232,19 @@ fn a_machine_behind_nat_keeps_ipv4() {
     let mut case = cloud(&[SYSTEM], SYSTEM).with(|c| c.hardware.addresses[0].ip = [192, 168, 0, 2].into());
     assert_eq!(case.entry(&[], |o| (o.target, o.address) = ("192.168.0.2", Some("10.0.0.2"))).unwrap().get("hetzner.ipv4"), None);
     case.host.hetzner = serde_json::from_value(json!({ "kind": "cloud", "ipv4": false, "ipv6": "3fff:0:0:1::1/64" })).unwrap();
-    case.warns("would lose its address 192.168.0.2");
-    case.with(|c| c.host.target_host = "192.168.0.2".to_owned()).fails("would lose its address 192.168.0.2");
+    let reached_at = |target: &str| case.clone().with(|c| c.host.target_host = target.to_owned());
+    reached_at("10.0.0.2").warns("would lose its address 192.168.0.2");
+    reached_at("192.168.0.2").fails("would lose its address 192.168.0.2");
+    reached_at("198.51.100.23").fails("would lose its address 192.168.0.2");
+    // Hetzner's IPv6-only servers have such an address too, which reaches only the metadata service.
+    let shared = |target| reached_at(target).with(|c| c.hardware.addresses[0].ip = [100, 64, 0, 4].into());
+    shared("3fff:0:0:1::1").passes();
+    shared("100.64.0.4").fails("would lose its address 100.64.0.4");
+    assert_eq!(shared("").entry(&[], |o| o.target = "100.64.0.4").unwrap().get("hetzner.ipv4"), None);
+}
+
+#[test]
+fn a_host_is_not_its_own_gateway() {
+    let hetzner = serde_json::from_value(json!({ "kind": "dedicated", "vlan": 4000, "gateway": "10.0.0.2" })).unwrap();
+    cloud(&[SYSTEM], SYSTEM).with(|c| c.host.hetzner = hetzner).fails("is its hetzner.gateway");
 }
