@@ -39,13 +39,14 @@ with subtest("one apply serves a page, on the tailnet only"):
 
 with subtest("a NixOS host is added with a new key, which needs no restart"):
     agents = [(host, agent(host)) for host in (one, two, three)]
+    write(admin, AUTH_KEY, "\n")
+    t.assertIn(f"{DELIVERED} is not replaced", admin.fail(f"floe cluster secrets -copy {FLAKE} 2>&1"))
     write(admin, AUTH_KEY, "tskey-valid-second")
     declare("grown")
     apply()
     t.assertEqual(page(one, "worker.tail1234.ts.net"), "hello")
     t.assertEqual({host.succeed(f"cat {DELIVERED}") for host in HOSTS}, {"tskey-valid-second"})
-    # Not all: apply also restarts a server that lags while it plans.
-    t.assertTrue(any(agent(host) == pid for host, pid in agents))
+    t.assertEqual([agent(host) for host, _ in agents], [pid for _, pid in agents])
 
 with subtest("a host that boots without its tailnet recovers when the login succeeds"):
     write(one, DELIVERED, "tskey-expired")

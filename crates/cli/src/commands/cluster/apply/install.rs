@@ -98,8 +98,9 @@ impl Installation<'_> {
         };
         command.args(ssh_settings(&ssh_options(), &destination)?.iter().flat_map(|setting| ["--ssh-option", setting]));
         let child = command.current_dir(&self.apply.project.flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn();
+        let child = child.with_context(|| format!("run {}", command.get_program().display()))?;
         let timeout = if self.disko_script.is_none() && phases.contains("install") { BUILD_TIMEOUT } else { INSTALL_TIMEOUT };
-        let Some(status) = wait_with_timeout(child.context("run nixos-anywhere")?, timeout).context("wait for nixos-anywhere")? else {
+        let Some(status) = wait_with_timeout(child, timeout).context("wait for nixos-anywhere")? else {
             bail!(
                 "nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
                 timeout.as_secs() / 60

@@ -71,10 +71,11 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Surv
     if !args.dry_run {
         apply.create_secrets(&probes)?;
     }
-    match apply.hosts.iter().zip(probes.values()).try_for_each(|(host, probe)| store.check_supplied(declared, host, probe)) {
+    for (host, probe) in apply.hosts.iter().zip(probes.values()) {
+        let errors = store.unsupplied(project, host, probe)?;
         // A new cluster can be planned before its secrets exist.
-        Err(error) if args.dry_run => crate::output::warning(&format!("before you apply: {error:#}")),
-        result => result?,
+        ensure!(errors.is_empty() || args.dry_run, "{}", errors.join("\n"));
+        errors.iter().for_each(|error| crate::output::warning(&format!("before you apply: {error}")));
     }
     let nix = Nix::new(&project.flake)?;
     let targets = apply.hosts.iter().map(|host| Ok((host.name.clone(), apply.build(&nix, host)?))).collect::<anyhow::Result<_>>()?;

@@ -16,7 +16,7 @@ fn directory(project: &Project, host: &Host) -> PathBuf {
 }
 
 /// Returns a host's encrypted files; empty if the cluster uses neither agenix nor sops-nix.
-fn encrypted_files<'a>(project: &'a Project, host: &'a Host) -> Vec<(SecretKind<'a>, PathBuf)> {
+pub(super) fn encrypted_files<'a>(project: &'a Project, host: &'a Host) -> Vec<(SecretKind<'a>, PathBuf)> {
     let extension = match project.declared.cluster.secrets {
         Some(SecretDelivery::Agenix) => "age",
         Some(SecretDelivery::SopsNix) => "json",

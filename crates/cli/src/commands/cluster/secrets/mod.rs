@@ -80,6 +80,12 @@ impl<'a> SecretKind<'a> {
     pub(crate) fn needs_no_restart(self) -> bool {
         matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_) | SecretKind::Federation(_) | SecretKind::Extra(_))
     }
+
+    /// Whether floe creates it. The operator supplies the others.
+    fn is_generated(self) -> bool {
+        matches!(self, Self::Host | Self::Bootstrap | Self::Keyring | Self::Federation(_))
+            || [backup::PASSWORD, backup::SSH_KEY].contains(&self)
+    }
 }
 
 /// Returns the secrets that a host receives, with their paths on that host. Of floe's cluster-wide secrets, clients receive only those for backups.
@@ -188,8 +194,10 @@ impl SecretStore {
             SecretKind::Extra(_) => "put the secret there, or remove it from extraSecrets",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
+        // A REST server may need no credentials.
+        let may_be_empty = matches!(kind, SecretKind::Backup(_)) && !kind.is_generated();
         let problem = match self.read(kind, host)? {
-            Some(bytes) if matches!(kind, SecretKind::Extra(_)) && bytes.trim_ascii().is_empty() => "is empty",
+            Some(bytes) if !may_be_empty && bytes.trim_ascii().is_empty() => "is empty",
             Some(bytes) => return Ok(bytes),
             None => "does not exist",
         };

@@ -1,7 +1,10 @@
 //! Secrets that are copied to hosts as files.
 
-use super::{SecretKind, SecretStore, backup, host_secrets};
-use crate::commands::cluster::remote::{Probe, Remote};
+use super::{SecretKind, SecretStore, backup, encrypt, host_secrets};
+use crate::commands::cluster::{
+    project::Project,
+    remote::{Probe, Remote},
+};
 use anyhow::{Context, bail, ensure};
 use floe_inventory::{DeclaredCluster, Host, Role};
 use floe_pki::Fingerprint;
@@ -54,7 +57,8 @@ impl SecretStore {
         );
         let mut uploads = Vec::new();
         for (kind, path) in file_secrets(declared, host) {
-            let local = self.read(kind, &host.name)?.map(|bytes| Fingerprint::of(&bytes).to_string());
+            let bytes = self.read(kind, &host.name)?;
+            let local = bytes.as_ref().map(|bytes| Fingerprint::of(bytes).to_string());
             let remote = probe.digests.get(path).filter(|_| probe.facts.is_installed);
             let is_missing = match (kind, local, remote) {
                 (SecretKind::Host, ..) => !probe.facts.has_joined,
@@ -64,6 +68,13 @@ impl SecretStore {
                     host.name,
                     self.path(kind, &host.name).display()
                 ),
+                (_, Some(local), Some(remote)) if local != *remote && bytes.as_ref().is_some_and(|bytes| bytes.trim_ascii().is_empty()) => {
+                    bail!(
+                        "{}: its {path} is not replaced by {}, which is empty: fill that file, or remove it",
+                        host.name,
+                        self.path(kind, &host.name).display()
+                    )
+                }
                 (
                     SecretKind::Bootstrap
                     | SecretKind::Hcloud
@@ -83,13 +94,12 @@ impl SecretStore {
         Ok(uploads)
     }
 
-    /// Fails if the host lacks a secret that floe cannot create, and the operator has not supplied it.
-    pub(crate) fn check_supplied(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<()> {
-        use SecretKind::{Bootstrap, Federation, Keyring};
-        let is_created = |kind| matches!(kind, SecretKind::Host | Bootstrap | Keyring | Federation(_) | backup::PASSWORD | backup::SSH_KEY);
-        let is_on_host = |path: &str| probe.facts.is_installed && probe.digests.contains_key(path);
-        let mut needed = file_secrets(declared, host).filter(|(kind, path)| !is_created(*kind) && !is_on_host(path));
-        needed.try_for_each(|(kind, _)| self.require(kind, &host.name).map(drop))
+    /// Returns an error for each secret that the host needs and that the operator has yet to supply.
+    pub(in crate::commands::cluster) fn unsupplied(&self, project: &Project, host: &Host, probe: &Probe) -> anyhow::Result<Vec<String>> {
+        let copied = self.missing_on(&project.declared, host, probe)?.into_iter().map(|upload| upload.kind);
+        let encrypted = if encrypt::is_outdated(project, host) { encrypt::encrypted_files(project, host) } else { Vec::new() };
+        let needed = copied.chain(encrypted.into_iter().map(|(kind, _)| kind)).filter(|kind| !kind.is_generated());
+        Ok(needed.filter_map(|kind| self.require(kind, &host.name).err()).map(|error| format!("{error:#}")).collect())
     }
 
     /// Fails unless these secrets exist or can be issued.
