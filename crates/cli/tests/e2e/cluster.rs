@@ -274,13 +274,10 @@ fn removal_preserves_quorum_and_indeterminate_writes_are_reported() {
         let first = leader(&servers, &servers[0]).clone();
         let others: Vec<_> = servers.iter().filter(|s| s.name() != first.name()).collect();
         let floe = |agent: &Agent, args: &[&str]| world.floe(&[args, &["-address", &format!("http://{}", agent.http())]].concat());
-        others[0].kill();
         let all = members(&first).unwrap();
         let id = |server: &Agent| text(&all.iter().find(|m| m["Node"] == server.name()).unwrap()["ID"]).to_owned();
-        eventually("the dead server is unhealthy", || {
-            let health = first.api().try_send(&Request::new("GET", "/v1/operator/autopilot/health")).ok()?.json();
-            health["Servers"].as_array()?.iter().any(|s| s["Name"] == others[0].name() && s["Healthy"] == false).then_some(())
-        });
+        // The first request follows at once, while the dead server's last response is recent.
+        others[0].kill();
         // Send the request to the leader and to the server being removed.
         for target in [&first, others[1]] {
             floe(target, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])

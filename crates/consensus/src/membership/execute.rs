@@ -71,6 +71,21 @@ impl Consensus {
         Ok(None)
     }
 
+    /// Calls the voters that remain after a removal. One that died a moment ago still counts as reachable by its last response.
+    pub(super) async fn confirm_quorum_without(&self, removed: ServerId) -> Result<(), ChangeError> {
+        let (mut planner, within) = (self.planner(), self.timings().contact_timeout().max(PEER_TIMEOUT));
+        let others = planner.members.values_mut().filter(|state| ![&removed, self.id()].contains(&&state.member.id));
+        let mut calls = Vec::new();
+        for state in others.filter(|state| state.member.is_voter && state.is_reachable) {
+            calls.push(async move {
+                let server = Server { id: state.member.id.clone(), address: state.member.address.clone() };
+                state.is_reachable = self.peers().call::<_, ReadIndexResponse>(&server, Rpc::ReadIndex, &(), within).await.is_ok();
+            });
+        }
+        futures::future::join_all(calls).await;
+        planner.plan(&Change::Remove(removed)).map(drop)
+    }
+
     fn planner(&self) -> Planner {
         let metrics = self.raft().metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);

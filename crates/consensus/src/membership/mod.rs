@@ -77,7 +77,10 @@ impl Consensus {
     /// # Errors
     /// The reason the removal would be rejected.
     pub async fn check_removal(&self, id: ServerId) -> Result<(), ChangeError> {
-        self.plan_change(&Change::Remove(id), deadline_in(self.timings().deadline)).await.map(drop)
+        match self.plan_change(&Change::Remove(id.clone()), deadline_in(self.timings().deadline)).await? {
+            Some(plan::Plan::StepDown | plan::Plan::DemoteAndRemove(_)) => self.confirm_quorum_without(id).await,
+            _ => Ok(()),
+        }
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date voter.
