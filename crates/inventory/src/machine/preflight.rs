@@ -143,7 +143,8 @@ fn check_addresses(host: &Host, hardware: &Hardware, found: &mut Findings) {
         }
     }
     if host.hetzner.as_ref().is_some_and(|hetzner| hetzner.gateway.as_ref() == Some(&host.outer_address)) {
-        found.error(format!("its address {} is its hetzner.gateway: choose another in the vSwitch subnet", host.outer_address));
+        // A vSwitch without a cloud network has no gateway, so the address works there.
+        found.warn(format!("its address {} is its hetzner.gateway: choose another in the vSwitch subnet", host.outer_address));
     }
     if host.hetzner.is_none() || hardware.has_joined {
         return;

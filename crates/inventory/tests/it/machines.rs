@@ -244,7 +244,7 @@ fn a_machine_behind_nat_keeps_ipv4() {
 }
 
 #[test]
-fn a_host_is_not_its_own_gateway() {
+fn a_host_that_is_its_own_gateway_gets_a_warning() {
     let hetzner = serde_json::from_value(json!({ "kind": "dedicated", "vlan": 4000, "gateway": "10.0.0.2" })).unwrap();
-    cloud(&[SYSTEM], SYSTEM).with(|c| c.host.hetzner = hetzner).fails("is its hetzner.gateway");
+    cloud(&[SYSTEM], SYSTEM).with(|c| c.host.hetzner = hetzner).warns("is its hetzner.gateway");
 }
