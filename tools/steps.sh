@@ -158,6 +158,8 @@ summary() {
   rmdir "$scratch/unfinished" 2>/dev/null || step "background steps ended early" false
   local name verdict seconds tree remark last_tree passed=0 failed=0 skipped=0 outdated=0 flaky
   last_tree=$(tree_digest)
+  # Repeated here, because a CI service may keep only the end of the output.
+  [ ! -s "$scratch/failures" ] || head -n 60 "$scratch/failures"
   echo
   while read -r name; do
     read -r verdict seconds tree <"$scratch/results/$(file_name "$name")"
