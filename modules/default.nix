@@ -9,6 +9,7 @@
     ./ingress.nix
     ./settings.nix
     ./unit.nix
+    ./mounts.nix
     ./shutdown.nix
     ./jobs.nix
     ./cluster-jobs.nix

@@ -183,6 +183,45 @@ in
         };
       };
     };
+    # mounts.py also gives this machine to systemd.
+    data-disks = {
+      module = {
+        imports = [
+          (both client {
+            client.bindWildcardDefaultHostNetwork = false;
+            client.hostVolumes = {
+              rows.path = "/srv/pg-data/rows/";
+              odd.path = "/.odd 100%";
+              served.path = "/mnt/served";
+              strict.path = "/mnt/strict";
+            };
+            settings.client.host_volumes_dir = "/mnt/dynamic";
+          })
+        ];
+        fileSystems =
+          builtins.mapAttrs
+            (path: options: {
+              device = "/dev/disk/by-uuid/${builtins.hashString "md5" path}";
+              fsType = "ext4";
+              inherit options;
+            })
+            {
+              "/srv/pg-data" = [ "nofail" ];
+              "/srv/pg-data/rows/wal" = [ "nofail" ];
+              "/srv/pg" = [ "nofail" ];
+              "/.odd 100%" = [ "nofail" ];
+              "/mnt/dynamic" = [ "nofail" ];
+              "/mnt/served" = [
+                "nofail"
+                "x-systemd.after=floe.service"
+              ];
+              "/mnt/strict" = [ "defaults" ];
+              "/var/lib/floe" = [ "defaults" ];
+              "/var/lib/floe/named_volumes" = [ "nofail" ];
+            };
+      };
+      gives.warnsAbout = [ ''fileSystems."/mnt/strict".options'' ];
+    };
     drivers = {
       module = both client { client.drivers.plain.socket = "/run/floe-plain/driver.sock"; };
       gives.configuration.client.driver.plain.socket = "/run/floe-plain/driver.sock";
@@ -269,6 +308,7 @@ in
         unit = {
           wants = [
             "network-online.target"
+            "floe-mounts.service"
             "nvidia-container-toolkit-cdi-generator.service"
           ];
           requires = [ ];

@@ -177,6 +177,14 @@ else
         jobUnits
         jobTexts
         ;
+      dataDisks = {
+        mounts = builtins.mapAttrs (_: mount: {
+          inherit (mount) device fsType options;
+        }) machines.data-disks.fileSystems;
+        units = lib.genAttrs [ "floe" "floe-mounts" ] (
+          name: import ./unit.nix { inherit lib; } machines.data-disks.systemd.services.${name}
+        );
+      };
       scenarios = import ./scenarios.nix { inherit self lib pkgs; };
       count =
         builtins.length (builtins.attrNames cases.accepted)

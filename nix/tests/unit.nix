@@ -36,6 +36,7 @@ builtins.concatStringsSep "\n" (
   ++ list "ConditionPathExists" (
     lib.optional (service.unitConfig ? ConditionPathExists) service.unitConfig.ConditionPathExists
   )
+  ++ lines (builtins.intersectAttrs { JobTimeoutSec = null; } service.unitConfig)
   ++ [ "[Service]" ]
   ++ lib.optional (!service.stopIfChanged) "X-StopIfChanged=false"
   ++ lines service.serviceConfig
