@@ -12,8 +12,9 @@ job "db" {
     }
 
     volume "data" {
-      type   = "host"
-      source = "db"
+      type        = "host"
+      source      = "db"
+      access_mode = "single-node-single-writer"
     }
 
     service {

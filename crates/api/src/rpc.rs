@@ -30,6 +30,7 @@
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
 //! | [`CATALOG_APPLIED`] | [`CatalogApplied`] | empty |
 //! | [`WITHDRAWN`] | [`AwaitWithdrawal`] | a boolean |
+//! | [`PREDECESSOR`] | [`AskPredecessor`] | a description of the allocation to wait for, or nil |
 //! | [`INGRESS`] | [`SyncIngress`] | [`IngressState`] |
 //! | [`CONNECT`] + allocation and service, from any member | a stream of bytes | a stream of bytes |
 //! | [`MAY_CONNECT`] | [`MayConnect`] | a boolean |
@@ -380,6 +381,26 @@ pub struct WatchDesired {
     pub known: BTreeMap<AllocId, u64>,
     /// The node reads [`DesiredFrame`]. Otherwise each frame is a whole [`Desired`].
     pub incremental: bool,
+}
+
+/// The calls from whose refusal a node learns that it is revoked.
+pub const MEMBERSHIP_CALLS: [&str; 3] = [REGISTER, HEARTBEAT, DESIRED];
+
+/// Finds an allocation that must exit before another may start.
+pub const PREDECESSOR: &str = "/rpc/v1/node/predecessor";
+
+/// The request of [`PREDECESSOR`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AskPredecessor {
+    /// The calling node.
+    pub node_id: NodeId,
+    /// The allocation that is about to start there.
+    pub alloc: AllocId,
+    /// The node's other allocations that write one of its volumes.
+    pub writers: Vec<AllocId>,
+    /// The previous response. While it still applies, the server waits briefly for a change.
+    pub known: Option<String>,
 }
 
 /// The response header of [`DESIRED`] with the ID of the Raft cluster. It changes with a recovery from quorum loss, which can lose reports.

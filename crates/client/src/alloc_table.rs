@@ -4,20 +4,19 @@
 use crate::{
     components::Components,
     db::Change,
-    events::Event,
+    events::{Event, send},
     forward::FLUSH_TIMEOUT,
     gc::{Collector, remove_dirs, remove_reason},
     reconcile::{AllocOp, KnownAlloc, due_after_disconnect, reconcile},
     registry::{Entry, Registry, RunnerHandle},
+    revocation,
     runner::{Predecessors, Runner},
 };
 use floe_api::rpc::Desired;
 use floe_model::{
-    AllocClientStatus, AllocId, Allocation, Nanos, Timestamp,
-    alloc::AllocUpdate,
-    host_volume::{AccessMode, used_by},
+    AllocClientStatus, AllocId, Allocation, Nanos, Timestamp, alloc::AllocUpdate, disconnect::group_of, rollout::UpdateOrder,
 };
-use floe_node::{clock, crash};
+use floe_node::{clock, crash, link::Membership};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -51,6 +50,8 @@ pub(crate) struct AllocTable {
 impl AllocTable {
     /// Runs until it is cancelled or receives [`StopAll`].
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut membership = self.components.link.membership();
+        membership.mark_changed();
         loop {
             let next_deadline = self.stop_disconnected().await;
             let timer = async {
@@ -67,9 +68,26 @@ impl AllocTable {
                     let _ = request.done.send(());
                     return;
                 }
+                Ok(()) = membership.changed() => {
+                    let current = *membership.borrow_and_update();
+                    self.apply_membership(current).await;
+                }
                 Some(desired) = self.desired_updates.recv() => self.apply(desired).await,
                 else => return,
             }
+        }
+    }
+
+    async fn apply_membership(&self, membership: Membership) {
+        revocation::save(&self.components.host.paths, &self.components.link, membership).await;
+        if membership != Membership::Revoked {
+            return;
+        }
+        tracing::warn!("this node is revoked: it starts no task, and stops the allocations that must not run twice");
+        let entries: Vec<Entry> = self.registry.read().values().filter(|e| revocation::must_stop(&e.alloc)).cloned().collect();
+        for entry in entries {
+            send(&entry.runner.events, Event::SkipShutdownDelay).await;
+            entry.runner.stop(revocation::REASON.to_owned()).await;
         }
     }
 
@@ -119,33 +137,30 @@ impl AllocTable {
         let ancestors = self.registry.ancestors(&alloc);
         let mut blockers = self.blockers(&alloc, &ancestors);
         blockers.extend(crate::disk_monitor::reclaim_before_start(&self.collector));
-        let runner = Runner::start(self.components.clone(), alloc.clone(), Predecessors { blockers, ancestors });
+        let is_incomplete = ancestors.last().is_some_and(|oldest| self.registry.get(oldest).is_none())
+            || group_of(&alloc).is_some_and(|group| group.update_order() == UpdateOrder::StopFirst);
+        let runner = Runner::start(self.components.clone(), alloc.clone(), Predecessors { blockers, ancestors, is_incomplete });
         self.registry.insert(Entry { alloc, runner });
         crash::point("start: received");
     }
 
     /// Returns the `finished` channels of the allocations that must finish before `new` may start: the allocations that it replaces or
-    /// preempts, and any that hold its ports, devices, cores or a single-writer volume. The servers consider those resources free as soon
-    /// as they decide to stop the holder.
+    /// preempts, and any that hold its ports, devices or cores. The servers consider those resources free as soon as they decide to stop
+    /// the holder.
     fn blockers(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
         let node = self.components.host.node();
         let ports = |a: &Allocation| {
             let held = a.allocated_resources.shared.ports.iter();
             held.map(|p| (p.value, floe_model::host_network::current_address(a, &node, p).to_owned())).collect::<Vec<_>>()
         };
-        let volumes = |a: &Allocation| a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
         let cores = |a: &Allocation| a.allocated_resources.tasks.values().flat_map(|t| t.cpu.reserved_cores.clone()).collect::<Vec<_>>();
-        let wanted = (ports(new), devices(new), volumes(new), cores(new));
+        let wanted = (ports(new), devices(new), cores(new));
         let entries = self.registry.read();
         let others = entries.values().filter(|e| !e.runner.is_finished());
-        let volume_conflicts = |(name, held_mode): &(String, AccessMode)| {
-            wanted.2.iter().any(|(wanted_name, mode)| wanted_name == name && mode.conflicts_with(*held_mode))
-        };
         let has_conflict = |a: &Allocation| {
             (!wanted.0.is_empty() && ports(a).iter().any(|p| wanted.0.contains(p)))
                 || (!wanted.1.is_empty() && devices(a).iter().any(|d| wanted.1.contains(d)))
-                || (!wanted.2.is_empty() && volumes(a).iter().any(volume_conflicts))
-                || (!wanted.3.is_empty() && cores(a).iter().any(|c| wanted.3.contains(c)))
+                || (!wanted.2.is_empty() && cores(a).iter().any(|c| wanted.2.contains(c)))
         };
         let blockers =
             others.filter(|e| ancestors.contains(&e.alloc.id) || new.preempted_allocations.contains(&e.alloc.id) || has_conflict(&e.alloc));
@@ -163,6 +178,7 @@ impl AllocTable {
     fn stop(&self, alloc: Arc<Allocation>, reason: String) {
         let Some(entry) = self.registry.get(&alloc.id) else { return };
         tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
+        self.components.writers.mark_stopping(&alloc.id);
         self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
         let db = self.components.db.clone();
         let skips_delay = alloc.desired_transition.no_shutdown_delay == Some(true);
@@ -211,6 +227,7 @@ impl AllocTable {
     fn purge(&self, id: AllocId) {
         self.known_indexes.send_modify(|known| _ = known.remove(&id));
         let Some(entry) = self.registry.get(&id) else { return };
+        self.components.writers.mark_stopping(&id);
         let (components, registry, forwarders) = (self.components.clone(), self.registry.clone(), self.collector.forwarders.clone());
         tokio::spawn(async move {
             if !entry.runner.is_finished() {

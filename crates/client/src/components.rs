@@ -1,11 +1,14 @@
 //! The node-wide components that runners and their steps are built from.
 
-use crate::{closures::Closures, db::Db, host::Host, packages::Packages, task::process::Processes};
+use crate::{closures::Closures, db::Db, host::Host, packages::Packages, task::process::Processes, writers::Writers};
 use floe_images::Images;
 use floe_inputs::values::Values;
 use floe_node::{link::Link, report::Reporter};
 use floe_services::Services;
-use floe_storage::{csi::Csi, volumes::VolumeSet};
+use floe_storage::{
+    csi::Csi,
+    volumes::{Ledger, VolumeSet},
+};
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
@@ -26,6 +29,9 @@ pub(crate) struct Components {
     pub(crate) closures: Closures,
     /// The host volumes that this node offers.
     pub(crate) host_volumes: watch::Sender<Arc<VolumeSet>>,
+    pub(crate) writers: Writers,
+    /// The record of the volumes' data.
+    pub(crate) ledger: Arc<Ledger>,
     pub(crate) csi: Arc<Csi>,
     /// Held while allocation directories are moved or removed, so that a removal never continues inside a moved directory.
     pub(crate) dirs_lock: Arc<Mutex<()>>,

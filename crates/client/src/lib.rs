@@ -57,6 +57,7 @@ mod place;
 mod reconcile;
 pub mod recovery;
 mod registry;
+mod revocation;
 mod rolling;
 mod runner;
 mod secrets;
@@ -68,6 +69,7 @@ mod task;
 mod task_api;
 mod usage;
 mod volume_commands;
+mod writers;
 
 pub use cni::config::CniSettings;
 pub use config::{ArtifactSettings, ClientConfig, ImageSettings, ReloadableConfig, Reserve, ResourceOverrides};

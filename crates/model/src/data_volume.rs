@@ -6,7 +6,7 @@ use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
     container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements::is_volume},
-    host_volume::VolumeClaim,
+    host_volume::{AccessMode, VolumeClaim},
     ids::alloc_index,
     validate::runs_images,
     volume::{HOST_VOLUME, VolumeRequest},
@@ -54,6 +54,14 @@ impl DataVolume {
         }
         found.extend(group.tasks.iter().flat_map(written_named_volumes).map(|name| ((true, name), false)));
         found.into_iter().map(|((is_named, name), is_sticky)| Self { name, is_named, is_sticky }).collect()
+    }
+
+    /// The volumes that the named allocation writes, with their access modes. Equal volumes compare equal: none is marked as sticky.
+    pub fn written(group: &TaskGroup, alloc_name: &str) -> Vec<(Self, AccessMode)> {
+        let volume = |name, is_named| Self { name, is_named, is_sticky: false };
+        let host = group.volumes.iter().filter(|(label, request)| request.volume_type == HOST_VOLUME && is_written(group, label, request));
+        let host = host.map(|(_, request)| (volume(request.source_of(alloc_index(alloc_name)), false), AccessMode::of(request)));
+        host.chain(group.tasks.iter().flat_map(written_named_volumes).map(|name| (volume(name, true), AccessMode::Writer))).collect()
     }
 
     /// Whether `claim` is for a volume of this kind and name.

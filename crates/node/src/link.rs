@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response, StatusCode, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The timeout for a server's response.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,17 +45,39 @@ pub enum LinkError {
     InvalidResponse { operation: &'static str, server: String, cause: String },
 }
 
+/// What the node knows about its membership in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Membership {
+    /// The agent has just started, and has not tried every server yet.
+    Unchecked,
+    /// The node has registered, or no server responds.
+    Presumed,
+    /// A server has refused the node as revoked. Only a registration ends this, after a removed server was added again.
+    Revoked,
+}
+
 /// RPC connection to the servers. Clones share the connections.
 #[derive(Clone)]
 pub struct Link {
     servers: Servers,
     node_id: NodeId,
+    membership: watch::Sender<Membership>,
 }
 
 impl Link {
     /// Connects lazily, on the first call.
     pub fn new(servers: Servers, node_id: NodeId) -> Link {
-        Link { servers, node_id }
+        Link { servers, node_id, membership: watch::Sender::new(Membership::Unchecked) }
+    }
+
+    /// Follows the node's membership.
+    pub fn membership(&self) -> watch::Receiver<Membership> {
+        self.membership.subscribe()
+    }
+
+    /// Records the node's membership, and notifies of a change.
+    pub fn set_membership(&self, new: Membership) {
+        self.membership.send_if_modified(|current| std::mem::replace(current, new) != new);
     }
 
     /// The ID of the node that makes the calls.
@@ -98,11 +121,16 @@ impl Link {
         // Move on to the next server. This one is reachable but cannot serve the request: for example it knows no leader, or it was removed
         // and the leader rejects what it forwards. If this node caused the refusal, the next server will refuse too.
         self.servers.mark_failed(&server);
-        if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG].contains(&path) {
+        if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG, rpc::PREDECESSOR].contains(&path) {
             return Err(LinkError::NotSupportedYet { operation, server });
         }
         let status = response.status();
         let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, RESPONSE_TIMEOUT).await.unwrap_or_default();
+        // Older servers mark a revocation only by this text. With another ID, it is about the server that forwarded the call.
+        let revoked = format!("{} was removed from the cluster for good", self.node_id);
+        if status == StatusCode::FORBIDDEN && rpc::MEMBERSHIP_CALLS.contains(&path) && message.starts_with(revoked.as_bytes()) {
+            self.set_membership(Membership::Revoked);
+        }
         Err(LinkError::Refused { operation, server, status, message: String::from_utf8_lossy(&message).into_owned() })
     }
 

@@ -1,7 +1,7 @@
 //! What the leader knows beyond the replicated state.
 
 use floe_model::{Nanos, StringMap, Timestamp, problem::Hostname};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The leader's observations. An empty field reports no problem.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -12,12 +12,18 @@ pub struct Observations {
     pub failure_tolerance: usize,
     /// The results of the latest probes, by agent ID.
     pub machines: BTreeMap<String, Machine>,
+    /// The names of the revoked nodes that have called recently, by ID.
+    pub revoked_callers: BTreeMap<String, String>,
     /// The targets of scheduled snapshots.
     pub snapshots: Vec<SnapshotTarget>,
+    /// `None` until this leader has listed the backup repository, which leaves its problems as they are.
+    pub repository: Option<RepositoryComparison>,
     /// The declared host names, with their certificates.
     pub hostnames: Vec<Hostname>,
     /// When the cluster's CA expires.
     pub ca_expiry: Option<Timestamp>,
+    /// The clients that were recently refused for an expired certificate, by agent ID.
+    pub expired_clients: BTreeMap<String, ExpiredClient>,
     /// The links to other regions.
     pub regions: crate::find::Regions,
     /// Why replication from the authoritative region has stalled.
@@ -26,6 +32,15 @@ pub struct Observations {
     pub floating_ip: FloatingIpStatus,
     /// The last error of each receiver that has an undelivered message, by name.
     pub receiver_errors: BTreeMap<String, String>,
+}
+
+/// A client that connects with an expired certificate.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ExpiredClient {
+    /// The name in its certificate.
+    pub name: String,
+    /// When the certificate expired.
+    pub not_after: Timestamp,
 }
 
 /// What is wrong with the floating IP. Each text is a problem and its fix, separated by `; `.
@@ -44,6 +59,15 @@ impl FloatingIpStatus {
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.error.iter().chain(&self.obstacles)
     }
+}
+
+/// How the backup repository differs from the state's records.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RepositoryComparison {
+    /// The recorded snapshot IDs that it does not list.
+    pub missing: BTreeSet<String>,
+    /// Names the snapshots that cannot be read.
+    pub unreadable: Option<String>,
 }
 
 /// A Raft member.

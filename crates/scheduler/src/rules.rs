@@ -35,7 +35,7 @@ pub(crate) struct GroupRules<'a> {
 
 /// Whether allocations may share a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DistinctHosts {
+pub(crate) enum DistinctHosts {
     No,
     /// At most one allocation of the group per node.
     Group,
@@ -181,7 +181,7 @@ impl DistinctProperty<'_> {
     }
 }
 
-fn distinct_hosts(job: &Job, group: &TaskGroup) -> DistinctHosts {
+pub(crate) fn distinct_hosts(job: &Job, group: &TaskGroup) -> DistinctHosts {
     let is_set = |list: &[Constraint]| list.iter().any(|c| c.operand == "distinct_hosts" && c.r_target != "false");
     if is_set(&job.constraints) {
         DistinctHosts::Job

@@ -1,10 +1,14 @@
 //! Chooses the node for a new host volume.
 
 mod changes;
+mod restart;
 mod target;
+mod writers;
 
 pub use changes::data_left_behind;
+pub use restart::check_restart;
 pub use target::check_target;
+pub use writers::second_writers;
 
 use crate::feasible::{condition::Condition, pool_of};
 use floe_model::{

@@ -9,7 +9,7 @@ use crate::{
     federation::{self, Federation, FederationAddress},
     keyring::RootKeys,
     leader::{self, LeaderHandle},
-    problems::{self, NotificationConfig},
+    problems::{self, NotificationConfig, RevokedCallers},
     reports::{self, Reports},
     rpc::JoinHandler,
     uploads::{self, Uploads},
@@ -138,6 +138,7 @@ struct Inner {
     providers: crate::sso::provider::Providers,
     floating_ip_status: Mutex<FloatingIpStatus>,
     host_health: Mutex<StringMap>,
+    revoked_callers: RevokedCallers,
     replication_error: Mutex<Option<String>>,
     notifications: watch::Sender<Arc<NotificationConfig>>,
     uploads: OnceLock<Arc<Uploads>>,
@@ -180,6 +181,7 @@ impl Server {
             providers: Default::default(),
             floating_ip_status: Mutex::default(),
             host_health: Mutex::default(),
+            revoked_callers: RevokedCallers::default(),
             replication_error: Mutex::default(),
             notifications: watch::Sender::default(),
             uploads: OnceLock::new(),
@@ -250,6 +252,10 @@ impl Server {
 
     pub(crate) fn host_health(&self) -> std::sync::MutexGuard<'_, StringMap> {
         self.inner.host_health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn revoked_callers(&self) -> &RevokedCallers {
+        &self.inner.revoked_callers
     }
 
     /// The reason why this server, as the leader, cannot replicate from the authoritative region.

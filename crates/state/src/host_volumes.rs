@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// The cluster version that introduces dynamic host volumes, and sticky volumes and access modes in jobs.
 pub const HOST_VOLUMES: u32 = 8;
+/// The cluster version from which a job can be the single writer of any volume that it can write, including a static one.
+pub const SINGLE_WRITERS: u32 = 15;
 /// The maximum number of volumes. Each change to one scans them all.
 pub const MAX_HOST_VOLUMES: usize = 16_384;
 /// The maximum number of volumes per node. A node reports all of them in each registration.
@@ -233,10 +235,15 @@ impl State {
         let offered = node.host_volumes.get(name)?;
         let mode = AccessMode::of(request);
         let is_sticky = is_sticky(pending.job, request);
+        let has_single_writers = self.cluster_version() >= SINGLE_WRITERS;
+        let conflicts = |(other, other_mode): &(String, AccessMode)| *other == name && other_mode.conflicts_with(mode);
+        let other_writer = || (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| " that nobody else writes".to_owned());
+        // A static volume has no ID.
         if offered.id.is_empty() {
-            // This is a static volume. Its users are not tracked, so it cannot be sticky or single-writer.
-            let needs_tracking = is_sticky || mode == AccessMode::SingleWriter;
-            return needs_tracking.then(|| " that was made or registered through the API".to_owned());
+            if is_sticky || (mode == AccessMode::SingleWriter && !has_single_writers) {
+                return Some(" that was made or registered through the API".to_owned());
+            }
+            return has_single_writers.then(other_writer).flatten();
         }
         let stored = self.host_volume(&offered.id.as_str().into());
         let Some(volume) =
@@ -244,7 +251,8 @@ impl State {
         else {
             return Some(String::new());
         };
-        if !volume.allows(mode) {
+        let is_stricter = has_single_writers && mode == AccessMode::SingleWriter && volume.allows(AccessMode::Writer);
+        if !volume.allows(mode) && !is_stricter {
             return Some(format!(" with access mode {mode}"));
         }
         let claim =
@@ -252,7 +260,6 @@ impl State {
         if let Some(claim) = claim.filter(|claim| claim.volume_id != volume.id) {
             return Some(format!(" of claim {}", short(&claim.id)));
         }
-        let conflicts = |(other, other_mode): &(String, AccessMode)| *other == name && other_mode.conflicts_with(mode);
-        (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| " that nobody else writes".to_owned())
+        other_writer()
     }
 }

@@ -9,7 +9,7 @@
 //! | cleaning up | cleaned | finished | |
 //!
 //! A task's start condition ([`order`]) is checked for its first start; later starts are up to its restart policy. Tasks wait for it
-//! again only after [`Input::RestartAll`], or when a restarted agent finds none of them running (a reboot).
+//! again only after [`Input::RestartAll`], a [`pause`], or when a restarted agent finds none of them running (a reboot).
 //!
 //! | hook | starts when | its exit | shutdown stage |
 //! |---|---|---|---|
@@ -42,6 +42,7 @@
 
 mod health;
 mod order;
+mod pause;
 mod recover;
 mod shutdown;
 
@@ -54,6 +55,7 @@ use floe_model::{
     AllocClientStatus, Allocation, Nanos, TaskEvent, TaskState, Timestamp,
     alloc::{AllocDeploymentStatus, INTERRUPTED, TIMED_OUT, TaskPhase, event},
     service::CheckStates,
+    volume_operation::PAUSED_FOR,
 };
 use health::{HealthState, HealthTracker};
 use order::{Order, StartCondition, Tasks};
@@ -150,6 +152,8 @@ pub enum Input {
     },
     /// A request to restart the whole group, including dead tasks, with the reason.
     RestartAll(String),
+    /// The named pause is on disk, so the tasks may stop for it. An [`Input::Updated`] without a pause ends it.
+    Pause(String),
     /// A check has a new result.
     Checked {
         /// The check ID.
@@ -264,6 +268,8 @@ pub struct AllocMachine {
     tasks: Tasks,
     order: Order,
     shutdown: Option<Shutdown>,
+    /// The name of the pause that keeps the tasks stopped.
+    pause: Option<String>,
     shutdown_delay: Nanos,
     is_batch: bool,
     max_run: Option<Nanos>,
@@ -285,6 +291,7 @@ impl AllocMachine {
             tasks: group.into_iter().flat_map(|g| &g.tasks).filter_map(task).collect(),
             order: Order::of(group),
             shutdown: None,
+            pause: Some(alloc.desired_transition.pause.clone()).filter(|name| !name.is_empty()),
             shutdown_delay: group.and_then(|g| g.shutdown_delay).unwrap_or_default(),
             max_run: group.and_then(|g| g.max_run_duration).filter(|m| *m > Nanos::ZERO),
             is_batch: alloc.job.as_ref().is_some_and(|job| job.job_type.is_batch()),
@@ -303,6 +310,10 @@ impl AllocMachine {
     pub fn is_finished(&self) -> bool {
         self.phase == Phase::Finished
     }
+    /// Whether the group's shutdown has begun, for any cause.
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_some()
+    }
     /// Whether any task may have a process.
     pub fn may_have_processes(&self) -> bool {
         self.tasks.values().any(TaskMachine::may_have_process)
@@ -318,7 +329,7 @@ impl AllocMachine {
     /// Whether [`Input::RestartAll`] is accepted: not during shutdown, nor while a task is starting or stopping, which would break the
     /// lifecycle order.
     pub fn can_restart_all(&self) -> bool {
-        self.shutdown.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
+        self.pause.is_none() && self.shutdown.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
     }
     /// A task's restart count, including a pending restart.
     pub fn restarts(&self, task: &str) -> u64 {
@@ -364,6 +375,9 @@ impl AllocMachine {
         let any = |f: fn(&TaskMachine) -> bool| self.tasks.values().any(f);
         if any(|t| !t.is_dead()) {
             let stopping = self.shutdown.as_ref().map(|e| format!("Tasks are stopping: {}", e.cause.reason()));
+            if let Some(name) = self.pause.as_ref().filter(|_| stopping.is_none() && !self.may_have_processes()) {
+                return (AllocClientStatus::Running, format!("{PAUSED_FOR}{name}"));
+            }
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
             }
@@ -472,6 +486,7 @@ impl AllocMachine {
                 return names.iter().flat_map(|name| self.with_task(name, |t| t.restart_in_order(&reason, scope, now))).collect();
             }
             Input::Restart { .. } | Input::RestartImmediately { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
+            Input::Pause(name) => self.pause = Some(name),
             Input::Checked { check, result } => return self.handle_check_result(&check, result, now),
             Input::Signaled { task, signal, reason } => self.add_event(&task, events::signaling(now, &signal, &reason)),
             Input::Token { task, message } => self.add_event(&task, events::token(now, &message)),
@@ -536,6 +551,9 @@ impl AllocMachine {
 
     /// Applies an in-place update of the job.
     fn update(&mut self, alloc: &Allocation, now: Timestamp) {
+        if alloc.desired_transition.pause.is_empty() {
+            self.end_pause(alloc, now);
+        }
         if self.health_tracker.as_ref().is_none_or(|tracker| !tracker.is_for(alloc)) {
             self.health_tracker = HealthTracker::new(alloc, now);
         }
@@ -568,7 +586,11 @@ impl AllocMachine {
             if let Some(cause) = self.cause().or_else(|| self.timeout_cause(now)) {
                 self.start_shutdown(cause, now);
             }
-            actions.extend(if self.shutdown.is_some() { self.continue_shutdown(now) } else { self.start_ready_tasks(now) });
+            actions.extend(match self.pause.clone() {
+                _ if self.shutdown.is_some() => self.continue_shutdown(now),
+                Some(name) => self.continue_pause(&name, now),
+                None => self.start_ready_tasks(now),
+            });
         }
         let health_state = self.health_state();
         let was_undecided = self.health().is_none();
@@ -600,6 +622,7 @@ impl AllocMachine {
         match self.shutdown.as_ref().map(|e| &e.cause) {
             Some(Cause::Stopped(_)) => HealthState::Stopped,
             Some(_) => HealthState::Failed,
+            None if self.pause.is_some() => HealthState::Stopped,
             None if self.order.is_healthy(&self.tasks) && (self.ignores_checks() || self.checks.all_pass()) => HealthState::Healthy,
             None => HealthState::Pending,
         }

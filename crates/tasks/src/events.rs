@@ -5,6 +5,10 @@ use floe_model::{Nanos, TaskEvent, Timestamp, alloc::event};
 
 /// The start of the driver message of a task that waits for an address of its node. Servers recognize the wait by it.
 pub const WAITING_FOR_ADDRESS: &str = "Waiting for an address";
+/// The same for an allocation that waits until another has stopped.
+pub const WAITING_FOR_EXIT: &str = "Waiting for the exit of";
+/// The same for an allocation that waits for a volume whose writer is not stopping.
+pub const WAITING_FOR_WRITER: &str = "Waiting for single-writer";
 
 fn base(kind: &str, now: Timestamp, display: String) -> TaskEvent {
     TaskEvent { event_type: kind.to_owned(), time: now.0, display_message: display.clone(), message: display, ..TaskEvent::default() }

@@ -118,7 +118,7 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
     let _: serde_json::Value = client.put(&format!("/v1/operator/node/{id}/revoke"), &[], &()).await?.value;
     output::line(format!("Node {id} is revoked"));
     output::note(
-        "this does not stop the tasks on that machine; to stop them and rejoin, stop its agent and run `floe operator reset -data-dir DIR` there",
+        "tasks may keep running on that machine; to stop them and rejoin, stop its agent and run `floe operator reset -data-dir DIR` there",
     );
     Ok(ExitCode::SUCCESS)
 }

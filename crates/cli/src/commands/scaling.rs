@@ -35,6 +35,7 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
         ..JobScaleRequest::default()
     };
     let response = client.scale_job(&id, &request).await?;
+    response.warnings.lines().for_each(output::warning);
     let (eval, mut progress) = (response.eval_id.to_string(), Progress::new());
     if args.detach && output::layout::is_nomad() {
         progress.println(&format!("Job scale successful\nEvaluation ID: {eval}"));

@@ -8,7 +8,7 @@ use crate::{
 };
 use serde_json::json;
 
-fn floe_job(world: &World, arguments: &[&str], job: &Job) -> Outcome {
+pub(crate) fn floe_job(world: &World, arguments: &[&str], job: &Job) -> Outcome {
     let file = world.file("job.json", json!({ "Job": job.json() }).to_string());
     world.floe(&[&["job"], arguments, &[file.to_str().unwrap()]].concat())
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use std::{fs, path::Path};
 
 /// Kills the agent and the given tasks, simulating a power failure.
-fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
+pub(crate) fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
     agent.kill();
     for (alloc, task) in tasks {
         let started = fs::read_to_string(agent.data().join(format!("client/shims/{alloc}.{task}/started.json"))).unwrap();

@@ -16,7 +16,7 @@ use std::{
 };
 
 /// Creates a world-writable directory in the test's directory.
-fn writable_dir(world: &World, name: &str) -> PathBuf {
+pub(crate) fn writable_dir(world: &World, name: &str) -> PathBuf {
     let path = world.dir().join(name);
     create_public_dir(&path);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
@@ -33,7 +33,7 @@ fn with_volume(job: Job, request: &Value, mount: &Value) -> Job {
     job.group(|g| g["Volumes"] = json!({ "v": request })).task(|t| t["VolumeMounts"] = json!([mount]))
 }
 
-fn mount_at_data(job: Job, source: &str) -> Job {
+pub(crate) fn mount_at_data(job: Job, source: &str) -> Job {
     with_volume(job, &json!({ "Type": "host", "Source": source }), &json!({ "Volume": "v", "Destination": "/data" }))
 }
 

@@ -21,9 +21,10 @@ use crate::{
     packages::Packages,
     recovery,
     registry::Registry,
-    secrets,
+    revocation, secrets,
     task::process::Processes,
     usage, volume_commands,
+    writers::Writers,
 };
 use floe_images::Images;
 use floe_inputs::values::Values;
@@ -33,7 +34,7 @@ use floe_services::Services;
 use floe_storage::{
     csi::Csi,
     operations::{NodeContext, VolumeOperations},
-    volumes::{self, Provisioner, VolumeDirs, VolumeSet},
+    volumes::{self, Ledger, Provisioner, VolumeDirs, VolumeSet},
 };
 use floe_store::{DataDir, LocalState};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -82,6 +83,7 @@ impl Client {
         let mut node = fingerprint::node(&config, &saved.identity.node_id, &checks);
         networking::fingerprint(&config, network.as_ref(), bridge_error.as_deref(), &mut node).await;
         let link = Link::new(config.servers.clone(), node.id.clone());
+        revocation::restore(&paths, &link);
         let live = saved.allocs.iter().filter(|alloc| !saved.is_terminal(alloc)).collect();
         let (services, background) = Services::restore(config.services(), &paths, (network.as_ref(), &link), live, &mut node).await;
         let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut saved.metadata));
@@ -92,10 +94,11 @@ impl Client {
         let (dirs, offered, volumes) = open_volumes(&config, data_dir, &mut saved, &mut node).await?;
 
         let host_volumes = watch::Sender::new(Arc::new(offered));
-        let provisioner = Arc::new(Provisioner::new(dirs, node.id.clone(), host_volumes.clone(), Box::new(db.clone())));
         let cores = Cores::new(node.node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
         let processes = Arc::new(Processes { paths: paths.clone(), zygote: floe_runtime::Zygote::new(&config.exe, paths.shims()), cores });
-        let node = watch::Sender::new(Arc::new(node));
+        let (node_id, node) = (node.id.clone(), watch::Sender::new(Arc::new(node)));
+        let ledger = Arc::new(Ledger::open(data_dir.path(), host_volumes.subscribe(), node.clone()));
+        let provisioner = Arc::new(Provisioner::new(dirs, node_id, host_volumes.clone(), Box::new(db.clone()), ledger.clone()));
         let components = Arc::new(Components {
             csi: Arc::new(Csi::new(&config.network.netns_dir, link.clone(), node.clone(), paths.clone())),
             host: Arc::new(Host { config, paths, node, network }),
@@ -109,6 +112,8 @@ impl Client {
             packages: Arc::new(packages),
             closures,
             host_volumes,
+            ledger,
+            writers: Writers::default(),
             dirs_lock: Arc::default(),
         });
         let registry = Registry::new(std::mem::take(&mut saved.archived));
@@ -166,6 +171,7 @@ impl Inner {
             node.clone(),
             stop.clone(),
         ));
+        self.spawn(components.ledger.clone().monitor());
         self.spawn(self.volume_operations.clone().monitor());
         let sources = (config.cdi_dirs.clone(), self.nvidia.clone());
         tasks.spawn(devices::monitor(sources, devices, devices::SCAN_INTERVAL, node.clone(), stop.clone()));
@@ -283,6 +289,7 @@ async fn volume_operations(components: &Components, registry: &Registry, dirs: V
         exe: exe.clone(),
         dirs,
         volumes: host_volumes.subscribe(),
+        ledger: components.ledger.clone(),
         node: host.node.clone(),
         link: link.clone(),
         run_command: Box::new(move |command| Box::pin(volume_commands::run(registry.clone(), exe.clone(), command))),

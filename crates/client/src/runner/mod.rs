@@ -14,6 +14,7 @@ mod script;
 mod services;
 mod stopping;
 mod tasks;
+mod turn;
 
 pub(crate) use prepare::Predecessors;
 
@@ -72,6 +73,7 @@ pub(crate) struct RecoveredAlloc {
 impl Runner {
     fn build(components: Arc<Components>, alloc: Arc<Allocation>, machine: AllocMachine, steps: Steps) -> (Self, RunnerHandle) {
         let (handle, mailbox) = RunnerHandle::new();
+        components.writers.add(&components.host, &alloc);
         let runner = Runner {
             alloc: with_current_addresses(&alloc, &components.host.node()).map_or(alloc, Arc::new),
             components,
@@ -111,6 +113,7 @@ impl Runner {
         let limited = limits::cap_kill_timeouts(&alloc, components.host.config.max_kill_timeout);
         let (machine, actions) = AllocMachine::recover(&limited, &task_states, recovered, clock::now(), jitter());
         let (mut runner, handle) = Self::build(components, alloc, machine, steps);
+        runner.components.writers.mark_holder(&runner.alloc.id);
         runner.attachment = restoration.attachment;
         restoration.messages.into_iter().for_each(|message| runner.dispatch(Input::SetupMessage(message)));
         for (task, process) in running {
@@ -150,6 +153,7 @@ impl Runner {
             }
         }
         crash::point("stop: over");
+        self.components.writers.remove(&self.alloc.id);
         self.mailbox.finished.send_replace(true);
         self.steps.iter().for_each(|step| step.finished(&self.alloc));
     }
@@ -177,12 +181,15 @@ impl Runner {
                 if self.preparing.is_none() {
                     self.components.db.write_deferred(vec![Change::Allocation(alloc.clone())]);
                 }
+                self.save_pause();
                 let limited = Box::new(limits::cap_kill_timeouts(&alloc, self.components.host.config.max_kill_timeout));
                 let actions = self.machine.handle(Input::Updated(limited), clock::now(), jitter());
                 self.interpolate_services();
                 self.execute(actions);
                 self.report();
             }
+            Event::PauseSaved(name) if name == self.alloc.desired_transition.pause => self.dispatch(Input::Pause(name)),
+            Event::PauseSaved(_) => {}
             Event::SkipShutdownDelay => {
                 self.stopping.skip_delay.cancel();
                 self.dispatch(Input::SkipShutdownDelay);
@@ -256,6 +263,9 @@ impl Runner {
     }
 
     fn execute(&mut self, actions: Vec<Action>) {
+        if self.machine.is_shutting_down() {
+            self.components.writers.mark_stopping(&self.alloc.id);
+        }
         // Report first, so that the saved state does not lag behind the actions.
         if actions.contains(&Action::Report) {
             self.report();
@@ -274,6 +284,20 @@ impl Runner {
                 Action::WakeAt(at) => self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at))),
             }
         }
+    }
+
+    /// Begins a requested pause once it is on disk. Otherwise a restarted agent could start the tasks while their data is being replaced.
+    fn save_pause(&self) {
+        if self.alloc.desired_transition.pause.is_empty() {
+            return;
+        }
+        let (db, events, alloc) = (self.components.db.clone(), self.mailbox.events.clone(), self.alloc.clone());
+        tokio::spawn(async move {
+            match db.flush().await {
+                Ok(()) => crate::events::send(&events, Event::PauseSaved(alloc.desired_transition.pause.clone())).await,
+                Err(error) => tracing::error!(alloc = %alloc.id, %error, "failed to write the client state, so the tasks are not paused"),
+            }
+        });
     }
 
     fn hold_rolling_slot(&mut self) {

@@ -1,6 +1,6 @@
 //! Runs the steps' hooks that prepare an allocation and clean it up.
 
-use super::{Runner, prefetch};
+use super::{Runner, prefetch, turn};
 use crate::{
     db::{Change, Db},
     events::{Event, send},
@@ -19,6 +19,8 @@ pub(crate) struct Predecessors {
     pub(crate) blockers: Vec<watch::Receiver<bool>>,
     /// The allocations that this one replaces, newest first.
     pub(crate) ancestors: Vec<AllocId>,
+    /// Whether the servers may know of others.
+    pub(crate) is_incomplete: bool,
 }
 
 /// A preparation in progress.
@@ -31,7 +33,7 @@ pub(super) struct Preparing {
 
 impl Runner {
     /// Spawns the preparation, which reports its result as an event.
-    pub(super) fn prepare(&mut self, Predecessors { blockers, ancestors }: Predecessors) {
+    pub(super) fn prepare(&mut self, Predecessors { blockers, ancestors, is_incomplete }: Predecessors) {
         let (components, steps, events) = (self.components.clone(), self.steps.clone(), self.mailbox.events.clone());
         let (alloc, stopped) = (self.alloc.clone(), CancellationToken::new());
         self.preparing = Some(Preparing { stopped: stopped.clone(), is_cleanup_due: false });
@@ -42,6 +44,10 @@ impl Runner {
                     // A closed channel also means that the blocker has finished.
                     let _ = finished.wait_for(|e| *e).await;
                 }
+                if is_incomplete || !components.writers.others(&alloc.id).is_empty() {
+                    turn::wait_for_predecessors(&components, &alloc, &events).await;
+                }
+                turn::acquire_volumes(&components, &alloc, &events).await;
                 Ok(())
             };
             let ready = stopped.run_until_cancelled(ready).await.unwrap_or_else(|| Err("it was stopped while waiting to start".to_owned()));

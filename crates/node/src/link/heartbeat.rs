@@ -1,6 +1,6 @@
 //! The node's registration and its lease.
 
-use super::{FIRST_RETRY, Link, LinkError, RESPONSE_TIMEOUT, next_backoff};
+use super::{FIRST_RETRY, Link, LinkError, Membership, RESPONSE_TIMEOUT, next_backoff};
 use crate::clock;
 use floe_api::rpc::{self, Heartbeat, Lease, RegisterNode};
 use floe_model::{Nanos, Node, Timestamp};
@@ -34,6 +34,9 @@ impl Link {
         let mut failures = 0_usize;
         loop {
             let current = node.borrow_and_update().clone();
+            if *self.membership.borrow() == Membership::Revoked {
+                registered.send_replace(false);
+            }
             let is_registered = *registered.borrow() && last_registered.as_ref() == Some(&current);
             let started = clock::now();
             let servers = self.servers.all().len();
@@ -62,6 +65,7 @@ impl Link {
                     self.servers.learn(&lease.servers);
                     if !is_registered {
                         tracing::info!(node = %self.node_id, "the node is registered");
+                        self.set_membership(Membership::Presumed);
                         on_registered();
                     }
                     registered.send_replace(true);
@@ -75,6 +79,9 @@ impl Link {
                         tracing::warn!(%error, "failed to contact the servers");
                     }
                     failures += 1;
+                    if failures >= servers && *self.membership.borrow() == Membership::Unchecked {
+                        self.set_membership(Membership::Presumed);
+                    }
                     next_backoff(&mut retry).min(MAX_HEARTBEAT_RETRY)
                 }
             };

@@ -1,9 +1,9 @@
 //! Problems of single machines: heartbeats, disks, clocks, drivers and log forwarders.
 
 use crate::{
-    Finding, Kind, Machine, Observations,
+    ExpiredClient, Finding, Kind, Machine, Observations,
     finding::Object,
-    text::{duration, plural},
+    text::{duration, plural, time},
 };
 use floe_model::{
     Nanos, Node, NodeStatus,
@@ -17,6 +17,8 @@ use std::{cell::LazyCell, collections::BTreeMap};
 
 /// How long a drained node may be down, as for a reboot.
 const MAINTENANCE_GRACE: Nanos = Nanos::from_mins(15);
+/// How long a removed machine may take to be powered off.
+const REMOVAL_GRACE: Nanos = Nanos::from_mins(5);
 /// How long a failing driver, device or log destination may take to recover.
 const COMPONENT_GRACE: Nanos = Nanos::from_mins(5);
 /// A disk is short of space from the first percentage, and until it is below the second.
@@ -44,11 +46,20 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
     let newest = LazyCell::new(|| newest_ready_nodes(state));
     for node in state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str())) {
         if node.status.is_unreachable() {
-            found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(|| down(node)));
+            let expiry = observed.expired_clients.get(node.id.as_str());
+            let finding = || expiry.map_or_else(|| down(node), |client| expired(node_object(node), client));
+            found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
             found.extend([full_disk(node), components(node)].into_iter().flatten());
         }
     }
+    // A node that was off for that long has usually been garbage-collected.
+    for (id, client) in &observed.expired_clients {
+        if state.node(&id.as_str().into()).is_none() && !state.is_agent_revoked(id) && !(*newest).contains_key(client.name.as_str()) {
+            found.push(expired(Object { id, ..Object::named(ObjectType::Node, &client.name) }, client));
+        }
+    }
+    found.extend(observed.revoked_callers.iter().filter(|(id, _)| state.is_agent_revoked(id)).map(|(id, name)| revoked(id, name)));
     // The median is the reference, so that a leader with a wrong clock is reported instead of all the others.
     let mut offsets: Vec<_> = observed.machines.values().map(|machine| machine.clock_offset).collect();
     offsets.sort();
@@ -84,6 +95,22 @@ fn down(node: &Node) -> Finding {
         .cause("The servers receive no heartbeats from it.")
         .causes(is_drained(node).then_some("It was drained before."));
     finding.next(&next, status_command(node)).grace(grace)
+}
+
+fn expired(object: Object<'_>, client: &ExpiredClient) -> Finding {
+    let next = "On that machine, stop the agent, run floe operator reset -data-dir DIR, and join again. Its volumes keep their data.";
+    Finding::new(object, Kind::NodeDown, Severity::Critical, &format!("Node {} is locked out", client.name))
+        .cause(format!("Its certificate expired at {}, so the servers refuse it.", time(client.not_after)))
+        .next(next, "")
+}
+
+fn revoked(id: &str, name: &str) -> Finding {
+    let object = Object { id, ..Object::named(ObjectType::Node, name) };
+    Finding::new(object, Kind::NodeRevoked, Severity::Warning, &format!("Revoked node {name} is still running"))
+        .cause(format!("Its agent calls the servers as {}.", short(id)))
+        .cause("Some of its tasks may run beside their replacements, and its volumes may have writes that restored copies lack.")
+        .next("Power the machine off. To let it rejoin, stop its agent and reset it there.", "floe operator reset -data-dir /var/lib/floe")
+        .grace(REMOVAL_GRACE)
 }
 
 pub(super) fn status_command(node: &Node) -> String {

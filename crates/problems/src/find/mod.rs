@@ -13,6 +13,9 @@ mod machines;
 mod placement;
 mod regions;
 mod replication;
+mod repository;
+mod turns;
+mod volume_data;
 mod volumes;
 
 pub use cluster::no_leader;
@@ -55,16 +58,17 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
         return if job.parent_id.is_empty() { batch::of_job(state, job, now) } else { Vec::new() };
     }
     let (key, summary) = (job.key(), state.job_summary(&job.key()));
-    let (mut crash_loop, mut lacking, mut is_healthy) = (None, Vec::new(), true);
+    let (mut crash_loop, mut lacking, mut waits, mut is_healthy) = (None, Vec::new(), Vec::new(), true);
     if previous.healthy.get(&key) != summary.as_ref() {
         let allocs: Vec<&Allocation> = state.allocs_of_job(&key).map(|alloc| &**alloc).collect();
         checks.examined += allocs.len();
         (crash_loop, lacking) = (crashes::check(state, job, job, now), availability::lacking(state, job, &allocs));
         let has_failed = |alloc: &&Allocation| alloc.client_status == AllocClientStatus::Failed && alloc.next_allocation.is_empty();
-        is_healthy = crash_loop.is_none() && lacking.is_empty() && !allocs.iter().any(has_failed);
+        waits.extend(allocs.iter().copied().filter_map(turns::wait));
+        is_healthy = crash_loop.is_none() && waits.is_empty() && lacking.is_empty() && !allocs.iter().any(has_failed);
     }
     checks.healthy.extend(summary.filter(|_| is_healthy).map(|summary| (key, summary)));
-    let blocked = placement::check(state, job, job);
+    let blocked = placement::check(state, job, job).or_else(|| turns::check(job, waits, now));
     let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
     // A planned stop is listed, but is notified only if it outlasts its time.
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
@@ -79,8 +83,11 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(host::check(state, observed, now));
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));
+    found.extend(cluster::full_keyring(state));
     found.extend(regions::check(&observed.regions));
     found.extend(replication::check(state, observed));
+    found.extend(repository::check(state, observed));
+    found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));
     found
 }

@@ -3,14 +3,13 @@
 use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_and_pool, volumes::per_alloc_filter_reason};
 use floe_model::{
     Node,
-    host_volume::AccessMode,
     volume::HOST_VOLUME,
     volume_operation::{VolumeKey, VolumeKind, VolumeRef},
 };
 use floe_state::{State, host_volumes::PendingAlloc, volume_holds::mounted_volumes};
 
 /// Checks that the jobs that use `source` could run on the node of `target` once that has the data. `together` lists other volumes that are
-/// about to go to the same node. Free capacity and eligibility are not checked, because they change while the data is copied.
+/// about to go to the same node. For capacity and eligibility, see [`super::check_restart`].
 ///
 /// # Errors
 /// Names the first allocation that could not run there, and why.
@@ -65,10 +64,10 @@ fn obstacle(view: &State, pending: PendingAlloc<'_>, node: &Node, arriving: &[Vo
     Some(if reason.starts_with("missing ") { reason } else { format!("the node does not meet the constraint {reason}") })
 }
 
-/// Why the job cannot use a static `target`: only dynamic volumes can be sticky or have a single writer.
+/// Why the job cannot use a static `target`: only dynamic volumes can be sticky.
 fn needs_dynamic_volume(pending: PendingAlloc<'_>, target: &VolumeRef) -> Option<String> {
     let index = floe_model::ids::alloc_index(pending.name);
     let mut requests = pending.group.volumes.values().filter(|v| v.volume_type == HOST_VOLUME && v.source_of(index) == target.name);
-    let is_tracked = requests.any(|v| v.sticky || AccessMode::of(v) == AccessMode::SingleWriter);
+    let is_tracked = requests.any(|v| v.sticky);
     (is_tracked && target.kind == VolumeKind::Static).then(|| format!("it needs a dynamic volume, and {target} is static"))
 }

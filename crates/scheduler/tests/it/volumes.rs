@@ -98,6 +98,20 @@ fn volume_request(job: &mut Job) -> &mut VolumeRequest {
 }
 
 #[test]
+fn static_volume_has_a_single_writer_from_version_15() {
+    for (version, expected) in [(14, pairs(&[])), (15, pairs(&[("web.g[0]", "n1")]))] {
+        let mut w = World::default();
+        w.run(Command::SetClusterVersion { version });
+        w.add_node(with_volume(1, "data"));
+        let mut job = volume_job(2, false);
+        volume_request(&mut job).access_mode = "single-node-single-writer".to_owned();
+        w.register(&job);
+        w.process_due_evals();
+        assert_eq!(placed(&w), expected, "{version}");
+    }
+}
+
+#[test]
 fn dynamic_volume_enforces_its_access_modes() {
     let mut w = World::with_nodes(2);
     create_volume(&mut w, 1);

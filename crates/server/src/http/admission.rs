@@ -23,6 +23,7 @@ impl Ctx {
             issuer: &server.config().issuer,
             keyring_problem: server.keks().is_none().then_some(crate::keyring::NO_KEK),
             is_management: self.agent.access.is_enabled() && self.principal.is_operator(),
+            has_backup_repository: server.backups().repository().is_some(),
             ingress_warnings: &|| server.ingress_warnings(state),
         };
         floe_admission::admit(Request { operation, job, unknown_fields, cluster: Some(&cluster) }).map_err(|rejection| match rejection {
@@ -42,6 +43,7 @@ impl Ctx {
         let mut warnings = Vec::from_iter(self.override_job_region(job));
         warnings.extend(self.admit(operation, Some(job), unknown_fields, &state)?);
         warnings.extend(volumes::data_left_behind(self, job).await?);
+        warnings.extend(volumes::second_writers(self, job).await?);
         Ok(warnings)
     }
 }

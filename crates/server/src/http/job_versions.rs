@@ -39,6 +39,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     // The caller's permissions and the current namespace rules must allow what the old version uses.
     ctx.check_mounts(&job)?;
     let mut warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?;
+    warnings.extend(super::volumes::second_writers(ctx, &job).await?);
     // Version numbers and stable versions may differ between regions, so each region is reverted on its own.
     job.leave_rollout();
     if job.regions().nth(1).is_some() {

@@ -135,7 +135,7 @@ fn status_of(state: &State, job: &Job) -> JobScaleStatus {
 }
 
 pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let warnings = ctx.admit(Operation::Scale, None, &[], &ctx.server()?.view())?.join("\n");
+    let mut warnings = ctx.admit(Operation::Scale, None, &[], &ctx.server()?.view())?;
     let JobScaleRequest { count, mut target, message, error, meta, policy_override, job_modify_index } = ctx.decode()?.value;
     if id.is_empty() {
         return Err(Failure::bad("missing job ID"));
@@ -155,6 +155,12 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if bytes > MAX_EVENT_BYTES {
         return Err(Failure::bad(format!("Message and Meta must have at most {MAX_EVENT_BYTES} bytes together")));
     }
+    let stored = ctx.server()?.view().job(&ctx.job_key(&id)).filter(|_| count.is_some()).map(|job| (**job).clone());
+    if let Some(mut job) = stored {
+        job.task_groups.iter_mut().filter(|scaled| scaled.name == group).for_each(|scaled| scaled.count = count);
+        warnings.extend(super::volumes::second_writers(ctx, &job).await?);
+    }
+    let warnings = warnings.join("\n");
     let enforce_index = (job_modify_index > 0).then_some(job_modify_index);
     let request = ScaleJob { key: ctx.job_key(&id), group, count, message, error, meta, enforce_index };
     let (index, outcome) = ctx.write(Command::ScaleJob(Box::new(request))).await?;

@@ -6,14 +6,16 @@ mod deliver;
 pub(crate) mod hostnames;
 pub(crate) mod probe;
 mod regions;
+mod revoked;
 
 pub use deliver::HEARTBEAT;
 pub(crate) use deliver::send_test;
+pub(crate) use revoked::RevokedCallers;
 
 use crate::{Server, http::Agent};
 use floe_model::{Nanos, Timestamp, problem::PROBLEMS_SINCE};
 use floe_notify::{Endpoint, Transport};
-use floe_problems::{Finding, Machine, Observations, Policy, Route, ServerStatus, SnapshotTarget, Tick, Tracker, find};
+use floe_problems::{ExpiredClient, Finding, Machine, Observations, Policy, Route, ServerStatus, SnapshotTarget, Tick, Tracker, find};
 use floe_state::{Command, State, Table, problems::ProblemChange};
 use std::{
     collections::BTreeMap,
@@ -173,6 +175,10 @@ impl Monitor<'_> {
         let snapshots =
             snapshots.map(|(label, status)| SnapshotTarget { label: label.to_owned(), interval, last: status.last, error: status.error });
         let (servers, snapshots, floating_ip) = (servers.collect(), snapshots.collect(), self.server.floating_ip_status().clone());
+        let expired_clients = (self.server.join_handler().into_iter().flat_map(crate::rpc::JoinHandler::expired_peers))
+            .filter(|peer| peer.role == floe_pki::Role::Client)
+            .map(|peer| (peer.id.to_string(), ExpiredClient { name: peer.name.to_string(), not_after: peer.not_after }))
+            .collect();
         let shared = self.shared();
         let mut machines = shared.machines.clone();
         machines.retain(|id, _| state.node(&id.as_str().into()).is_none_or(|node| !node.status.is_unreachable()));
@@ -181,8 +187,11 @@ impl Monitor<'_> {
             failure_tolerance: health.as_ref().map_or(0, |health| health.failure_tolerance),
             machines,
             snapshots,
+            repository: self.server.backups().comparison(),
             floating_ip,
+            expired_clients,
             receiver_errors: shared.receiver_errors.clone(),
+            revoked_callers: self.server.revoked_callers().recent(),
             regions: regions::observe(self.server),
             replication_error: self.server.replication_error().clone(),
             ..Observations::default()

@@ -17,6 +17,7 @@ mod join;
 mod node_trust;
 mod nodes;
 mod pace;
+mod predecessors;
 mod raft;
 mod uploads;
 mod values;
@@ -106,6 +107,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::CATALOG, post(catalog::watch))
         .route(rpc::CATALOG_APPLIED, post(withdrawal::applied))
         .route(rpc::WITHDRAWN, post(withdrawal::wait))
+        .route(rpc::PREDECESSOR, post(predecessors::find))
         .route(rpc::INGRESS, post(ingress::sync))
         .route(rpc::MAY_CONNECT, post(connect::may_connect))
         .merge(connect::router(&agent))
@@ -169,6 +171,16 @@ async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<
         return next.run(request).await;
     }
     let refusal = Refusal::AgentRefused(id.clone()).to_string();
+    if rpc::MEMBERSHIP_CALLS.contains(&path) {
+        // This refusal makes the node stop tasks, and a removed server may have been added again since.
+        let is_undoable = ctx.server.view().is_server_revoked(&id);
+        match if is_undoable { confirm_revoked(&ctx, &id).await } else { Ok(true) } {
+            Ok(true) => ctx.server.revoked_callers().record(id, peer.name.to_string()),
+            Ok(false) => return next.run(request).await,
+            Err(failure) => return failure.into_response(),
+        }
+        return (StatusCode::FORBIDDEN, refusal).into_response();
+    }
     if path != rpc::SERVER {
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
