@@ -1,7 +1,14 @@
 //! Admission checks for `backup` blocks.
 
+use crate::request::{Cluster, MAX_WARNINGS};
 use floe_control::cron::Schedule;
-use floe_model::{Job, Timestamp, backup_policy::VOLUME_BACKUPS_SINCE};
+use floe_model::{
+    Job, Timestamp,
+    backup_policy::{BackupPolicy, VOLUME_BACKUPS_SINCE},
+    data_volume::DataVolume,
+    volume_operation::{VolumeKind, VolumeRef},
+};
+use std::collections::BTreeSet;
 
 /// The parsed schedule of each group that has one, by group name.
 fn schedules(job: &Job) -> impl Iterator<Item = (&str, Result<Schedule, String>)> {
@@ -24,11 +31,65 @@ pub(crate) fn check(job: &Job, cluster_version: u32, now: Timestamp) -> Result<(
     }
 }
 
+/// Warns of backups that the submitter may expect and will not get.
+pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+    let unsaved = job.task_groups.iter().filter(|group| group.backup.is_some() && !cluster.has_backup_repository).map(|group| {
+        format!(
+            "group {:?} -> backup: nothing is backed up, because the server has no backup repository: add a `backup` block to the \
+             configuration of all agents",
+            group.name
+        )
+    });
+    let ended = cluster.stored(job).map(|stored| ended(job, stored)).unwrap_or_default();
+    unsaved.chain(ended).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
+}
+
+/// The volumes that the job backs up on a schedule. The first allocation of a group stands for all.
+fn scheduled(job: &Job) -> Vec<(DataVolume, &BackupPolicy)> {
+    let blocks = job.task_groups.iter().filter_map(|group| Some((group, group.backup.as_ref().filter(|b| b.periodic().is_some())?)));
+    blocks.flat_map(|(group, block)| block.covered(group, "[0]").into_iter().map(move |volume| (volume, block))).collect()
+}
+
+fn ended(job: &Job, stored: &Job) -> Vec<String> {
+    let names = |job: &Job| scheduled(job).into_iter().map(|(volume, _)| (volume.name, volume.is_named)).collect::<BTreeSet<_>>();
+    let describe = |(name, _): &(String, bool)| {
+        format!(
+            "this version ends the job's scheduled backups of volume {name:?}: to keep them, cover it with a `backup` block with a schedule"
+        )
+    };
+    names(stored).difference(&names(job)).map(describe).collect()
+}
+
+fn conflicts(job: &Job, cluster: &Cluster<'_>) -> BTreeSet<String> {
+    let (wanted, mut found) = (scheduled(job), BTreeSet::new());
+    if wanted.is_empty() {
+        return found;
+    }
+    let (own, others): (Vec<_>, Vec<_>) = cluster.state.backup_blocks().into_iter().partition(|(_, block)| block.job.key() == job.key());
+    for (data, block) in wanted {
+        let has_name = |volume: &VolumeRef| volume.name == data.name && volume.is_named() == data.is_named;
+        let nodes: BTreeSet<_> = own.iter().filter(|(volume, _)| has_name(volume)).map(|(volume, _)| &volume.node_id).collect();
+        for (volume, other) in others.iter().filter(|(volume, _)| has_name(volume) && (nodes.is_empty() || nodes.contains(&volume.node_id)))
+        {
+            let is_visible = other.job.namespace == job.namespace;
+            if (is_visible || volume.kind == VolumeKind::Static) && other.is_scheduled() && !other.satisfies(&job.namespace, block) {
+                let other = if is_visible { format!("job {:?}", other.job.id) } else { "a job of another namespace".to_owned() };
+                found.insert(format!(
+                    "{other} has a different `backup` block for volume {:?}; where both use it on one node, only the older job's block \
+                     makes backups",
+                    data.name
+                ));
+            }
+        }
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use floe_model::{TaskGroup, backup_policy::BackupPolicy};
+    use floe_model::TaskGroup;
 
     fn job(schedule: &str) -> Job {
         let backup = Some(BackupPolicy { schedule: schedule.to_owned(), ..BackupPolicy::default() });

@@ -59,6 +59,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::consul_port::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(node_features::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
+    (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(backups::warnings(job, cluster)))),
     // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(scope::check(job, cluster.state, cluster.now)?))),
 ];
@@ -166,6 +167,7 @@ mod tests {
             issuer: &issuer,
             keyring_problem: None,
             is_management: false,
+            has_backup_repository: false,
             ingress_warnings: &Vec::new,
         };
         admit(Request { operation, job, unknown_fields: &[], cluster: Some(&cluster) })

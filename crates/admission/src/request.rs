@@ -49,6 +49,8 @@ pub struct Cluster<'a> {
     pub keyring_problem: Option<&'a str>,
     /// Whether the request has a management token, which is exempt from `RejectJobRegistration`.
     pub is_management: bool,
+    /// Whether the server has a backup repository.
+    pub has_backup_repository: bool,
     /// Returns warnings about ingress nodes. Called only for jobs with host names.
     pub ingress_warnings: &'a dyn Fn() -> Vec<String>,
 }

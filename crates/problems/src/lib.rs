@@ -26,6 +26,6 @@ mod tracker;
 
 pub use finding::{Finding, Kind};
 pub use incidents::{MAX_LISTED_PROBLEMS, Policy, Route};
-pub use observations::{Disk, FloatingIpStatus, Machine, Observations, ServerStatus, SnapshotTarget};
+pub use observations::{Disk, ExpiredClient, FloatingIpStatus, Machine, Observations, RepositoryComparison, ServerStatus, SnapshotTarget};
 pub use text::one_line;
 pub use tracker::{MAX_PROBLEMS, Tick, Tracker};

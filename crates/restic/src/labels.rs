@@ -1,7 +1,7 @@
 //! The tags of a volume's snapshots. They are a stored format: the list of backups is read from them, also after the cluster is lost.
 
 use crate::repository::Snapshot;
-use floe_model::Timestamp;
+use floe_model::{Timestamp, volume_operation::VolumeSet};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::path::PathBuf;
 
@@ -37,6 +37,12 @@ pub struct VolumeLabels {
     pub operation: String,
     /// The volume's disk usage.
     pub bytes: u64,
+    /// The ID of the cluster; empty if the leader or the node was of a version before cluster version 15.
+    pub cluster: String,
+    /// The identity of the volume's data; empty if it had none.
+    pub data_id: String,
+    /// The backups that were made together with this one.
+    pub set: Option<VolumeSet>,
 }
 
 /// Whether a backup can be restored.
@@ -83,6 +89,7 @@ impl VolumeLabels {
 
     pub(crate) fn tags(&self) -> Vec<String> {
         let bytes = self.bytes.to_string();
+        let (set, set_size) = self.set.as_ref().map(|set| (set.id.as_str(), set.size.to_string())).unwrap_or_default();
         let pairs = [
             ("namespace", self.namespace.as_str()),
             ("kind", self.kind()),
@@ -92,6 +99,10 @@ impl VolumeLabels {
             ("consistency", self.consistency.as_str()),
             ("operation", self.operation.as_str()),
             ("bytes", bytes.as_str()),
+            ("cluster", self.cluster.as_str()),
+            ("data", self.data_id.as_str()),
+            ("set", set),
+            ("set-size", set_size.as_str()),
         ];
         let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={}", encode(value)));
         std::iter::once(VOLUME_TAG.to_owned()).chain(pairs).collect()
@@ -121,6 +132,10 @@ impl VolumeLabels {
             consistency: optional("consistency"),
             operation: optional("operation"),
             bytes: optional("bytes").parse().unwrap_or(0),
+            cluster: optional("cluster"),
+            data_id: optional("data"),
+            // A set of unknown size is never complete.
+            set: value(snapshot, "set").map(|id| VolumeSet { id, size: optional("set-size").parse().unwrap_or(u32::MAX) }),
         })
     }
 }
@@ -156,6 +171,9 @@ mod tests {
             ..VolumeLabels::default()
         };
         assert_eq!(labels.tags().join(" "), "floe-volume namespace=default kind=static volume=db[0] job=a%2Cnamespace%3Db bytes=7");
+        let set = Some(VolumeSet { id: "s".to_owned(), size: 2 });
+        let labels = VolumeLabels { cluster: "c".to_owned(), data_id: "d".to_owned(), set, ..labels };
+        assert!(labels.tags().join(" ").ends_with(" bytes=7 cluster=c data=d set=s set-size=2"));
         let snapshot = |id: &str, tag: &str| {
             let tags = [labels.tags(), vec![tag.to_owned()]].concat();
             Snapshot { id: id.repeat(64), time: Timestamp(1), hostname: "n1".to_owned(), tags }

@@ -20,7 +20,7 @@ pub use labels::{BackupState, VolumeBackup, VolumeLabels, volume_backups};
 pub use launch::{LAUNCH_COMMAND, launch};
 pub use location::Settings;
 pub use process::find_program;
-pub use repository::{Backup, Repository, Snapshot, Source, Summary, Version, version};
+pub use repository::{Backup, Listing, Repository, Snapshot, Source, Summary, Version, version};
 
 /// Receives the bytes processed so far and the total, which is 0 while it is unknown.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);

@@ -3,13 +3,15 @@
 use crate::{Progress, error::ErrorKind, repository::Summary};
 use serde_json::Value;
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
 /// How many of the last error lines are kept, and how much of each.
 const MAX_LINES: usize = 8;
 const MAX_LINE_BYTES: usize = 2_048;
+/// How many skipped snapshots are remembered.
+const MAX_SKIPPED: usize = 1_000;
 /// How long restic may retry while it opens the repository. By itself, restic 0.17 and later retries for 15 minutes.
 const OPEN_RETRY_LIMIT: Duration = Duration::from_secs(3);
 /// How long it may retry later, when giving up costs more.
@@ -39,6 +41,8 @@ pub(crate) struct Errors {
     pub(crate) first_failed_file: String,
     /// The number of files that a task deleted before restic read them.
     pub(crate) vanished_files: u64,
+    /// The short IDs of the snapshots that restic could not load, which does not make it fail.
+    pub(crate) skipped_snapshots: BTreeSet<String>,
 }
 
 /// What a line of stderr means for the running restic.
@@ -86,6 +90,9 @@ impl Errors {
             return Verdict::Unchanged;
         }
         let line = text("/error/message").or_else(|| text("/message")).unwrap_or(line);
+        if self.skipped_snapshots.len() < MAX_SKIPPED {
+            self.skipped_snapshots.extend(skipped_snapshot(line).map(str::to_owned));
+        }
         if line.contains("operation successful after") {
             // Errors that restic has overcome must not be taken for the cause of a later failure.
             self.lines.clear();
@@ -112,6 +119,7 @@ impl Errors {
     }
 
     pub(crate) fn push(&mut self, text: &str) {
+        let text = text.lines().filter(|line| !is_stack_frame(line)).collect::<Vec<_>>().join("\n");
         // These two lines only repeat the location.
         let text = text.split("Is there a repository at").next().unwrap_or_default().trim();
         if !text.is_empty() {
@@ -133,6 +141,18 @@ impl Errors {
     pub(crate) fn contains(&self, fragment: &str) -> bool {
         self.lines.iter().any(|line| line.contains(fragment))
     }
+}
+
+fn skipped_snapshot(line: &str) -> Option<&str> {
+    let rest = line.strip_prefix("Ignoring \"").or_else(|| line.strip_prefix("could not load snapshot "))?;
+    rest.get(..8).filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// Whether a line is a function or a source position in a Go stack trace, which would push the cause out of the kept lines.
+fn is_stack_frame(line: &str) -> bool {
+    let line = line.trim();
+    let is_function = ["main.", "runtime.", "github.com/", "golang.org/"].iter().any(|package| line.starts_with(package));
+    !line.contains(' ') && (is_function || line.contains(".go:") || line.contains(".s:"))
 }
 
 fn describe_errno(errno: u64) -> Option<String> {
@@ -159,6 +179,18 @@ mod tests {
             assert_eq!(errors.read(line), Verdict::Unchanged);
         }
         assert_eq!((errors.vanished_files, errors.failed_files, errors.first_failed_file.as_str()), (2, 1, "\"c\" input/output error"));
+    }
+
+    #[test]
+    fn a_stack_trace_does_not_hide_the_cause() {
+        let cause = "Remove(<snapshot/120aef5bc1>) failed: unexpected HTTP response (403): 403 Forbidden";
+        let frames = "main.init\n\t/restic/cmd/restic/cmd_forget.go:67\nruntime.doInit1\n\truntime/proc.go:8103\nruntime.doInit\n\
+                      \truntime/proc.go:8070\nruntime.main\n\truntime/proc.go:258\nruntime.goexit\n\truntime/asm_amd64.s:1771";
+        let mut errors = Errors::default();
+        for line in format!("{cause}\nfailed to remove one or more snapshots\n{frames}").lines() {
+            errors.read(line);
+        }
+        assert_eq!((errors.cause(), errors.lines.len()), ((ErrorKind::Denied, cause.to_owned()), 2));
     }
 
     #[test]

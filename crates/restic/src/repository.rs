@@ -16,6 +16,7 @@ use call::{Call, Outcome};
 use floe_model::Timestamp;
 use serde::Deserialize;
 use std::{
+    collections::BTreeSet,
     fmt,
     fs::DirBuilder,
     os::unix::fs::DirBuilderExt,
@@ -52,6 +53,15 @@ pub struct Snapshot {
     /// Its tags.
     #[serde(default)]
     pub tags: Vec<String>,
+}
+
+/// What the repository holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// The snapshots that can be read, oldest first.
+    pub snapshots: Vec<Snapshot>,
+    /// The short IDs of the others, of which nothing more is known.
+    pub unreadable: BTreeSet<String>,
 }
 
 /// A backup of something other than a volume.
@@ -148,17 +158,22 @@ impl Repository {
         if outcome.errors.contains("already exists") || outcome.errors.contains("already initialized") { Ok(()) } else { outcome.check() }
     }
 
-    /// All snapshots, oldest first.
+    /// The snapshots that can be read, oldest first.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>, Error> {
+        Ok(self.listing().await?.snapshots)
+    }
+
+    /// All snapshots.
+    pub async fn listing(&self) -> Result<Listing, Error> {
         self.list(None).await
     }
 
     /// The snapshot with this ID or ID prefix.
     pub async fn snapshot(&self, id: &str) -> Result<Snapshot, Error> {
-        self.list(Some(checked_id(id)?)).await?.pop().ok_or_else(|| no_such_snapshot(id))
+        self.list(Some(checked_id(id)?)).await?.snapshots.pop().ok_or_else(|| no_such_snapshot(id))
     }
 
-    async fn list(&self, id: Option<&str>) -> Result<Vec<Snapshot>, Error> {
+    async fn list(&self, id: Option<&str>) -> Result<Listing, Error> {
         let args = ["snapshots", "--json", "--no-lock"].into_iter().chain(id);
         let outcome = self.run(&Call { max_stdout_bytes: Some(MAX_LIST_BYTES), ..Call::new(args) }).await?;
         outcome.check()?;
@@ -170,7 +185,7 @@ impl Repository {
             .map_err(|error| Error::new(ErrorKind::Other, format!("restic printed an invalid list of snapshots: {error}")))?;
         let mut list = list.unwrap_or_default();
         list.sort_by_key(|snapshot| snapshot.time);
-        Ok(list)
+        Ok(Listing { snapshots: list, unreadable: outcome.errors.skipped_snapshots })
     }
 
     /// Removes snapshots. Their data stays until [`Self::prune`].

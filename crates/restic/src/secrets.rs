@@ -6,7 +6,7 @@ use crate::{
 };
 use floe_https::secret_file::{self, Readers};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::Path};
 
 /// Variables that would override the `backup` block or change restic's output.
 const RESERVED: &[&str] = &[
@@ -36,7 +36,7 @@ impl Environment {
             return Err(invalid("password_file", &settings.password_file, "is empty"));
         }
         if let Some(path) = &settings.ssh_key_file {
-            read_secret("ssh_key_file", path)?;
+            check_ssh_key(path)?;
         }
         for (key, path) in [("known_hosts_file", &settings.known_hosts_file), ("ca_file", &settings.ca_file)] {
             if let Some(path) = path {
@@ -77,6 +77,21 @@ fn invalid(key: &str, path: &Path, reason: impl std::fmt::Display) -> Error {
 fn read_secret(key: &str, path: &Path) -> Result<String, Error> {
     let bytes = secret_file::read(path, Readers::Group, 64 << 10).map_err(|error| invalid(key, path, error))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Refuses a key that ssh would ignore, after which it reports only that the login was denied.
+fn check_ssh_key(path: &Path) -> Result<(), Error> {
+    const KEY: &str = "ssh_key_file";
+    let metadata = std::fs::metadata(path).map_err(|error| invalid(KEY, path, error))?;
+    let mode = metadata.mode() & 0o777;
+    // ssh checks the mode only of its own user's files.
+    if metadata.is_file() && metadata.uid() == nix::unistd::getuid().as_raw() && mode & 0o077 != 0 {
+        return Err(invalid(KEY, path, format!("has mode {mode:04o}, so ssh ignores it: chmod 0600 it")));
+    }
+    if read_secret(KEY, path)?.ends_with("OPENSSH PRIVATE KEY-----") {
+        return Err(invalid(KEY, path, "has no final newline, so ssh ignores it: add one"));
+    }
+    Ok(())
 }
 
 /// Parses `NAME=value` lines, with optional `export`, quotes and comment lines. Nothing is expanded, and errors quote no values.

@@ -92,6 +92,14 @@ impl VolumePolicy {
     pub fn is_scheduled(&self) -> bool {
         !self.job.stop && self.policy.periodic().is_some()
     }
+
+    /// Whether this block makes the backups that `block` asks for in `namespace`. Retention may differ, since every block's counts.
+    pub fn satisfies(&self, namespace: &Namespace, block: &BackupPolicy) -> bool {
+        let own = &self.policy;
+        self.job.namespace == *namespace
+            && (own.periodic(), own.consistency, &own.before, &own.after)
+                == (block.periodic(), block.consistency, &block.before, &block.after)
+    }
 }
 
 impl KnownVolume {
@@ -221,6 +229,11 @@ impl State {
                 found.add_used(status.volume.clone()).status = Some(status.clone());
             }
         }
+        // A named volume, or one whose directory is gone, may be known only from its node's report.
+        let refused = self.volume_marks().filter(|row| is_wanted(&row.record.volume.node_id) && row.is_missing());
+        for volume in refused.map(|row| &row.record.volume).filter(|volume| volume.kind != VolumeKind::Dynamic) {
+            found.add_used(volume.clone());
+        }
         found.assign_owners();
         let mut volumes = found.volumes;
         for (volume, policy) in self.volume_policies() {
@@ -263,10 +276,21 @@ impl State {
         Some(VolumeRef { namespace, kind, name, node_id: node.id.clone(), node_name, id: VolumeId::default() })
     }
 
-    /// The volumes that a `backup` block covers, without moved sources. Of several blocks, a scheduled one applies, and then the first by
-    /// job. This examines only the jobs that have a block.
+    /// The block that makes each volume's backups. Of several, a scheduled one applies, and then that of the oldest job.
     pub fn volume_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found: BTreeMap<VolumeKey, (VolumeRef, VolumePolicy)> = BTreeMap::new();
+        let rank = |policy: &VolumePolicy| (!policy.is_scheduled(), policy.job.create_index);
+        for (volume, policy) in self.backup_blocks() {
+            if found.get(&volume.key()).is_none_or(|(_, first)| rank(&policy) < rank(first)) {
+                found.insert(volume.key(), (volume, policy));
+            }
+        }
+        found.into_values().collect()
+    }
+
+    /// Each `backup` block with each volume that it covers, without moved sources. This examines only the jobs that have a block.
+    pub fn backup_blocks(&self) -> Vec<(VolumeRef, VolumePolicy)> {
+        let mut found = BTreeMap::new();
         for job in self.jobs().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some())) {
             let key = job.key();
             let claims = self.claims_of_job(&key).filter(|claim| !claim.released);
@@ -282,9 +306,7 @@ impl State {
                 let Some(policy) = covering_policy(job, group, alloc_name, &volume).filter(|_| !is_moved) else { continue };
                 let policy =
                     VolumePolicy { job: job.clone(), group: group.clone(), alloc_name: alloc_name.clone(), policy: policy.clone() };
-                if found.get(&volume.key()).is_none_or(|(_, first)| !first.is_scheduled() && policy.is_scheduled()) {
-                    found.insert(volume.key(), (volume, policy));
-                }
+                found.entry((volume.key(), key.clone(), group.clone())).or_insert((volume, policy));
             }
         }
         found.into_values().collect()

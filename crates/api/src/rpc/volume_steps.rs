@@ -4,7 +4,7 @@
 //! the step has ended. After an agent restart the same request starts the step again, so every step is safe to repeat. A request for
 //! another step of the operation first cancels the one that is running.
 
-use floe_model::{AllocId, Namespace, Nanos, VolumeId};
+use floe_model::{AllocId, Namespace, Nanos, VolumeId, volume_operation::VolumeSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -87,6 +87,8 @@ pub enum VolumeStep {
     Finish,
     /// Deletes the volume's data. A named volume is removed, and a host volume is emptied.
     Delete,
+    /// Changes the mark of the volume's data. It belongs to no operation.
+    Mark(Box<floe_model::volume_mark::MarkOrder>),
 }
 
 /// A command to run in a task.
@@ -113,6 +115,12 @@ pub struct StepBackup {
     pub consistency: String,
     /// Whether this pass only makes the final one shorter. Its snapshot is not offered for restores.
     pub is_preliminary: bool,
+    /// The ID of the cluster; empty if the leader is of an older version.
+    #[serde(default)]
+    pub cluster: String,
+    /// The backups that are made together with this one.
+    #[serde(default)]
+    pub set: Option<VolumeSet>,
 }
 
 /// The state of a step.

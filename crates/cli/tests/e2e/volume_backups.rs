@@ -1,7 +1,10 @@
 //! Volume backups and restores through the CLI, with real restic and a directory repository.
 
+mod catalog;
 pub(crate) mod fixtures;
+mod outcome;
 mod removal;
+mod sets;
 mod slow;
 
 use crate::{

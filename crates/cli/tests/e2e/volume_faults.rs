@@ -93,7 +93,7 @@ mod slow {
     use std::{net::TcpListener, path::PathBuf, process::Stdio, sync::Arc};
 
     /// All phases, in the order in which the operations of these tests pass through them.
-    const PHASES: [&str; 10] = ["prepare", "before", "copy", "stop", "final-copy", "swap", "undo", "after", "cleanup", "done"];
+    const PHASES: [&str; 11] = ["prepare", "before", "copy", "stop", "final-copy", "swap", "undo", "resume", "after", "cleanup", "done"];
     const MOVE: [&str; 5] = ["prepare", "copy", "stop", "final-copy", "cleanup"];
     const BACKUP: [&str; 5] = ["before", "copy", "stop", "final-copy", "after"];
     const RESTORE: [&str; 4] = ["copy", "stop", "swap", "cleanup"];
@@ -187,7 +187,8 @@ mod slow {
             assert_eq!(backup_ids(&api), made[1..]);
 
             // Newer snapshots that the cluster did not make cannot displace the last one that it did.
-            let tags = "--tag=floe-volume,namespace=default,kind=static,volume=data";
+            let data = world.floe(&["volume", "backups", "-json"]).json()[0]["DataID"].clone();
+            let tags = &format!("--tag=floe-volume,namespace=default,kind=static,volume=data,job=db,data={}", text(&data));
             for _ in 0..2 {
                 repository.restic(world, &["backup", "--host=n1", tags, path.to_str().unwrap()]).ok();
             }

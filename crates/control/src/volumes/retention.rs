@@ -1,17 +1,87 @@
-//! Which backups of a volume have expired. The rules are those of `restic forget`.
+//! Which backups have expired. The rules are those of `restic forget`, applied to each history and to whole sets.
 
-use floe_model::{Timestamp, backup_policy::BackupPolicy};
+use floe_model::{Timestamp, backup_policy::BackupPolicy, volume_operation::VolumeSet};
 use jiff::{Zoned, tz::TimeZone};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maps a local time to its hour, day, week, month or year.
 type Period = fn(&Zoned) -> (i16, i16, i8);
 
+/// A complete backup.
+#[derive(Clone, Copy, Debug)]
+pub struct Saved<'a> {
+    /// The snapshot's ID.
+    pub id: &'a str,
+    /// When it began.
+    pub time: Timestamp,
+    /// Its set.
+    pub set: Option<&'a VolumeSet>,
+}
+
+impl<'a> Saved<'a> {
+    /// Identifies what is kept or removed as a whole.
+    fn unit(&self) -> &'a str {
+        self.set.map_or(self.id, |set| &set.id)
+    }
+}
+
+/// The backups of one volume that may displace each other.
+#[derive(Clone, Debug)]
+pub struct History<'a> {
+    /// A backup stays if any of them keeps it, or if there are none.
+    pub policies: Vec<&'a BackupPolicy>,
+    /// The complete backups.
+    pub backups: Vec<Saved<'a>>,
+    /// The snapshots that lack files. They stay until they are older than all kept backups.
+    pub failed: Vec<(&'a str, Timestamp)>,
+}
+
+/// Only a backup of the same or a higher rank displaces another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    IncompleteSet,
+    Single,
+    CompleteSet,
+}
+
+/// The IDs of the snapshots to remove. A set stays whole if any history keeps a member, or if one is `recorded`.
+pub fn to_forget<'a>(histories: &[History<'a>], recorded: &[&str], now: Timestamp) -> Vec<&'a str> {
+    // A step that ran twice leaves two snapshots in one history, which are one member.
+    let mut members = BTreeMap::<&str, u32>::new();
+    for unit in histories.iter().flat_map(|history| history.backups.iter().map(Saved::unit).collect::<BTreeSet<_>>()) {
+        *members.entry(unit).or_default() += 1;
+    }
+    let rank = |backup: &Saved<'_>| match backup.set.filter(|set| set.size > 1) {
+        None => Rank::Single,
+        Some(set) if members.get(set.id.as_str()) >= Some(&set.size) => Rank::CompleteSet,
+        Some(_) => Rank::IncompleteSet,
+    };
+    let mut kept = BTreeSet::new();
+    for History { policies, backups, .. } in histories {
+        kept.extend(backups.iter().filter(|backup| policies.is_empty() || recorded.contains(&backup.id)).map(Saved::unit));
+        for level in [Rank::IncompleteSet, Rank::Single, Rank::CompleteSet] {
+            let counted: BTreeMap<_, _> = backups.iter().filter(|backup| rank(backup) >= level).map(|b| (b.unit(), b.time)).collect();
+            let counted = Vec::from_iter(counted);
+            for policy in policies {
+                let gone = BTreeSet::from_iter(expired(policy, &counted, now));
+                kept.extend(backups.iter().filter(|backup| rank(backup) == level).map(Saved::unit).filter(|unit| !gone.contains(unit)));
+            }
+        }
+    }
+    let mut ids = Vec::new();
+    for history in histories.iter().filter(|history| !history.policies.is_empty()) {
+        let (staying, gone): (Vec<&Saved<'a>>, Vec<_>) = history.backups.iter().partition(|backup| kept.contains(backup.unit()));
+        let oldest = staying.iter().map(|backup| backup.time).filter(|time| *time <= now).min();
+        ids.extend(gone.iter().map(|backup| backup.id));
+        ids.extend(history.failed.iter().filter(|(id, time)| Some(*time) < oldest && !recorded.contains(id)).map(|(id, _)| *id));
+    }
+    ids
+}
+
 /// The IDs of the expired ones among the complete backups of one volume, which are given with their times.
 ///
-/// The newest backup never expires. Neither does `recorded`, the last one that the cluster itself saw succeed. Any client can write
-/// snapshots with any time, so those in the future are neither counted nor removed.
-pub fn expired<'a>(policy: &BackupPolicy, backups: &[(&'a str, Timestamp)], recorded: &[&str], now: Timestamp) -> Vec<&'a str> {
+/// The newest backup never expires. Any client can write snapshots with any time, so those in the future are neither counted nor removed.
+fn expired<'a>(policy: &BackupPolicy, backups: &[(&'a str, Timestamp)], now: Timestamp) -> Vec<&'a str> {
     let mut backups: Vec<_> = backups.iter().copied().filter(|(_, time)| *time <= now).collect();
     backups.sort_by_key(|(id, time)| std::cmp::Reverse((*time, *id)));
     let Some(&(_, newest)) = backups.first() else { return Vec::new() };
@@ -34,7 +104,7 @@ pub fn expired<'a>(policy: &BackupPolicy, backups: &[(&'a str, Timestamp)], reco
         let mut seen = BTreeSet::new();
         kept.extend(backups.iter().filter(|(_, time)| seen.insert(local(*time))).take(count(limit)).map(|(id, _)| *id));
     }
-    backups.into_iter().map(|(id, _)| id).filter(|id| !kept.contains(id) && !recorded.contains(id)).collect()
+    backups.into_iter().map(|(id, _)| id).filter(|id| !kept.contains(id)).collect()
 }
 
 #[cfg(test)]
@@ -45,7 +115,38 @@ mod tests {
     /// Each backup's ID is its time, in hours after a midnight. The current time is 1000.
     fn expired_of(policy: &BackupPolicy, hours: &[&'static str], recorded: &[&str]) -> Vec<&'static str> {
         let at = |hours: &str| Timestamp(Nanos::from_hours(20_000 * 24 + hours.parse().unwrap_or(0_i64)).0);
-        expired(policy, &hours.iter().map(|id| (*id, at(id))).collect::<Vec<_>>(), recorded, at("1000"))
+        let backups = hours.iter().rev().map(|id| Saved { id, time: at(id), set: None }).collect();
+        let gone = to_forget(&[History { policies: vec![policy], backups, failed: Vec::new() }], recorded, at("1000"));
+        hours.iter().rev().copied().filter(|id| gone.contains(id)).collect()
+    }
+
+    /// Each history is the `keep_last` of its blocks, and its backups, oldest first. A backup's second character names its set of two.
+    fn forgotten(histories: &[(&[u32], &str)], recorded: &[&str]) -> String {
+        let policies = [1, 2].map(|keep_last| BackupPolicy { keep_last, ..BackupPolicy::default() });
+        let sets = ["1", "2", "3"].map(|id| VolumeSet { id: id.to_owned(), size: 2 });
+        let set_of = |id: &str| sets.iter().find(|set| id.get(1..2) == Some(set.id.as_str()));
+        let histories = histories.iter().map(|(counts, ids)| History {
+            policies: policies.iter().filter(|policy| counts.contains(&policy.keep_last)).collect(),
+            backups: ids.split(' ').zip(1..).map(|(id, time)| Saved { id, time: Timestamp(time), set: set_of(id) }).collect(),
+            failed: Vec::new(),
+        });
+        to_forget(&histories.collect::<Vec<_>>(), recorded, Timestamp(100)).join(" ")
+    }
+
+    #[test]
+    fn a_backup_stays_if_any_block_keeps_it_or_another_member_of_its_set() {
+        assert_eq!(forgotten(&[(&[1, 2], "a b c"), (&[], "d e")], &[]), "a");
+        assert_eq!(forgotten(&[(&[1], "a1 a2 a3"), (&[2], "b1 b2 b3")], &[]), "a1 b1");
+        assert_eq!(forgotten(&[(&[1], "a1 a2 a3"), (&[1], "b1 b2 b3")], &["b1"]), "a2 b2");
+        assert_eq!(forgotten(&[(&[1], "a1 a2"), (&[], "b1 b2")], &[]), "");
+    }
+
+    #[test]
+    fn only_a_complete_set_displaces_a_complete_set() {
+        assert_eq!(forgotten(&[(&[1], "a1 a2 a2-again"), (&[1], "b1 b3 b3-again")], &[]), "");
+        assert_eq!(forgotten(&[(&[1], "a1 a"), (&[1], "b1 b")], &[]), "");
+        assert_eq!(forgotten(&[(&[1], "a a1 a2")], &[]), "a1");
+        assert_eq!(forgotten(&[(&[1], "a a1 a2 a3"), (&[1], "b1 b3")], &[]), "a a1 a2 b1");
     }
 
     #[test]

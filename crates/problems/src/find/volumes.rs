@@ -50,13 +50,17 @@ pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
 pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool {
     let is_recent = |operation: &DataOperation| match operation.release_time.is_never() {
         true => !operation.hold_time.is_never() && now.since(operation.hold_time) < PLANNED_STOP,
-        false => now.since(operation.release_time) < RESTART_TIME,
+        false => operation.outage.is_empty() && now.since(operation.release_time) < RESTART_TIME,
     };
     let key = job.key();
     // The stop does not explain a replacement that has failed or lost its node.
     let is_returning =
         |id| state.alloc(id).is_none_or(|next| matches!(next.client_status, AllocClientStatus::Pending | AllocClientStatus::Running));
-    let stopped = state.allocs_of_job(&key).filter(|alloc| alloc.is_stopped_by_hold() && is_returning(&alloc.next_allocation));
+    let is_awaited = |id| state.running_data_operations().any(|operation| operation.stopped.contains(id));
+    let stopped = state.allocs_of_job(&key).filter(|alloc| match alloc.is_terminal() {
+        true => alloc.is_stopped_by_hold() && is_returning(&alloc.next_allocation),
+        false => is_awaited(&alloc.id),
+    });
     let mut volumes = stopped.flat_map(|alloc| mounted_by(alloc));
     volumes.any(|volume| state.data_operations().any(|operation| is_recent(operation) && operation.involves(&volume)))
 }
@@ -76,7 +80,7 @@ pub(super) fn planned(finding: Finding) -> Finding {
     finding.cause("Its tasks were stopped for a backup, restore or move of a volume.").grace(PLANNED_STOP.saturating_add(RESTART_TIME))
 }
 
-fn finding(volume: &VolumeRef, job: &JobId, kind: Kind, severity: Severity, summary: &str) -> Finding {
+pub(super) fn finding(volume: &VolumeRef, job: &JobId, kind: Kind, severity: Severity, summary: &str) -> Finding {
     let id = format!("{}/{}/{}", volume.node_id, volume.kind, volume.name);
     let object = Object { object_type: ObjectType::Volume, namespace: volume.namespace.as_str(), id: &id, name: &volume.name };
     let mut finding = Finding::new(object, kind, severity, summary);
@@ -88,13 +92,13 @@ fn namespace_flag(volume: &VolumeRef) -> String {
     if volume.namespace == DEFAULT_NAMESPACE { String::new() } else { format!(" -namespace {}", volume.namespace) }
 }
 
-fn backup_command(volume: &VolumeRef) -> String {
+pub(super) fn backup_command(volume: &VolumeRef) -> String {
     let namespace = namespace_flag(volume);
     let separator = if volume.name.starts_with('-') { " --" } else { "" };
     format!("floe volume backup{namespace} -node {}{separator} {}", shell_word(short(volume.node_id.as_str())), shell_word(&volume.name))
 }
 
-fn last_backup(status: Option<&VolumeBackupStatus>) -> String {
+pub(super) fn last_backup(status: Option<&VolumeBackupStatus>) -> String {
     match status.and_then(|status| status.last_backup.as_ref()) {
         Some(backup) => format!("The last good backup is from {}.", time(backup.start_time)),
         None => "The volume has no backup.".to_owned(),

@@ -12,7 +12,7 @@ mod tokens;
 pub use agent::SnapshotConfig;
 pub(crate) use agent::{SnapshotAgents, SnapshotStatus};
 pub(crate) use recover::{RecoverError, recover, status as recovery_status};
-pub(crate) use repository::{check_owner, expired_snapshots};
+pub(crate) use repository::{check_owner, clusters_in, expired_snapshots};
 pub use restore::{RestoreError, restore, restore_in_chunks};
 pub use target::Target;
 pub use tokens::restored_tokens_warning;

@@ -9,8 +9,9 @@ use crate::Server;
 use floe_api::recovery::ClusterSnapshot;
 use floe_control::snapshots::Backup;
 use floe_restic::{Repository, Snapshot, Source};
-use floe_state::{Command, volume_operations::DataChange};
+use floe_state::{Command, State, volume_operations::DataChange};
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
@@ -20,17 +21,23 @@ pub(super) const ARCHIVE_FILE: &str = "cluster.snap";
 pub(super) const UPLOADS_DIR: &str = "uploads";
 const TAG: &str = "floe-cluster";
 const CLUSTER_TAG: &str = "cluster=";
+const REGION_TAG: &str = "region=";
+/// The only tag of the snapshot that [`mark_takeover`] saves.
+const TAKEOVER_TAG: &str = "floe-takeover=";
 /// The file name that the other targets would use, which has the time and index.
 const NAME_TAG: &str = "file=";
 
 /// The repository holds the snapshots of a cluster that this one has not taken over from.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "the backup repository belongs to another cluster ({cluster}), so this cluster does not change it; to bring that cluster back, run \
-     `floe operator recover -from-repository` on a server; to keep this cluster's state instead, add -keep-state, or use an empty repository"
-)]
-pub(crate) struct ForeignRepository {
-    cluster: String,
+pub(crate) enum ForeignRepository {
+    #[error(
+        "the backup repository belongs to another cluster ({0}), so this cluster does not change it; if that cluster still runs, give this \
+         one a repository of its own; to bring it back, run `floe operator recover -from-repository` on a server; to keep this cluster's \
+         state instead, add -keep-state"
+    )]
+    Cluster(String),
+    #[error("the backup repository belongs to another cluster, the linked region {0:?}: give each region a repository of its own")]
+    Region(String),
 }
 
 fn tag<'a>(snapshot: &'a Snapshot, prefix: &str) -> Option<&'a str> {
@@ -44,12 +51,46 @@ pub(super) fn cluster_snapshots(all: &[Snapshot]) -> Vec<ClusterSnapshot> {
     all.iter().filter_map(describe).collect()
 }
 
+/// The clusters that have a snapshot among `all`.
+pub(crate) fn clusters_in(all: &[Snapshot]) -> BTreeSet<&str> {
+    all.iter().filter_map(|snapshot| tag(snapshot, CLUSTER_TAG)).collect()
+}
+
+/// The ID that the state must list as a writer because of this snapshot.
+pub(super) fn writer_of(snapshot: &Snapshot) -> Option<&str> {
+    tag(snapshot, CLUSTER_TAG).or_else(|| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(TAKEOVER_TAG)))
+}
+
+/// The linked region of each cluster that is known to be one.
+pub(super) fn linked_regions<'a>(state: &State, all: &'a [Snapshot]) -> BTreeMap<&'a str, &'a str> {
+    let regions = all.iter().filter_map(|snapshot| tag(snapshot, CLUSTER_TAG).zip(tag(snapshot, REGION_TAG)));
+    regions.filter(|(_, region)| state.region_link(region).is_some()).collect()
+}
+
 /// Checks that this cluster may add to the repository and delete from it. `all` is its complete listing.
 pub(crate) fn check_owner(server: &Server, all: &[Snapshot]) -> Result<(), ForeignRepository> {
     let (state, own) = (server.view(), server.consensus().cluster().map(|id| id.to_string()));
-    let mut clusters = all.iter().rev().filter_map(|snapshot| tag(snapshot, CLUSTER_TAG));
-    let foreign = clusters.find(|cluster| own.as_deref() != Some(cluster) && !state.is_repository_writer(cluster));
-    foreign.map_or(Ok(()), |cluster| Err(ForeignRepository { cluster: cluster.to_owned() }))
+    let mut writers = all.iter().rev().filter_map(writer_of);
+    let Some(foreign) = writers.find(|id| own.as_deref() != Some(id) && !state.is_repository_writer(id)) else { return Ok(()) };
+    let cluster = foreign.split_once('/').map_or(foreign, |(cluster, _)| cluster);
+    Err(match linked_regions(&state, all).get(cluster) {
+        Some(region) => ForeignRepository::Region((*region).to_owned()),
+        None => ForeignRepository::Cluster(cluster.to_owned()),
+    })
+}
+
+/// Makes the previous owner stop writing, if it may count this cluster as its predecessor: saves a writer's ID that only this one knows.
+pub(super) async fn mark_takeover(server: &Server, repository: &Repository, all: &[Snapshot]) -> Result<(), TargetError> {
+    let (own, clusters) = (server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(), clusters_in(all));
+    if clusters.len() < 2 || !clusters.contains(own.as_str()) {
+        return Ok(());
+    }
+    let id = format!("{own}/{}", uuid::Uuid::new_v4());
+    record_writer(server, &id).await?;
+    let _no_pruning = server.backups().shared().await;
+    let (tags, source) = ([format!("{TAKEOVER_TAG}{id}")], Source::Stdin { name: "owner.txt", data: own.into() });
+    repository.backup(&floe_restic::Backup { source, host: &server.config().name, tags: &tags }, &|_, _| {}).await?;
+    Ok(())
 }
 
 /// The command that makes these clusters' snapshots count as this cluster's own.
@@ -107,8 +148,13 @@ pub(super) async fn store(
     record_writer(server, &scope.cluster).await?;
     let _no_pruning = server.backups().shared().await;
     let initialized = crate::volume_operations::repository::ensure_initialized(server, repository).await;
-    initialized.map_err(|message| floe_restic::Error { kind: floe_restic::ErrorKind::Other, message })?;
+    let listing = initialized.map_err(|message| floe_restic::Error { kind: floe_restic::ErrorKind::Other, message })?;
     let uploads = server.uploads()?.clone();
+    // Without an earlier snapshot from this host, restic reads every file again.
+    if !listing.snapshots.iter().any(|s| s.hostname == server.config().name && tag(s, CLUSTER_TAG) == Some(scope.cluster.as_str())) {
+        uploads.forget_verified();
+    }
+    uploads.verify(&state).await?;
     let (staging, missing) = run_blocking(move || {
         let staging = Staging::create(uploads.sibling("snapshot.saving"))?;
         let missing = fs::write(staging.path().join(ARCHIVE_FILE), bytes)
@@ -120,7 +166,10 @@ pub(super) async fn store(
     if missing > 0 {
         tracing::warn!(missing, "the snapshot lacks blobs of uploads that this server does not have");
     }
-    let tags = [TAG.to_owned(), format!("{CLUSTER_TAG}{}", scope.cluster), format!("{NAME_TAG}{name}")];
+    let mut tags = vec![TAG.to_owned(), format!("{CLUSTER_TAG}{}", scope.cluster), format!("{NAME_TAG}{name}")];
+    // Only a region with such a name can be linked, and another might not be a valid tag.
+    let region = &server.config().region;
+    tags.extend(floe_state::regions::check_region_name(region).is_ok().then(|| format!("{REGION_TAG}{region}")));
     let backup = floe_restic::Backup { source: Source::Directory(staging.path()), host: &server.config().name, tags: &tags };
     repository.backup(&backup, &|_, _| {}).await?;
     Ok(())

@@ -104,7 +104,7 @@ impl Uploads {
         Ok(())
     }
 
-    async fn copy_missing(self: &Arc<Self>, state: &State, files: &BTreeSet<String>) {
+    pub(super) async fn copy_missing(self: &Arc<Self>, state: &State, files: &BTreeSet<String>) {
         let incomplete: Vec<_> = state.uploads().filter(|upload| file_names(upload).any(|file| !files.contains(&file))).cloned().collect();
         let mut failures = Vec::new();
         for upload in incomplete {

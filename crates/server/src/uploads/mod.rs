@@ -101,6 +101,8 @@ pub(crate) struct Uploads {
     copying: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// The recent checks of stored blobs, by file name.
     checks: Mutex<HashMap<String, (Instant, BlobCheck)>>,
+    /// The blobs that were verified for the last snapshot, with their modification times.
+    verified: Mutex<HashMap<PathBuf, std::time::SystemTime>>,
     /// Wakes the maintenance task after a blob was discarded.
     discarded: Notify,
     /// Which uploads this server failed to copy, and why.
@@ -114,8 +116,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Uploads {
     pub(crate) fn new(dir: PathBuf, consensus: Consensus, peers: Peers, threshold: Option<Nanos>) -> Self {
         let retention = threshold.map_or(RETENTION, |tagged| Retention { tagged, untagged: tagged.min(RETENTION.untagged) });
-        let (pending, copying, checks, discarded, problem) = Default::default();
-        Self { files: BlobFiles { dir }, consensus, peers, retention, pending, copying, checks, discarded, problem }
+        let (pending, copying, checks, verified, discarded, problem) = Default::default();
+        Self { files: BlobFiles { dir }, consensus, peers, retention, pending, copying, checks, verified, discarded, problem }
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

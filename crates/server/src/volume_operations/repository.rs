@@ -1,21 +1,17 @@
-//! Initializes, prunes and checks the repository.
+//! Initializes, prunes and checks the repository, and compares it with the recorded backups.
 
-use super::{Backups, lock, propose};
+use super::{
+    Backups,
+    catalog::{Catalog, not_listed, unreadable},
+    lock, propose,
+};
 use crate::Server;
-use floe_control::volumes::{
-    retention::expired,
-    schedule::{DAMAGED, Maintenance, due_maintenance},
-};
-use floe_model::{
-    Timestamp,
-    volume_operation::{DataOperation, OperationKind, OperationPhase},
-};
-use floe_restic::{BackupState, ErrorKind, Repository, Snapshot, VolumeBackup, volume_backups};
-use floe_state::{
-    State,
-    volume_operations::{DataChange, RepositoryTask},
-};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use floe_control::volumes::schedule::{DAMAGED, Maintenance, due_maintenance};
+use floe_model::volume_operation::{DataOperation, OperationKind, OperationPhase};
+use floe_problems::RepositoryComparison;
+use floe_restic::{ErrorKind, Listing, Repository};
+use floe_state::volume_operations::{DataChange, RepositoryTask};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How long backups rely on an earlier look at the repository. Each look costs a key derivation.
@@ -24,6 +20,14 @@ const VERIFIED_FOR: Duration = Duration::from_secs(600);
 const TICK: Duration = Duration::from_millis(500);
 /// How long maintenance keeps new backups waiting while it waits for running ones.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The least time between comparisons, the longest, and the longest after a difference or an error.
+const COMPARE_PAUSE: Duration = Duration::from_secs(5);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(3600);
+const COMPARE_RETRY: Duration = Duration::from_secs(60);
+/// The pause between attempts to remove the lock of failed maintenance.
+const UNLOCK_RETRY: Duration = Duration::from_secs(10);
+/// The age from which any machine removes a lock.
+const LOCK_EXPIRY: Duration = Duration::from_secs(30 * 60);
 
 impl Backups {
     /// Makes the next backup look at the repository again.
@@ -42,9 +46,9 @@ pub(crate) fn configured(server: &Server) -> Result<Repository, String> {
 }
 
 /// Lists the snapshots. A repository that does not exist has none, unless the cluster has written to one.
-pub(crate) async fn snapshots(server: &Server, repository: &Repository) -> Result<Vec<Snapshot>, String> {
-    match repository.snapshots().await {
-        Err(error) if error.kind == ErrorKind::NotInitialized => refuse_if_vanished(server, repository).map(|()| Vec::new()),
+pub(crate) async fn listing(server: &Server, repository: &Repository) -> Result<Listing, String> {
+    match repository.listing().await {
+        Err(error) if error.kind == ErrorKind::NotInitialized => refuse_if_vanished(server, repository).map(|()| Listing::default()),
         listed => listed.map_err(|error| error.to_string()),
     }
 }
@@ -62,13 +66,13 @@ fn refuse_if_vanished(server: &Server, repository: &Repository) -> Result<(), St
 }
 
 /// Lists the snapshots, after creating the repository if the store responds that there is none.
-pub(crate) async fn ensure_initialized(server: &Server, repository: &Repository) -> Result<Vec<Snapshot>, String> {
+pub(crate) async fn ensure_initialized(server: &Server, repository: &Repository) -> Result<Listing, String> {
     let _initializing = server.backups().initializing.lock().await;
-    match repository.snapshots().await {
+    match repository.listing().await {
         Err(error) if error.kind == ErrorKind::NotInitialized => {
             refuse_if_vanished(server, repository)?;
             tracing::info!(repository = repository.location(), "initializing the backup repository");
-            repository.init().await.map(|()| Vec::new())
+            repository.init().await.map(|()| Listing::default())
         }
         listed => listed,
     }
@@ -87,16 +91,24 @@ pub(super) async fn prepare_for_backup(server: &Server) -> Result<(), String> {
     Ok(())
 }
 
-fn check_owner(server: &Server, snapshots: &[Snapshot]) -> Result<(), String> {
-    crate::backup::check_owner(server, snapshots).map_err(|error| error.to_string())
+fn check_owner(server: &Server, listing: &Listing) -> Result<(), String> {
+    crate::backup::check_owner(server, &listing.snapshots).map_err(|error| error.to_string())
 }
 
 /// Runs the maintenance that is requested or due, one at a time.
 pub(super) async fn maintain(server: &Server) {
     let (backups, started) = (server.backups(), server.now());
+    // When to try next to remove a lock, and when to give up. Only this machine can tell that the lock's process has ended.
+    let mut unlock: Option<(Instant, Instant)> = None;
     loop {
         tokio::time::sleep(TICK).await;
         let Some(repository) = backups.repository() else { continue };
+        if let Some((_, end)) = unlock.take_if(|(next, _)| *next <= Instant::now())
+            && let Err(error) = repository.unlock().await
+        {
+            tracing::warn!(%error, "failed to unlock the backup repository after its maintenance");
+            unlock = Some((Instant::now() + UNLOCK_RETRY, end)).filter(|(next, end)| next < end);
+        }
         let status = server.view().repository_status().cloned().unwrap_or_default();
         let Some(work) = backups.maintenance().or_else(|| due_maintenance(&status, started, server.now())) else { continue };
         backups.request(work);
@@ -105,6 +117,7 @@ pub(super) async fn maintain(server: &Server) {
         let error = result.err().unwrap_or_default();
         if !error.is_empty() {
             tracing::warn!(?task, error, "maintenance of the backup repository failed");
+            unlock = Some((Instant::now(), Instant::now() + LOCK_EXPIRY));
         }
         if let Err(error) = propose(server, DataChange::Repository { task, error }).await {
             tracing::warn!(?task, %error, "failed to record the maintenance of the backup repository");
@@ -138,15 +151,20 @@ async fn exclusively<T>(server: &Server, work: impl Future<Output = T>) -> Optio
 }
 
 async fn perform(server: &Server, repository: &Repository, work: Maintenance) -> Result<(), String> {
-    let snapshots = ensure_initialized(server, repository).await?;
+    let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
+    let listing = ensure_initialized(server, repository).await?;
     if let Maintenance::Check(percent) = work {
         let describe = |error: floe_restic::Error| format!("{}{error}", if error.kind == ErrorKind::Damaged { DAMAGED } else { "" });
-        return repository.check(percent).await.map_err(describe);
+        repository.check(percent).await.map_err(describe)?;
+        return Catalog::new(server, &state, &listing).missing().pop().map(not_listed).map_or(Ok(()), Err);
     }
-    check_owner(server, &snapshots)?;
+    check_owner(server, &listing)?;
+    // Such a snapshot may be a member of a set, or say that another is incomplete.
+    unreadable(&listing).map_or(Ok(()), Err)?;
+    // The blocks may have changed during the listing.
     let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
-    let mut ids = to_forget(&state, &volume_backups(&snapshots), server.now());
-    ids.extend(crate::backup::expired_snapshots(server, &snapshots));
+    let mut ids = Catalog::new(server, &state, &listing).expired(server.now());
+    ids.extend(crate::backup::expired_snapshots(server, &listing.snapshots));
     if !ids.is_empty() {
         tracing::info!(count = ids.len(), "removing expired backups");
         repository.forget(&ids).await.map_err(|error| error.to_string())?;
@@ -154,37 +172,36 @@ async fn perform(server: &Server, repository: &Repository, work: Maintenance) ->
     repository.prune().await.map_err(|error| error.to_string())
 }
 
-/// The snapshots that retention removes. Each node's copy of a volume has its own history. A history for which no job has a `backup` block
-/// is kept whole.
-fn to_forget(state: &State, backups: &[VolumeBackup], now: Timestamp) -> Vec<String> {
-    let policies = state.volume_policies();
-    let prefixes: Vec<&str> =
-        state.volume_statuses().filter_map(|status| Some(status.last_backup.as_ref()?.snapshot_id.as_str())).collect();
-    // restic 0.14 reports only the first eight digits of a new snapshot's ID.
-    let recorded: Vec<&str> =
-        backups.iter().map(|b| b.id.as_str()).filter(|id| prefixes.iter().any(|prefix| id.starts_with(prefix))).collect();
-    let mut histories = BTreeMap::<_, Vec<&VolumeBackup>>::new();
-    for backup in backups {
-        let l = &backup.labels;
-        histories.entry((l.namespace.as_str(), l.is_named, l.name.as_str(), l.node_name.as_str())).or_default().push(backup);
+/// Compares the recorded backups with the repository: after each backup, check or change of the `backup` block, and now and then.
+pub(super) async fn watch(server: &Server) {
+    let (mut compared, mut due) = (None, Instant::now());
+    loop {
+        tokio::time::sleep(COMPARE_PAUSE).await;
+        let Some(repository) = server.backups().repository() else {
+            (compared, *lock(&server.backups().comparison)) = (None, Some(RepositoryComparison::default()));
+            continue;
+        };
+        let state = server.view();
+        let records: Vec<_> = state.volume_statuses().filter_map(|status| Some(status.last_backup.as_ref()?.end_time)).collect();
+        let inputs = Some((repository.clone(), records, state.repository_status().map(|status| status.check_time)));
+        if inputs == compared && Instant::now() < due {
+            continue;
+        }
+        // A snapshot that a prune removes during the listing would count as unreadable.
+        let _no_pruning = server.backups().shared().await;
+        let mut interval = COMPARE_RETRY;
+        match listing(server, &repository).await {
+            Ok(listing) => {
+                let missing = Catalog::new(server, &state, &listing).missing().iter().map(|(_, last)| last.snapshot_id.clone()).collect();
+                let comparison = RepositoryComparison { missing, unreadable: unreadable(&listing) };
+                if comparison == RepositoryComparison::default() {
+                    interval = COMPARE_INTERVAL;
+                }
+                *lock(&server.backups().comparison) = Some(comparison);
+            }
+            // The cluster's snapshots fail too, which is reported as a problem.
+            Err(error) => tracing::warn!(error, "failed to compare the recorded backups with the repository; retrying"),
+        }
+        (compared, due) = (inputs, Instant::now() + interval);
     }
-    let mut ids: Vec<&str> = Vec::new();
-    for ((namespace, is_named, name, node), history) in histories {
-        let in_state = |wanted: BackupState| history.iter().filter(move |b| b.state == wanted).map(|b| (b.id.as_str(), b.time));
-        let complete: Vec<_> = in_state(BackupState::Complete).collect();
-        ids.extend(in_state(BackupState::Preliminary).map(|(id, _)| id));
-        // The history from before a move follows the policy of the job that made it.
-        let candidates = policies.iter().filter(|(volume, policy)| {
-            (volume.namespace.as_str(), volume.is_named(), volume.name.as_str()) == (namespace, is_named, name)
-                && (volume.node_name == node || history.iter().all(|backup| policy.job.id == backup.labels.job.as_str()))
-        });
-        let Some((_, policy)) = candidates.max_by_key(|(volume, _)| volume.node_name == node) else { continue };
-        let removed = expired(&policy.policy, &complete, &recorded, now);
-        let oldest_kept = complete.iter().filter(|(id, time)| !removed.contains(id) && *time <= now).map(|(_, time)| *time).min();
-        ids.extend(
-            in_state(BackupState::Incomplete).filter(|(_, time)| oldest_kept.is_some_and(|oldest| *time < oldest)).map(|(id, _)| id),
-        );
-        ids.extend(removed);
-    }
-    ids.into_iter().filter(|id| !recorded.contains(id)).map(str::to_owned).collect()
 }

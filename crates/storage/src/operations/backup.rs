@@ -17,7 +17,9 @@ pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, no
         job: step.job.clone(),
         consistency: step.consistency.clone(),
         operation: operation.to_owned(),
-        bytes: 0,
+        cluster: step.cluster.clone(),
+        set: step.set.clone(),
+        ..VolumeLabels::default()
     }
 }
 

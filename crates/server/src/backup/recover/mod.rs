@@ -10,14 +10,24 @@ mod volumes;
 
 use super::{
     RestoreError,
-    repository::{self, ARCHIVE_FILE, Staging, UPLOADS_DIR, add_writers, check_owner, cluster_snapshots},
+    repository::{
+        self, ARCHIVE_FILE, ForeignRepository, Staging, UPLOADS_DIR, add_writers, check_owner, cluster_snapshots, linked_regions,
+        mark_takeover, writer_of,
+    },
     target::{TargetError, run_blocking},
 };
-use crate::{Server, server::ServerError};
+use crate::{
+    Server,
+    server::ServerError,
+    volume_operations::{
+        catalog::{Catalog, unreadable},
+        sets::whole,
+    },
+};
 use floe_api::recovery::{ClusterSnapshot, RecoveryPlan, RecoveryRequest, RecoveryStatus, WaitingNode};
 use floe_consensus::ReadError;
-use floe_model::{Node, NodeId, NodeStatus, node::SchedulingEligibility};
-use floe_restic::{Repository, Snapshot};
+use floe_model::{Node, NodeId, NodeStatus, ids::short, node::SchedulingEligibility};
+use floe_restic::{Listing, Repository};
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,
     archive::{self, ArchiveError, MAX_ARCHIVE_BYTES},
@@ -74,31 +84,43 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Resul
         return refused("this server has no backup repository: set backup.repository, or cluster.backup in the inventory");
     };
     let Ok(_only_one) = server.snapshot_agents().recovery.try_lock() else { return refused("this server is already running a recovery") };
-    let all = repository.snapshots().await?;
-    let (current, snapshots) = (server.consensus().linearizable().await?, cluster_snapshots(&all));
-    let writers: Vec<String> = snapshots.iter().map(|s| s.cluster_id.clone()).collect::<BTreeSet<_>>().into_iter().collect();
+    let listing = repository.listing().await?;
+    let (current, all) = (server.consensus().linearizable().await?, &listing.snapshots);
+    let (mut snapshots, linked) = (cluster_snapshots(all), linked_regions(&current, all));
+    snapshots.retain(|snapshot| !linked.contains_key(snapshot.cluster_id.as_str()));
+    // Taking the repository over would stop the backups of a region that still runs. An earlier owner may take it back.
+    let has_written = snapshots.iter().any(|snapshot| current.is_repository_writer(&snapshot.cluster_id));
+    if let Some(region) = linked.values().next().filter(|_| snapshots.is_empty() || (request.keep_state && !has_written)) {
+        return refused(&ForeignRepository::Region((*region).to_owned()).to_string());
+    }
+    let writers: Vec<String> = all.iter().filter_map(writer_of).collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
     if request.keep_state {
         if !request.dry_run {
             server.propose(add_writers(writers)).await.map_err(Box::new)?;
+            mark_takeover(server, &repository, all).await?;
         }
         return Ok(RecoveryPlan { snapshots, ..RecoveryPlan::default() });
     }
+    if let Some(reason) = unreadable(&listing).filter(|_| snapshots.is_empty()) {
+        return refused(&format!("{reason}, and no other snapshot of a cluster"));
+    }
     let snapshot = select(&snapshots, &request.snapshot_id)?.clone();
-    if check_owner(server, &all).is_ok() && !request.force {
+    if check_owner(server, all).is_ok() && !request.force {
         if current.restored().index == 0 || !request.snapshot_id.is_empty() {
             return refused(
                 "the repository already belongs to this cluster; to replace its state with a snapshot from there, add -force; to continue a \
                  recovery, leave out -snapshot",
             );
         }
-        return Ok(RecoveryPlan { snapshots, ..remaining(&current, &all) });
+        return Ok(RecoveryPlan { snapshots, ..remaining(server, &current, &listing).0 });
     }
     if !current.is_empty() && !request.force {
         return refused("this cluster has jobs, variables or volumes, which would be lost: add -force to replace them, or -keep-state");
     }
     let bytes = repository.dump(&snapshot.id, &format!("/{ARCHIVE_FILE}"), MAX_ARCHIVE_BYTES).await?;
     let archive = blocking(move || archive::decode(&bytes).and_then(|archive| archive.check_digest().map(|()| archive))).await??;
-    let warnings = if request.dry_run { String::new() } else { fetch_uploads(server, &repository, &snapshot.id, &archive.state).await? };
+    let mut warnings =
+        if request.dry_run { String::new() } else { fetch_uploads(server, &repository, &snapshot.id, &archive.state).await? };
     // Read again, because nodes may have joined during the download.
     let current = server.consensus().linearizable().await?;
     let stamp = Stamp { now: server.now(), seed: server.consensus().random() };
@@ -108,13 +130,26 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Resul
         Ok::<_, RecoverError>((state, bytes))
     })
     .await??;
+    let (planned, mut doubts) = remaining(server, &state, &listing);
+    if let Some(shared) = shared_with(&snapshots, &snapshot) {
+        warnings = format!("{warnings}\n{shared}");
+        doubts.push(shared);
+    }
     let plan = if request.dry_run {
-        remaining(&state, &all)
+        planned
+    } else if let Some(doubt) = doubts.first().filter(|_| request.snapshot_id.is_empty()) {
+        return refused(&format!(
+            "{doubt}, so the recovery might not bring back your latest data; review it without -confirm, and accept it with -snapshot {}",
+            short(&snapshot.id)
+        ));
     } else {
         super::restore(server.consensus(), bytes.into(), request.force).await.map_err(Box::new)?;
+        if let Err(error) = mark_takeover(server, &repository, all).await {
+            warnings = format!("{warnings}\nthe previous owner may go on writing to the repository: {}", floe_errors::chain(&error));
+        }
         // Not `state`: the restore keeps the volumes that an earlier run has brought back.
         let restored = server.consensus().linearizable().await?;
-        remaining(&restored, &all)
+        remaining(server, &restored, &listing).0
     };
     let warnings = format!("{warnings}\n{}", plan.warnings).trim().to_owned();
     Ok(RecoveryPlan { snapshot: Some(snapshot), snapshots, warnings, ..plan })
@@ -133,6 +168,13 @@ fn select<'a>(snapshots: &'a [ClusterSnapshot], prefix: &str) -> Result<&'a Clus
         [] => refused(&format!("no cluster snapshot has the ID {prefix:?}; a dry run without -snapshot lists them")),
         _ => refused(&format!("several cluster snapshots have an ID that starts with {prefix:?}")),
     }
+}
+
+/// Says so if the cluster of `chosen` took turns with another, rather than succeeding it.
+fn shared_with(snapshots: &[ClusterSnapshot], chosen: &ClusterSnapshot) -> Option<String> {
+    let earlier = snapshots.iter().take_while(|snapshot| snapshot.id != chosen.id);
+    let other = earlier.skip_while(|s| s.cluster_id != chosen.cluster_id).find(|s| s.cluster_id != chosen.cluster_id)?;
+    Some(format!("clusters {} and {} have both been writing to the repository", short(&chosen.cluster_id), short(&other.cluster_id)))
 }
 
 /// Puts the snapshot's blobs into this server's store, from which the others copy them. Returns a warning if some are missing.
@@ -174,15 +216,19 @@ fn adapt(mut state: State, current: &State, writers: Vec<String>, stamp: Stamp) 
     Ok(state)
 }
 
-/// The volumes and nodes that a recovered state is waiting for.
-fn remaining(state: &State, all: &[Snapshot]) -> RecoveryPlan {
+/// The volumes and nodes that a recovered state is waiting for. Also returns those of the plan's warnings that mean that it may have
+/// older data than was saved.
+fn remaining(server: &Server, state: &State, listing: &Listing) -> (RecoveryPlan, Vec<String>) {
     // A node that has run anything was made ineligible by an operator.
     let is_waiting = |node: &&Arc<Node>| {
         node.scheduling_eligibility == SchedulingEligibility::Ineligible && !node.drain && state.allocs_of_node(&node.id).next().is_none()
     };
     let nodes = state.nodes().filter(is_waiting).map(|node| WaitingNode { id: node.id.clone(), name: node.name.clone() }).collect();
-    let backups = floe_restic::volume_backups(all);
-    let lost = volumes::lost(state, &backups);
-    let warnings = volumes::passed_over(state, &lost, &backups).join("\n");
-    RecoveryPlan { volumes: lost, nodes, warnings, ..RecoveryPlan::default() }
+    let catalog = Catalog::new(server, state, listing);
+    let lineage: Vec<_> = catalog.lineage().into_iter().cloned().collect();
+    let lost = volumes::lost(state, &whole(&lineage));
+    let later = lost.iter().filter_map(|lost| catalog.mismatch(&lost.volume, lineage.iter().find(|b| b.id == lost.snapshot_id)));
+    let doubts: Vec<String> = unreadable(listing).into_iter().chain(later).collect();
+    let warnings = [doubts.clone(), volumes::passed_over(state, &lost, &whole(&catalog.backups))].concat().join("\n");
+    (RecoveryPlan { volumes: lost, nodes, warnings, ..RecoveryPlan::default() }, doubts)
 }

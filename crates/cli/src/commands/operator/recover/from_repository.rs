@@ -17,6 +17,7 @@ use floe_api::{
 use floe_model::{ids::short, node::SchedulingEligibility, volume_operation::OperationStatus};
 use futures::StreamExt;
 use std::{
+    collections::BTreeMap,
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -29,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// How long the cluster may fail to respond before the command stops waiting for a restore.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+
+/// The operations that were started for the rest of a volume's set, by the snapshot that they restore.
+type Started = tokio::sync::Mutex<BTreeMap<String, String>>;
 
 pub(in crate::commands) async fn command(client: &ApiClient, args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let request = RecoveryRequest {
@@ -44,7 +48,8 @@ pub(in crate::commands) async fn command(client: &ApiClient, args: &RecoverArgs)
         return Ok(ExitCode::SUCCESS);
     }
     let restorable = plan.volumes.iter().filter(|lost| obstacle(lost).is_none());
-    let restores = futures::stream::iter(restorable).map(|lost| restore_and_report(client, lost)).buffer_unordered(CONCURRENCY);
+    let started = Started::default();
+    let restores = futures::stream::iter(restorable).map(|lost| restore_and_report(client, lost, &started)).buffer_unordered(CONCURRENCY);
     let failures = restores.collect::<Vec<bool>>().await.iter().filter(|is_restored| !**is_restored).count();
     ensure!(
         failures == 0,
@@ -72,8 +77,11 @@ fn obstacle(lost: &LostVolume) -> Option<String> {
         Some("it has no backup; to start without its data, run `floe volume claim delete`".to_owned())
     } else if lost.target_node_id.is_empty() {
         Some(format!(
-            "no node has that name; run `floe volume restore -namespace {} -node {} -to-node NODE {}`",
-            volume.namespace, volume.node_name, volume.name
+            "no node has that name; run `floe volume restore -namespace {} -node {} -backup {} -to-node NODE {}`",
+            volume.namespace,
+            volume.node_name,
+            short(&lost.snapshot_id),
+            volume.name
         ))
     } else {
         None
@@ -89,7 +97,7 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
             output::timestamp(snapshot.time.0)
         ),
         None if request.keep_state => {
-            format!("The state is kept. The repository {repository} to this cluster, whose jobs' retention applies to the old backups.\n")
+            format!("The state is kept. The repository {repository} to this cluster, which expires none of the old backups.\n")
         }
         None => "The state was restored by an earlier run.\n".to_owned(),
     });
@@ -117,9 +125,9 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
 }
 
 /// Returns whether the volume was restored.
-async fn restore_and_report(client: &ApiClient, lost: &LostVolume) -> bool {
+async fn restore_and_report(client: &ApiClient, lost: &LostVolume, started: &Started) -> bool {
     let client = client.in_namespace(lost.volume.namespace.as_str());
-    match restore(&client, lost).await.with_context(|| format!("restore {}", lost.volume)) {
+    match restore(&client, lost, started).await.with_context(|| format!("restore {}", lost.volume)) {
         Ok(operation) => {
             output::line(format!("Restored {}", lost.volume));
             if !operation.warning.is_empty() {
@@ -134,7 +142,11 @@ async fn restore_and_report(client: &ApiClient, lost: &LostVolume) -> bool {
     }
 }
 
-async fn restore(client: &ApiClient, lost: &LostVolume) -> anyhow::Result<VolumeOperationDetails> {
+/// Returns the ID of the operation that restores the volume, which is started if there is none.
+async fn start(client: &ApiClient, lost: &LostVolume, started: &mut BTreeMap<String, String>) -> anyhow::Result<String> {
+    if let Some(id) = Some(&lost.operation_id).filter(|id| !id.is_empty()).or(started.get(&lost.snapshot_id)) {
+        return Ok(id.clone());
+    }
     let volume = &lost.volume;
     let request = VolumeRestoreRequest {
         volume: VolumeSelector { name: volume.name.clone(), kind: volume.kind.to_string(), node: volume.node_id.to_string() },
@@ -142,10 +154,13 @@ async fn restore(client: &ApiClient, lost: &LostVolume) -> anyhow::Result<Volume
         target_node: lost.target_node_id.to_string(),
         ..VolumeRestoreRequest::default()
     };
-    let id = match lost.operation_id.as_str() {
-        "" => client.call(endpoint::RestoreVolume, &[], &request).await?.value.id,
-        running => running.to_owned(),
-    };
+    let first = client.call(endpoint::RestoreVolume, &[], &request).await?.value;
+    started.extend(first.together.into_iter().map(|other| (other.snapshot_id, other.operation_id)));
+    Ok(first.id)
+}
+
+async fn restore(client: &ApiClient, lost: &LostVolume, started: &Started) -> anyhow::Result<VolumeOperationDetails> {
+    let (volume, id) = (&lost.volume, start(client, lost, &mut *started.lock().await).await?);
     let (mut responded, mut reported) = (Instant::now(), Instant::now());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
