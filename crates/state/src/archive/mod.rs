@@ -119,6 +119,19 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     Ok(Archive { metadata, state, file_digest: digest.iter().map(|byte| format!("{byte:02x}")).collect() })
 }
 
+/// Verifies an archive that is only passed on, and returns its metadata. The state of a newer cluster version is not decoded, so that a
+/// CLI can still save and restore the snapshots of upgraded servers.
+///
+/// # Errors
+/// As [`decode`] and [`Archive::check_digest`].
+pub fn verify_for_transfer(bytes: &[u8]) -> Result<Metadata, ArchiveError> {
+    let (metadata, _) = split_payload(verify_integrity(bytes)?.0)?;
+    if metadata.cluster_version <= crate::command::CLUSTER_VERSION {
+        decode(bytes)?.check_digest()?;
+    }
+    Ok(metadata)
+}
+
 /// The SHA-256 of a whole file, for verifying transfers.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()

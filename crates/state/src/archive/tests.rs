@@ -27,6 +27,14 @@ fn an_archive_is_refused_when_it_is_one_byte_too_large() {
     assert!(matches!(encode_with_limits(&state(), origin(), body, total - 1), Err(ArchiveError::StateTooLarge { .. })));
 }
 
+#[test]
+fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
+    let bytes = encode(&State { cluster_version: crate::command::CLUSTER_VERSION + 1, ..state() }, origin()).unwrap();
+    assert!(decode(&bytes).is_err());
+    assert_eq!(verify_for_transfer(&bytes).unwrap().index, 7);
+    assert!(verify_for_transfer(&bytes[..bytes.len() - 1]).is_err());
+}
+
 /// Builds an archive from arbitrary metadata and body, with a valid digest.
 fn forged(metadata: &[u8], compressed: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &u32::try_from(metadata.len()).unwrap().to_be_bytes()].concat();

@@ -32,9 +32,8 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
         }
         bytes.extend_from_slice(&chunk);
     }
-    let archive = decode_verified(&bytes).context("the agent sent an invalid snapshot")?;
+    let m = archive::verify_for_transfer(&bytes).context("the agent sent an invalid snapshot")?;
     write_atomic(&path, &bytes, args.overwrite)?;
-    let m = &archive.metadata;
     output::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest));
     Ok(ExitCode::SUCCESS)
 }
@@ -67,7 +66,7 @@ fn read(path: &Path) -> anyhow::Result<(Archive, usize)> {
 /// Replaces the cluster's state with a snapshot. The file is verified before it is sent.
 pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force: bool) -> anyhow::Result<ExitCode> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
-    let metadata = decode_verified(&bytes).with_context(|| path.display().to_string())?.metadata;
+    let metadata = archive::verify_for_transfer(&bytes).with_context(|| path.display().to_string())?;
     let restored = client.restore_snapshot(bytes, force).await?;
     output::line(format!(
         "Restored the snapshot of {} (cluster {}, index {}): content {}, index {} now",
