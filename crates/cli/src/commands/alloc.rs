@@ -9,7 +9,7 @@ mod nomad;
 pub(super) use checks::checks;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
-pub(super) use logs::{CrashOutput, logs};
+pub(super) use logs::{CrashOutput, Run, logs};
 
 use super::{monitor, reasons, resolve, usage};
 use crate::{

@@ -1,6 +1,9 @@
 //! Monitors a job submission: its evaluation, allocations and deployment.
 
-use super::{alloc::CrashOutput, batch_outcome};
+use super::{
+    alloc::{CrashOutput, Run},
+    batch_outcome,
+};
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, ApiError, types::AllocationListStub};
 use floe_model::{
@@ -76,8 +79,8 @@ impl<'a> Monitor<'a> {
         }
         let allocs = self.client.job_allocations(&self.job, 0, QUERY_WAIT).await?.value;
         for alloc in allocs.iter().filter(|alloc| alloc.job_version == deployment.job_version && alloc.modify_index >= submit_index) {
-            for (task, failed_at) in self.print_updates(alloc, submit_index) {
-                self.crashes.show(self.client, self.progress, alloc, &task, failed_at).await;
+            for (task, run) in self.print_updates(alloc, submit_index) {
+                self.crashes.show(self.client, self.progress, alloc, &task, run).await;
             }
         }
         self.print_next_step(deployment);
@@ -167,8 +170,8 @@ impl<'a> Monitor<'a> {
             let (current, others): (Vec<_>, Vec<_>) =
                 response.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
             for alloc in current.iter().filter(|a| a.create_index >= submit_index || a.eval_id == eval.id) {
-                for (task, failed_at) in self.print_updates(alloc, submit_index) {
-                    self.crashes.show(self.client, self.progress, alloc, &task, failed_at).await;
+                for (task, run) in self.print_updates(alloc, submit_index) {
+                    self.crashes.show(self.client, self.progress, alloc, &task, run).await;
                 }
             }
             // Ignore a deployment that had already succeeded before this submission.
@@ -285,11 +288,11 @@ impl<'a> Monitor<'a> {
     }
 
     /// Prints an allocation's new events: placement, setup, task starts, failures and check results. Returns the tasks that have newly
-    /// crashed or become unhealthy, with the time of the last such event.
-    fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) -> BTreeMap<String, i64> {
+    /// crashed or become unhealthy, with the runs in which they did.
+    fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) -> BTreeSet<(String, Run)> {
         let id = self.id(alloc.id.as_str());
         let printed = self.printed.entry(alloc.id.to_string()).or_default();
-        let (mut updates, mut failures) = (Vec::new(), BTreeMap::new());
+        let (mut updates, mut failures) = (Vec::new(), BTreeSet::new());
         let is_new = printed.insert("placed".to_owned());
         if is_new {
             updates.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
@@ -297,7 +300,7 @@ impl<'a> Monitor<'a> {
         for (task, state) in &alloc.task_states {
             // Do not report an exit after the stop request as a success: a task may exit with 0 because it was asked to stop.
             let stopped_at = state.events.iter().find(|e| e.event_type == event::KILLING).map_or(i64::MAX, |e| e.time);
-            for task_event in &state.events {
+            for (position, task_event) in state.events.iter().enumerate() {
                 let key = format!("{task} {} {}", task_event.event_type, task_event.time);
                 let (is_ok, message) = match task_event.event_type.as_str() {
                     event::RECEIVED => continue,
@@ -316,7 +319,7 @@ impl<'a> Monitor<'a> {
                     // A service's main task that exits with 0 has failed too, which shows in its restart.
                     let is_restarted = task_event.event_type == event::RESTARTING && !alloc.job_type.is_batch();
                     if (has_crashed && !is_ok) || is_restarted || task_event.event_type == event::ALLOC_UNHEALTHY {
-                        failures.insert(task.clone(), task_event.time);
+                        failures.insert((task.clone(), Run::of(&state.events, position)));
                     }
                     updates.push((is_ok, message));
                 }

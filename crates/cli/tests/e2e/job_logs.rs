@@ -8,6 +8,7 @@ use crate::{
     job::{Job, batch, seconds, service},
     world::{eventually, world},
 };
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 /// The lines of merged output without their allocation IDs.
@@ -210,6 +211,11 @@ fn failing_job_run_prints_each_distinct_failure_once() {
             Running::start(world.command(&[flags, &["job", "run", "-json", file.to_str().unwrap()]].concat()))
         };
         let running = start("shop", &[]);
+        // The monitor falls behind, and reads each run's output after later runs have added theirs.
+        running.wait_for("placed: ");
+        running.signal(Signal::SIGSTOP);
+        eventually("the last run fails", || (agent.api().get("/v1/job/shop/allocations")[0]["ClientStatus"] == "failed").then_some(()));
+        running.signal(Signal::SIGCONT);
         running.wait_for("    | OSError: full\n");
         let output = eventually("both failures are printed", || Some(running.stdout()).filter(|out| out.matches("| 50\n").count() >= 2));
         let counts = ["last output of task \"t\"", "| KeyError: url", "| OSError: full"].map(|part| output.matches(part).count());

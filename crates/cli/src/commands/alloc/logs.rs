@@ -9,7 +9,7 @@ mod print;
 mod reader;
 mod scope;
 
-pub(crate) use crashes::CrashOutput;
+pub(crate) use crashes::{CrashOutput, Run};
 pub(super) use reader::last_lines;
 
 use super::resolve::{self, Target};

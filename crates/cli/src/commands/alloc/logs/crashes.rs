@@ -6,7 +6,10 @@ use super::{
 };
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, node::LogKind, types::AllocationListStub};
-use floe_model::{Timestamp, alloc::event};
+use floe_model::{
+    Timestamp,
+    alloc::{TaskEvent, event},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of lines shown from each stream. They are separate, so that output flushed at exit cannot displace a traceback.
@@ -15,6 +18,27 @@ const LINES: [(LogKind, usize); 2] = [(LogKind::Stdout, 10), (LogKind::Stderr, 3
 const MAX_LINE_CHARS: usize = 500;
 /// How many failures of one task are examined. This bounds the requests for a group with many allocations.
 const MAX_FAILURES: usize = 10;
+
+/// How many lines of later runs may follow the failed one when its output is read.
+const LATER_LINES: usize = 200;
+
+/// The times between which one run of a task wrote its output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Run {
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+}
+
+impl Run {
+    /// The run to which the event at `position` belongs.
+    pub(crate) fn of(events: &[TaskEvent], position: usize) -> Self {
+        let mut earlier = events.iter().take(position).rev().skip_while(|e| e.event_type != event::STARTED);
+        // The shim reads a run's last output after it has taken the exit's time, but before the restart is decided.
+        let since = earlier.find(|e| [event::TERMINATED, event::RESTARTING].contains(&e.event_type.as_str()));
+        let until = events.iter().skip(position).find(|e| e.event_type == event::RESTARTING);
+        Self { since: since.map(|e| Timestamp(e.time)), until: until.map(|e| Timestamp(e.time)) }
+    }
+}
 
 /// What has been shown for one task of a group.
 #[derive(Default)]
@@ -34,22 +58,15 @@ pub(crate) struct CrashOutput {
 }
 
 impl CrashOutput {
-    /// Prints what `task` wrote in the run that failed at `failed_at`, unless the same output has been shown before.
-    pub(crate) async fn show(
-        &mut self,
-        client: &ApiClient,
-        progress: &mut Progress,
-        alloc: &AllocationListStub,
-        task: &str,
-        failed_at: i64,
-    ) {
+    /// Prints what `task` wrote in a failed run, unless the same output has been shown before.
+    pub(crate) async fn show(&mut self, client: &ApiClient, progress: &mut Progress, alloc: &AllocationListStub, task: &str, run: Run) {
         let shown = self.shown.entry((alloc.task_group.clone(), task.to_owned())).or_default();
         if self.is_denied || shown.failures >= MAX_FAILURES || self.failed_nodes.contains(alloc.node_id.as_str()) {
             return;
         }
         shown.failures += 1;
         let id = output::id(alloc.id.as_str(), false);
-        let lines = match last_output(client, alloc, task, failed_at).await {
+        let lines = match last_output(client, alloc, task, run).await {
             Ok(lines) => lines,
             Err(error) if error.downcast_ref().is_some_and(is_not_started) => return,
             Err(error) if status(&error) == Some(403) => {
@@ -84,21 +101,24 @@ impl CrashOutput {
     }
 }
 
-/// The last lines of both streams since the task's previous exit, in order of time.
-async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str, failed_at: i64) -> anyhow::Result<Vec<(LogKind, Line)>> {
-    let events = || alloc.task_states.get(task).into_iter().flat_map(|state| &state.events);
-    let last_before = |kind: &str, end: i64| events().filter(|e| e.event_type == kind && e.time < end).map(|e| e.time).max();
-    // The shim reads a run's last output after it has taken the exit's time, but before the restart is decided.
-    let previous_end = |started| last_before(event::TERMINATED, started).max(last_before(event::RESTARTING, started));
-    let since = last_before(event::STARTED, failed_at).and_then(previous_end).map(Timestamp);
+/// The run's last lines of both streams, in order of time.
+async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str, run: Run) -> anyhow::Result<Vec<(LogKind, Line)>> {
     let mut lines = Vec::new();
     for (kind, count) in LINES {
-        let options = Options { tail_lines: Some(count), since, whole_lines: true, timeout: Some(NODE_TIMEOUT), ..Options::default() };
+        let tail_lines = Some(count + LATER_LINES);
+        let options = Options { tail_lines, since: run.since, whole_lines: true, timeout: Some(NODE_TIMEOUT), ..Options::default() };
+        let mut stream = Vec::new();
         let keep = |line| {
-            lines.push((kind, line));
+            stream.push((kind, line));
             Ok(())
         };
         Reader::new(client, Source::new(alloc, task, kind), options).backlog(keep).await?;
+        let own = stream.partition_point(|(_, line)| run.until.is_none() || line.time <= run.until);
+        // If later runs have displaced all of it, theirs is the best output there is.
+        if own > 0 || stream.len() < count + LATER_LINES {
+            stream.truncate(own);
+        }
+        lines.extend(stream.split_off(stream.len().saturating_sub(count)));
     }
     lines.sort_by_key(|(_, line)| line.time);
     Ok(lines)
