@@ -12,7 +12,11 @@ let
   unit =
     service:
     assert builtins.all (name: service.${name} == [ ] || service.${name} == { }) unwritten;
-    assert removeAttrs service.unitConfig [ "ConditionPathExists" ] == { };
+    assert
+      removeAttrs service.unitConfig [
+        "ConditionPathExists"
+        "JobTimeoutSec"
+      ] == { };
     assert service.restartIfChanged && !service.reloadIfChanged;
     import ./unit.nix { inherit lib; } service + "Environment=PATH=${searchPath service}\n";
   # As on NixOS, a service finds only the packages of its `path`, and five more. guest.py fills these directories with Debian's programs.
