@@ -150,7 +150,7 @@ pub struct ImageRoot {
     /// Layer directories in overlayfs format, lowest first; at most [`MAX_IMAGE_LAYERS`]. Their on-disk owners are the ones that the task
     /// sees.
     pub layers: Vec<PathBuf>,
-    /// Directory for the writable layer. It is emptied when the task starts.
+    /// Directory for the writable layer. It is emptied when the task starts, except for `volumes` and named volumes in it.
     pub scratch: PathBuf,
     /// Whether the root is read-only, leaving only the task's directories and tmpfs mounts writable.
     pub read_only: bool,

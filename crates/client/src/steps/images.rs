@@ -101,7 +101,15 @@ impl ContainerImages {
             send(events, Event::DriverMessage(task, format!("Using {DEFAULT_STOP_SIGNAL} instead of the image's STOPSIGNAL: {error}")))
                 .await;
         }
-        Ok(config.build_spec(draft, &image, &self.host, alloc)?)
+        config.build_spec(draft, &image, &self.host, alloc)?;
+        let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env).join(", ");
+        // Only at the first start, so that restarts do not displace other events.
+        if !unmounted.is_empty() && !scratch_dir(&self.host.paths, &alloc.id, &draft.task.name).exists() {
+            let message =
+                format!("Data in the image's VOLUME {unmounted:.200} is lost when this allocation is replaced: mount a volume to keep it");
+            send(events, Event::DriverMessage(draft.task.name.clone(), message)).await;
+        }
+        Ok(())
     }
 
     /// Pulls a WebAssembly module from a registry and mounts its layer at [`MODULE_DIR`].

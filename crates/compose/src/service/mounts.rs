@@ -132,7 +132,7 @@ impl Service<'_> {
             // Compose keeps an anonymous volume when it recreates the container, so this one gets a name.
             None if mount.source.is_empty() && self.count == 1 => format!("{}_{}_{}", self.project.name, self.name, label(&mount.target)),
             None if mount.source.is_empty() => {
-                self.out.note(&mount.path, "each replica has its own volume, which is emptied when it restarts");
+                self.out.note(&mount.path, "each replica has its own volume, which is emptied when its allocation is replaced");
                 String::new()
             }
             None => return Err(Error::new(&mount.path, format!("the volume {:?} is not declared under volumes", mount.source))),

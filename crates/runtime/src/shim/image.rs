@@ -6,23 +6,23 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
 use nix::mount::MsFlags;
 use nix::unistd::{Gid, Uid, chown, unlinkat};
 
-use super::StartError;
 use super::rootfs::{ROOTFS, SCRATCH};
+use super::{StartError, image_volumes};
 use crate::error::{Context, SystemError};
-use crate::mount::{Access, DetachedTree, Root, fd_path, mount_new};
+use crate::mount::{Access, DetachedTree, Root, mount_new};
 use crate::spec::{ImageRoot, TaskSpec};
 
 /// Where the layers are mounted for overlayfs. The path is short because all layer paths must fit into one page.
 const LAYERS: &str = "/run/floe/shim/l";
 /// Directories that are mounted over. If the image made them symlinks, it could redirect those mounts.
-const MOUNT_POINTS: [&str; 3] = ["proc", "sys", "dev"];
+pub(super) const MOUNT_POINTS: [&str; 3] = ["proc", "sys", "dev"];
 
 /// Mounts the image at [`ROOTFS`].
 pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsFd) -> Result<Root, StartError> {
@@ -48,6 +48,7 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
     }
     // overlayfs expects the top layer first.
     lower.reverse();
+    image_volumes::discard_other_changes(spec, image, &lower)?;
     create_scratch(spec, image)?;
     let options = format!("lowerdir={},upperdir={SCRATCH}/upper,workdir={SCRATCH}/work,index=off", lower.join(":"));
     let mut flags = if spec.is_privileged() { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NODEV };
@@ -68,55 +69,21 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
     Ok(root)
 }
 
-/// Creates an empty upper directory, so that every start gets a pristine image.
+/// Creates the overlay's directories where they are missing, and mounts them at [`SCRATCH`].
 fn create_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError> {
-    match fs::remove_dir_all(&image.scratch) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(SystemError::new(format!("empty {}", image.scratch.display()), error));
-        }
-        _ => {}
-    }
-    DirBuilder::new().mode(0o700).create(&image.scratch).context(|| format!("create {}", image.scratch.display()))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&image.scratch).context(|| format!("create {}", image.scratch.display()))?;
+    let restrict = || format!("restrict {} to the agent", image.scratch.display());
+    chown(&image.scratch, Some(Uid::effective()), None).context(restrict)?;
+    fs::set_permissions(&image.scratch, fs::Permissions::from_mode(0o700)).context(restrict)?;
     for name in ["upper", "work"] {
         let path = image.scratch.join(name);
-        DirBuilder::new().create(&path).context(|| format!("create {}", path.display()))?;
+        DirBuilder::new().recursive(true).create(&path).context(|| format!("create {}", path.display()))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).context(|| format!("open {}", path.display()))?;
     }
     let (uid, gid) = (Uid::from_raw(spec.host_root_id()), Gid::from_raw(spec.host_root_id()));
     chown(&image.scratch.join("upper"), Some(uid), Some(gid)).context(|| "give the task its root")?;
     let tree = DetachedTree::clone_of(&image.scratch)?;
     tree.attach(Root::open(Path::new(SCRATCH))?.find(Path::new("/")).context(|| format!("open {SCRATCH}"))?.as_fd())
-}
-
-/// Makes each volume declared by the image a separate mount, which stays writable when the root becomes read-only. An empty volume is a
-/// plain directory outside the overlay, as under Docker; a volume with content stays in the overlay, which avoids copying it.
-pub(super) fn mount_volumes(root: &Root, image: &ImageRoot) -> Result<(), SystemError> {
-    for (i, volume) in image.volumes.iter().enumerate() {
-        let operation = || format!("create the image's volume {}", volume.display());
-        let target = match root.ensure_dir(volume) {
-            // Skip a dangling symlink, which may point into a later mount.
-            Err(error) if error.io().kind() == std::io::ErrorKind::AlreadyExists => continue,
-            target => target?,
-        };
-        let mut source = fd_path(&target);
-        let resolved = fs::read_link(&source).context(operation)?;
-        if resolved == Path::new(ROOTFS) || MOUNT_POINTS.iter().any(|name| resolved.starts_with(Path::new(ROOTFS).join(name))) {
-            continue;
-        }
-        let metadata = fs::metadata(&source).context(operation)?;
-        if metadata.is_dir() && fs::read_dir(&source).context(operation)?.next().is_none() {
-            source = Path::new(SCRATCH).join(format!("volume{i}"));
-            fs::create_dir(&source).context(operation)?;
-            chown(&source, Some(metadata.uid().into()), Some(metadata.gid().into())).context(operation)?;
-            fs::set_permissions(&source, metadata.permissions()).context(operation)?;
-        }
-        let tree = DetachedTree::clone_of(&source)?;
-        if !image.privileged {
-            tree.restrict(Access::READ_WRITE)?;
-        }
-        tree.attach(target.as_fd())?;
-    }
-    Ok(())
 }
 
 /// Mounts a per-task file at `/etc/<name>`, replacing whatever the image has there. It is writable unless the root is read-only.

@@ -21,6 +21,7 @@ mod external;
 mod hook_root;
 mod idmap;
 mod image;
+mod image_volumes;
 mod init;
 mod init_program;
 mod journal;

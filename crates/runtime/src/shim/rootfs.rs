@@ -189,7 +189,7 @@ impl Builder<'_> {
 
     /// Adds what an image cannot provide, such as its host name and resolver files. All other files come from the image.
     fn add_image_files(&self, image: &ImageRoot) -> Result<(), SystemError> {
-        image::mount_volumes(&self.root, image)?;
+        super::image_volumes::mount(&self.root, image)?;
         let hostname = Some(format!("{}\n", self.spec.container_hostname()));
         for (name, content) in [("resolv.conf", &self.spec.resolv_conf), ("hosts", &self.spec.hosts), ("hostname", &hostname)] {
             // Skipped if the host has no such file either.

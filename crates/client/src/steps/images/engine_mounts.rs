@@ -41,6 +41,20 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
     convert_dev_mounts(spec, env)
 }
 
+/// The image's volumes that the job mounts nothing at, above or in.
+pub(super) fn unmounted_volumes(spec: &TaskSpec, task: &Task, env: &TaskEnv) -> Vec<String> {
+    let Some(image) = &spec.image else { return Vec::new() };
+    let mount_blocks = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
+    let mounted: Vec<PathBuf> = (mount_blocks.filter_map(|block| block.get("target")?.as_str()))
+        .chain(task.volume_mounts.iter().map(|mount| mount.destination.as_str()))
+        .map(|destination| Path::new("/").join(env.interpolate(destination)))
+        .chain(spec.binds.iter().map(|bind| bind.destination.clone()))
+        .chain(image.tmpfs.iter().map(|tmpfs| tmpfs.destination.clone()))
+        .collect();
+    let unmounted = image.volumes.iter().filter(|volume| !mounted.iter().any(|path| volume.starts_with(path) || path.starts_with(volume)));
+    unmounted.map(|volume| volume.display().to_string()).collect()
+}
+
 /// Mounts an empty directory of the task in place of a container engine's missing socket or log directory. Creating it on the node would
 /// leave a directory where a daemon later needs its socket.
 fn replace_missing_engine_paths(spec: &mut TaskSpec) {
@@ -54,7 +68,7 @@ fn replace_missing_engine_paths(spec: &mut TaskSpec) {
 
 fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {
     let source = match &spec.image {
-        // An anonymous volume lives as long as the writable layer.
+        // An anonymous volume lives as long as the allocation.
         Some(image) if mount.source.is_empty() => image.scratch.join(format!("anonymous{}", spec.binds.len())),
         _ if is_valid_name(&mount.source) => volumes_dir.join(&mount.source),
         _ => return Err(format!("config: mount: {:?} is not a volume name; use letters, digits, '_', '.' and '-'", mount.source)),
