@@ -6,26 +6,30 @@
 //! | a prepublished key is due | publish it |
 //! | the active key is halfway to rotation, and none is prepublished | prepublish the next key |
 //! | a key in use is not wrapped by a configured KEK | add the wrap; wraps are never removed |
-//! | a CA key is not encrypted, or is encrypted with a rekeying key | encrypt it with the active key |
-//! | variables are encrypted with a rekeying key | re-encrypt them with the active key |
+//! | a CA key is not encrypted, or is encrypted with an outdated key | encrypt it with the active key |
+//! | variables are encrypted with an outdated key | re-encrypt them with the active key |
 //! | a key has long been inactive, encrypts nothing, and no task may hold its tokens | delete it |
+//!
+//! A key is outdated if it is rekeying, has long been inactive, or is inactive in a crowded keyring.
 
 use floe_model::{Nanos, Timestamp, keyring::KeyId};
 use floe_state::{
     State,
-    keyring::{Activation, KeyState, MAX_WRAPS, WrappedKey},
+    keyring::{Activation, KeyState, MAX_ROOT_KEYS, MAX_WRAPS, WrappedKey},
 };
 use std::collections::BTreeSet;
 
 /// The minimum [`Config::rotation_threshold`]. Creating keys faster than inactive ones are deleted would fill the keyring.
 pub const MIN_ROTATION_THRESHOLD: Nanos = Nanos::from_hours(1);
+/// From this many keys on, inactive keys are emptied at once. Half of the limit leaves capacity for the keys of a restored snapshot.
+const CROWDED_KEYS: usize = MAX_ROOT_KEYS / 2;
 
 /// Root key lifetimes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
     /// How long a key stays active before it is rotated.
     pub rotation_threshold: Nanos,
-    /// How long an inactive key that encrypts nothing is kept.
+    /// How long a key stays inactive before its data is re-encrypted and it is deleted.
     pub gc_threshold: Nanos,
 }
 
@@ -80,8 +84,10 @@ pub fn steps(state: &State, local: &LocalKeys<'_>, now: Timestamp, config: Confi
     }
     steps.extend(state.root_keys().filter(|key| lacks_wrap(state, key, local)).map(|key| Step::Rewrap(key.id.clone())));
     if local.unwrapped.contains(&active.id) {
-        steps.extend(cas_to_encrypt(state, local).map(Step::EncryptCa));
-        steps.extend(keys_to_reencrypt(state, local).map(Step::Reencrypt));
+        let outdated = outdated_keys(state, active, now, config);
+        steps.extend(cas_to_encrypt(state, local, &outdated).map(Step::EncryptCa));
+        let readable = outdated.intersection(local.unwrapped);
+        steps.extend(readable.filter(|id| state.variables_encrypted_with(id) > 0).cloned().map(Step::Reencrypt));
     }
     let is_expired = |key: &WrappedKey| key.state == KeyState::Inactive && key.since.plus(config.gc_threshold) <= now;
     let expired =
@@ -110,23 +116,30 @@ fn lacks_wrap(state: &State, key: &WrappedKey, local: &LocalKeys<'_>) -> bool {
 }
 
 /// The trusted CAs whose private keys are available locally and need to be encrypted with the active key.
-fn cas_to_encrypt<'a>(state: &'a State, local: &'a LocalKeys<'_>) -> impl Iterator<Item = Vec<u8>> {
+fn cas_to_encrypt<'a>(state: &'a State, local: &'a LocalKeys<'_>, outdated: &'a BTreeSet<KeyId>) -> impl Iterator<Item = Vec<u8>> {
     let is_trusted = move |position: usize, certificate: &[u8]| match state.ca_state() {
         None => position == 0,
         Some(known) => known.trusted().contains(&certificate),
     };
     let is_due = move |certificate: &[u8]| match state.encrypted_ca(certificate) {
         None => true,
-        Some(encrypted) => state.root_key(&encrypted.key.key).is_none_or(|key| key.state == KeyState::Rekeying),
+        Some(encrypted) => state.root_key(&encrypted.key.key).is_none_or(|key| outdated.contains(&key.id)),
     };
     let due = local.cas.iter().enumerate().filter(move |(position, der)| is_trusted(*position, der) && is_due(der));
     due.map(|(_, certificate)| certificate.clone())
 }
 
-/// The rekeying keys that are unwrapped locally and still encrypt variables.
-fn keys_to_reencrypt<'a>(state: &'a State, local: &'a LocalKeys<'_>) -> impl Iterator<Item = KeyId> {
-    let rekeying = state.root_keys().filter(|key| key.state == KeyState::Rekeying && local.unwrapped.contains(&key.id));
-    rekeying.filter(|key| state.variables_encrypted_with(&key.id) > 0).map(|key| key.id.clone())
+/// The keys whose data is due for re-encryption. Without that, each rotation would leave a key behind until the keyring is full.
+fn outdated_keys(state: &State, active: &WrappedKey, now: Timestamp, config: Config) -> BTreeSet<KeyId> {
+    let is_crowded = state.root_keys().count() >= CROWDED_KEYS;
+    // A server may have only a KEK that does not wrap the active key, and would lose the data that it can read now.
+    let keeps_readers = |key: &WrappedKey| key.wraps.iter().all(|wrap| active.is_wrapped_by(&wrap.kek));
+    let outdated = state.root_keys().filter(|key| match key.state {
+        KeyState::Rekeying => true,
+        KeyState::Inactive => is_crowded || (key.since.plus(config.gc_threshold) <= now && keeps_readers(key)),
+        KeyState::Active | KeyState::Prepublished { .. } => false,
+    });
+    outdated.map(|key| key.id.clone()).collect()
 }
 
 #[cfg(test)]
@@ -271,13 +284,12 @@ mod tests {
         assert_eq!((c.run_until_idle(&keks, &ca), c.active()), (vec![], id(1)));
         c.now = publish;
         assert_eq!((c.run_until_idle(&keks, &ca), c.active()), (vec![Step::Publish(id(2))], id(2)));
-        // The first key is kept as long as it encrypts the CA key.
         c.now = publish.plus(Nanos(24 * HOUR));
-        assert_eq!(c.run_until_idle(&keks, &ca), []);
+        assert_eq!(c.run_until_idle(&keks, &ca), [Step::EncryptCa(b"ca".to_vec()), Step::Delete(id(1))]);
         c.create(&keks, Activation::Full);
         assert_eq!(c.run_until_idle(&keks, &ca), [Step::EncryptCa(b"ca".to_vec())]);
         c.now = c.now.plus(Nanos(HOUR));
-        assert_eq!(c.run_until_idle(&keks, &ca), [Step::Delete(id(1)), Step::Delete(id(2))]);
+        assert_eq!(c.run_until_idle(&keks, &ca), [Step::Delete(id(2))]);
     }
 
     #[test]
@@ -300,7 +312,32 @@ mod tests {
     }
 
     #[test]
-    fn only_full_rotation_reencrypts_variables() {
+    fn years_of_rotations_leave_no_keys_behind() {
+        let mut c = Cluster::new();
+        for week in 0..400 {
+            c.run_until_idle(&keks(&["a"]), &[b"ca".to_vec()]);
+            assert!(c.state.root_keys().count() <= 2, "week {week}");
+            c.put(&format!("v{week}"), &c.active());
+            c.now = c.now.plus(Nanos(7 * 24 * HOUR));
+        }
+        assert!(c.created > MAX_ROOT_KEYS);
+        assert_eq!(c.state.variables().filter(|v| c.state.root_key(&v.items.key).is_some()).count(), 400);
+    }
+
+    #[test]
+    fn data_stays_readable_with_a_kek_that_the_active_key_lacks() {
+        let mut c = Cluster::new();
+        let (a, both) = (keks(&["a"]), keks(&["a", "b"]));
+        c.run_until_idle(&both, &[]);
+        c.put("x", &id(1));
+        c.create(&a, Activation::Now);
+        c.now = c.now.plus(Nanos(HOUR));
+        assert_eq!(c.run_until_idle(&a, &[]), []);
+        assert_eq!(c.run_until_idle(&both, &[]), [Step::Rewrap(id(2)), Step::Reencrypt(id(1)), Step::Delete(id(1))]);
+    }
+
+    #[test]
+    fn only_full_rotation_reencrypts_variables_at_once() {
         let mut c = Cluster::new();
         let keks = keks(&["a"]);
         c.run_until_idle(&keks, &[]);

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// The maximum number of root keys, enough for some years of rotations.
+/// The maximum number of root keys.
 pub const MAX_ROOT_KEYS: usize = 64;
 /// The maximum number of wrapped copies of a root key.
 pub const MAX_WRAPS: usize = 16;
@@ -210,7 +210,10 @@ pub enum KeyringRefusal {
     #[error("another root key was activated concurrently: check floe operator root keyring list, and rotate again if needed")]
     OtherActive,
     /// The keyring is at [`MAX_ROOT_KEYS`].
-    #[error("there are {MAX_ROOT_KEYS} root keys already: remove some that are inactive (floe operator root keyring remove)")]
+    #[error(
+        "there are {MAX_ROOT_KEYS} root keys already: remove some that are inactive (floe operator root keyring remove); the leader \
+         re-encrypts their data by itself, if it can decrypt them"
+    )]
     TooMany,
     /// The key has no wrapped copy, so it could never be decrypted.
     #[error("the root key is not wrapped by any key-encryption key, so it could never be decrypted")]

@@ -66,6 +66,26 @@ fn reconfigure(servers: &[Arc<Agent>], blocks: &Value) {
 }
 
 #[test]
+fn a_full_keyring_is_reported_and_its_keys_can_be_removed_without_loss() {
+    world(|world| {
+        let file = kek(world, "a.kek");
+        let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": file } }));
+        let server = server.set(|c| c["notifications"] = json!({ "delay": "1s" })).start();
+        let (api, first) = (server.api(), id(&wait_keys_settled(&server)));
+        for n in 1..64 {
+            api.put(&format!("/v1/var/v{n}"), &json!({ "Items": { "n": n.to_string() } }));
+            api.put("/v1/operator/keyring/rotate", &json!({}));
+        }
+        keyring(world, &server, &["rotate", "-full"]).fails(1, &["64 root keys already"]);
+        wait_keys_settled(&server);
+        api.wait("a problem opens", "/v1/problems", |open| open.to_string().contains("keyring-full").then_some(()));
+        keyring(world, &server, &["remove", &first]).ok();
+        keyring(world, &server, &["rotate", "-full"]).ok();
+        (1..64).for_each(|n| assert_eq!(api.get(&format!("/v1/var/v{n}"))["Items"]["n"], n.to_string()));
+    });
+}
+
+#[test]
 fn keys_are_rotated_prepublished_and_removed() {
     world(|world| {
         let file = kek(world, "a.kek");
