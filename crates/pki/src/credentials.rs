@@ -1,6 +1,7 @@
 //! A running agent's certificate and trusted CAs. Both can be replaced without affecting open connections; each new handshake uses the
 //! current ones.
 
+mod expiry;
 mod foreign;
 mod verifier;
 
@@ -12,8 +13,9 @@ use crate::{
 use floe_model::Timestamp;
 use rustls::{ClientConfig, ServerConfig, sign::CertifiedKey};
 use std::{
+    collections::BTreeMap,
     fmt,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, Mutex, PoisonError, RwLock},
 };
 use verifier::{CertResolver, ExpectedPeer, Verifier};
 
@@ -47,6 +49,8 @@ struct Shared {
     /// Locked only to clone or swap the pointer.
     current: RwLock<Arc<Material>>,
     clock_lag: LagTracker,
+    /// Agents with an expired certificate, and when each was last refused.
+    expired_peers: Mutex<BTreeMap<AgentId, (Peer, Timestamp)>>,
 }
 
 /// The parts that are replaced atomically.
@@ -69,7 +73,8 @@ impl Credentials {
     /// If the certificate is for another key, or is invalid under `trust`.
     pub fn new(key: Keypair, certificate: CertificateDer<'static>, trust: Trust, clock: Clock) -> Result<Self, CredentialsError> {
         let material = Material::new(&key, certificate, trust)?;
-        Ok(Self(Arc::new(Shared { key, clock, current: RwLock::new(Arc::new(material)), clock_lag: LagTracker::default() })))
+        let current = RwLock::new(Arc::new(material));
+        Ok(Self(Arc::new(Shared { key, clock, current, clock_lag: LagTracker::default(), expired_peers: Mutex::default() })))
     }
 
     /// Replaces the certificate and trusted CAs. Open connections continue; all later handshakes use the new ones.
@@ -179,6 +184,11 @@ impl Shared {
             if trust.verify(chain, *not_before).is_ok() {
                 self.clock_lag.record(ClockLag { name: name.clone(), not_before: *not_before, now: *now });
             }
+        }
+        if let Err(PeerError::Expired { not_after, .. }) = &verified
+            && let Ok(peer) = trust.verify(chain, *not_after)
+        {
+            self.record_expired(peer);
         }
         verified
     }

@@ -17,6 +17,11 @@ impl Validity {
         let lifetime = self.not_after.since(self.not_before);
         self.not_before.plus(Nanos(lifetime.0.max(0) / 3 * 2))
     }
+
+    /// When an agent renews its own certificate: after a day, so that its machine can be off for nearly the whole lifetime.
+    pub fn renew_early_at(self) -> Timestamp {
+        self.renew_at().min(self.not_before.plus(Nanos::from_hours(24)))
+    }
 }
 
 #[cfg(test)]

@@ -51,6 +51,14 @@ pub enum Security {
 }
 
 impl Security {
+    /// See [`Credentials::expiry_message`].
+    pub fn expiry_message(&self) -> Option<String> {
+        match self {
+            Security::Plain => None,
+            Security::Tls(credentials) => credentials.expiry_message(),
+        }
+    }
+
     /// Evidence from peer certificates that the local clock is behind, if any. See [`Credentials::clock_lag`].
     pub fn clock_lag(&self) -> Option<ClockLag> {
         match self {
@@ -234,7 +242,10 @@ impl Channels {
                     // The connection had died unnoticed. The request was not sent, so retry it on a new connection.
                     Some(unsent) if dead_generation.is_none() => (request, dead_generation) = (unsent, Some(generation)),
                     message => {
-                        let reason = floe_errors::chain(failed.error());
+                        let mut reason = floe_errors::chain(failed.error());
+                        if let Dialer::Security(security) = &self.dialer {
+                            reason.extend(security.expiry_message().map(|message| format!("; {message}")));
+                        }
                         return Err(CallError::Broken { address: address.to_owned(), reason, unsent: message.is_some() });
                     }
                 },

@@ -1,9 +1,10 @@
-//! Keeps the identity current: renews the certificate after two thirds of its lifetime, and tracks the cluster's CAs.
+//! Keeps the identity current: renews the certificate daily, and tracks the cluster's CAs.
 
 use super::{Identity, Record, now};
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use floe_api::rpc::{self, AskAuthorities, AskAuthorityKey, Authorities, AuthorityKey, Renew, Renewed};
+use floe_model::{Nanos, Timestamp};
 use floe_pki::{Ca, CertificateDer, Clock, Credentials, Fingerprint, Request, Trust};
 use floe_rpc::{Channels, Servers, read_body};
 use floe_server::{Server, rpc::CERTIFICATE_LIFETIME};
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the renewal time is checked. This bounds how late a clock jump or a suspend is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum time between renewals. To a client whose clock is ahead, even a new certificate looks due.
+const MIN_RENEWAL_INTERVAL: Nanos = Nanos::from_hours(1);
 /// Delay before a failed CA sync is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a server may take to respond.
@@ -22,10 +25,17 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Renews the certificate whenever it is due, until `stop` is cancelled.
 pub(crate) async fn run_renewal(identity: Arc<Identity>, servers: Servers, stop: CancellationToken) {
+    let mut renewed_at = None::<Timestamp>;
     loop {
-        if now() >= identity.credentials.validity().renew_at() {
+        let validity = identity.credentials.validity();
+        // A server that renewed while its clock was ahead has a certificate that its peers do not accept yet.
+        let is_due = now() >= validity.renew_early_at() || (identity.signers.is_some() && now() < validity.not_before);
+        if is_due && renewed_at.is_none_or(|at| !(0..MIN_RENEWAL_INTERVAL.0).contains(&now().since(at).0)) {
             match renew(&identity, &servers).await {
-                Ok(()) => tracing::info!(until = %identity.credentials.validity().not_after, "this machine's certificate is renewed"),
+                Ok(()) => {
+                    renewed_at = Some(now());
+                    tracing::info!(until = %identity.credentials.validity().not_after, "this machine's certificate is renewed");
+                }
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew this machine's certificate; retrying"),
             }
         }

@@ -144,7 +144,10 @@ pub(super) fn health(agent: &Agent) -> AgentHealth {
     });
     let client = agent.node.get().map(|node| match node.health() {
         health if health.ok => health,
-        health => PartHealth { message: unhealthy_message(&health.message, lag.as_ref()), ..health },
+        health => PartHealth {
+            message: agent.security.expiry_message().unwrap_or_else(|| unhealthy_message(&health.message, lag.as_ref())),
+            ..health
+        },
     });
     AgentHealth { client, server }
 }

@@ -19,7 +19,7 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
-/// Validity period of an agent certificate. Members renew theirs after two thirds of it.
+/// Validity period of an agent certificate. Members renew theirs daily.
 pub const CERTIFICATE_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
 
 /// Validity period of a cluster CA.
@@ -40,6 +40,11 @@ impl JoinHandler {
     /// Creates a handler. `secret` is the bootstrap secret of the initial servers, while it is configured.
     pub fn new(signers: Signers, credentials: Credentials, secret: Option<BootstrapSecret>) -> Self {
         Self { signers, credentials, secret, hosts: Arc::default(), ingress_nodes: Arc::default() }
+    }
+
+    /// The agents that this server has recently refused because their certificates have expired.
+    pub(crate) fn expired_peers(&self) -> Vec<floe_pki::Peer> {
+        self.credentials.expired_peers()
     }
 
     pub(crate) fn declare_hosts(&self, hosts: BTreeMap<String, Role>) {
