@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// The cluster version from which node pools are autoscaled.
 pub const POOL_SCALING: u32 = 13;
+/// The cluster version from which a named volume keeps its machine until the volume is deleted, even without a job.
+pub(crate) const UNUSED_VOLUMES_KEEP_MACHINES: u32 = 15;
 
 /// See [`crate::Command::Machine`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,12 +101,24 @@ impl State {
     }
 
     /// The name of a volume that may hold data on the node: a dynamic host volume, a writable static host volume, or a container's named
-    /// volume that is claimed.
+    /// volume that has not been deleted.
     pub fn volume_with_data(&self, id: &NodeId) -> Option<&str> {
         let dynamic = self.host_volumes().find(|volume| !id.is_empty() && volume.node_id == *id).map(|volume| volume.name.as_str());
         let named = || self.volume_claims().find(|c| c.named_volume && !c.released && c.node_id == *id).map(|c| c.volume_name.as_str());
         dynamic
             .or_else(named)
             .or_else(|| self.node(id)?.host_volumes.iter().find(|(_, volume)| !volume.read_only).map(|(name, _)| name.as_str()))
+            .or_else(|| self.recorded_volume(id))
+    }
+
+    /// A named volume that no job uses any more, or a claimed volume that the node does not offer now, as when its disk is missing.
+    fn recorded_volume(&self, id: &NodeId) -> Option<&str> {
+        if self.cluster_version() < UNUSED_VOLUMES_KEEP_MACHINES || self.node(id).is_none() {
+            return None;
+        }
+        let claim = self.volume_claims().find(|claim| claim.node_id == *id && (claim.named_volume || !claim.released));
+        let mut recorded = self.volume_statuses().map(|status| &status.volume).chain(self.volume_holds().map(|hold| &hold.volume));
+        let named = || recorded.find(|volume| volume.is_named() && volume.node_id == *id).map(|volume| volume.name.as_str());
+        claim.map(|claim| claim.volume_name.as_str()).or_else(named)
     }
 }

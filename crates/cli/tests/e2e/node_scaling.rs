@@ -8,6 +8,7 @@ use crate::{
     agent::Agent,
     api::text,
     files::floe,
+    images,
     job::{Job, service},
     world::{World, eventually, world},
 };
@@ -113,6 +114,38 @@ fn blocked_jobs_create_machines_and_idle_machines_without_volumes_are_deleted() 
         until("the other machine is removed", &|| machines(&server) == 0);
         cloud.run_machines(world);
         assert_eq!(cloud.project().servers.keys().collect::<Vec<_>>(), [&1, &2, &3]);
+    });
+}
+
+#[test]
+fn a_purged_jobs_named_volume_keeps_its_machine_until_it_is_deleted() {
+    world(|world| {
+        let (server, cloud) = reachable_server(world, |cloud| autoscaler(world, cloud, (0, 1), json!({})));
+        let layout = world.dir().join("layout");
+        images::image(world, "db").write_layout(&layout, "v1");
+        let job = images::job("db", &format!("oci:{}:v1", layout.display()))
+            .set(|j| j["NodePool"] = json!("workers"))
+            .task(|t| t["Config"]["mount"] = json!([{ "type": "volume", "source": "rows", "target": "/data" }]));
+        server.api().submit(&job);
+        eventually("the job runs", || {
+            cloud.run_machines(world);
+            (running(&server, &job) == 1).then_some(())
+        });
+        server.api().delete(&job.path("?purge=true"));
+        eventually("the autoscaler decides", || find_event(&server, "has the host volume \"rows\"").or(find_event(&server, "removed")));
+        let floe = |args: &[&str]| {
+            let command = world.command(args);
+            World::in_netns("/run/netns/h1".as_ref(), || crate::command::run(command))
+        };
+        server.api().wait("the task stops", "/v1/allocations", |all| {
+            all.as_array()?.iter().all(|alloc| alloc["ClientStatus"] == "complete").then_some(())
+        });
+        assert!(cloud.project().deleted.is_empty(), "the machine was deleted with its volume");
+
+        floe(&["volume", "delete", "rows"]).ok();
+        eventually("the machine is removed", || (machines(&server) == 0).then_some(()));
+        cloud.run_machines(world);
+        assert_eq!(cloud.project().deleted, [1]);
     });
 }
 

@@ -248,6 +248,7 @@ pub(super) fn boot(world: &World, name: &str, data: &Value) -> Arc<Agent> {
         c["client"]["servers"] = data["servers"].clone();
         c["client"]["node_pool"] = data["node_pool"].clone();
         c["client"]["memory_total_mb"] = json!(1000);
+        c["client"]["images"]["sources"] = json!([world.dir()]);
     });
     agent.start()
 }
