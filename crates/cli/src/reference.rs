@@ -1,6 +1,7 @@
 //! Generates reference pages from the code, and tests that they are current. `ACCEPT=1 cargo test -p floe --bin floe reference` rewrites them.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod advice;
 mod agent;
 mod cli;
 mod metrics;

@@ -60,6 +60,8 @@ pub(crate) enum BadConfig {
     Platform { expected: Platform, found: String },
     #[error("its manifest names {manifest} layers and its configuration {config}")]
     Layers { manifest: usize, config: usize },
+    #[error("it has {0} layers, and at most {MAX_LAYERS} are allowed: build it with fewer steps")]
+    TooManyLayers(usize),
 }
 
 #[derive(Deserialize)]
@@ -95,7 +97,10 @@ struct RawContainerConfig {
 pub(crate) fn parse(content: &[u8], platform: &Platform, layers: usize) -> Result<(ImageConfig, Vec<Digest>), BadConfig> {
     let raw: RawConfig = serde_json::from_slice(content).map_err(|e| BadConfig::Unreadable(e.to_string()))?;
     let ids = raw.rootfs.diff_ids.unwrap_or_default();
-    if ids.len() != layers || ids.len() > MAX_LAYERS {
+    if layers > MAX_LAYERS {
+        return Err(BadConfig::TooManyLayers(layers));
+    }
+    if ids.len() != layers {
         return Err(BadConfig::Layers { manifest: layers, config: ids.len() });
     }
     let matches = |found: &str, expected: &str| found.is_empty() || found == expected;
@@ -169,6 +174,16 @@ mod tests {
     fn a_record_without_volumes_round_trips() {
         let record = r#"{"user":"","env":{},"entrypoint":[],"cmd":["x"],"work_dir":"","stop_signal":"","is_wasm":false}"#;
         assert_eq!(serde_json::to_string(&serde_json::from_str::<ImageConfig>(record).unwrap()).unwrap(), record);
+    }
+
+    #[test]
+    fn the_layer_limit_is_named() {
+        let with_layers = |count: usize| {
+            let config = json!({ "rootfs": { "diff_ids": vec![Digest::of(b"x"); count] } });
+            parse(config.to_string().as_bytes(), &Platform::of("x86_64"), count)
+        };
+        assert!(with_layers(MAX_LAYERS).is_ok());
+        assert!(with_layers(MAX_LAYERS + 1).unwrap_err().to_string().contains("128 layers, and at most 127 are allowed"));
     }
 
     #[test]
