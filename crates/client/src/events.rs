@@ -18,6 +18,8 @@ use tokio_util::sync::DropGuard;
 pub(crate) enum Event {
     /// The servers updated the allocation in place.
     Updated(Arc<Allocation>),
+    /// The allocation was saved with the named pause.
+    PauseSaved(String),
     /// Skip the shutdown delays of the stop that follows.
     SkipShutdownDelay,
     /// The servers have deregistered the allocation's services; a stop follows.

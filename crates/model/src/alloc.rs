@@ -118,6 +118,9 @@ wire! {
         /// scheduling ignores it.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Retain" retain: bool,
+        /// floe extension: the volume operation for which the node keeps the tasks stopped. They start again when this is empty.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Pause" pause: String,
     }
 
     /// The health of an allocation within its deployment.

@@ -162,6 +162,15 @@ impl Allocation {
         self.is_healthy() || (self.deployment_id.is_empty() && self.job.as_ref().is_some_and(|job| job.job_type.is_system()))
     }
 
+    /// When the last main task started, if all of them run and the checks pass. This ignores the health in a deployment.
+    pub fn up_since(&self) -> Option<crate::Timestamp> {
+        let group = crate::disconnect::group_of(self).filter(|_| self.client_status == AllocClientStatus::Running)?;
+        let states = self.task_states.unpack();
+        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| states.get(&task.name));
+        let is_up = main_tasks().all(|task| task.state == TaskPhase::Running) && !self.health_check_results(group).contains(&Some(false));
+        main_tasks().map(|task| task.started_at).max().filter(|_| is_up)
+    }
+
     /// The result of each check that counts towards health; `None` for a check that the client has not reported.
     fn health_check_results(&self, group: &TaskGroup) -> Vec<Option<bool>> {
         if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {

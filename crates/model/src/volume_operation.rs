@@ -9,6 +9,12 @@ use std::fmt;
 
 /// The start of the desired description of an allocation that a hold stopped.
 pub const STOPPED_BY_HOLD: &str = "stopped because ";
+/// The start of the client description of an allocation whose tasks have all stopped for a pause. The name of the pause follows.
+pub const PAUSED_FOR: &str = "Tasks are paused for ";
+/// The attribute of a node that can pause allocations.
+pub const PAUSE_ATTRIBUTE: &str = "volumes.pause";
+/// The first cluster version in which operations form sets, pause allocations, and wait for them to run again.
+pub const VOLUME_SETS_SINCE: u32 = 15;
 
 string_enum! {
     /// A host volume from a client's configuration, one from the API, or a container's named volume.
@@ -32,6 +38,7 @@ string_enum! {
         Cleanup = "cleanup",
         Undo = "undo",
         Done = "done",
+        Resume = "resume",
     }
     /// Why allocations may not mount a volume.
     ///
@@ -56,6 +63,15 @@ wire! {
         "NodeName" node_name: String,
         /// Empty unless the volume is dynamic.
         "ID" id: VolumeId,
+    }
+
+    /// Backups or restores of several volumes, which succeed or fail together.
+    #[derive(Eq)]
+    pub struct VolumeSet {
+        /// The ID of the set's first operation.
+        "ID" id: String,
+        /// The number of volumes.
+        "Size" size: u32,
     }
 
     /// A backup, restore or move.
@@ -90,7 +106,7 @@ wire! {
         "Phase" phase: OperationPhase,
         /// The phase in which the first error occurred.
         "FailedPhase" failed_phase: Option<OperationPhase>,
-        /// Whether a restore or move has taken effect. It can no longer fail or be cancelled.
+        /// Whether a restore or move has taken effect. It can no longer be undone.
         "Committed" is_committed: bool,
         "CancelRequested" is_cancel_requested: bool,
         /// The first error. It is set while the operation is still undoing its work.
@@ -103,6 +119,17 @@ wire! {
         "HoldTime" hold_time: Timestamp,
         /// When they were allowed to start again.
         "ReleaseTime" release_time: Timestamp,
+        /// The allocations that were up when they were told to stop. The operation succeeds only if they, or their replacements, run again.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Stopped" stopped: Vec<AllocId>,
+        /// When all of them were up again.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "ResumeTime" resume_time: Option<Timestamp>,
+        /// Why they did not run again, although the work on the data succeeded.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Outage" outage: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Set" set: Option<VolumeSet>,
         "EndTime" end_time: Timestamp,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
@@ -205,6 +232,16 @@ impl DataOperation {
         self.status == OperationStatus::Running
     }
 
+    /// Whether another operation is the first of its set. That one opens the repository and runs the commands for all.
+    pub fn is_follower(&self) -> bool {
+        self.set.as_ref().is_some_and(|set| set.id != self.id)
+    }
+
+    /// Whether the operation stops the users of its `volume`.
+    pub fn stops_users(&self) -> bool {
+        self.takes_over || self.is_in_place() || (self.kind == OperationKind::Backup && self.consistency == Consistency::Stop)
+    }
+
     /// Whether this is a restore over the volume's own content.
     pub fn is_in_place(&self) -> bool {
         self.target.as_ref().is_some_and(|target| target.key() == self.volume.key())
@@ -230,6 +267,9 @@ impl fmt::Display for VolumeHold {
             HoldReason::Operation => write!(f, "{volume} is held by {kind} {id}"),
             HoldReason::Moved => {
                 let node = self.moved_to.as_ref().map_or("", |target| &target.node_name);
+                if id.is_empty() {
+                    return write!(f, "{volume} is a stale copy: the data is on node {node}");
+                }
                 write!(f, "{volume} is a stale copy: {kind} {id} put the data on node {node}; remove the copy with `floe volume delete`")
             }
             HoldReason::AwaitsData => write!(
@@ -245,6 +285,11 @@ impl fmt::Display for VolumeHold {
 }
 
 impl Allocation {
+    /// Whether the node has confirmed the current pause: no task runs, and none starts before the pause ends.
+    pub fn is_paused(&self) -> bool {
+        self.client_description.strip_prefix(PAUSED_FOR) == Some(self.desired_transition.pause.as_str())
+    }
+
     /// Whether a hold stopped the allocation. It is replaced like one that was migrated.
     pub fn is_stopped_by_hold(&self) -> bool {
         self.is_server_terminal() && self.desired_description.starts_with(STOPPED_BY_HOLD)

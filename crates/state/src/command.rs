@@ -39,7 +39,8 @@ use std::collections::BTreeSet;
 /// | 12 | stops without shutdown delays |
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
 /// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads; volume backups |
-pub const CLUSTER_VERSION: u32 = 14;
+/// | 15 | volume identities; backup sets |
+pub const CLUSTER_VERSION: u32 = 15;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
 /// while the group's main tasks are active.
@@ -323,6 +324,12 @@ impl Command {
             Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,
+            Command::VolumeData(change) if matches!(**change, crate::volume_operations::DataChange::StartSet { .. }) => {
+                floe_model::volume_operation::VOLUME_SETS_SINCE
+            }
+            Command::VolumeData(change) if matches!(**change, crate::volume_operations::DataChange::Accept(_)) => {
+                floe_model::volume_mark::MARKS_SINCE
+            }
             Command::VolumeData(_) => VOLUME_BACKUPS_SINCE,
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.backup.is_some()) => VOLUME_BACKUPS_SINCE,
             Command::Acl(change) if change.grants_service_proxy() => floe_model::service::proxy::SERVICE_PROXY_SINCE,

@@ -2,14 +2,15 @@
 
 use crate::{State, host_volumes::PendingAlloc};
 use floe_model::{
-    Allocation, JobKey, NodeId,
+    AllocClientStatus, Allocation, JobKey, NodeId,
     data_volume::mounted_named_volumes,
     disconnect::group_of,
     host_volume::VolumeClaim,
     ids::alloc_index,
     resources::Amounts,
+    task::LifecycleHook,
     volume::HOST_VOLUME,
-    volume_operation::{HoldReason, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
+    volume_operation::{HoldReason, PAUSE_ATTRIBUTE, VOLUME_SETS_SINCE, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,9 +56,20 @@ impl State {
         self.allocs_of_node(&key.node).filter(|alloc| mounted_by(alloc).contains(key)).collect::<Vec<_>>().into_iter()
     }
 
-    /// The allocations that mount a volume and have not ended.
+    /// The allocations that mount a volume, and have neither ended nor paused.
     pub fn running_users<'a>(&'a self, key: &VolumeKey) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_mounting(key).filter(|alloc| alloc.holds_resources())
+        self.allocs_mounting(key).filter(|alloc| alloc.holds_resources() && !alloc.is_paused())
+    }
+
+    /// Whether an operation pauses the allocation, rather than ending it. A poststop task must run before the data is read, and a batch job's
+    /// time limit would run out during a pause.
+    pub(crate) fn can_pause(&self, alloc: &Allocation) -> bool {
+        self.cluster_version() >= VOLUME_SETS_SINCE
+            && !alloc.is_terminal()
+            && alloc.client_status == AllocClientStatus::Running
+            && self.node(&alloc.node_id).is_some_and(|node| !node.status.is_unreachable() && node.attributes.contains_key(PAUSE_ATTRIBUTE))
+            && alloc.job.as_ref().is_some_and(|job| !job.job_type.is_batch())
+            && group_of(alloc).is_some_and(|group| group.tasks.iter().all(|task| task.hook() != Some(LifecycleHook::Poststop)))
     }
 
     /// The resources, by node, of the allocations that an operation stopped and that are waiting to start there again. Those of `except` are

@@ -3,11 +3,12 @@
 //! The leader chooses an operation's phases. Apply enforces what keeps the data safe in any order of them: a volume has one operation at a
 //! time, a separate target is held from the start, and a commit needs a held volume without running users.
 
+mod sets;
 mod start;
 
 use crate::State;
 use floe_model::{
-    AllocId, Timestamp, VolumeId,
+    AllocId, Nanos, Timestamp, VolumeId,
     backup_policy::Consistency,
     volume_operation::{DataOperation, OperationPhase, RepositoryStatus, VolumeBackupStatus, VolumeKey, VolumeRef},
 };
@@ -35,6 +36,14 @@ pub enum DataChange {
         /// Whether the caller may operate on a static volume that is not its namespace's alone, as a management token may.
         is_privileged: bool,
     },
+    /// Starts backups, or restores, as a set. An error or a cancellation of one applies to all, and they commit in one entry. The outcome is
+    /// the ID of the first.
+    StartSet {
+        /// The operations.
+        operations: Vec<DataOperation>,
+        /// As for [`DataChange::Start`].
+        is_privileged: bool,
+    },
     /// Moves an operation to its next phase.
     Advance(Advance),
     /// Asks the leader to undo an operation that is not committed.
@@ -55,6 +64,8 @@ pub enum DataChange {
     SetSizes(Vec<(VolumeRef, u64)>),
     /// Lifts an `awaits-data` hold, because the volume has its data.
     Release(VolumeRef),
+    /// Makes a volume's present content count, in place of data that is missing or elsewhere.
+    Accept(VolumeRef),
     /// Drops the hold and status of a static or named volume whose stale or incomplete content was deleted. Deleting a dynamic volume does
     /// this by itself.
     Deleted(VolumeRef),
@@ -106,6 +117,12 @@ pub struct Advance {
     pub error: Option<String>,
     /// Added to the operation's warnings.
     pub warning: Option<String>,
+    /// How long the allocations that were stopped have been up again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_for: Option<Nanos>,
+    /// Why they do not run again. The operation then ends as failed, but its result stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
 }
 
 /// The effect of an [`Advance`] on holds and claims.
@@ -114,7 +131,7 @@ pub enum HoldAction {
     /// No effect.
     #[default]
     None,
-    /// Holds the operation's `volume`, and stops its users. Has no effect in a restore to a separate copy.
+    /// Holds the operation's `volume`, and pauses or stops its users. Has no effect in a restore to a separate copy.
     Hold,
     /// Lifts that hold.
     Lift,

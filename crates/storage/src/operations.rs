@@ -19,14 +19,18 @@ mod swap;
 
 use crate::{
     transfer::VolumeCopy,
-    volumes::{VolumeDirs, VolumeSet},
+    volumes::{FormerMark, Ledger, VolumeDirs, VolumeSet},
 };
 use floe_api::rpc::{
-    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepCommand, StepRequest, StepResult, StepStatus, StepVolume, VolumeStep,
+    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepCommand, StepRequest, StepResult, StepStatus, StepVolume,
+    StepVolumeKind, VolumeStep,
 };
-use floe_model::Node;
+use floe_model::{
+    Node,
+    volume_operation::{VolumeKind, VolumeRef},
+};
 use floe_node::{link::Link, paths::NodePaths};
-use floe_restic::Repository;
+use floe_restic::{Repository, VolumeLabels};
 use futures::future::BoxFuture;
 use journal::Journal;
 use place::Place;
@@ -50,6 +54,8 @@ pub struct NodeContext {
     pub dirs: VolumeDirs,
     /// The host volumes.
     pub volumes: watch::Receiver<Arc<VolumeSet>>,
+    /// The record of their data.
+    pub ledger: Arc<Ledger>,
     /// The node, whose attributes say whether it can back up.
     pub node: watch::Sender<Arc<Node>>,
     /// The connection to the servers.
@@ -101,6 +107,7 @@ impl VolumeOperations {
                 let attributes = &mut Arc::make_mut(node).attributes;
                 attributes.retain(|name, _| name != RESTIC_ATTRIBUTE && name != BACKUP_PROBLEM_ATTRIBUTE);
                 attributes.extend([(name.to_owned(), value), (STEPS_ATTRIBUTE.to_owned(), "true".to_owned())]);
+                attributes.insert(floe_model::volume_operation::PAUSE_ATTRIBUTE.to_owned(), "true".to_owned());
             }
             is_changed
         });
@@ -120,8 +127,9 @@ impl VolumeOperations {
     /// The path of a volume, which is checked to be allowed as one. Only a named volume may be missing.
     ///
     /// # Errors
-    /// If this node has no such volume, or its path is unavailable.
+    /// If this node has no such volume, or its path or data is unavailable.
     pub async fn path(&self, volume: &StepVolume) -> Result<PathBuf, String> {
+        self.in_ledger(volume, Ledger::identify).await?;
         Ok(self.place(volume).await?.path)
     }
 
@@ -135,35 +143,83 @@ impl VolumeOperations {
                 Ok(StepResult { bytes: usage.bytes, files: usage.files, ..StepResult::default() })
             }
             VolumeStep::Command(command) => control.cancellable((self.context.run_command)(command.clone())).await.map(nothing),
-            VolumeStep::Snapshot => fs_snapshot::create(self.place(volume).await?, journal).await.map(nothing),
+            VolumeStep::Snapshot => {
+                self.in_ledger(volume, Ledger::identify).await?;
+                fs_snapshot::create(self.place(volume).await?, journal).await.map(nothing)
+            }
             VolumeStep::Backup(step) => {
                 let (repository, node) = (self.repository()?, self.context.node.borrow().clone());
-                let labels = backup::labels(operation, volume, step, &node);
+                let data_id = self.in_ledger(volume, Ledger::identify).await?;
+                let labels = VolumeLabels { data_id, ..backup::labels(operation, volume, step, &node) };
                 control.cancellable(backup::run(&repository, self.place(volume).await?, journal, (labels, step), control)).await
             }
             VolumeStep::Restore { snapshot } => {
                 restore::prepare(&self.repository()?, self.changeable_place(volume).await?, &journal, snapshot, control).await
             }
-            VolumeStep::Swap => restore::swap_in(self.repository(), self.changeable_place(volume).await?, journal, control).await,
+            VolumeStep::Swap => {
+                let result = restore::swap_in(self.repository(), self.changeable_place(volume).await?, journal.clone(), control).await?;
+                self.mark_new_content(volume, journal).await.map(|()| result)
+            }
             VolumeStep::CopyLive | VolumeStep::CopyFinal => {
                 let (copy, progress) = (self.copy(operation, self.changeable_place(volume).await?.path), control.progress());
                 let pass = async { if *step == VolumeStep::CopyLive { copy.live(&progress).await } else { copy.finish(&progress).await } };
                 let copied = control.cancellable(pass).await?;
+                if *step == VolumeStep::CopyFinal {
+                    self.mark_new_content(volume, journal).await?;
+                }
                 Ok(StepResult { bytes: copied.bytes, files: copied.files, bytes_added: copied.received_bytes, ..StepResult::default() })
             }
             VolumeStep::Undo | VolumeStep::Finish => self.end(operation, volume, journal, step).await.map(nothing),
             VolumeStep::Delete => {
                 let place = self.changeable_place(volume).await?;
-                blocking(move || place.delete_data()).await.map(nothing)
+                self.in_ledger(volume, move |ledger, volume| ledger.remove(volume, || place.delete_data())).await.map(nothing)
+            }
+            VolumeStep::Mark(order) => {
+                let order = order.clone();
+                self.in_ledger(volume, move |ledger, volume| ledger.obey(volume, &order)).await.map(nothing)
             }
         }
+    }
+
+    async fn mark_new_content(&self, volume: &StepVolume, journal: Journal) -> Result<(), String> {
+        let mark = move |ledger: &Ledger, volume: &VolumeRef| {
+            if journal.load::<FormerMark>()?.is_none() {
+                journal.save(&ledger.former(volume)?)?;
+            }
+            ledger.replace(volume, &journal.load::<swap::Restore>()?.map(|restore| restore.data_id).unwrap_or_default())
+        };
+        self.in_ledger(volume, mark).await
+    }
+
+    async fn in_ledger<T: Send + 'static>(
+        &self,
+        StepVolume { namespace, name, kind }: &StepVolume,
+        work: impl FnOnce(&Ledger, &VolumeRef) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        let (kind, id) = match kind {
+            StepVolumeKind::Static => (VolumeKind::Static, Default::default()),
+            StepVolumeKind::Dynamic(id) => (VolumeKind::Dynamic, id.clone()),
+            StepVolumeKind::Named => (VolumeKind::Named, Default::default()),
+        };
+        let volume = VolumeRef { namespace: namespace.clone(), name: name.clone(), kind, id, ..VolumeRef::default() };
+        let ledger = self.context.ledger.clone();
+        blocking(move || work(&ledger, &volume)).await
     }
 
     /// Runs `Undo` or `Finish`. The journals have the paths, so this succeeds if the operation failed because the volume is missing.
     async fn end(&self, operation: &str, volume: &StepVolume, journal: Journal, step: &VolumeStep) -> Result<(), String> {
         let is_undo = *step == VolumeStep::Undo;
         fs_snapshot::delete(&journal).await?;
-        blocking(move || if is_undo { swap::undo(&journal) } else { swap::finish(&journal) }).await?;
+        let end = move |ledger: &Ledger, volume: &VolumeRef| {
+            if is_undo {
+                swap::undo(&journal)?;
+                journal.load()?.map_or(Ok(()), |former| ledger.revert(volume, former))?;
+            } else {
+                swap::finish(&journal)?;
+            }
+            journal.remove::<FormerMark>()
+        };
+        self.in_ledger(volume, end).await?;
         let volumes = self.context.volumes.borrow().clone();
         let Ok(place) = Place::find(volume, &volumes, &NodePaths::new(self.context.dirs.data_dir())) else { return Ok(()) };
         let copy = self.copy(operation, place.path);
@@ -196,6 +252,10 @@ impl VolumeOperations {
         let repository = self.repository().ok().map(|repository| PathBuf::from(repository.location()));
         blocking(move || place.check_changeable(&volumes, repository.as_deref()).map(|()| place)).await
     }
+}
+
+impl journal::Record for FormerMark {
+    const KIND: &'static str = "mark";
 }
 
 /// Does disk work on a blocking thread.

@@ -18,6 +18,7 @@
 //! | restarting | `stop` | stopping | wake at the kill timeout |
 //! | backoff | `restart` | starting | start |
 //! | delaying, stopping | exited, start failed | dead | |
+//! | starting, running; backoff | `pause` | restarting, as in a group restart; waiting | signal, wake at the kill timeout |
 //! | dead | `restart_in_order` | waiting | |
 //! | dead | anything else | dead | |
 //!
@@ -212,7 +213,7 @@ impl TaskMachine {
                 Vec::new()
             }
             // The stop came before the process existed, so the signal is sent (again) now. The task still counts as having run.
-            Phase::Stopping { forced, .. } => {
+            Phase::Stopping { forced, .. } | Phase::Restarting { forced, .. } => {
                 self.state.state = TaskPhase::Running;
                 self.state.started_at = at;
                 if forced { vec![TaskAction::Kill] } else { vec![TaskAction::Signal] }
@@ -242,6 +243,8 @@ impl TaskMachine {
                 self.state.push_event(event);
                 self.apply_restart_policy(false, now, jitter)
             }
+            // A pause has cancelled the launch.
+            Phase::Restarting { .. } => self.start_again(),
             Phase::Stopping { .. } => {
                 self.mark_dead(now);
                 Vec::new()
@@ -359,6 +362,19 @@ impl TaskMachine {
         self.state.push_event(events::restart_signaled(now, reason));
         self.state.finished_at = Timestamp::default();
         self.restart_as_requested(now)
+    }
+
+    /// Stops the task, which then waits for its start condition. This does not count against its restart policy.
+    pub fn pause(&mut self, reason: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskAction> {
+        match self.phase {
+            Phase::Running | Phase::Restarting { .. } | Phase::Backoff { .. } => self.restart_in_order(reason, scope, now),
+            Phase::Starting => {
+                self.awaits_start_condition = true;
+                self.phase = Phase::Restarting { signal_at: Some(now), kill_at: now, forced: false, is_counted: false };
+                self.tick(now)
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Stops a running but unhealthy task, and treats the exit as a failure under its restart policy.

@@ -51,14 +51,33 @@ wire! {
         "OperationID" operation_id: String,
     }
 
-    /// Starts a backup.
+    /// Starts a backup of a volume, and of the others that its allocation writes.
     pub struct VolumeBackupRequest {
         "Volume" volume: VolumeSelector,
         /// `live`, `stop` or `snapshot`. The default is that of the job's `backup` block, or `live`.
         "Consistency" consistency: String,
     }
 
-    /// Starts a restore.
+    /// A further volume of a restore.
+    pub struct VolumeRestorePart {
+        "Volume" volume: VolumeSelector,
+        /// A snapshot ID or a prefix of it. The default is the volume's latest backup.
+        "SnapshotID" snapshot_id: String,
+    }
+
+    /// Another operation of a set.
+    pub struct VolumeSetMember {
+        /// Empty in a dry run.
+        "OperationID" operation_id: String,
+        "Source" source: Option<VolumeLocation>,
+        "Target" target: Option<VolumeLocation>,
+        /// The snapshot that is restored.
+        "SnapshotID" snapshot_id: String,
+        "SnapshotTime" snapshot_time: Timestamp,
+        "TakesOver" takes_over: bool,
+    }
+
+    /// Starts a restore of a backup, and of the others of its set.
     pub struct VolumeRestoreRequest {
         /// The volume whose backup is restored. It need not exist.
         "Volume" volume: VolumeSelector,
@@ -70,6 +89,12 @@ wire! {
         "TargetName" target_name: String,
         /// The target's node. The default is the node of the existing volume, or else the only node that is suitable.
         "TargetNode" target_node: String,
+        /// Further volumes to restore in the same stop, all or none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Together" together: Vec<VolumeRestorePart>,
+        /// Leaves out the other volumes of a backup's set. A `TargetName` implies this.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Only" only: bool,
         /// Validates the request and returns the operation, without an ID, instead of starting it.
         "DryRun" dry_run: bool,
     }
@@ -83,6 +108,11 @@ wire! {
         "Together" together: Vec<VolumeSelector>,
         /// Validates the request and returns the operation, without an ID, instead of starting it.
         "DryRun" dry_run: bool,
+    }
+
+    /// Accepts a volume's present content.
+    pub struct VolumeAcceptRequest {
+        "Volume" volume: VolumeSelector,
     }
 
     /// Deletes the old copy of a moved volume, or a named volume.
@@ -125,6 +155,14 @@ wire! {
         "HoldTime" hold_time: Timestamp,
         /// When they were allowed to start again.
         "ReleaseTime" release_time: Timestamp,
+        /// When those that had been running were up again.
+        "ResumeTime" resume_time: Timestamp,
+        /// Why they did not run again. The operation has then failed, although its work on the data is complete.
+        "Outage" outage: String,
+        /// Shared by the operations that succeed or fail together; empty for a single one.
+        "SetID" set_id: String,
+        /// The other operations of the set. Set only in the response that starts it.
+        "Together" together: Vec<VolumeSetMember>,
         "Scheduled" scheduled: bool,
         "StartTime" start_time: Timestamp,
         "EndTime" end_time: Timestamp,
@@ -152,6 +190,12 @@ wire! {
         "Consistency" consistency: String,
         /// Zero if unknown.
         "SizeBytes" size_bytes: u64,
+        /// The cluster that made the backup; empty if unknown.
+        "ClusterID" cluster_id: String,
+        /// The identity of the volume's data; empty if unknown.
+        "DataID" data_id: String,
+        /// The backups that were made together with this one.
+        "Set" set: Option<floe_model::volume_operation::VolumeSet>,
     }
 
     /// The status of the backup repository.

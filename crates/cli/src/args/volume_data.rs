@@ -24,8 +24,9 @@ pub(crate) struct VolumeWaitArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeBackupArgs {
-    /// Volume name, ID or ID prefix
-    pub(crate) volume: String,
+    /// Volume name, ID or ID prefix; the other volumes of its allocation are saved with it
+    #[arg(value_name = "VOLUME", required = true)]
+    pub(crate) volumes: Vec<String>,
     #[command(flatten)]
     pub(crate) select: VolumeSelectArgs,
     /// Overrides the consistency of the job's backup block; without a block, the default is live
@@ -51,8 +52,9 @@ pub(crate) struct VolumeBackupsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeRestoreArgs {
-    /// Name or ID of the volume that was backed up; it need not exist any more
-    pub(crate) volume: String,
+    /// Name or ID of the volume that was backed up; it need not exist any more. Volumes that were saved with it are restored too
+    #[arg(value_name = "VOLUME", required = true)]
+    pub(crate) volumes: Vec<String>,
     #[command(flatten)]
     pub(crate) select: VolumeSelectArgs,
     /// Backup ID or ID prefix; the default is the latest
@@ -64,6 +66,9 @@ pub(crate) struct VolumeRestoreArgs {
     /// Restore on this node; without -to, the new volume takes the place of the original
     #[arg(long, value_name = "NODE")]
     pub(crate) to_node: Option<String>,
+    /// Restore only the named volumes, without those that were saved with them
+    #[arg(long)]
+    pub(crate) only: bool,
     /// Do not ask before replacing a volume
     #[arg(long)]
     pub(crate) yes: bool,

@@ -43,7 +43,8 @@ pub(super) async fn fetch(host: &Host, steps: &Steps, alloc: &Allocation, events
             if Instant::now() + RETRY_INTERVAL >= deadline {
                 return Err(message);
             }
-            let error = format!("{message}. The previous allocation keeps running; retrying in {} s", RETRY_INTERVAL.as_secs());
+            let error =
+                format!("{message}. If the previous allocation still runs, it keeps running; retrying in {} s", RETRY_INTERVAL.as_secs());
             send(events, Event::PrefetchFailed { task: task.name.clone(), error, is_artifact }).await;
             sleep(RETRY_INTERVAL).await;
         }

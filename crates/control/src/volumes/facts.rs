@@ -1,8 +1,9 @@
 //! What an operation's next step depends on, extracted from the state.
 
 use floe_model::{
-    AllocId, Allocation, Nanos, NodeId,
+    AllocClientStatus, AllocId, Allocation, Nanos, NodeId, Timestamp,
     alloc::TaskPhase,
+    backup_policy::Consistency,
     volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeRef},
 };
 use floe_state::{State, host_volumes::PendingAlloc};
@@ -12,6 +13,28 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const MAX_COPIES_PER_NODE: usize = 2;
 /// How many operations of one kind copy data in the cluster at a time.
 pub const MAX_COPIES: usize = 16;
+/// How many backups and restores use an SFTP server at a time. A Hetzner Storage Box allows 10 connections, and the servers need some.
+pub const MAX_SFTP_CONNECTIONS: usize = 8;
+/// How long an allocation may take to run again, if its group sets no `healthy_deadline`.
+const RESUME_TIMEOUT: Nanos = Nanos::from_mins(5);
+/// How long a stopped allocation may be without a replacement.
+const PLACEMENT_TIMEOUT: Nanos = Nanos::from_secs(30);
+
+/// How far an allocation that an operation stopped is from running again. A later variant takes precedence.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resumption {
+    /// It, or its replacement, has been up since this time on its node's clock.
+    Up(Timestamp),
+    /// It is not up.
+    Down {
+        /// How long that may last.
+        timeout: Nanos,
+        /// Names the allocation and its state.
+        reason: String,
+    },
+    /// Another operation keeps it stopped.
+    Held,
+}
 
 /// Whether a node can be expected to respond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,11 +84,17 @@ pub struct Facts {
     pub awaits_sibling: bool,
     /// The least advanced of a move's companions.
     pub companion: Companion,
+    /// Whether the work of the current phase must wait for other operations of the set.
+    pub awaits_set: bool,
+    /// Whether the stop must wait until another allocation of the group runs again.
+    pub awaits_turn: bool,
+    /// The least advanced of the stopped allocations; `None` if their jobs need none of them any more.
+    pub resumption: Option<Resumption>,
 }
 
 impl Facts {
-    /// Reads the facts of `operation`.
-    pub fn of(state: &State, operation: &DataOperation) -> Self {
+    /// Reads the facts of `operation`. The repository takes `connections` backups and restores at a time.
+    pub fn of(state: &State, operation: &DataOperation, connections: usize) -> Self {
         let key = operation.volume.key();
         let users: Vec<&Arc<Allocation>> = state.running_users(&key).collect();
         let stop_duration = |alloc: &&Arc<Allocation>| Some(alloc.job.as_ref()?.group(&alloc.task_group)?.max_stop_duration());
@@ -80,9 +109,13 @@ impl Facts {
                 && (&other.volume.node_id, &worked_on(other).node_id) == (&operation.volume.node_id, &worked_on(operation).node_id)
                 && matches!(other.phase, OperationPhase::Prepare | OperationPhase::Copy)
         };
+        let awaited = operation.stopped.iter().filter(|_| operation.phase == OperationPhase::Resume);
         let running = || state.running_data_operations();
         Self {
-            is_queued: operation.phase == OperationPhase::Prepare && is_queued(operation, running().map(|other| &**other)),
+            is_queued: operation.phase == OperationPhase::Prepare && is_queued(operation, running().map(|other| &**other), connections),
+            awaits_set: awaits_set(operation, &state.rest_of_set(operation).map(|other| &**other).collect::<Vec<_>>()),
+            awaits_turn: operation.phase == OperationPhase::Stop && operation.hold_time.is_never() && state.awaits_turn(operation),
+            resumption: awaited.filter_map(|id| resumption(state, operation, state.alloc(id)?)).max(),
             source: presence(state, &operation.volume.node_id),
             worker: presence(state, &worked_on(operation).node_id),
             users: users.iter().map(|alloc| format!("{} ({})", alloc.name, alloc.id.short())).collect(),
@@ -92,6 +125,52 @@ impl Facts {
             companion: companions(state, operation).iter().map(|other| progress_of(state, operation, other)).max().unwrap_or_default(),
         }
     }
+}
+
+/// Keeps a set in step: no operation works on a phase before all have reached it. The first begins before the others and ends after them.
+pub(super) fn awaits_set(operation: &DataOperation, rest: &[&DataOperation]) -> bool {
+    use OperationPhase::{After, Before, Cleanup, Commit, Copy, Done, FinalCopy, Prepare, Resume, Snapshot, Stop, Swap};
+    let order: &[OperationPhase] = match operation.consistency {
+        Consistency::Snapshot => &[Prepare, Before, Snapshot, After, Copy, Cleanup, Done],
+        _ => &[Prepare, Before, Copy, Stop, FinalCopy, Swap, Commit, Resume, After, Cleanup, Done],
+    };
+    let position = |op: &DataOperation| order.iter().position(|phase| *phase == op.phase);
+    let mut level = rest.iter().filter(|other| other.phase == operation.phase);
+    rest.iter().any(|other| position(other) < position(operation))
+        || match operation.phase {
+            Prepare | Commit => level.any(|other| !other.is_follower()),
+            Copy | FinalCopy => level.filter(|other| other.id < operation.id).count() >= MAX_COPIES_PER_NODE,
+            Cleanup => !operation.is_follower() && level.next().is_some(),
+            _ => false,
+        }
+}
+
+/// The state of an allocation that `operation` stopped, or of its replacement; `None` if its job no longer needs it.
+fn resumption(state: &State, operation: &DataOperation, stopped: &Allocation) -> Option<Resumption> {
+    let (key, node) = (stopped.job_key(), &worked_on(operation).node_id);
+    let job = state.job(&key).filter(|job| !job.stop)?;
+    let group = job.group(&stopped.task_group).filter(|group| stopped.index().is_none_or(|index| index < group.count()))?;
+    let is_candidate = |alloc: &&Arc<Allocation>| {
+        let is_current = !alloc.is_terminal() || (!alloc.is_server_terminal() && alloc.create_index >= stopped.create_index);
+        is_current && alloc.name == stopped.name && (!job.job_type.is_system() || alloc.node_id == *node)
+    };
+    let current = state.allocs_of_job(&key).filter(is_candidate).max_by_key(|alloc| (alloc.up_since(), alloc.create_index));
+    if let Some(since) = current.and_then(|alloc| alloc.up_since()) {
+        return Some(Resumption::Up(since));
+    }
+    let hold = state.blocking_hold(PendingAlloc { job, group, name: &stopped.name }, node);
+    if hold.is_some_and(|hold| state.data_operation(&hold.operation_id).is_some_and(|other| other.is_running())) {
+        return Some(Resumption::Held);
+    }
+    let deadline = group.update.as_ref().and_then(|update| update.healthy_deadline).filter(|deadline| *deadline > Nanos::ZERO);
+    let (timeout, what) = match current.map(|alloc| alloc.client_status) {
+        None => (PLACEMENT_TIMEOUT, "has not been placed"),
+        Some(AllocClientStatus::Complete) if job.job_type.is_batch() => return None,
+        Some(AllocClientStatus::Failed) => (Nanos::ZERO, "has failed"),
+        Some(_) => (deadline.unwrap_or(RESUME_TIMEOUT), "is not running or not healthy"),
+    };
+    let name = if job.namespace == operation.volume.namespace { &stopped.name } else { "an allocation of another namespace" };
+    Some(Resumption::Down { timeout, reason: format!("{name} {what}") })
 }
 
 /// The companions that are not on the target's node yet. Those of an unreachable node can only be restored, so they do not count.
@@ -140,22 +219,31 @@ pub fn presence(state: &State, node: &NodeId) -> Presence {
 }
 
 /// Hands out the slots, first to operations that have begun and then to the oldest. Each kind has its own, so that a restore does not wait
-/// for the night's backups.
-pub(super) fn is_queued<'a>(operation: &DataOperation, running: impl Iterator<Item = &'a DataOperation>) -> bool {
-    // A move in `Stop` may be waiting for a queued sibling, so it gives up its slot.
-    let competes =
-        |other: &&DataOperation| other.kind == operation.kind && (other.kind, other.phase) != (OperationKind::Move, OperationPhase::Stop);
+/// for the night's backups, and restores get the repository's `connections` first. The first operation of a set takes the slots for all.
+pub(super) fn is_queued<'a>(operation: &DataOperation, running: impl Iterator<Item = &'a DataOperation>, connections: usize) -> bool {
+    // An operation in `Stop` may be waiting for a queued sibling's move, and one in `Resume` has copied everything.
+    let competes = |other: &&DataOperation| {
+        !other.is_follower()
+            && other.phase != OperationPhase::Resume
+            && (other.kind, other.phase) != (OperationKind::Move, OperationPhase::Stop)
+    };
     let mut others: Vec<&DataOperation> = running.filter(competes).collect();
-    others.sort_by_key(|other| (other.phase == OperationPhase::Prepare, other.create_index));
-    let (mut per_node, mut total) = (BTreeMap::<&NodeId, usize>::new(), 0);
+    others.sort_by_key(|other| (other.phase == OperationPhase::Prepare, other.kind != OperationKind::Restore, other.create_index));
+    let (mut per_node, mut per_kind, mut connected) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new(), 0);
     for other in others {
-        let used = per_node.entry(&worked_on(other).node_id).or_default();
-        let has_slot = other.phase != OperationPhase::Prepare || (*used < MAX_COPIES_PER_NODE && total < MAX_COPIES);
+        let copies = if other.set.is_some() { MAX_COPIES_PER_NODE } else { 1 };
+        let needed = if other.kind == OperationKind::Move { 0 } else { copies };
+        let (used, total) = (per_node.entry((other.kind, &worked_on(other).node_id)).or_default(), per_kind.entry(other.kind).or_default());
+        *used += copies;
+        let fits = *used <= MAX_COPIES_PER_NODE && *total + copies <= MAX_COPIES && needed <= connections.saturating_sub(connected);
+        let has_slot = other.phase != OperationPhase::Prepare || fits;
         if other.id == operation.id {
             return !has_slot;
         }
-        *used += usize::from(has_slot);
-        total += usize::from(has_slot);
+        if has_slot {
+            *total += copies;
+            connected += needed;
+        }
     }
     false
 }

@@ -3,16 +3,17 @@
 //! | operation | phases | after a failure or cancel |
 //! |---|---|---|
 //! | `live` backup | prepare, before, copy, after, cleanup | undo, after, cleanup |
-//! | `stop` backup | prepare, before, copy, stop, final-copy, after, cleanup | the same |
+//! | `stop` backup | prepare, before, copy, stop, final-copy, resume, after, cleanup | the same |
 //! | `snapshot` backup | prepare, before, snapshot, after, copy, cleanup | the same; `after` runs once |
-//! | restore | prepare, copy, stop, swap, (commit) cleanup | undo, cleanup |
-//! | move | prepare, copy, stop, final-copy, (commit) cleanup | undo, cleanup |
+//! | restore | prepare, copy, stop, swap, (commit) resume, cleanup | undo, cleanup |
+//! | move | prepare, copy, stop, final-copy, (commit) resume, cleanup | undo, cleanup |
 //!
-//! A move whose [`Companion`] is not verified yet waits for it in the phase `commit`, and fails if it fails.
+//! A move whose [`Companion`] is not verified yet waits for it in the phase `commit`, and fails if it fails. The operations of a set
+//! pass through their phases in step ([`Facts::awaits_set`]), and its restores meet in `commit`.
 //!
 //! Each phase is one action that is safe to repeat, so a new leader needs only the row. [`Run`] holds nothing but timers.
 
-use super::facts::{Companion, Facts, Presence, worked_on};
+use super::facts::{Companion, Facts, Presence, Resumption, worked_on};
 use floe_model::{
     AllocId, Nanos, Timestamp, VolumeId,
     backup_policy::Consistency,
@@ -30,8 +31,11 @@ pub const NODE_TIMEOUT_AFTER_SWAP: Nanos = Nanos::from_mins(10);
 pub const TASK_TIMEOUT: Nanos = Nanos::from_mins(2);
 /// How long a move that has made its first copy waits for the move of a companion to be requested.
 pub const COMPANION_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How long tasks must stay up to count as running again. A database that rejects its files exits soon after its start.
+pub const SETTLE_TIME: Nanos = Nanos::from_secs(2);
 /// How often a failing undo or cleanup is tried.
 pub const CLEANUP_ATTEMPTS: u32 = 3;
+const RESUMING: &str = "waiting for the tasks to run again";
 const OTHER_VOLUMES: &str = "waiting for the job's other volumes";
 
 /// What the driver does next.
@@ -101,6 +105,8 @@ pub struct Run {
     /// The current phase with the time of the hold, which is taken within a phase, and when this leader first saw both.
     phase: Option<((Phase, Timestamp), Nanos)>,
     silent_since: Option<Nanos>,
+    /// The start time of the resumed tasks, and when this leader first saw them up.
+    up: Option<(Timestamp, Nanos)>,
     failures: u32,
 }
 
@@ -114,11 +120,20 @@ impl Run {
                 (now, None)
             }
         };
-        if op.is_cancel_requested && !matches!(op.phase, Phase::Undo | Phase::After | Phase::Cleanup) {
+        // The error may be that of another operation of the set.
+        if is_aborted(op) && !matches!(op.phase, Phase::Undo | Phase::Resume | Phase::After | Phase::Cleanup) {
             return abort(op, None);
         }
         if let Some(error) = lost_node(op, facts).or_else(|| lost_companion(op, facts, Nanos(now.0 - since.0))) {
             return fail(op, error);
+        }
+        if let Some(reason) = other_operation(op, facts).filter(|_| response.is_none()) {
+            // The phase's timeouts start after the wait.
+            self.phase = None;
+            return Action::Wait(reason.to_owned());
+        }
+        if op.phase == Phase::Resume {
+            return self.resume(op, facts, Nanos(now.0 - since.0), now);
         }
         if matches!(response, Some(Response::Running | Response::Done(_))) {
             self.silent_since = None;
@@ -140,6 +155,32 @@ impl Run {
             }
         }
     }
+
+    /// Waits until the allocations that were stopped stay up.
+    fn resume(&mut self, op: &DataOperation, facts: &Facts, elapsed: Nanos, now: Nanos) -> Action {
+        let seen = self.up.take();
+        match &facts.resumption {
+            None => propose(change(op, next_phase(op))),
+            Some(Resumption::Down { timeout, reason }) if elapsed >= *timeout => fail(op, reason.clone()),
+            Some(Resumption::Up(started)) => {
+                let since = seen.filter(|(earlier, _)| earlier == started).map_or(now, |(_, since)| since);
+                self.up = Some((*started, since));
+                match Nanos(now.0 - since.0) {
+                    up_for if up_for >= SETTLE_TIME => propose(Advance { up_for: Some(up_for), ..change(op, next_phase(op)) }),
+                    _ => Action::Wait(RESUMING.to_owned()),
+                }
+            }
+            Some(_) => Action::Wait(RESUMING.to_owned()),
+        }
+    }
+}
+
+/// Why the current phase waits for another operation.
+fn other_operation(op: &DataOperation, facts: &Facts) -> Option<&'static str> {
+    if (facts.awaits_set && !is_aborted(op)) || facts.resumption == Some(Resumption::Held) {
+        return Some(OTHER_VOLUMES);
+    }
+    facts.awaits_turn.then_some("waiting for another allocation of the group to run again")
 }
 
 fn is_aborted(op: &DataOperation) -> bool {
@@ -203,6 +244,7 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::Prepare, _) if facts.is_queued => Action::Wait(format!("waiting for other {}s", op.kind)),
         (Phase::Prepare, _) if lacks_target => Action::CreateTarget,
         (Phase::Prepare, Kind::Move) => propose(change(op, Phase::Copy)),
+        (Phase::Prepare | Phase::Before | Phase::After, _) if op.is_follower() => finish(op, facts, Results::default()),
         (Phase::Prepare, _) => Action::OpenRepository,
         (Phase::Before | Phase::After, _) => command(op, facts, elapsed),
         (Phase::Snapshot, _) => Action::Call(Step::Snapshot),
@@ -214,7 +256,7 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::FinalCopy, _) => Action::Call(Step::CopyFinal),
         (Phase::Swap, _) => Action::Call(Step::Swap),
         (Phase::Commit, _) if facts.companion != Companion::Verified => Action::Wait(OTHER_VOLUMES.to_owned()),
-        (Phase::Commit, _) => propose(Advance { action: HoldAction::Commit, ..change(op, Phase::Cleanup) }),
+        (Phase::Commit, _) => propose(Advance { action: HoldAction::Commit, ..change(op, next_phase(op)) }),
         (Phase::Undo, _) => Action::Call(Step::Undo),
         (Phase::Cleanup, _) if op.creates_target && !op.is_committed => Action::DeleteTarget,
         (Phase::Cleanup, _) => Action::Call(Step::Finish),
@@ -284,7 +326,8 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
         }
         _ => {}
     }
-    if (op.phase, op.kind) == (Phase::FinalCopy, Kind::Move) && facts.companion != Companion::Verified {
+    let awaits_companion = (op.phase, op.kind) == (Phase::FinalCopy, Kind::Move) && facts.companion != Companion::Verified;
+    if awaits_companion || (op.phase == Phase::Swap && op.set.is_some()) {
         return propose(Advance { to: Phase::Commit, ..advance });
     }
     advance.action = match (op.phase, op.kind) {
@@ -298,12 +341,13 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
 fn next_phase(op: &DataOperation) -> Phase {
     let uses_snapshot = op.consistency == Consistency::Snapshot;
     match (op.kind, op.phase) {
+        (_, Phase::FinalCopy | Phase::Swap | Phase::Commit) if !op.stopped.is_empty() || op.set.is_some() => Phase::Resume,
         (Kind::Backup, Phase::Prepare) => Phase::Before,
         (Kind::Backup, Phase::Before) if uses_snapshot => Phase::Snapshot,
         (Kind::Backup, Phase::After) if uses_snapshot && !is_aborted(op) => Phase::Copy,
         (Kind::Backup, Phase::Copy) if uses_snapshot => Phase::Cleanup,
         (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Stop => Phase::Stop,
-        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::FinalCopy | Phase::Undo) => Phase::After,
+        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::FinalCopy | Phase::Resume | Phase::Undo) => Phase::After,
         (_, Phase::Prepare | Phase::Before) => Phase::Copy,
         (_, Phase::Copy) if op.takes_over || op.is_in_place() => Phase::Stop,
         (_, Phase::Copy) => Phase::Swap,
@@ -317,6 +361,8 @@ fn next_phase(op: &DataOperation) -> Phase {
 fn fail(op: &DataOperation, error: String) -> Action {
     let warn = |to, action, warning| propose(Advance { action, warning: Some(warning), ..change(op, to) });
     match (op.phase, op.kind) {
+        // No task runs that could take the `after` command.
+        (Phase::Resume, _) => propose(Advance { outage: Some(error), ..change(op, Phase::Cleanup) }),
         // A task that was restarted has no lock left that `after` could release.
         (Phase::After, _) if is_aborted(op) || op.consistency == Consistency::Stop => warn(Phase::Cleanup, HoldAction::None, error),
         (Phase::Undo, Kind::Backup) => {

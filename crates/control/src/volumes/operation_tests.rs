@@ -2,13 +2,13 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{
-    facts::{Companion, Facts, MAX_COPIES, Presence, is_queued},
+    facts::{Companion, Facts, MAX_COPIES, MAX_SFTP_CONNECTIONS, Presence, Resumption, awaits_set, is_queued},
     operation::{Action, Response, Results, Run, Step},
 };
 use floe_model::{
     Nanos, Timestamp,
     backup_policy::{BackupPolicy, Consistency},
-    volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeRef},
+    volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeRef, VolumeSet},
 };
 use floe_state::volume_operations::{Advance, HoldAction};
 
@@ -38,6 +38,7 @@ fn apply(op: &mut DataOperation, advance: Advance) {
         HoldAction::Commit => (op.is_committed, op.release_time) = (true, Timestamp(2)),
         HoldAction::None | HoldAction::AbandonTarget => {}
     }
+    op.outage += &advance.outage.unwrap_or_default();
     op.error += &advance.error.unwrap_or_default();
     op.warning += &advance.warning.unwrap_or_default();
     op.snapshot_id += &advance.snapshot_id.unwrap_or_default();
@@ -213,8 +214,56 @@ fn slots_are_limited_per_node_kind_and_cluster() {
             .map(|(n, node)| DataOperation { id: n.to_string(), create_index: n, volume: volume(&node), ..DataOperation::default() })
             .collect();
         all.push(DataOperation { id: "restore".to_owned(), create_index: 99, ..transfer(OperationKind::Restore, "a") });
-        all.iter().filter(|op| is_queued(op, all.iter())).map(|op| op.id.clone()).collect::<Vec<_>>()
+        all.iter().filter(|op| is_queued(op, all.iter(), usize::MAX)).map(|op| op.id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(queued(["a", "a", "a", "b"].map(str::to_owned).into()), ["2"]);
     assert_eq!(queued((0..=MAX_COPIES).map(|n| n.to_string()).collect()), [MAX_COPIES.to_string()]);
+}
+
+/// The backups of `size` volumes of a node.
+fn set_on(node: u64, size: u32) -> Vec<DataOperation> {
+    let (set, volume) = (Some(VolumeSet { id: format!("{node}.0"), size }), volume(&node.to_string()));
+    let first = DataOperation { set, volume, create_index: node, ..backup(Consistency::Stop) };
+    (0..size).map(|n| DataOperation { id: format!("{node}.{n}"), ..first.clone() }).collect()
+}
+
+#[test]
+fn backups_and_restores_share_the_connections_of_an_sftp_server() {
+    let mut all: Vec<_> = (0..6).flat_map(|node| set_on(node, 2)).collect();
+    let queued = |all: &[DataOperation]| {
+        all.iter().filter(|op| is_queued(op, all.iter(), MAX_SFTP_CONNECTIONS)).map(|op| op.id.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(queued(&all), ["4.0", "5.0"]);
+    for kind in [OperationKind::Restore, OperationKind::Move] {
+        all.push(DataOperation { id: kind.to_string(), create_index: 99, ..transfer(kind, "b") });
+    }
+    assert_eq!(queued(&all), ["3.0", "4.0", "5.0"]);
+}
+
+#[test]
+fn a_set_moves_in_step_and_copies_two_volumes_at_a_time() {
+    for (phases, expected) in [
+        ([Phase::Prepare; 3], [false, true, true]),
+        ([Phase::Before, Phase::Copy, Phase::Copy], [false, true, true]),
+        ([Phase::Copy; 3], [false, false, true]),
+        ([Phase::Stop, Phase::Copy, Phase::Copy], [true, false, false]),
+        ([Phase::FinalCopy, Phase::FinalCopy, Phase::Stop], [true, true, false]),
+        ([Phase::Cleanup, Phase::Cleanup, Phase::Done], [true, false, true]),
+    ] {
+        let set: Vec<_> = set_on(0, 3).into_iter().zip(phases).map(|(op, phase)| DataOperation { phase, ..op }).collect();
+        let waits = set.iter().map(|op| awaits_set(op, &set.iter().filter(|other| other.id != op.id).collect::<Vec<_>>()));
+        assert_eq!(waits.collect::<Vec<_>>(), expected, "{phases:?}");
+    }
+}
+
+#[test]
+fn a_task_that_keeps_exiting_has_not_resumed() {
+    let mut polls = 0;
+    let (transcript, op) = run(DataOperation { stopped: vec!["db".into()], ..transfer(OperationKind::Restore, "a") }, |_, facts| {
+        polls += 1;
+        let down = Resumption::Down { timeout: Nanos::from_mins(1), reason: "db is down".to_owned() };
+        facts.resumption = Some(if polls % 10 == 0 { down } else { Resumption::Up(Timestamp(polls / 2)) });
+        None
+    });
+    assert_eq!((transcript.as_str(), op.outage.as_str()), ("open restore [Hold] swap [Commit] finish", "db is down"));
 }

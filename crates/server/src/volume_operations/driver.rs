@@ -10,7 +10,7 @@ use floe_api::{
     types::VolumeProgress,
 };
 use floe_control::volumes::{
-    facts::{Facts, worked_on},
+    facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
     operation::{Action, Response, Results, Run, Step},
 };
 use floe_model::{
@@ -21,7 +21,7 @@ use floe_model::{
 use floe_state::{
     State, Table, Topic,
     command::Refusal,
-    volume_operations::{Advance, DataChange, DataRefusal},
+    volume_operations::{Advance, DataChange, DataRefusal, HoldAction},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -29,7 +29,7 @@ use tokio::{sync::RwLockReadGuard, time::Instant};
 
 /// The pause before an action is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The same while an operation waits for tasks to stop or for its commit, which counts towards their downtime.
+/// The same while an operation keeps tasks stopped or locked, or measures their downtime.
 const SHORT_PAUSE: Duration = Duration::from_millis(25);
 
 /// Returns when the server stops.
@@ -67,7 +67,9 @@ impl Driver<'_> {
                 continue;
             };
             let Some(op) = state.data_operation(&id).filter(|op| op.is_running()) else { return id };
-            let action = run.step(op, &Facts::of(&state, op), response.take(), Nanos::from_std(started.elapsed()));
+            let is_sftp = self.server.backups().repository().is_some_and(|repository| repository.location().starts_with("sftp:"));
+            let facts = Facts::of(&state, op, if is_sftp { MAX_SFTP_CONNECTIONS } else { usize::MAX });
+            let action = run.step(op, &facts, response.take(), Nanos::from_std(started.elapsed()));
             response = self.perform(&state, op, action).await;
         }
     }
@@ -76,11 +78,23 @@ impl Driver<'_> {
         match action {
             Action::Wait(reason) => {
                 self.report(op, Activity { waiting: reason, progress: None });
-                let is_urgent = matches!(op.phase, OperationPhase::Stop | OperationPhase::Commit) && !op.hold_time.is_never();
+                let is_urgent = match op.phase {
+                    OperationPhase::Undo | OperationPhase::Cleanup => false,
+                    OperationPhase::Snapshot => true,
+                    _ => !op.hold_time.is_never(),
+                };
                 tokio::time::sleep(if is_urgent { SHORT_PAUSE } else { PAUSE }).await;
                 None
             }
-            Action::Advance(advance) => self.advance(op, *advance).await,
+            Action::Advance(advance) => {
+                // The cluster may have changed while the data was copied.
+                if advance.action == HoldAction::Hold
+                    && let Err(error) = floe_scheduler::volumes::check_restart(state, std::slice::from_ref(op), self.server.now())
+                {
+                    return Some(Response::Failed(error));
+                }
+                self.advance(op, *advance).await
+            }
             Action::Call(step) => Some(self.call(state, op, step).await),
             Action::OpenRepository => {
                 let server = self.server;
@@ -138,7 +152,7 @@ impl Driver<'_> {
     async fn call(&self, state: &State, op: &DataOperation, step: Step) -> Response {
         let volume = worked_on(op);
         let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
-        match steps::poll(self.agent, node, &op.id, volume, node_step(op, step)).await {
+        match steps::poll(self.agent, node, &op.id, volume, node_step(self.server, op, step)).await {
             Ok(StepStatus::Running(p)) => {
                 let progress =
                     (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
@@ -199,7 +213,7 @@ pub(crate) fn specification(state: &State, source: &VolumeRef, target: &VolumeRe
     spec
 }
 
-fn node_step(op: &DataOperation, step: Step) -> VolumeStep {
+fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
     let policy = op.policy.clone().unwrap_or_default();
     let command = |name: &str, alloc, command: &[String]| {
         let (task, timeout) = (policy.task.clone(), policy.command_timeout());
@@ -209,9 +223,13 @@ fn node_step(op: &DataOperation, step: Step) -> VolumeStep {
         Step::Before(alloc) => command("before", alloc, &policy.before),
         Step::After(alloc) => command("after", alloc, &policy.after),
         Step::Snapshot => VolumeStep::Snapshot,
-        Step::Backup { is_preliminary } => {
-            VolumeStep::Backup(StepBackup { job: op.job_id.to_string(), consistency: op.consistency.to_string(), is_preliminary })
-        }
+        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup {
+            job: op.job_id.to_string(),
+            consistency: op.consistency.to_string(),
+            is_preliminary,
+            cluster: server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(),
+            set: op.set.clone(),
+        }),
         Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
         Step::Swap => VolumeStep::Swap,
         Step::CopyLive => VolumeStep::CopyLive,

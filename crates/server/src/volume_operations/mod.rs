@@ -1,8 +1,11 @@
 //! On the leader, runs volume backups, restores and moves, and maintains the repository. `floe_control::volumes` makes the decisions.
 
+pub(crate) mod catalog;
 pub(crate) mod driver;
+mod marks;
 pub(crate) mod repository;
 pub(crate) mod schedule;
+pub(crate) mod sets;
 mod sizes;
 pub(crate) mod steps;
 
@@ -10,6 +13,7 @@ use crate::{Server, ServerError, http::Agent};
 use floe_api::types::VolumeProgress;
 use floe_control::volumes::schedule::Maintenance;
 use floe_model::backup_policy::VOLUME_BACKUPS_SINCE;
+use floe_problems::RepositoryComparison;
 use floe_restic::Repository;
 use floe_state::{Command, Outcome, volume_operations::DataChange};
 use std::{
@@ -35,6 +39,8 @@ pub(crate) struct Backups {
     initializing: tokio::sync::Mutex<()>,
     /// When the repository was last found ready for backups.
     verified: tokio::sync::Mutex<Option<(Repository, Instant)>>,
+    /// The latest comparison of the records with the repository.
+    comparison: Mutex<Option<RepositoryComparison>>,
     /// The maintenance that was requested or is due. The first is running.
     queue: Mutex<VecDeque<Maintenance>>,
     activities: Mutex<BTreeMap<String, Activity>>,
@@ -59,6 +65,10 @@ impl Backups {
 
     pub(crate) fn repository(&self) -> Option<Repository> {
         lock(&self.repository).clone()
+    }
+
+    pub(crate) fn comparison(&self) -> Option<RepositoryComparison> {
+        lock(&self.comparison).clone()
     }
 
     /// Keeps maintenance away from the repository until the guard is dropped.
@@ -91,7 +101,14 @@ pub(crate) async fn run(server: Server, agent: Agent) {
             while server.view().cluster_version() < VOLUME_BACKUPS_SINCE {
                 tokio::time::sleep(UPGRADE_POLL).await;
             }
-            tokio::join!(driver::run(&server, &agent), schedule::run(&server), repository::maintain(&server), sizes::run(&server, &agent))
+            tokio::join!(
+                driver::run(&server, &agent),
+                schedule::run(&server),
+                repository::maintain(&server),
+                repository::watch(&server),
+                sizes::run(&server, &agent),
+                marks::run(&server, &agent)
+            )
         };
         tokio::select! {
             _ = lead => return,
@@ -99,6 +116,7 @@ pub(crate) async fn run(server: Server, agent: Agent) {
         }
         lock(&server.backups().activities).clear();
         lock(&server.backups().queue).clear();
+        *lock(&server.backups().comparison) = None;
     }
 }
 

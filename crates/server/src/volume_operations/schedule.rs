@@ -5,6 +5,7 @@ use crate::{Server, ServerError};
 use floe_control::{cron::Schedule, volumes::schedule::due_backup};
 use floe_model::{
     Timestamp,
+    backup_policy::Consistency,
     volume_operation::{DataOperation, OperationKind, VolumeRef},
 };
 use floe_state::{
@@ -42,6 +43,17 @@ fn due(state: &State, now: Timestamp) -> Vec<(VolumeRef, VolumePolicy, Timestamp
     due
 }
 
+/// `first`, and the same backup of each volume that is saved with its volume.
+pub(crate) fn with_rest_of_set(state: &State, mut first: DataOperation) -> Vec<DataOperation> {
+    let rest: Vec<_> = state.saved_with(&first.volume).into_iter().map(|volume| DataOperation { volume, ..first.clone() }).collect();
+    if !rest.is_empty() && first.consistency == Consistency::Snapshot && first.policy.as_ref().is_none_or(|policy| policy.before.is_empty())
+    {
+        "each volume has its own snapshot, so they are not of one instant: use consistency \"stop\" if they must match"
+            .clone_into(&mut first.warning);
+    }
+    std::iter::once(first).chain(rest).collect()
+}
+
 /// A backup of `volume` that follows `policy`.
 pub(crate) fn backup_of(volume: &VolumeRef, policy: Option<&VolumePolicy>) -> DataOperation {
     let mut operation = DataOperation { kind: OperationKind::Backup, volume: volume.clone(), ..DataOperation::default() };
@@ -54,12 +66,17 @@ pub(crate) fn backup_of(volume: &VolumeRef, policy: Option<&VolumePolicy>) -> Da
 
 /// Starts a backup, or records why it cannot start, which makes it a problem and delays the next attempt.
 async fn start(server: &Server, volume: &VolumeRef, policy: &VolumePolicy, scheduled_for: Timestamp) -> Result<(), ServerError> {
-    let possible = repository::configured(server).and_then(|_| steps::capable_node(&server.view(), volume, true).map(drop));
+    let state = server.view();
+    let operations = with_rest_of_set(&state, DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) });
+    if operations.iter().any(|operation| state.operation_on(&operation.volume.key()).is_some()) {
+        return Ok(());
+    }
+    let possible = repository::configured(server).and_then(|_| steps::capable_node(&state, volume, true).map(drop));
+    let possible = possible.and_then(|()| floe_scheduler::volumes::check_restart(&state, &operations, server.now()));
     let error = if let Err(error) = possible {
         error
     } else {
-        let operation = Box::new(DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) });
-        match propose(server, DataChange::Start { operation, is_privileged: false }).await {
+        match propose(server, DataChange::start(operations, false)).await {
             Ok(_) | Err(ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_) | DataRefusal::Busy { .. }))) => return Ok(()),
             Err(ServerError::Refused(refusal)) => refusal.to_string(),
             Err(error) => return Err(error),

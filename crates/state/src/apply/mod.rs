@@ -39,8 +39,11 @@ mod variables;
 mod versions;
 mod volume_adoption;
 mod volume_claims;
+mod volume_forecast;
 mod volume_holds;
+mod volume_marks;
 mod volume_operations;
+mod volume_relearning;
 mod volume_restore;
 mod writer;
 

@@ -207,6 +207,7 @@ impl Writer<'_> {
             joins_deployment = old.deployment_id != alloc.deployment_id;
             alloc.create_index = old.create_index;
             alloc.create_time = old.create_time;
+            alloc.desired_transition.pause.clone_from(&old.desired_transition.pause);
             alloc.client_status = old.client_status;
             alloc.client_description.clone_from(&old.client_description);
             alloc.task_states.clone_from(&old.task_states);

@@ -50,6 +50,8 @@ impl Writer<'_> {
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         self.keep_volume_locations(&before);
+        self.keep_marked_volumes(&before);
+        self.resume_unheld(None);
         self.keep_replicas(&before);
         Ok(Outcome::Restored(self.state.restored.clone()))
     }

@@ -1,10 +1,11 @@
 //! Takes and lifts holds, stops the users of held volumes, and carries holds over to a node that replaces another.
 
 use super::writer::Writer;
-use crate::{known_volumes::covering_policy, volume_operations::DataRefusal};
+use crate::{known_volumes::covering_policy, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, Allocation, EvalTrigger, HostVolume, Node,
+    AllocClientStatus, AllocDesiredStatus, Allocation, EvalTrigger, HostVolume, Node, NodeId,
     host_volume::VolumeClaim,
+    ids::short,
     volume_operation::{DataOperation, HoldReason, STOPPED_BY_HOLD, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -29,18 +30,27 @@ impl Writer<'_> {
         });
     }
 
-    /// Writes a hold and stops the volume's users.
+    /// Writes a hold and stops the volume's users. An operation only pauses those that allow it, so that they need no new placement.
     pub(super) fn enforce_hold(&mut self, hold: VolumeHold) {
-        self.stop_users(&hold.volume.key(), &hold.to_string());
+        let pause = (hold.reason == HoldReason::Operation).then(|| format!("{} {}", hold.operation_kind, short(&hold.operation_id)));
+        self.pause_or_stop_users(&hold.volume.key(), &hold.to_string(), pause.as_deref());
         self.put(hold);
     }
 
     /// Stops the allocations that mount a volume. They are stopped here rather than by the scheduler, so that no deployment, update order or
     /// paused broker can delay it. Their evaluations then wait for the volume.
     pub(super) fn stop_users(&mut self, key: &VolumeKey, reason: &str) {
+        self.pause_or_stop_users(key, reason, None);
+    }
+
+    fn pause_or_stop_users(&mut self, key: &VolumeKey, reason: &str, pause: Option<&str>) {
         let is_unreachable = self.state.node(&key.node).is_none_or(|node| node.status.is_unreachable());
         let may_run = |alloc: &&Arc<Allocation>| !alloc.is_terminal() || alloc.desired_transition.adopt;
         let users: Vec<Allocation> = self.state.allocs_mounting(key).filter(may_run).map(|alloc| Allocation::clone(alloc)).collect();
+        let (paused, users): (Vec<_>, Vec<_>) = users.into_iter().partition(|alloc| pause.is_some() && self.state.can_pause(alloc));
+        for alloc in paused.into_iter().filter(|alloc| alloc.desired_transition.pause.is_empty()) {
+            self.set_pause(alloc, pause.unwrap_or_default());
+        }
         let jobs: BTreeSet<_> = users.iter().map(Allocation::job_key).collect();
         for mut alloc in users {
             alloc.desired_status = AllocDesiredStatus::Stop;
@@ -60,6 +70,23 @@ impl Writer<'_> {
         }
     }
 
+    fn set_pause(&mut self, mut alloc: Allocation, pause: &str) {
+        (alloc.desired_transition.pause, alloc.alloc_modify_index) = (pause.to_owned(), self.index);
+        self.put_alloc(alloc);
+    }
+
+    /// Ends the pause of the allocations that mount no held volume, on one node or on all.
+    pub(super) fn resume_unheld(&mut self, node: Option<&NodeId>) {
+        let is_due = |alloc: &&Arc<Allocation>| {
+            !alloc.desired_transition.pause.is_empty() && mounted_by(alloc).iter().all(|key| self.state.volume_hold(key).is_none())
+        };
+        let due: Vec<_> = match node {
+            Some(node) => self.state.allocs_of_node(node).filter(is_due).cloned().collect(),
+            None => self.state.allocs().filter(is_due).cloned().collect(),
+        };
+        due.iter().for_each(|alloc| self.set_pause(Allocation::clone(alloc), ""));
+    }
+
     /// Lifts the hold that `operation` took on a volume, if any.
     pub(super) fn lift_hold_of(&mut self, operation: &DataOperation, volume: &VolumeRef) {
         let is_own = |hold: &Arc<VolumeHold>| hold.reason == HoldReason::Operation && hold.operation_id == operation.id;
@@ -73,12 +100,16 @@ impl Writer<'_> {
         if self.remove::<VolumeHold>(key).is_some_and(|hold| hold.reason == HoldReason::Moved) && self.state.node(&key.node).is_some() {
             self.eval_node(&key.node);
         }
+        self.resume_unheld(Some(&key.node));
     }
 
     pub(super) fn release_volume(&mut self, volume: &VolumeRef) -> Result<(), DataRefusal> {
         self.state.check_idle(volume)?;
         if !self.awaits_data(volume) {
             return Err(DataRefusal::Stale(format!("{volume} is not waiting for its data")));
+        }
+        if self.state.volume_mark(&volume.key()).is_some() {
+            self.edit_mark(volume, |row| row.awaited = None);
         }
         self.remove_hold(&volume.key());
         Ok(())
@@ -91,6 +122,12 @@ impl Writer<'_> {
     /// Stops waiting for the data of a claim that the user is deleting.
     pub(super) fn give_up_data(&mut self, claim: &VolumeClaim) -> Result<(), DataRefusal> {
         let volume = self.state.claimed_volume(claim);
+        let is_reachable = self.state.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable());
+        let is_missing = self.state.volume_mark(&volume.key()).is_some_and(|row| row.is_missing());
+        let has_other_claims = || self.state.claims_on(&volume.key()).iter().any(|other| !other.released && other.id != claim.id);
+        if is_missing && is_reachable && !self.state.is_superseded(&volume.key()) && !has_other_claims() {
+            return self.accept_volume(&volume);
+        }
         if self.awaits_data(&volume) { self.release_volume(&volume) } else { Ok(()) }
     }
 
@@ -102,6 +139,10 @@ impl Writer<'_> {
         }
         self.remove_hold(&key);
         self.remove::<VolumeBackupStatus>(&key);
+        if volume.is_named() && self.state.cluster_version() >= crate::machines::UNUSED_VOLUMES_KEEP_MACHINES {
+            let claims = self.state.claims_on(&key);
+            self.remove_claims(|claim| claim.released && claims.iter().any(|own| own.id == claim.id));
+        }
         Ok(())
     }
 
@@ -177,7 +218,8 @@ impl Writer<'_> {
         let has_backups = job.is_some_and(|job| covering_policy(job, &claim.task_group, &claim.alloc_name, &volume).is_some())
             || self.state.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
         let has_lasting_hold = self.state.volume_hold(&key).is_some_and(|hold| hold.reason != HoldReason::Operation);
-        if has_backups && !has_lasting_hold && !claim.released && volume.kind != VolumeKind::Dynamic {
+        // For a volume with a mark, `inherit_marks` has decided.
+        if has_backups && self.state.data_id(&key).is_none() && !has_lasting_hold && !claim.released && volume.kind != VolumeKind::Dynamic {
             self.put_hold(&volume, HoldReason::AwaitsData, None);
         }
     }

@@ -8,11 +8,12 @@ use crate::{
     },
 };
 use floe_model::{
-    AllocClientStatus, Namespace, Timestamp,
+    AllocClientStatus, AllocId, Namespace, Timestamp,
     backup_policy::BackupPolicy,
     ids::short,
     volume_operation::{
-        BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VolumeBackupStatus, VolumeKind, VolumeRef,
+        BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VOLUME_SETS_SINCE, VolumeBackupStatus,
+        VolumeKind, VolumeRef, VolumeSet,
     },
 };
 use std::collections::BTreeMap;
@@ -25,12 +26,14 @@ impl Writer<'_> {
     pub(super) fn change_volume_data(&mut self, change: &DataChange) -> Result<Outcome, DataRefusal> {
         match change {
             DataChange::Start { operation, is_privileged } => return self.start_operation(operation, *is_privileged).map(Outcome::Id),
+            DataChange::StartSet { operations, is_privileged } => return self.start_set(operations, *is_privileged).map(Outcome::Id),
             DataChange::Advance(advance) => self.advance_operation(advance)?,
             DataChange::Cancel { id } => {
                 let operation = self.running_operation(id)?;
                 if operation.is_committed {
                     return Err(DataRefusal::Stale(format!("{} {} has already taken effect", operation.kind, short(id))));
                 }
+                self.edit_rest_of_set(&operation, |other| other.is_cancel_requested = true);
                 self.put(DataOperation { is_cancel_requested: true, ..operation });
             }
             DataChange::RecordFailure { volume, scheduled_for, error } => {
@@ -40,6 +43,7 @@ impl Writer<'_> {
             }
             DataChange::SetSizes(sizes) => self.set_sizes(sizes),
             DataChange::Release(volume) => self.release_volume(volume)?,
+            DataChange::Accept(volume) => self.accept_volume(volume)?,
             DataChange::Deleted(volume) => self.drop_deleted_copy(volume)?,
             DataChange::AddWriters(clusters) => self.state.add_repository_writers(clusters),
             DataChange::Repository { task, error } => self.record_repository_task(*task, error),
@@ -56,8 +60,38 @@ impl Writer<'_> {
     }
 
     fn start_operation(&mut self, request: &DataOperation, is_privileged: bool) -> Result<String, DataRefusal> {
+        let operation = self.new_operation(request);
+        self.state.check_start(&operation, is_privileged)?;
+        let id = self.ids.next_uuid();
+        self.add_operation(DataOperation { id: id.clone(), ..operation });
+        Ok(id)
+    }
+
+    fn start_set(&mut self, requests: &[DataOperation], is_privileged: bool) -> Result<String, DataRefusal> {
+        let operations: Vec<_> = requests.iter().map(|request| self.new_operation(request)).collect();
+        self.state.check_start_of_set(&operations, is_privileged)?;
+        let set = VolumeSet { id: self.ids.next_uuid(), size: u32::try_from(operations.len()).unwrap_or(u32::MAX) };
+        for (position, operation) in operations.into_iter().enumerate() {
+            let id = if position == 0 { set.id.clone() } else { self.ids.next_uuid() };
+            self.add_operation(DataOperation { id, set: Some(set.clone()), ..operation });
+        }
+        Ok(set.id)
+    }
+
+    fn running_rest_of_set(&self, operation: &DataOperation) -> Vec<DataOperation> {
+        self.state.rest_of_set(operation).filter(|other| other.is_running()).map(|other| DataOperation::clone(other)).collect()
+    }
+
+    fn edit_rest_of_set(&mut self, operation: &DataOperation, edit: impl Fn(&mut DataOperation)) {
+        for mut other in self.running_rest_of_set(operation) {
+            edit(&mut other);
+            self.put(other);
+        }
+    }
+
+    fn new_operation(&self, request: &DataOperation) -> DataOperation {
         let has_predecessor = request.target.is_some() && !request.is_in_place() && !request.volume.node_id.is_empty();
-        let mut operation = DataOperation {
+        DataOperation {
             takes_over: request.kind == OperationKind::Move || (request.takes_over && has_predecessor),
             status: OperationStatus::Running,
             is_committed: false,
@@ -65,17 +99,16 @@ impl Writer<'_> {
             start_time: self.now,
             phase_time: self.now,
             ..request.clone()
-        };
-        self.state.check_start(&operation, is_privileged)?;
-        operation.id = self.ids.next_uuid();
+        }
+    }
+
+    fn add_operation(&mut self, operation: DataOperation) {
         match &operation.target {
             None => self.record_attempt(&operation.volume, operation.scheduled_for),
             Some(target) if !operation.is_in_place() || operation.creates_target => self.hold_for(&operation, target),
             Some(_) => {}
         }
-        let id = operation.id.clone();
         self.put(operation);
-        Ok(id)
     }
 
     fn advance_operation(&mut self, advance: &Advance) -> Result<(), DataRefusal> {
@@ -83,11 +116,16 @@ impl Writer<'_> {
         if operation.phase != advance.from {
             return Err(DataRefusal::Stale(format!("{} {} is in phase {}", operation.kind, short(&advance.id), operation.phase)));
         }
-        merge_results(&mut operation, advance);
+        let had_failed = !operation.error.is_empty();
+        merge_results(&mut operation, advance, self.now);
         let affects_source = operation.involves(&operation.volume.key()) && !operation.is_committed;
         match advance.action {
             HoldAction::Hold if affects_source => {
                 self.state.check_restartable(&operation)?;
+                if self.state.awaits_turn(&operation) {
+                    return Err(DataRefusal::Stale("another operation has stopped an allocation of the group".to_owned()));
+                }
+                operation.stopped = self.users_to_resume(&operation.volume);
                 self.hold_for(&operation, &operation.volume);
                 (operation.hold_time, operation.release_time) = (self.now, Timestamp::NEVER);
             }
@@ -95,11 +133,15 @@ impl Writer<'_> {
                 self.lift_hold_of(&operation, &operation.volume);
                 self.record_release(&mut operation);
             }
-            HoldAction::Commit if !operation.is_committed => self.commit_operation(&mut operation)?,
+            HoldAction::Commit if !operation.is_committed => self.commit_set(&mut operation, advance.to)?,
             HoldAction::AbandonTarget if !operation.is_committed => {
                 operation.target.iter().for_each(|target| self.put_hold(target, HoldReason::Incomplete, Some(&operation)));
             }
             _ => {}
+        }
+        if !had_failed && !operation.error.is_empty() {
+            let error = truncated(&format!("the {} of {} failed: {}", operation.kind, operation.volume, operation.error));
+            self.edit_rest_of_set(&operation, |other| (other.error, other.failed_phase) = (error.clone(), operation.failed_phase));
         }
         if advance.to != operation.phase {
             (operation.phase, operation.phase_time) = (advance.to, self.now);
@@ -108,6 +150,31 @@ impl Writer<'_> {
             self.finish_operation(operation);
         } else {
             self.put(operation);
+        }
+        Ok(())
+    }
+
+    /// The volume's users that are up, or were until another operation stopped them.
+    fn users_to_resume(&self, volume: &VolumeRef) -> Vec<AllocId> {
+        let is_awaited = |id| self.state.running_data_operations().any(|other| other.stopped.contains(id));
+        let users = self.state.allocs_mounting(&volume.key()).filter(|_| self.state.cluster_version() >= VOLUME_SETS_SINCE);
+        users
+            .filter(|user| (!user.is_terminal() && user.up_since().is_some()) || is_awaited(&user.id))
+            .map(|user| user.id.clone())
+            .collect()
+    }
+
+    /// Commits an operation and the rest of its set, or none of them. The others go on to the phase `next`, so that none can be undone.
+    fn commit_set(&mut self, operation: &mut DataOperation, next: OperationPhase) -> Result<(), DataRefusal> {
+        for other in self.state.rest_of_set(operation) {
+            let target = other.target.as_ref().filter(|_| other.phase == OperationPhase::Commit);
+            let checked = target.ok_or_else(|| "its data is not in place".to_owned()).and_then(|target| self.check_commit(other, target));
+            checked.map_err(|reason| DataRefusal::Invalid(format!("{} {} cannot take effect: {reason}", other.kind, short(&other.id))))?;
+        }
+        self.commit_operation(operation)?;
+        for mut other in self.running_rest_of_set(operation) {
+            self.commit_operation(&mut other)?;
+            self.put(DataOperation { phase: next, phase_time: self.now, ..other });
         }
         Ok(())
     }
@@ -144,10 +211,11 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn commit_operation(&mut self, operation: &mut DataOperation) -> Result<(), DataRefusal> {
+    pub(super) fn commit_operation(&mut self, operation: &mut DataOperation) -> Result<(), DataRefusal> {
         let target = operation.target.clone().ok_or_else(|| DataRefusal::Invalid("a backup has no commit".to_owned()))?;
         self.check_commit(operation, &target)
             .map_err(|reason| DataRefusal::Invalid(format!("{} {} cannot take effect: {reason}", operation.kind, short(&operation.id))))?;
+        self.record_succession(operation, &target);
         let (source, now, bytes) = (operation.volume.clone(), self.now, operation.bytes);
         if operation.takes_over {
             self.put_hold(&source, HoldReason::Moved, Some(operation));
@@ -179,7 +247,8 @@ impl Writer<'_> {
         self.record_release(&mut operation);
         let is_backup = operation.kind == OperationKind::Backup;
         operation.end_time = self.now;
-        operation.status = if operation.is_committed || (is_backup && operation.error.is_empty() && !operation.snapshot_id.is_empty()) {
+        let is_saved = !operation.snapshot_id.is_empty() && self.state.rest_of_set(&operation).all(|other| !other.snapshot_id.is_empty());
+        operation.status = if operation.is_committed || (is_backup && operation.error.is_empty() && is_saved) {
             OperationStatus::Complete
         } else if operation.is_cancel_requested {
             OperationStatus::Canceled
@@ -193,6 +262,13 @@ impl Writer<'_> {
             OperationStatus::Complete if is_backup => self.record_backup(&operation),
             OperationStatus::Failed if is_backup => self.record_failure(&operation.volume, &operation.error, operation.failed_phase),
             _ => {}
+        }
+        // The backup counts as made, so that no retry stops the job again.
+        if operation.status == OperationStatus::Complete && !operation.outage.is_empty() {
+            let result =
+                operation.target.as_ref().map_or_else(|| "the backup is saved".to_owned(), |to| format!("the data is now in {to}"));
+            operation.error = truncated(&format!("{result}, but {}", operation.outage));
+            (operation.status, operation.failed_phase) = (OperationStatus::Failed, Some(OperationPhase::Resume));
         }
         self.put(operation);
         let finished = self.state.data_operations().filter(|operation| !operation.is_running());
@@ -277,9 +353,28 @@ impl Writer<'_> {
     }
 }
 
-fn merge_results(operation: &mut DataOperation, advance: &Advance) {
-    let Advance { id: _, from, to: _, action: _, snapshot_id, bytes, transferred_bytes, consistency, alloc_id, target_id, error, warning } =
-        advance.clone();
+fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestamp) {
+    let Advance {
+        up_for,
+        outage,
+        id: _,
+        from,
+        to: _,
+        action: _,
+        snapshot_id,
+        bytes,
+        transferred_bytes,
+        consistency,
+        alloc_id,
+        target_id,
+        error,
+        warning,
+    } = advance.clone();
+    operation.resume_time =
+        up_for.map(|time| Timestamp(now.0.saturating_sub(time.0)).max(operation.release_time)).or(operation.resume_time);
+    if let Some(outage) = outage {
+        operation.outage = truncated(&outage);
+    }
     operation.bytes = bytes.unwrap_or(operation.bytes);
     operation.transferred_bytes = transferred_bytes.unwrap_or(operation.transferred_bytes);
     operation.consistency = consistency.unwrap_or(operation.consistency);

@@ -44,6 +44,26 @@ impl State {
         operation.target.as_ref().map_or(Ok(()), |target| self.check_target(operation, target, is_privileged))
     }
 
+    /// Checks a set against the rules of [`super::DataChange::StartSet`]. Only the first backup has to be due.
+    pub(crate) fn check_start_of_set(&self, operations: &[DataOperation], is_privileged: bool) -> Result<(), DataRefusal> {
+        let is_all = |kind| !operations.is_empty() && operations.iter().all(|operation| operation.kind == kind);
+        require(is_all(OperationKind::Backup) || is_all(OperationKind::Restore), || {
+            "a set consists of backups, or of restores".to_owned()
+        })?;
+        require(self.running_data_operations().count() + operations.len() <= MAX_RUNNING_OPERATIONS, || {
+            format!("more than {MAX_RUNNING_OPERATIONS} volume operations would be running: wait for some to end")
+        })?;
+        for (position, operation) in operations.iter().enumerate() {
+            for volume in operation.volumes() {
+                let is_repeated = operations.iter().take(position).any(|earlier| earlier.involves(&volume.key()));
+                require(!is_repeated, || format!("{volume} would be part of the {} twice: name fewer volumes", operation.kind))?;
+            }
+            let scheduled_for = if position == 0 { operation.scheduled_for } else { Timestamp::NEVER };
+            self.check_start(&DataOperation { scheduled_for, ..operation.clone() }, is_privileged)?;
+        }
+        Ok(())
+    }
+
     /// Refuses a volume that has a running operation.
     pub(crate) fn check_idle(&self, volume: &VolumeRef) -> Result<(), DataRefusal> {
         let Some(other) = self.operation_on(&volume.key()) else { return Ok(()) };
@@ -55,7 +75,7 @@ impl State {
         let volume = &operation.volume;
         let is_closed = self.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable() && !node.is_schedulable());
         let stops = operation.kind == OperationKind::Backup && operation.consistency == Consistency::Stop;
-        require(!(stops && is_closed && self.running_users(&volume.key()).any(|user| !user.is_terminal())), || {
+        require(!(stops && is_closed && self.running_users(&volume.key()).any(|user| !user.is_terminal() && !self.can_pause(user))), || {
             format!(
                 "the tasks of {volume} could not start again after the backup, because the node takes no new allocations: make it eligible, \
                  or use another consistency"

@@ -154,9 +154,13 @@ impl Order {
     /// poststop tasks are left.
     pub(super) fn next_to_stop(&self, tasks: &Tasks) -> Vec<String> {
         let live = || tasks.iter().filter(|(n, t)| !t.is_dead() && !self.is_poststop(n)).map(|(n, _)| n);
-        let stage = |n: &str| if self.is_leader(n) { 0 } else { 1 + u8::from(self.role(n).is_sidecar()) };
-        let first = live().map(|n| stage(n)).min();
-        live().filter(|n| Some(stage(n)) == first).cloned().collect()
+        let first = live().map(|n| self.stage(n)).min();
+        live().filter(|n| Some(self.stage(n)) == first).cloned().collect()
+    }
+
+    /// The stage of a shutdown or pause in which a task stops.
+    pub(super) fn stage(&self, name: &str) -> u8 {
+        if self.is_leader(name) { 0 } else { 1 + u8::from(self.role(name).is_sidecar()) }
     }
 
     /// Whether all tasks except sidecars and poststop tasks are dead.

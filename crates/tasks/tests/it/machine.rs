@@ -63,6 +63,31 @@ fn event_types(m: &AllocMachine, task: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_pause_stops_running_and_starting_tasks_and_outlasts_an_agent_restart() {
+    let plain = alloc(&["a", "b"], JobType::Service, 0);
+    let mut paused = plain.clone();
+    paused.desired_transition.pause = "backup 1".to_owned();
+    let is_confirmed = |m: &AllocMachine| Allocation { client_description: m.status().1, ..paused.clone() }.is_paused();
+    let mut m = AllocMachine::new(&plain, at(0));
+    m.handle(Input::Prepared, at(1), 0);
+    m.handle(started("a", 2), at(2), 0);
+    let actions = m.handle(Input::Pause("backup 1".to_owned()), at(3), 0);
+    assert!(["a", "b"].iter().all(|task| actions.contains(&Action::Signal((*task).to_owned()))), "{actions:?}");
+    m.handle(exited("a", 1, 4), at(4), 0);
+    assert!(!is_confirmed(&m));
+    m.handle(Input::StartFailed { task: "b".to_owned(), error: "cancelled".to_owned(), fatal: false }, at(4), 0);
+
+    let found = [("a".to_owned(), Recovered::Lost("reboot".to_owned()))].into();
+    for mut m in [AllocMachine::recover(&paused, &m.task_states(), found, at(5), 0).0, m] {
+        m.handle(Input::Tick, at(500), 0);
+        m.handle(Input::RestartAll("asked".to_owned()), at(500), 0);
+        assert!(is_confirmed(&m));
+        let actions = m.handle(Input::Updated(Box::new(plain.clone())), at(501), 0);
+        assert!(actions.contains(&start("a")) && actions.contains(&start("b")) && !is_confirmed(&m), "{actions:?}");
+    }
+}
+
+#[test]
 fn fatal_script_failure_fails_its_task() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
     m.handle(Input::Prepared, at(1), 0);

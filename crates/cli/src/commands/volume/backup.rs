@@ -6,7 +6,7 @@ use super::{
     text::{ago, describe, header, node_name, or_dash, time_and_age},
 };
 use crate::{
-    args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs},
+    args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs, VolumeWaitArgs},
     commands::tenancy::add_namespace_column,
     output::{self, columns},
 };
@@ -14,7 +14,7 @@ use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient,
     route::endpoint,
-    types::{VolumeBackupRequest, VolumeOperationDetails, VolumeRestoreRequest, VolumeSelector},
+    types::{VolumeBackupRequest, VolumeOperationDetails, VolumeRestorePart, VolumeRestoreRequest, VolumeSelector},
 };
 use std::{
     io::{IsTerminal, Write},
@@ -26,10 +26,24 @@ pub(super) fn selector(name: &str, select: &VolumeSelectArgs) -> VolumeSelector 
 }
 
 pub(super) async fn backup(client: &ApiClient, args: &VolumeBackupArgs) -> anyhow::Result<ExitCode> {
-    let request =
-        VolumeBackupRequest { volume: selector(&args.volume, &args.select), consistency: args.consistency.clone().unwrap_or_default() };
-    let started = client.call(endpoint::BackUpVolume, &[], &request).await.map_err(start_error)?.value;
-    operation::started(client, &[started], args.wait).await
+    let mut started: Vec<VolumeOperationDetails> = Vec::new();
+    for name in &args.volumes {
+        let is_named = |member: &VolumeOperationDetails| member.source.as_ref().is_some_and(|source| source.name == *name);
+        if let Some(member) = operation::with_sets(&started).into_iter().find(is_named) {
+            started.push(member);
+            continue;
+        }
+        let request =
+            VolumeBackupRequest { volume: selector(name, &args.select), consistency: args.consistency.clone().unwrap_or_default() };
+        match client.call(endpoint::BackUpVolume, &[], &request).await {
+            Ok(response) => started.push(response.value),
+            Err(error) => {
+                operation::started(client, &started, VolumeWaitArgs { detach: true, ..args.wait }).await?;
+                return Err(start_error(error));
+            }
+        }
+    }
+    operation::started(client, &started, args.wait).await
 }
 
 pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow::Result<()> {
@@ -62,8 +76,13 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
 }
 
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
+    let (first, rest) = args.volumes.split_first().context("name a volume")?;
+    let part =
+        |name: &str, snapshot_id: &str| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: snapshot_id.to_owned() };
     let mut request = VolumeRestoreRequest {
-        volume: selector(&args.volume, &args.select),
+        volume: selector(first, &args.select),
+        together: rest.iter().map(|name| part(name, "")).collect(),
+        only: args.only,
         snapshot_id: args.backup.clone().unwrap_or_default(),
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
@@ -71,15 +90,22 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         dry_run: true,
     };
     let planned = client.call(endpoint::RestoreVolume, &[], &request).await?.value;
-    match replacement(&planned) {
+    let effects: Vec<String> = operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(replacement).collect();
+    match effects.is_empty() {
         _ if args.yes => {}
-        Some(effect) => confirm(&effect)?,
-        None => request.in_place = false,
+        true => request.in_place = false,
+        false if planned.warning.is_empty() => confirm(&effects.join(". It also "))?,
+        false => confirm(&format!("{}. Note that {}", effects.join(". It also "), planned.warning))?,
     }
     // Restore the backup that was confirmed, even if a newer one has been made since.
+    if !rest.is_empty() {
+        request.together =
+            planned.together.iter().filter_map(|other| Some(part(&other.target.as_ref()?.name, &other.snapshot_id))).collect();
+    }
     (request.snapshot_id, request.dry_run) = (planned.snapshot_id, false);
     let started = client.call(endpoint::RestoreVolume, &[], &request).await.map_err(start_error)?.value;
-    operation::started(client, &[started], args.wait).await
+    let named = if rest.is_empty() { vec![started] } else { operation::with_sets(&[started]) };
+    operation::started(client, &named, args.wait).await
 }
 
 /// What a restore does to an existing volume; `None` if it replaces none.

@@ -12,7 +12,7 @@ use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError, Reason,
     route::endpoint,
-    types::{VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress},
+    types::{VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress, VolumeSetMember},
 };
 use floe_model::volume_operation::{OperationKind, OperationStatus};
 use std::{
@@ -56,13 +56,26 @@ pub(super) fn start_error(error: ApiError) -> anyhow::Error {
     if is_in_doubt { error.context(format!("the operation may have started; see floe volume operation list{REGION}")) } else { error }
 }
 
-/// Reports new operations, and follows them unless `wait.detach` is set.
+/// New operations, followed by the rest of their sets.
+pub(super) fn with_sets(operations: &[Operation]) -> Vec<Operation> {
+    let mut all = operations.to_vec();
+    for first in operations {
+        for VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time, takes_over } in first.together.clone() {
+            if id.is_empty() || all.iter().all(|known| known.id != id) {
+                all.push(Operation { id, source, target, snapshot_id, snapshot_time, takes_over, together: Vec::new(), ..first.clone() });
+            }
+        }
+    }
+    all
+}
+
+/// Reports new operations, and follows them and their sets unless `wait.detach` is set. JSON is printed only for `operations`.
 pub(super) async fn started(client: &ApiClient, operations: &[Operation], wait: VolumeWaitArgs) -> anyhow::Result<ExitCode> {
     let announce = |operation: &Operation| output::line(format!("Started {}: {}", label(operation), subject(operation)));
     match (wait.json, wait.detach) {
         (true, true) => operations.iter().try_for_each(output::json)?,
         (true, false) => {}
-        (false, _) => operations.iter().for_each(announce),
+        (false, _) => with_sets(operations).iter().for_each(announce),
     }
     if !wait.detach {
         return monitor(client, operations, wait.json).await;
@@ -82,6 +95,7 @@ fn next_steps(client: &ApiClient, operation: &Operation) -> String {
 async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
     let mut code = ExitCode::SUCCESS;
+    let (named, operations) = (operations.len(), with_sets(operations));
     for (done, operation) in operations.iter().enumerate() {
         let ended = tokio::select! {
             ended = follow(client, operation, json) => ended?,
@@ -92,7 +106,7 @@ async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> an
                 return Ok(ExitCode::from(EXIT_INTERRUPTED));
             }
         };
-        if json {
+        if json && done < named {
             output::json(&ended)?;
         }
         if !ended.warning.is_empty() {
@@ -229,6 +243,9 @@ fn failure(operation: &Operation) -> String {
 
 fn unchanged(operation: &Operation) -> String {
     match &operation.source {
+        _ if !operation.outage.is_empty() => {
+            format!("The job is down. `floe job status{REGION} -namespace {} {}` shows why.", operation.namespace, operation.job_id)
+        }
         Some(source) if is_kind(operation, OperationKind::Backup) => {
             format!("The {} and its earlier backups are unchanged.", describe(source))
         }
@@ -249,9 +266,11 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
         false => recorded_consistency(client, operation).await.unwrap_or_else(|| operation.consistency.clone()),
     };
     let used = if used.is_empty() { "see floe volume backups".to_owned() } else { consistency(&used) };
-    let pause = match operation.hold_time.is_never() || operation.release_time < operation.hold_time {
-        true => String::new(),
-        false => format!("\nUnavailable for: {:.1} s", operation.release_time.since(operation.hold_time).to_std().as_secs_f64()),
+    let seconds = |end: floe_model::Timestamp| end.since(operation.hold_time).to_std().as_secs_f64();
+    let pause = match operation.resume_time.is_never() {
+        _ if operation.hold_time.is_never() || operation.release_time < operation.hold_time => String::new(),
+        true => format!("\nHeld for: {:.1} s", seconds(operation.release_time)),
+        false => format!("\nUnavailable for: {:.1} s", seconds(operation.resume_time)),
     };
     if is_kind(operation, OperationKind::Backup) {
         let added = output::bytes(operation.transferred_bytes);
@@ -262,7 +281,7 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
         None => "No other volume was changed, and jobs can now mount this one.".to_owned(),
         Some(_) if is_in_place(operation) => "Its previous content is deleted, and its allocations start again.".to_owned(),
         Some(old) if is_left_behind(client, operation, old).await => format!(
-            "Its allocations start there. The old copy stays on node {}, where nothing can mount it. When you no longer need it, run:\n  \
+            "Its allocations start there. The old copy stays on node {}, where no new allocation can mount it. When you no longer need it, run:\n  \
              floe volume delete{REGION} {}{}",
             node_name(old),
             namespace_flag(client, &operation.namespace),
@@ -347,6 +366,7 @@ fn print_details(o: &Operation) {
         ("Type", o.operation_type.clone() + if o.scheduled { " (scheduled)" } else { "" }),
         ("Namespace", o.namespace.to_string()),
         ("Job", o.job_id.to_string()),
+        ("Set", output::id(&o.set_id, false)),
         ("Source", o.source.as_ref().map(describe).unwrap_or_default()),
         ("Target", o.target.as_ref().map(describe).unwrap_or_default()),
         ("Status", output::status(&o.status)),

@@ -190,7 +190,7 @@ fn named_volume_is_restored_in_place_and_on_another_node_when_its_own_is_lost() 
         fs::write(table(&first), "changed").unwrap();
         let old = id(&wait_for_start(&server, &job, 1));
         world.floe(&["volume", "restore", "-yes", "state"]).ok();
-        assert_ne!(id(&wait_for_start(&server, &job, 2)), old);
+        assert_eq!(id(&wait_for_start(&server, &job, 2)), old);
         assert_eq!(fs::read_to_string(table(&first)).unwrap(), "rows");
 
         let second = world.agent("b").client_of(&server).backs_up_to(&repository).start();
@@ -218,10 +218,12 @@ fn named_volume_is_restored_in_place_and_on_another_node_when_its_own_is_lost() 
         };
         second.kill();
         status_of_b("down");
-        world.floe(&["volume", "delete", "-node", "a", "state"]).fails(1, &["may be newer than any backup", "-force"]);
+        world.floe(&["volume", "delete", "-node", "a", "state"]).fails(1, &["save its files", "-force"]);
         second.start();
         status_of_b("ready");
-        eventually("the old copy is deleted", || (world.floe(&["volume", "delete", "-node", "a", "state"]).code == Some(0)).then_some(()));
+        // Its task ran on while the node was down.
+        let delete = ["volume", "delete", "-force", "-node", "a", "state"];
+        eventually("the old copy is deleted", || (world.floe(&delete).code == Some(0)).then_some(()));
         assert_eq!([&first, &second].map(|agent| table(agent).exists()), [false, true]);
         assert_eq!(wait_for_start(&server, &job, 2)["NodeName"], "b");
     });

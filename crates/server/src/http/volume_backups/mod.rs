@@ -1,5 +1,6 @@
 //! Endpoints for volume backups, restores and moves. Starting one only writes its row; the leader does the work.
 
+pub(super) mod accept;
 pub(super) mod restore;
 mod select;
 pub(super) mod start;
@@ -11,7 +12,7 @@ use super::{
     proxy,
     reply::{Failure, Reply},
 };
-use crate::volume_operations::repository::{configured, ensure_initialized, snapshots};
+use crate::volume_operations::repository::{configured, ensure_initialized, listing};
 use axum::http::{Method, StatusCode};
 use floe_api::{
     route::{Endpoint, endpoint},
@@ -19,7 +20,7 @@ use floe_api::{
 };
 use floe_control::volumes::schedule::{Maintenance, next_check};
 use floe_model::{Namespace, backup_policy::VOLUME_BACKUPS_SINCE, volume_operation::DataOperation};
-use floe_restic::{BackupState, VolumeBackup, volume_backups};
+use floe_restic::{BackupState, Listing, VolumeBackup, volume_backups};
 use floe_state::{Change, Command, State, Table, Topic, known_volumes::KnownVolume, volume_operations::DataChange};
 use std::sync::Arc;
 
@@ -64,12 +65,16 @@ fn repository_failure(message: String) -> Failure {
 pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
     let index = |state: &State| OVERVIEW_TABLES.iter().map(|table| state.table_index(*table)).max().unwrap_or(0);
     let (state, meta) = ctx.state_after(OVERVIEW_TABLES.map(Topic::Table).into(), index).await?;
-    let now = ctx.server()?.now();
+    let (now, has_repository) = (ctx.server()?.now(), ctx.server()?.backups().repository().is_some());
     let unowned = Some(ctx.query.namespace()).filter(|namespace| namespace != "*").unwrap_or_default();
     let row = |known: &KnownVolume| {
         let mut namespaces = known.owners.iter().chain(known.users.iter().map(|user| &user.job.namespace));
         let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
-        Some(views::overview(known, namespace, now, |namespace| ctx.may_see(namespace)))
+        let mut row = views::overview(known, namespace, now, |namespace| ctx.may_see(namespace));
+        if !has_repository {
+            row.next_backup_time = floe_model::Timestamp::NEVER;
+        }
+        Some(row)
     };
     let is_selected =
         |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
@@ -111,17 +116,20 @@ pub(super) async fn cancel(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     Reply::written(&views::details(state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?, None), index)
 }
 
-/// The backups that can be restored, in the namespaces that the request selects and the caller may see. Oldest first.
-async fn visible_backups(ctx: &Ctx) -> Result<Vec<VolumeBackup>, Failure> {
+async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {
     let server = ctx.server()?;
-    let all = snapshots(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
-    let mut backups = volume_backups(&all);
+    listing(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)
+}
+
+/// The backups that can be restored, in the namespaces that the request selects and the caller may see. Oldest first.
+fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<VolumeBackup> {
+    let mut backups = volume_backups(&listing.snapshots);
     backups.retain(|backup| backup.state == BackupState::Complete && ctx.selects_namespace(&Namespace::new(&backup.labels.namespace)));
-    Ok(backups)
+    backups
 }
 
 pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
-    let all = visible_backups(ctx).await?;
+    let all = crate::volume_operations::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
     let rows = all
         .iter()
         .map(views::backup)
@@ -171,7 +179,7 @@ async fn repository_status(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let repository = configured(server);
     let listed = match &repository {
-        Ok(repository) => snapshots(server, repository).await,
+        Ok(repository) => listing(server, repository).await,
         Err(error) => Err(error.clone()),
     };
     // Read the activity first: it ends only after its result is in the state.
@@ -179,7 +187,7 @@ async fn repository_status(ctx: &Ctx) -> Result<Reply, Failure> {
     let status = server.view().repository_status().map(|status| (**status).clone()).unwrap_or_default();
     Reply::plain(&BackupRepositoryStatus {
         repository: repository.map(|repository| repository.location().to_owned()).unwrap_or_default(),
-        snapshots: listed.as_ref().map_or(0, |all| all.len() as u64),
+        snapshots: listed.as_ref().map_or(0, |all| all.snapshots.len() as u64),
         error: listed.err().unwrap_or_default(),
         activity: activity.to_owned(),
         last_check_time: status.check_time,

@@ -1,8 +1,8 @@
 //! Starts restores: chooses the backup and the target, and decides what the target replaces.
 
 use super::{
-    select,
-    start::{begin, is_in_use, job_of, rehearse, submit},
+    list_repository, select,
+    start::{begin, is_in_use, job_of, join, rehearse, submit},
     views, visible_backups,
 };
 use crate::{
@@ -11,65 +11,181 @@ use crate::{
         blocking::linearizable,
         reply::{Failure, Reply},
     },
-    volume_operations::steps::capable_node,
+    volume_operations::{
+        catalog::{Catalog, not_listed},
+        sets::{Sets, is_same_volume, whole},
+        steps::capable_node,
+    },
 };
 use axum::http::StatusCode;
 use floe_api::{
     rpc::RESTIC_ATTRIBUTE,
-    types::{VolumeOperationDetails, VolumeRestoreRequest},
+    types::{VolumeRestoreRequest, VolumeSelector},
 };
-use floe_control::volumes::facts::{Presence, presence};
+use floe_control::volumes::facts::{Presence, presence, worked_on};
 use floe_model::{
     Namespace, Nanos, Node, Timestamp,
     acl::Capability,
     container::is_valid_name,
+    ids::short,
     volume_operation::{DataOperation, HoldReason, OperationKind, VolumeRef},
 };
 use floe_restic::VolumeBackup;
-use floe_scheduler::volumes::check_target;
-use floe_state::{State, known_volumes::KnownVolume};
+use floe_scheduler::volumes::{check_restart, check_target};
+use floe_state::{State, known_volumes::KnownVolume, volume_operations::MAX_RUNNING_OPERATIONS};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// How far a node's clock may be ahead. A later snapshot is restored only by its ID.
 const CLOCK_TOLERANCE: Nanos = Nanos::from_mins(5);
 
+/// One volume of a restore: the request as it applies to that volume, and the backup.
+type Part = (VolumeRestoreRequest, VolumeBackup);
+
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeRestoreRequest>(ctx).await?;
-    if ctx.is_retry(&state) {
-        return submit(ctx, DataOperation::default(), Timestamp::NEVER).await;
+    let (request, namespace, earlier) = begin::<VolumeRestoreRequest>(ctx).await?;
+    if ctx.is_retry(&earlier) {
+        return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
-    if request.volume.name.is_empty() && request.snapshot_id.is_empty() {
-        return Err(Failure::bad("Volume.Name is missing: name a volume or a snapshot"));
-    }
+    let requests = split(&request)?;
     // The caller could read the restored files with a job.
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
-    let backups = visible_backups(ctx).await?;
-    let state = linearizable(ctx.server()?).await?;
-    let backup = choose_backup(&state, &namespace, &request, backups, ctx.server()?.now())?;
-    let (mut operation, target) = plan(&state, &namespace, &request, &backup)?;
-    select::check_mount(ctx, &origin(&backup), true)?;
-    select::check_mount(ctx, &target, false)?;
-    let overwrites = request.in_place && operation.is_in_place();
-    if overwrites {
-        ctx.check_capability(&namespace, Capability::HostVolumeDelete)?;
+    let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
+    let (state, backups) = (linearizable(server).await?, visible_backups(ctx, &listing));
+    let (catalog, mut operations) = (Catalog::new(server, &earlier, &listing), Vec::new());
+    let name = &request.volume.name;
+    if backups.iter().all(|backup| backup.labels.name != *name)
+        && let Some(missing) = catalog.missing().into_iter().find(|(volume, _)| volume.namespace == namespace && volume.name == *name)
+    {
+        return Err(Failure::text(StatusCode::NOT_FOUND, format!("{}: see `floe problems`", not_listed(missing))));
     }
-    rehearse(ctx, &state, &operation)?;
-    select::check_pool(&state, &namespace, capable_node(&state, &target, true).map_err(Failure::bad)?)?;
-    // Only a dead node's volume may go where its job cannot run yet: its data is needed there first.
-    if operation.takes_over && presence(&state, &operation.volume.node_id) == Presence::Ready {
-        check_target(&state, &operation.volume, &target, &[]).map_err(Failure::bad)?;
+    for (request, backup) in choose_parts(&state, &namespace, requests, &backups, server.now())? {
+        let (operation, target) = plan(&state, &namespace, &request, &backup)?;
+        select::check_mount(ctx, &origin(&backup), true)?;
+        select::check_mount(ctx, &target, false)?;
+        if request.in_place && operation.is_in_place() {
+            ctx.check_capability(&namespace, Capability::HostVolumeDelete)?;
+        }
+        let current = current_volume(&state, &request, &origin(&backup))?.map(|known| known.volume);
+        if let Some(doubt) = catalog.doubt(&backup, current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
+            return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
+        }
+        operations.push(DataOperation { bytes: backup.labels.bytes, ..operation });
     }
-    let has_remains = select::is_incomplete(&state, &target) && !is_in_use(&state, &target);
-    let is_written = state.running_users(&target.key()).next().is_some();
-    if !overwrites && !has_remains && (is_written || !select::is_empty(ctx, &state, &target).await?) {
-        let advice = if operation.takes_over { "empty it" } else { "restore in place to replace its content" };
-        return Err(Failure::bad(format!("{target} is in use or not empty: {advice}, or choose another name or node")));
+    let warning = warnings(&state, &operations).join("; ");
+    let Some(first) = operations.first_mut() else { return Err(Failure::bad("name a volume or a snapshot")) };
+    first.warning = warning;
+    let first = first.clone();
+    if let Some(reply) = join(&state, &first, &backups).filter(|_| request.together.is_empty()) {
+        return reply;
     }
-    operation.bytes = backup.labels.bytes;
+    check(ctx, &state, &request, &operations).await?;
     if request.dry_run {
-        return Reply::plain(&VolumeOperationDetails { snapshot_time: backup.time, ..views::details(&operation, None) });
+        return Reply::plain(&views::started(&first, operations.iter().skip(1), &backups));
     }
-    submit(ctx, operation, backup.time).await
+    for operation in &operations {
+        super::accept::recreate(ctx, &state, worked_on(operation)).await?;
+    }
+    submit(ctx, operations, &backups).await
+}
+
+/// One request for each volume that `request` names.
+fn split(request: &VolumeRestoreRequest) -> Result<Vec<VolumeRestoreRequest>, Failure> {
+    if request.together.len() >= MAX_RUNNING_OPERATIONS {
+        return Err(Failure::bad(format!("a restore takes at most {MAX_RUNNING_OPERATIONS} volumes")));
+    }
+    if !request.together.is_empty() && !request.target_name.is_empty() {
+        return Err(Failure::bad("several volumes cannot be restored to one name: restore each by itself"));
+    }
+    let first = VolumeRestoreRequest { together: Vec::new(), ..request.clone() };
+    let rest = request.together.iter().cloned();
+    let rest = rest.map(|part| VolumeRestoreRequest { volume: part.volume, snapshot_id: part.snapshot_id, ..first.clone() });
+    let all: Vec<_> = std::iter::once(first.clone()).chain(rest).collect();
+    if all.iter().any(|request| request.volume.name.is_empty() && request.snapshot_id.is_empty()) {
+        return Err(Failure::bad("Volume.Name is missing: name a volume or a snapshot"));
+    }
+    Ok(all)
+}
+
+/// The backup of each named volume, and the rest of its set. Without an ID, only complete sets count.
+fn choose_parts(
+    state: &State,
+    namespace: &Namespace,
+    requests: Vec<VolumeRestoreRequest>,
+    backups: &[VolumeBackup],
+    now: Timestamp,
+) -> Result<Vec<Part>, Failure> {
+    let (sets, mut parts) = (Sets::new(backups), Vec::<Part>::new());
+    for mut request in requests {
+        let choose = |backups| choose_backup(state, namespace, &request, backups, now);
+        let mut backup = choose(whole(backups)).or_else(|_| choose(backups.to_vec()))?;
+        // The ID of the first backup stands for its set.
+        if let Some((_, first)) = parts.first().filter(|(first, _)| !first.snapshot_id.is_empty() && request.snapshot_id.is_empty()) {
+            let member = sets.rest(first).unwrap_or_default().into_iter().find(|other| is_same_volume(other, &backup));
+            let (id, name) = (short(&first.id), &backup.labels.name);
+            let advice = "stop the job, and restore each volume by the ID of its own backup";
+            backup = member.ok_or_else(|| Failure::bad(format!("volume {name:?} was not saved with backup {id}: {advice}")))?.clone();
+            request.snapshot_id.clone_from(&backup.id);
+        }
+        if parts.iter().any(|(_, chosen)| chosen.id == backup.id) {
+            continue;
+        }
+        let is_alone = request.only || (!request.target_name.is_empty() && request.target_name != backup.labels.name);
+        let Some(rest) = (if is_alone { Some(Vec::new()) } else { sets.rest(&backup) }) else {
+            return Err(Failure::bad(format!(
+                "the set of backup {} is incomplete: choose another backup, or restore volume {:?} alone with -only",
+                short(&backup.id),
+                backup.labels.name
+            )));
+        };
+        parts.push((request.clone(), backup));
+        parts.extend(rest.into_iter().map(|other| {
+            let volume = VolumeSelector { name: other.labels.name.clone(), kind: String::new(), node: request.volume.node.clone() };
+            (VolumeRestoreRequest { volume, target_name: String::new(), ..request.clone() }, other.clone())
+        }));
+    }
+    Ok(parts)
+}
+
+/// What the user should know before volumes are replaced.
+fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for volume in operations.iter().filter(|operation| operation.stops_users()).map(|operation| &operation.volume) {
+        let left_out = state.saved_with(volume).into_iter().filter(|other| !operations.iter().any(|op| op.involves(&other.key())));
+        found.extend(left_out.map(|other| format!("{other} is not restored, so it may not match the job's other data")));
+        if presence(state, &volume.node_id) == Presence::Down {
+            found.insert(format!(
+                "node {} is unreachable, so its tasks may still run and write the old copy until it reconnects",
+                volume.node_name
+            ));
+        }
+    }
+    found.into_iter().collect()
+}
+
+/// Checks that every restore could start, overwrites only what the request allows, and lets the jobs run again.
+async fn check(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, operations: &[DataOperation]) -> Result<(), Failure> {
+    rehearse(ctx, state, operations)?;
+    let together: Vec<_> = operations.iter().filter(|operation| operation.takes_over).map(|operation| operation.volume.key()).collect();
+    for operation in operations {
+        let target = worked_on(operation);
+        select::check_pool(state, &target.namespace, capable_node(state, target, true).map_err(Failure::bad)?)?;
+        // Only a dead node's volume may go where its job cannot run yet: its data is needed there first.
+        if operation.takes_over && presence(state, &operation.volume.node_id) == Presence::Ready {
+            check_target(state, &operation.volume, target, &together).map_err(Failure::bad)?;
+        }
+        let overwrites = request.in_place && operation.is_in_place();
+        let has_remains = select::is_incomplete(state, target) && !is_in_use(state, target);
+        let is_written = state.running_users(&target.key()).next().is_some();
+        if !overwrites && !has_remains && (is_written || !select::is_empty(ctx, state, target).await?) {
+            let advice = if operation.takes_over { "empty it" } else { "restore in place to replace its content" };
+            return Err(Failure::bad(format!("{target} is in use or not empty: {advice}, or choose another name or node")));
+        }
+    }
+    // The job cannot run without its data anyway.
+    if operations.iter().any(|op| op.is_in_place() && state.volume_mark(&op.volume.key()).is_some_and(|row| row.is_missing())) {
+        return Ok(());
+    }
+    check_restart(state, operations, ctx.server()?.now()).map_err(Failure::bad)
 }
 
 /// The volume that was backed up, as its snapshot describes it.

@@ -12,22 +12,23 @@ use crate::{
     volume_operations::{
         driver::specification,
         propose, repository,
-        schedule::backup_of,
+        schedule::{backup_of, with_rest_of_set},
         steps::{capable_node, run_once},
     },
 };
 use floe_api::{
     rpc::VolumeStep,
-    types::{VolumeBackupRequest, VolumeMoveRequest, VolumeOperationDetails, VolumePurgeRequest},
+    types::{VolumeBackupRequest, VolumeMoveRequest, VolumePurgeRequest},
 };
 use floe_model::{
-    Namespace, Timestamp,
+    Namespace,
     acl::Capability,
     backup_policy::{BackupPolicy, Consistency},
     data_volume::is_local,
     volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
-use floe_scheduler::volumes::{check_target, choose_node};
+use floe_restic::VolumeBackup;
+use floe_scheduler::volumes::{check_restart, check_target, choose_node};
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,
     known_volumes::KnownVolume,
@@ -50,32 +51,42 @@ pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx) -> Result<(T, Namespac
     Ok((decoded.value, namespace, state))
 }
 
-fn command(ctx: &Ctx, operation: DataOperation) -> Command {
-    Command::VolumeData(Box::new(DataChange::Start { operation: Box::new(operation), is_privileged: ctx.principal.is_operator() }))
+fn command(ctx: &Ctx, operations: Vec<DataOperation>) -> Command {
+    Command::VolumeData(Box::new(DataChange::start(operations, ctx.principal.is_operator())))
 }
 
 /// Applies the start to a copy of the state, to learn whether it would be refused.
-pub(super) fn rehearse(ctx: &Ctx, state: &State, operation: &DataOperation) -> Result<(), Failure> {
-    let entry = Entry { stamp: Stamp { now: ctx.server()?.now(), ..Stamp::default() }, command: command(ctx, operation.clone()) };
+pub(super) fn rehearse(ctx: &Ctx, state: &State, operations: &[DataOperation]) -> Result<(), Failure> {
+    let entry = Entry { stamp: Stamp { now: ctx.server()?.now(), ..Stamp::default() }, command: command(ctx, operations.to_vec()) };
     match state.clone().apply(state.index() + 1, &entry).outcome {
         Outcome::Refused(refusal) => Err(ServerError::Refused(refusal).into()),
         _ => Ok(()),
     }
 }
 
-/// Starts the operation. For a repeated idempotency token, it returns the earlier one and ignores `operation`.
-pub(super) async fn submit(ctx: &Ctx, operation: DataOperation, snapshot_time: Timestamp) -> Result<Reply, Failure> {
-    let (index, outcome) = ctx.write(command(ctx, operation)).await?;
+/// Starts the operations, which restore `backups`, if any. For a repeated idempotency token, it returns the earlier ones instead.
+pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &[VolumeBackup]) -> Result<Reply, Failure> {
+    let (index, outcome) = ctx.write(command(ctx, operations)).await?;
     let Outcome::Id(id) = outcome else { return Err(internal(format!("unexpected outcome of starting an operation: {outcome:?}"))) };
     let state = ctx.server()?.view();
     let operation = state.data_operation(&id).ok_or_else(|| Failure::not_found(super::OPERATION))?;
-    Reply::written(&VolumeOperationDetails { snapshot_time, ..views::details(operation, None) }, index)
+    Reply::written(&views::started(operation, state.rest_of_set(operation).map(|other| &**other), backups), index)
+}
+
+/// Responds with the running operation that does what `wanted` would, because a request for another volume of its set has started it. A caller
+/// may so name each volume in turn, without waiting.
+pub(super) fn join(state: &State, wanted: &DataOperation, backups: &[VolumeBackup]) -> Option<Result<Reply, Failure>> {
+    let running = state.operation_on(&wanted.target.as_ref().unwrap_or(&wanted.volume).key())?;
+    let is_same = (running.kind, running.consistency, &running.snapshot_id, running.scheduled_for, &running.volume.namespace)
+        == (wanted.kind, wanted.consistency, &wanted.snapshot_id, wanted.scheduled_for, &wanted.volume.namespace);
+    (is_same && running.is_follower() && running.error.is_empty() && !running.is_cancel_requested)
+        .then(|| Reply::written(&views::started(running, state.rest_of_set(running).map(|other| &**other), backups), running.create_index))
 }
 
 pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeBackupRequest>(ctx).await?;
     if ctx.is_retry(&state) {
-        return submit(ctx, DataOperation::default(), Timestamp::NEVER).await;
+        return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
     let known = select::volume(&state, &namespace, &request.volume, false)?;
     // Another namespace's block would run commands in that namespace's task.
@@ -89,12 +100,18 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     if operation.consistency == Consistency::Stop || operation.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
         ctx.check_capability(&namespace, Capability::AllocLifecycle)?;
     }
-    if known.volume.kind == VolumeKind::Static {
-        select::check_mount(ctx, &known.volume, false)?;
+    let operations = with_rest_of_set(&state, operation.clone());
+    for member in operations.iter().filter(|member| member.volume.kind == VolumeKind::Static) {
+        select::check_mount(ctx, &member.volume, false)?;
+    }
+    if let Some(reply) = join(&state, &operation, &[]) {
+        return reply;
     }
     repository::configured(ctx.server()?).map_err(Failure::bad)?;
     capable_node(&state, &known.volume, true).map_err(Failure::bad)?;
-    submit(ctx, operation, Timestamp::NEVER).await
+    rehearse(ctx, &state, &operations)?;
+    check_restart(&state, &operations, ctx.server()?.now()).map_err(Failure::bad)?;
+    submit(ctx, operations, &[]).await
 }
 
 /// A job that uses the volume in its namespace, preferably one that writes it.
@@ -106,7 +123,7 @@ pub(super) fn job_of(known: &KnownVolume) -> floe_model::JobId {
 pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeMoveRequest>(ctx).await?;
     if ctx.is_retry(&state) {
-        return submit(ctx, DataOperation::default(), Timestamp::NEVER).await;
+        return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
     let known = select::volume(&state, &namespace, &request.volume, false)?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
@@ -134,7 +151,7 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
         job_id: job_of(&known),
         ..DataOperation::default()
     };
-    rehearse(ctx, &state, &operation)?;
+    rehearse(ctx, &state, std::slice::from_ref(&operation))?;
     for volume in [source, &target] {
         capable_node(&state, volume, false).map_err(Failure::bad)?;
     }
@@ -143,8 +160,16 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
         choose_node(&state, &specification(&state, source, &target))
             .map_err(|error| Failure::bad(format!("node {}: {error}", node.name)))?;
     }
-    let together = request.together.iter().map(|other| Ok(select::volume(&state, &namespace, other, false)?.volume.key()));
-    check_target(&state, source, &target, &together.collect::<Result<Vec<_>, Failure>>()?).map_err(Failure::bad)?;
+    let mut moves = vec![operation.clone()];
+    for other in &request.together {
+        let volume = select::volume(&state, &namespace, other, false)?.volume;
+        if volume.node_id != node.id && state.operation_on(&volume.key()).is_none() {
+            let target = select::counterpart(&state, &volume, node)?;
+            moves.push(DataOperation { volume, creates_target: select::is_new(&target), target: Some(target), ..operation.clone() });
+        }
+    }
+    check_target(&state, source, &target, &moves.iter().map(|other| other.volume.key()).collect::<Vec<_>>()).map_err(Failure::bad)?;
+    check_restart(&state, &moves, ctx.server()?.now()).map_err(Failure::bad)?;
     let has_remains = !creates_target && select::is_incomplete(&state, &target) && !is_in_use(&state, &target);
     if !has_remains && !select::is_empty(ctx, &state, &target).await? {
         return Err(Failure::bad(format!("{target} is not empty, and a move overwrites nothing: empty it, or choose another node")));
@@ -155,7 +180,7 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
     if has_remains {
         delete_data(&ctx.agent, &state, &target).await?;
     }
-    submit(ctx, operation, Timestamp::NEVER).await
+    submit(ctx, vec![operation], &[]).await
 }
 
 pub(super) fn is_in_use(state: &State, volume: &VolumeRef) -> bool {
@@ -172,6 +197,16 @@ async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result
 /// Refuses to delete the old copy of a moved volume while no reachable node has the live one.
 pub(in crate::http) fn check_live_copy(state: &State, volume: &VolumeRef, force: bool) -> Result<(), Failure> {
     let Some(target) = state.volume_hold(&volume.key()).and_then(|hold| hold.moved_to.as_ref()).filter(|_| !force) else { return Ok(()) };
+    if state.volume_mark(&volume.key()).is_some_and(|row| row.is_diverged) {
+        return Err(Failure::bad(format!("{volume} may have writes that {target} lacks: save its files, and then delete it with -force")));
+    }
+    if let Some(live) =
+        state.live_successor(&volume.key()).filter(|live| state.volume_mark(&live.key()).is_some_and(|row| row.is_missing()))
+    {
+        return Err(Failure::bad(format!(
+            "{live} lacks its data, so {volume} may be the only copy: to delete it all the same, use -force"
+        )));
+    }
     let is_reachable = |copy: &VolumeRef| state.node(&copy.node_id).is_some_and(|node| !node.status.is_unreachable());
     // The data may have moved on since.
     let successors = state.volume_statuses().filter(|status| status.took_over).map(|status| &status.volume);
@@ -222,7 +257,7 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
             }
             // Without its hold, the old data could be started when the node returns.
             Some(node) if node.status.is_unreachable() && !(force && volume.is_named() && !known.is_stale()) => {
-                let advice = "wait for it, or remove the node with `floe node purge` if it is gone for good";
+                let advice = "wait for it, or if it is gone for good, run `floe node revoke NODE` and `floe system gc`, and add -force";
                 return Err(Failure::bad(format!("node {} is {}, and only it can delete the data: {advice}", node.name, node.status)));
             }
             None if !force => return Err(Failure::bad(format!("the node of {volume} is gone: use force to drop the record"))),

@@ -1,7 +1,7 @@
 //! The API's views of volumes, operations and backups.
 
 use crate::volume_operations::Activity;
-use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview};
+use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview, VolumeSetMember};
 use floe_control::cron::Schedule;
 use floe_model::{
     Namespace, Timestamp,
@@ -70,12 +70,30 @@ pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeO
         takes_over: op.takes_over,
         hold_time: op.hold_time,
         release_time: op.release_time,
+        resume_time: op.resume_time.unwrap_or_default(),
+        outage: op.outage.clone(),
+        set_id: op.set.as_ref().map(|set| set.id.clone()).unwrap_or_default(),
+        together: Vec::new(),
         scheduled: !op.scheduled_for.is_never(),
         start_time: op.start_time,
         end_time: op.end_time,
         create_index: op.create_index,
         modify_index: op.modify_index,
     }
+}
+
+/// The response to the start of `first` and the `rest` of its set, which restore `backups`, if any.
+pub(super) fn started<'a>(
+    first: &DataOperation,
+    rest: impl IntoIterator<Item = &'a DataOperation>,
+    backups: &[floe_restic::VolumeBackup],
+) -> VolumeOperationDetails {
+    let time = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time).unwrap_or_default();
+    let member = |op| {
+        let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, .. } = details(op, None);
+        VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time: time(op), takes_over }
+    };
+    VolumeOperationDetails { snapshot_time: time(first), together: rest.into_iter().map(member).collect(), ..details(first, None) }
 }
 
 fn describe(op: &DataOperation) -> &'static str {
@@ -93,6 +111,7 @@ fn describe(op: &DataOperation) -> &'static str {
         (OperationPhase::FinalCopy, _) => "copying the last changes and verifying the copy",
         (OperationPhase::Swap, _) => "putting the restored files in place",
         (OperationPhase::Commit, _) => "waiting for the job's other volumes",
+        (OperationPhase::Resume, _) => "waiting for the tasks to run again",
         (OperationPhase::Undo, _) => "undoing the work",
         (OperationPhase::Done, _) => "",
         _ => "cleaning up",
@@ -119,5 +138,8 @@ pub(super) fn backup(backup: &floe_restic::VolumeBackup) -> VolumeBackup {
         node_name: labels.node_name,
         consistency: labels.consistency,
         size_bytes: labels.bytes,
+        cluster_id: labels.cluster,
+        data_id: labels.data_id,
+        set: labels.set,
     }
 }

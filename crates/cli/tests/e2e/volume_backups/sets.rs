@@ -1,0 +1,168 @@
+//! The volumes of an allocation are saved and restored together.
+
+mod slow {
+    use crate::{
+        agent::{Agent, AgentBuilder},
+        api::text,
+        command::run,
+        job::{Job, service},
+        volume_backups::{
+            backups,
+            fixtures::{Repository, assert_contains, wait_for_start, writer},
+            shell, with_backup,
+        },
+        world::{World, eventually, world},
+    };
+    use floe_model::Timestamp;
+    use serde_json::{Value, json};
+    use std::{fs, path::PathBuf};
+
+    const VOLUMES: [&str; 2] = ["data", "wal"];
+
+    /// Counts its starts in both volumes, and fails if they differ.
+    fn database() -> Job {
+        let script = "trap 'exit 0' TERM INT; echo >>/data/starts; echo >>/wal/starts; n=$(wc -l </data/starts); \
+                      [ $n = $(wc -l </wal/starts) ] || exit 1; echo start $n.; sleep 10000 & wait";
+        service("db", script)
+            .group(|g| g["Volumes"] = VOLUMES.map(|name| (name, json!({ "Type": "host", "Source": name }))).into_iter().collect())
+            .task(|t| t["VolumeMounts"] = json!(VOLUMES.map(|name| json!({ "Volume": name, "Destination": format!("/{name}") }))))
+    }
+
+    fn path(world: &World, node: &str, file: &str) -> PathBuf {
+        world.dir().join(format!("{node}.volumes/{file}"))
+    }
+
+    fn node<'w>(world: &'w World, name: &str, repository: &Repository) -> AgentBuilder<'w> {
+        let agent = world.agent(name).backs_up_to(repository);
+        VOLUMES.iter().fold(agent, |agent, volume| agent.static_volume(volume, &path(world, name, volume)))
+    }
+
+    fn starts(world: &World, node: &str) -> [usize; 2] {
+        VOLUMES.map(|volume| fs::read(path(world, node, volume).join("starts")).unwrap().len())
+    }
+
+    fn run_database(agent: &Agent) -> Job {
+        let job = with_backup(database(), json!({ "Schedule": "manual", "Consistency": "stop" }));
+        agent.api().submit(&job);
+        wait_for_start(agent, &job, 1);
+        job
+    }
+
+    /// Gives the running job a schedule that is due once, and returns the two operations when they have ended.
+    fn back_up_on_schedule(agent: &Agent, job: Job, mut block: Value) -> Vec<Value> {
+        let api = agent.api();
+        // The time counts only if it follows the submission.
+        eventually("the schedule is submitted in time", || {
+            let due = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 3).unwrap();
+            block["Schedule"] = json!(due.strftime("%-S %-M %-H * * * *").to_string());
+            api.submit(&with_backup(job.clone(), block.clone()));
+            (jiff::Timestamp::now() < due).then_some(())
+        });
+        let ended = api.wait("two backups end", "/v1/volumes/operations", |all| {
+            all.as_array().filter(|all| all.len() == 2 && all.iter().all(|operation| operation["Status"] != "running")).cloned()
+        });
+        assert!(ended.iter().all(|operation| operation["Status"] == "complete"), "{ended:#?}");
+        ended
+    }
+
+    #[test]
+    fn a_schedule_stops_the_job_once_and_one_name_restores_all_or_nothing() {
+        world(|world| {
+            let repository = Repository::new(world);
+            let agent = node(world, "a", &repository).start();
+            let job = run_database(&agent);
+            let [before, after] = ["before", "after"].map(|name| shell(&format!("echo {name} >>/data/commands")));
+            back_up_on_schedule(&agent, job.clone(), json!({ "Consistency": "stop", "Before": before, "After": after }));
+            wait_for_start(&agent, &job, 2);
+            assert_eq!(starts(world, "a"), [2, 2]);
+            assert_eq!(fs::read_to_string(path(world, "a", "data/commands")).unwrap(), "before\nafter\n");
+
+            // One volume cannot be swapped, so the other gets its content back.
+            let chattr = |flag| run(world.program("chattr", &[flag, path(world, "a", "wal/later").to_str().unwrap()])).ok();
+            let later = VOLUMES.map(|volume| world.file(&format!("a.volumes/{volume}/later"), ""));
+            chattr("+i");
+            let failed = world.floe(&["volume", "restore", "-yes", "data"]);
+            chattr("-i");
+            failed.fails(1, &["the restore of host volume \"wal\" on node a failed"]);
+            wait_for_start(&agent, &job, 3);
+            assert!(later.iter().all(|file| file.exists()));
+
+            world.floe(&["volume", "restore", "wal"]).fails(1, &["nothing was restored", "\"data\"", "\"wal\""]);
+            assert_eq!(world.floe(&["volume", "restore", "-yes", "-json", "wal"]).json()["Target"]["Name"], "wal");
+            assert!(!later.iter().any(|file| file.exists()));
+
+            node(world, "b", &repository).client_of(&agent).start();
+            world.floe(&["volume", "restore", "-yes", "-to-node", "b", "data"]).ok();
+            assert_eq!(wait_for_start(&agent, &job, 2)["NodeName"], "b");
+        });
+    }
+
+    #[test]
+    fn an_incomplete_set_is_not_restored_and_a_recovery_takes_the_last_complete_one() {
+        world(|world| {
+            let repository = Repository::new(world);
+            let old = node(world, "a", &repository).start();
+            let job = run_database(&old);
+            assert_eq!(world.floe(&["volume", "backup", "wal", "data"]).ok().matches("is in the repository").count(), 2);
+            let complete = backups(world, "data");
+            assert_eq!(complete.len(), 1);
+            eventually("the cluster's snapshot has the job", || {
+                let saved = repository.restic(world, &["snapshots", "--no-lock", "--json", "--tag", "floe-cluster"]).json();
+                let time = |value: &Value| text(value).parse::<jiff::Timestamp>().unwrap();
+                saved.as_array()?.iter().any(|snapshot| time(&snapshot["time"]) > time(&complete[0]["Time"])).then_some(())
+            });
+
+            let last = world.floe(&["volume", "backup", "-json", "data"]).json();
+            let (last, wal) = (text(&last["SnapshotID"]), backups(world, "wal"));
+            fs::remove_file(repository.path.join("snapshots").join(text(&wal[1]["ID"]))).unwrap();
+            assert_eq!(backups(world, "data"), complete);
+            world.floe(&["volume", "restore", "-yes", "data"]).fails(1, &["has a later backup", "-backup ID"]);
+            world.floe(&["volume", "restore", "-yes", "-backup", last, "data"]).fails(1, &["is incomplete", "-only"]);
+            world.floe(&["volume", "restore", "-only", "-backup", last, "data"]).fails(1, &["\"wal\" on node a is not restored"]);
+            let snapshots = repository.restic(world, &["snapshots", "--no-lock", "--json", "--tag", "floe-cluster"]).json();
+            old.api().stop_all_jobs();
+            assert!(old.terminate().success());
+
+            let new = node(world, "new", &repository).set(|c| c["name"] = json!("a")).start();
+            let snapshot = text(&snapshots.as_array().unwrap().last().unwrap()["id"]);
+            let mut recover = world.command(&["operator", "recover", "-from-repository", "-snapshot", snapshot, "-confirm"]);
+            recover.env("FLOE_ADDR", format!("http://{}", new.http()));
+            assert_contains(&run(recover).ok(), &["Restored host volume \"data\"", "Restored host volume \"wal\""]);
+            wait_for_start(&new, &job, 2);
+        });
+    }
+
+    #[test]
+    fn backups_without_a_set_are_restored_in_one_stop_if_all_are_named() {
+        world(|world| {
+            let agent = node(world, "a", &Repository::new(world)).start();
+            VOLUMES.iter().for_each(|volume| drop(world.file(&format!("a.volumes/{volume}/old"), "")));
+            world.floe(&["volume", "backup", "data", "wal"]).ok();
+            let saved = backups(world, "data").remove(0);
+            assert_eq!(saved["Set"], Value::Null);
+            run_database(&agent);
+            world.floe(&["volume", "restore", "data"]).fails(1, &["\"wal\" on node a is not restored"]);
+            world.floe(&["volume", "restore", "-backup", text(&saved["ID"]), "data", "wal"]).fails(1, &["was not saved with"]);
+            world.floe(&["volume", "restore", "-to", "copy", "data", "wal"]).fails(1, &["to one name"]);
+            assert_eq!(world.floe(&["volume", "restore", "-yes", "data", "wal"]).ok().matches("Unavailable for").count(), 2);
+            assert_eq!(agent.api().allocs(&database())[0]["TaskStates"]["t"]["Restarts"], 1);
+        });
+    }
+
+    #[test]
+    fn replicas_are_stopped_in_turn() {
+        world(|world| {
+            let repository = Repository::new(world);
+            let server = world.agent("a").backs_up_to(&repository).static_volume("db[0]", &path(world, "a", "db")).start();
+            world.agent("b").client_of(&server).backs_up_to(&repository).static_volume("db[1]", &path(world, "b", "db")).start();
+            let job = writer("db", "db").copies(2).group(|g| g["Volumes"]["data"]["PerAlloc"] = json!(true));
+            server.api().run(&job);
+            let ended = back_up_on_schedule(&server, job, json!({ "Consistency": "stop" }));
+            let time = |value: &Value| serde_json::from_value::<Timestamp>(value.clone()).unwrap();
+            let mut outages: Vec<_> =
+                ended.iter().map(|operation| [time(&operation["HoldTime"]), time(&operation["ResumeTime"])]).collect();
+            outages.sort();
+            assert!(outages.concat().is_sorted(), "{ended:#?}");
+        });
+    }
+}

@@ -1,0 +1,62 @@
+//! Which volumes are saved together, and which operations must not stop tasks at the same time.
+
+use super::DataChange;
+use crate::{State, known_volumes::KnownVolume};
+use floe_model::{
+    Allocation,
+    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VOLUME_SETS_SINCE, VolumeRef},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+impl DataChange {
+    /// Starts one operation, or several as a set.
+    pub fn start(operations: Vec<DataOperation>, is_privileged: bool) -> Self {
+        match <[DataOperation; 1]>::try_from(operations) {
+            Ok([operation]) => Self::Start { operation: Box::new(operation), is_privileged },
+            Err(operations) => Self::StartSet { operations, is_privileged },
+        }
+    }
+}
+
+impl State {
+    /// The other volumes of the node that are saved with `volume`: those that the same block covers for the same allocation or, without a
+    /// block, those that have the same writers.
+    pub fn saved_with(&self, volume: &VolumeRef) -> Vec<VolumeRef> {
+        let mut others = self.volumes_on(Some(&volume.node_id));
+        let writers = |known: &KnownVolume| -> BTreeSet<_> {
+            match &known.policy {
+                Some(policy) => [(policy.job.key(), policy.alloc_name.clone())].into(),
+                None => known.users.iter().filter(|user| user.writes).map(|user| (user.job.clone(), user.alloc_name.clone())).collect(),
+            }
+        };
+        let is_own = |known: &KnownVolume| writers(known).iter().any(|(job, _)| job.namespace == volume.namespace);
+        let own = others.remove(&volume.key()).filter(|own| self.cluster_version() >= VOLUME_SETS_SINCE && is_own(own));
+        let Some(own) = own else { return Vec::new() };
+        let is_member = |other: &KnownVolume| {
+            let is_moved = other.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved);
+            !is_moved
+                && !other.volume.name.contains("${")
+                && other.policy.is_some() == own.policy.is_some()
+                && writers(other) == writers(&own)
+        };
+        others.into_values().filter(is_member).map(|other| VolumeRef { namespace: volume.namespace.clone(), ..other.volume }).collect()
+    }
+
+    /// The other operations of an operation's set, including those that have ended.
+    pub fn rest_of_set<'a>(&'a self, operation: &'a DataOperation) -> impl Iterator<Item = &'a Arc<DataOperation>> {
+        let all = operation.set.iter().flat_map(|_| self.data_operations());
+        all.filter(|other| other.set == operation.set && other.id != operation.id)
+    }
+
+    /// Whether a backup must not stop its users yet, because another operation has stopped an allocation of the same group.
+    pub fn awaits_turn(&self, operation: &DataOperation) -> bool {
+        if operation.kind != OperationKind::Backup || self.rest_of_set(operation).any(|other| !other.hold_time.is_never()) {
+            return false;
+        }
+        let group = |alloc: &Arc<Allocation>| (alloc.job_key(), alloc.task_group.clone());
+        let own: BTreeSet<_> = self.allocs_mounting(&operation.volume.key()).filter(|alloc| !alloc.is_terminal()).map(group).collect();
+        let keeps_down = |other: &&Arc<DataOperation>| other.release_time.is_never() || other.phase == OperationPhase::Resume;
+        let others = self.running_data_operations().filter(|other| other.id != operation.id).filter(keeps_down);
+        others.flat_map(|other| &other.stopped).filter_map(|id| self.alloc(id)).any(|alloc| own.contains(&group(alloc)))
+    }
+}
