@@ -13,6 +13,7 @@ const REPLICATED_ROOTS: &[&str] = &["state::Entry", "state::State", "consensus/s
 const LOCAL_ROOTS: &[&str] = &[
     "client::Change",
     "storage/src/volumes/manifest.rs",
+    "storage/src/volumes/ledger.rs",
     "store/src/local/mod.rs",
     "runtime/src/records.rs",
     "runtime/src/spec.rs",
@@ -43,6 +44,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("ImageRecord", "Record"),
     ("InitialServers", "Founding"),
     ("Reencrypted", "Resealed"),
+    ("TableIndexes", "[u64;TABLES]"),
     ("client::Change Metadata", "client::Change Said"),
     ("client::Change RemoveAllocation", "client::Change Forget"),
     ("client::Change RemoveNetwork", "client::Change NoNetwork"),

@@ -62,6 +62,8 @@ pub(crate) fn receive(jail: Jail, role: Role) -> io::Result<ExitCode> {
     let mut command = rsync();
     command.arg(format!("--rsh=/proc/self/fd/{} {COMMAND} {}", exe.as_raw_fd(), Role::Relay)).arg(FLAGS).args(OPTIONS);
     command.args(["--modify-window=-1", "--delete", "--filter=protect /lost+found", &format!("--exclude=/{STAGING_PREFIX}*")]);
+    // The agent marks the target itself, if its file system allows. Any such rule replaces rsync's default, which is the second.
+    command.args(["--filter=-x trusted.floe.data", "--filter=-x system.*"]);
     command.args::<&[&str], _>(match role {
         Role::Verify => &["--dry-run", "--out-format=@differs %i %n"],
         Role::ReceiveMissing => &["--ignore-existing", "--info=progress2", "--no-human-readable"],

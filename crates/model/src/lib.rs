@@ -12,6 +12,7 @@
 //! | [`node`], [`alloc`], [`eval`], [`deployment`] | the runtime objects that schedule and run jobs |
 //! | [`host_volume`] | dynamic host volumes and sticky volume claims |
 //! | [`backup_policy`], [`volume_operation`] | backups, restores and moves of volumes |
+//! | [`volume_mark`] | the identity of a volume's data |
 //! | [`csi`] | CSI volumes, their attachments, and plugins |
 //! | [`keyring`] | stored root keys, and the data that they encrypt |
 //! | [`variable`] | variables, encrypted with root keys |
@@ -87,6 +88,7 @@ pub mod upload;
 pub mod validate;
 pub mod variable;
 pub mod volume;
+pub mod volume_mark;
 pub mod volume_operation;
 pub mod wire;
 

@@ -60,6 +60,9 @@ wire! {
         "CSIControllerPlugins" csi_controller_plugins: BTreeMap<String, crate::csi::CsiInfo>,
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         "CSINodePlugins" csi_node_plugins: BTreeMap<String, crate::csi::CsiInfo>,
+        /// floe extension: what the node knows about its volumes' data. Only its registration has it.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "VolumeRecords" volume_records: Vec<crate::volume_mark::DataRecord>,
     }
 
     /// A node's total resources.

@@ -226,6 +226,7 @@ impl<'a> Placer<'a> {
     }
 
     fn place_on_best(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
+        self.wait_for_reports(request)?;
         let location = self.data_locations(request);
         let binding_locations: Vec<_> = location.iter().filter(|location| location.is_required).collect();
         if let Some(first) = binding_locations.first() {

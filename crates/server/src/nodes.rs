@@ -50,7 +50,9 @@ impl Server {
         let restored = view.restored().index;
         let known =
             view.node(&id).is_some_and(|n| !n.status.is_unreachable() && !n.restarting && (restored == 0 || n.modify_index > restored));
-        self.lease(id, !known)
+        // Servers of an earlier cluster version dropped what the node reported about its volumes.
+        let lacks_report = view.node(&id).is_some_and(|node| view.lacks_report_of(node));
+        self.lease(id, !known || lacks_report)
     }
 
     fn lease(&self, id: NodeId, unknown: bool) -> Option<Lease> {

@@ -7,7 +7,7 @@
 use crate::{
     command::CLUSTER_VERSION,
     declare::AnyTable,
-    state::{State, TABLES},
+    state::{State, TABLES, TableIndexes},
     table::Row,
     tables::DECLARATIONS,
     unpack::{Fields, run_serially},
@@ -230,7 +230,7 @@ fn build(body: &Fields<'_>, executor: Executor) -> Result<State, DecodeError> {
         log_index: body.get("index")?,
         offset: body.get("offset")?,
         cluster_version: body.get("cluster_version")?,
-        table_index: table_index(&first, &later),
+        table_index: TableIndexes(table_index(&first, &later)),
         restored: body.get("restored")?,
         staging: body.get::<Option<_>>("staging")?.map(Arc::new),
         ..State::default()

@@ -99,6 +99,7 @@ pub mod uploads;
 pub mod variables;
 pub mod volume_claims;
 pub mod volume_holds;
+mod volume_marks;
 pub mod volume_operations;
 
 pub use apply::{Applied, Change, Effects};

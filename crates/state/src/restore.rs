@@ -17,7 +17,7 @@ use crate::{
     declare::Backup,
     keyring,
     keyring::MAX_ROOT_KEYS,
-    state::BASE_TABLES,
+    state::{BASE_TABLES, TableIndexes},
 };
 use floe_model::{Nanos, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -302,7 +302,7 @@ impl State {
             offset: index - self.log_index,
             cluster_version: self.cluster_version,
             // Set only the base tables' indexes. For newer tables, `State::table_index` falls back on the restore's index.
-            table_index: std::array::from_fn(|table| if table < BASE_TABLES { index } else { 0 }),
+            table_index: TableIndexes(std::array::from_fn(|table| if table < BASE_TABLES { index } else { 0 })),
             refused_agents,
             refused_clients,
             restored,

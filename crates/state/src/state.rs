@@ -17,6 +17,16 @@ pub use crate::tables::{State, Table};
 /// The number of table indexes at cluster version 12. The indexes of newer tables are stored only once those tables have been written.
 pub(crate) const BASE_TABLES: usize = 12;
 
+/// An index for each table. An array of this length has no `Default`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TableIndexes(pub(crate) [u64; TABLES]);
+
+impl Default for TableIndexes {
+    fn default() -> Self {
+        Self([0; TABLES])
+    }
+}
+
 /// The number of versions kept per job, in addition to the tagged ones.
 pub const TRACKED_JOB_VERSIONS: usize = 6;
 
@@ -35,12 +45,12 @@ impl State {
     }
     /// The index of the last entry that changed `table`.
     pub fn table_index(&self, table: Table) -> u64 {
-        self.table_index.get(table as usize).copied().unwrap_or(0).max(self.restored.index)
+        self.table_index.0.get(table as usize).copied().unwrap_or(0).max(self.restored.index)
     }
     /// The table indexes for snapshots and digests.
     pub(crate) fn stored_table_indexes(&self) -> &[u64] {
-        let unused = self.table_index.iter().skip(BASE_TABLES).rev().take_while(|index| **index == 0).count();
-        self.table_index.split_at(TABLES - unused).0
+        let unused = self.table_index.0.iter().skip(BASE_TABLES).rev().take_while(|index| **index == 0).count();
+        self.table_index.0.split_at(TABLES - unused).0
     }
     /// The cluster version, which determines the commands that may be written; zero before the first entry.
     pub fn cluster_version(&self) -> u32 {
@@ -119,7 +129,7 @@ impl State {
         from_prefix.take_while(move |(id, _)| prefix.is_empty() || id.as_str().starts_with(prefix)).map(|(_, eval)| eval)
     }
     /// A job's non-terminal evaluations.
-    pub(crate) fn open_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
+    pub fn open_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.derived.job(key).into_iter().flat_map(|j| &j.open_evals).filter_map(|e| self.evals.get(e))
     }
     /// The evaluations of a job.

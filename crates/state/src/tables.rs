@@ -42,6 +42,7 @@ use floe_model::{
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
     upload::Upload,
+    volume_mark::VolumeMark,
     volume_operation::{DataOperation, RepositoryStatus, VolumeBackupStatus, VolumeHold, VolumeKey},
 };
 use imbl::OrdMap;
@@ -56,7 +57,7 @@ tables! {
         /// How far the public index is ahead of `log_index`; grows with each restore.
         offset: u64,
         cluster_version: u32,
-        table_index: [u64; TABLES],
+        table_index: crate::state::TableIndexes,
         /// The latest restore.
         restored: Restored,
         /// The chunks of a restore in progress.
@@ -314,6 +315,13 @@ tables! {
         #[table(since = 14, backup = Replaced, redact = clear)]
         #[rows(FormerReplicas, key = |_| ())]
         former_replicas: Option<Arc<FormerReplicas>>,
+
+        /// `apply::volume_relearning` merges this table.
+        #[table(since = 15, backup = Merged, redact = clear)]
+        #[topic(VolumeMarks, VolumeMark(VolumeKey))]
+        #[rows(VolumeMark, key = |row| row.record.volume.key())]
+        #[write(change = |row| Change::VolumeMark(row.record.volume.key()))]
+        volume_marks: Rows<VolumeKey, Arc<VolumeMark>>,
 
         // New tables go above this line.
     }

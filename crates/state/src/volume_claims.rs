@@ -12,6 +12,7 @@ use floe_model::{
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
     ids::alloc_index,
+    volume_mark::MARKS_SINCE,
     volume_operation::HoldReason,
 };
 use std::sync::Arc;
@@ -60,7 +61,9 @@ impl State {
                 && volume.matches(claim)
                 && alloc_index(&claim.alloc_name) == alloc_index(pending.name)
         };
-        let claim = own.or_else(|| self.claims_of_job(&job).filter(is_inherited).max_by_key(|claim| claim.modify_index))?;
+        let in_job = own.or_else(|| self.claims_of_job(&job).filter(is_inherited).max_by_key(|claim| claim.modify_index));
+        let binds = own.is_some() || self.cluster_version() >= MARKS_SINCE;
+        let (claim, is_binding) = in_job.map(|claim| (claim, binds)).or_else(|| self.abandoned_claim(pending, &volume))?;
         let node = self.host_volume(&claim.volume_id).map_or(&claim.node_id, |row| &row.node_id);
         let must_stay = match volume.mobility(pending.group) {
             Mobility::Pinned => true,
@@ -70,7 +73,29 @@ impl State {
         // An allocation that could start elsewhere still waits out an operation, or each backup that stops it would cost it its data.
         let waits_for_operation = self.node(node).is_some_and(|node| !node.status.is_unreachable())
             && self.volume_hold(&self.claimed_volume(claim).key()).is_some_and(|hold| hold.reason == HoldReason::Operation);
-        Some(DataLocation { volume, claim, node, is_required: waits_for_operation || (must_stay && own.is_some() && !claim.released) })
+        Some(DataLocation { volume, claim, node, is_required: waits_for_operation || (must_stay && is_binding && !claim.released) })
+    }
+
+    /// The latest claim that a stopped or removed job has on a volume which no job has taken since: `pending` may be that job under a new
+    /// name. It is binding unless such claims are on several nodes.
+    fn abandoned_claim(&self, pending: PendingAlloc<'_>, volume: &DataVolume) -> Option<(&Arc<VolumeClaim>, bool)> {
+        let job = pending.job.key();
+        let has_own_data = || self.claims_of_job(&job).any(|claim| claim.alloc_name == pending.name);
+        if self.cluster_version() < MARKS_SINCE || !pending.job.parent_id.is_empty() || has_own_data() {
+            return None;
+        }
+        let is_alike = |claim: &&Arc<VolumeClaim>| {
+            volume.matches(claim) && claim.namespace == job.namespace && alloc_index(&claim.alloc_name) == alloc_index(pending.name)
+        };
+        let is_stopped = |claim: &&Arc<VolumeClaim>| claim.job_id != job.id && self.job(&claim.job_key()).is_none_or(|other| other.stop);
+        let (mut abandoned, used): (Vec<_>, Vec<_>) = self.volume_claims().filter(is_alike).partition(is_stopped);
+        let is_taken = |old: &VolumeClaim| {
+            let is_service = |new: &VolumeClaim| self.job(&new.job_key()).is_some_and(|job| !job.job_type.is_batch());
+            used.iter().any(|new| new.node_id == old.node_id && new.create_index > old.modify_index && is_service(new))
+        };
+        abandoned.retain(|claim| !is_taken(claim));
+        let latest = *abandoned.iter().max_by_key(|claim| (!claim.released, claim.modify_index))?;
+        Some((latest, abandoned.iter().all(|claim| claim.released || claim.node_id == latest.node_id)))
     }
 
     /// Whether a claim keeps the replacement of `alloc` on its node.

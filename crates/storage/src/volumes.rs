@@ -4,13 +4,17 @@
 //! A missing directory affects only its own volume. Directories are rescanned, so a disk that is mounted late needs no agent restart.
 
 mod dirs;
+mod ledger;
 mod manifest;
+pub(crate) mod mark;
 mod mkdir;
 mod plugin;
 mod provision;
 mod shares;
 
 pub use dirs::VolumeDirs;
+pub(crate) use ledger::FormerMark;
+pub use ledger::{Ledger, VolumeUse};
 pub use manifest::Manifest;
 pub use plugin::fingerprint as fingerprint_plugins;
 pub use provision::{Provisioner, VolumeStore, create, remove};

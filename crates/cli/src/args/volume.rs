@@ -45,6 +45,13 @@ pub(crate) enum VolumeCommand {
     Restore(VolumeRestoreArgs),
     /// Move volumes, and the allocations that use them, to another node
     Move(VolumeMoveArgs),
+    /// Use a volume as it is, although its data is missing; an old copy takes the place of the live one
+    Accept {
+        /// Volume name, ID or ID prefix
+        volume: String,
+        #[command(flatten)]
+        select: super::VolumeSelectArgs,
+    },
     /// Show and cancel backups, restores and moves
     Operation {
         #[command(subcommand)]

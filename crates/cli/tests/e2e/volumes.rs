@@ -101,14 +101,11 @@ fn volume_created_late_is_detected_and_removed_volume_is_reported() {
         });
         agent.api().wait_output(&alloc, "t", "began");
 
-        // The directory disappears while the task runs. The running task keeps its mount, but a restart fails until the directory is back.
+        // The directory disappears while the task runs. The running task keeps its mount, but a restart waits until the directory is back.
+        crate::volume_identity::data_id(&agent, "late");
         fs::rename(&late, world.dir().join("away")).unwrap();
         world.floe(&["alloc", "restart", &alloc]).ok();
-        let failed = agent.api().wait_alloc(&alloc, "fails to start", |a| {
-            a["TaskStates"]["t"]["Events"].as_array().is_some_and(|e| e.iter().any(|e| e["Type"] == "Driver Failure"))
-        });
-        let message = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
-        assert!(message.contains("host volume: ") && message.contains("does not exist"), "{message}");
+        agent.api().wait_alloc(&alloc, "waits", |a| a["TaskStates"].to_string().contains("lacks its data"));
         fs::rename(world.dir().join("away"), &late).unwrap();
         eventually("the task runs again", || agent.api().logs(&alloc, "t", "stdout").matches("began").nth(1).map(drop));
     });

@@ -31,6 +31,7 @@ mod task_api;
 mod templates;
 mod upstreams;
 mod volume_access;
+mod volume_data;
 
 pub(crate) use images::remove_scratch;
 pub(crate) use network_volumes::unmount_orphaned_shares;
@@ -66,6 +67,7 @@ impl Steps {
             Box::new(secrets_marker::SecretsMarker),
             Box::new(devices::Devices { host: host.clone() }),
             Box::new(system_bus::SystemBus { host_namespaces: host.config.host_namespaces }),
+            Box::new(volume_data::VolumeData { ledger: components.ledger.clone() }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(sandbox::Sandbox { host: host.clone() }),
             Box::new(gc_roots::GcRoots { packages: packages.clone() }),

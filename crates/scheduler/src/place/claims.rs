@@ -1,7 +1,7 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
-use floe_model::{Node, alloc::AllocationMetric, ids::short, volume_operation::HoldReason};
+use floe_model::{Node, alloc::AllocationMetric, data_volume::DataVolume, ids::short, volume_operation::HoldReason};
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
 
 impl<'a> Placer<'a> {
@@ -9,6 +9,19 @@ impl<'a> Placer<'a> {
         let job = request.version.as_deref().unwrap_or(self.job);
         let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job, group: rules.spec, name: &request.name });
         requester.map(|requester| self.view.data_locations(requester)).unwrap_or_default()
+    }
+
+    /// Fails for an allocation that writes volumes while a restored snapshot may be wrong about where their data is.
+    pub(super) fn wait_for_reports(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
+        let has_data =
+            || self.rules.get(request.group).is_some_and(|rules| !DataVolume::all(self.job, rules.spec, &request.name).is_empty());
+        let Some(node) = (self.view.restored().index > 0 && has_data()).then(|| self.view.unreported_node()).flatten() else {
+            return Ok(());
+        };
+        let reason = format!("missing volume report (node {} has sent none since the snapshot was restored)", node.name);
+        let mut stats = SearchStats { evaluated: self.candidates.len as u64, ..SearchStats::default() };
+        stats.alloc_filtered.insert(reason.into(), stats.evaluated);
+        Err(Box::new(self.metric(request.group, stats)))
     }
 
     /// Whether a hold keeps `request` off `node` for now. A moved source stays held, so nothing waits for it.

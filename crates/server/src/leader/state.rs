@@ -158,6 +158,8 @@ impl LeaderState {
                 Change::Node(id) => {
                     let status = state.node(id).map(|n| n.status);
                     has_capacity |= status == Some(NodeStatus::Ready);
+                    // Jobs wait for the report of a node only while it is ready.
+                    has_capacity |= state.node(id).is_some_and(|node| state.lacks_report_of(node));
                     if status.is_none_or(NodeStatus::is_unreachable) {
                         self.heartbeats.unwatch(id);
                     } else if !self.heartbeats.is_watched(id) {

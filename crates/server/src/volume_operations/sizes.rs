@@ -43,6 +43,7 @@ async fn measure_all(server: &Server, agent: &Agent) {
             // A static volume that no job writes may be any directory of the host.
             (known.volume.kind != VolumeKind::Static || !known.owners.is_empty())
                 && known.operation.is_none()
+                && state.volume_mark(&known.volume.key()).is_none_or(|row| !row.is_missing())
                 && known.status.as_ref().is_none_or(|status| now.since(status.size_time) >= INTERVAL)
                 && !attempted.contains_key(&known.volume.key())
                 && steps::capable_node(&state, &known.volume, false).is_ok()
@@ -61,8 +62,8 @@ async fn measure_all(server: &Server, agent: &Agent) {
     }
 }
 
-/// A node that was reset keeps its disks, so its volumes need no restore. An empty volume is measured again, since its disk may be mounted
-/// later.
+/// A node that was reset keeps its disks, so its volumes need no restore. A disk may also be mounted later. Data that never had a
+/// mark is taken to be there if the volume is not empty.
 async fn release_intact(server: &Server, agent: &Agent) {
     loop {
         tokio::time::sleep(RELEASE_TICK).await;
@@ -70,7 +71,11 @@ async fn release_intact(server: &Server, agent: &Agent) {
         let waiting = state.volume_holds().filter(|hold| hold.reason == HoldReason::AwaitsData);
         let idle: Vec<_> = waiting.filter(|hold| state.operation_on(&hold.volume.key()).is_none()).cloned().collect();
         for hold in idle {
-            if measure(agent, &state, &hold.volume).await.is_some_and(|(_, files)| files > 0)
+            let is_intact = match state.volume_mark(&hold.volume.key()).filter(|row| row.awaited.is_some()) {
+                Some(row) => !row.is_missing(),
+                None => measure(agent, &state, &hold.volume).await.is_some_and(|(_, files)| files > 0),
+            };
+            if is_intact
                 && server.view().operation_on(&hold.volume.key()).is_none()
                 && let Err(error) = propose(server, DataChange::Release(hold.volume.clone())).await
             {

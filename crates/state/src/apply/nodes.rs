@@ -20,6 +20,7 @@ impl Writer<'_> {
             return Err(Refusal::AgentRefused(node.id.to_string()));
         }
         let mut node = node.clone();
+        let report = self.take_report(&mut node);
         let old = self.state.node(&node.id).cloned();
         let was_not_ready = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
         // Detect the changes that need new evaluations. The rest of the fingerprint is taken at agent startup, and does not change while
@@ -60,6 +61,7 @@ impl Writer<'_> {
             self.reconnect_allocs(&id);
         }
         self.update_alloc_addresses(&id);
+        report.into_iter().for_each(|report| self.store_report(&id, report));
         self.adopt_volumes(&id);
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
@@ -109,6 +111,7 @@ impl Writer<'_> {
             evals.extend(self.eval_node(id));
             self.remove_node(id);
         }
+        self.drop_unused_marks();
         Ok(Outcome::Evals(evals))
     }
 

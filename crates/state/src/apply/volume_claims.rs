@@ -10,6 +10,7 @@ use floe_model::{
     data_volume::{DataVolume, is_local},
     disconnect::group_of,
     host_volume::VolumeClaim,
+    ids::alloc_index,
 };
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ impl Writer<'_> {
     }
 
     fn write_claim(&mut self, alloc: &Allocation, node: &Node, volume: &DataVolume, volume_id: VolumeId) {
-        let old = self.state.volume_claims.get(&key_of(alloc, volume)).cloned();
+        let old = self.state.volume_claims.get(&key_of(alloc, volume)).cloned().or_else(|| self.take_renamed_claim(alloc, volume));
         let (id, create_index) = old.map_or_else(|| (self.ids.next_uuid(), 0), |old| (old.id.clone(), old.create_index));
         self.put_claim(VolumeClaim {
             id,
@@ -52,6 +53,20 @@ impl Writer<'_> {
             create_index,
             modify_index: 0,
         });
+    }
+
+    /// Removes the claim that an allocation inherits from its group's former name. A revert would otherwise find it, even after the data has
+    /// been given up.
+    fn take_renamed_claim(&mut self, alloc: &Allocation, volume: &DataVolume) -> Option<Arc<VolumeClaim>> {
+        let is_former = |claim: &&Arc<VolumeClaim>| {
+            self.is_removed_group(alloc, &claim.task_group) && volume.matches(claim) && alloc_index(&claim.alloc_name) == alloc.index()
+        };
+        let former = self.state.claims_of_job(&alloc.job_key()).filter(is_former).max_by_key(|claim| claim.modify_index)?.clone();
+        self.remove::<VolumeClaim>(&ClaimKey::of(&former))
+    }
+
+    fn is_removed_group(&self, alloc: &Allocation, group: &str) -> bool {
+        self.supports_marks() && self.state.job(&alloc.job_key()).is_some_and(|job| job.group(group).is_none())
     }
 
     /// Transfers or removes the claims of an allocation that has just become terminal.
@@ -82,6 +97,7 @@ impl Writer<'_> {
     /// Updates the claims on a node after it was upgraded or reset, or its storage changed.
     pub(super) fn refresh_claims(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).cloned().filter(|_| self.supports_data_claims()) else { return };
+        self.inherit_marks(&node);
         self.inherit_volume_records(&node);
         let is_inherited = |claim: &&Arc<VolumeClaim>| {
             claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_revoked(claim.node_id.as_str())
@@ -120,7 +136,9 @@ impl Writer<'_> {
         let job = alloc.job_key();
         let same_name = self.state.allocs_of_job(&job).filter(|other| other.name == alloc.name && !never_ran(other));
         let latest = same_name.max_by_key(|other| (!other.is_canary(), !other.is_terminal(), other.create_index));
-        self.state.job(&job).is_some() && latest.is_some_and(|latest| latest.id == alloc.id)
+        self.state.job(&job).is_some()
+            && !self.is_removed_group(alloc, &alloc.task_group)
+            && latest.is_some_and(|latest| latest.id == alloc.id)
     }
 
     /// Releases the matching claims, so that replacements may be placed on another node if the claimed one cannot take them.

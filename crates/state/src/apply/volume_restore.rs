@@ -51,8 +51,9 @@ impl Writer<'_> {
     }
 
     /// Keeps the row of a dynamic volume that was created after the snapshot. It replaces an earlier volume of that name on its node.
-    fn keep_dynamic_volume(&mut self, row: &HostVolume) {
-        if self.state.host_volume(&row.id).is_some() || self.state.namespace(&row.namespace).is_none() {
+    pub(super) fn keep_dynamic_volume(&mut self, row: &HostVolume) {
+        // The volume can be used again once its namespace has been created again.
+        if self.state.host_volume(&row.id).is_some() || (self.state.namespace(&row.namespace).is_none() && !self.supports_marks()) {
             return;
         }
         let earlier = self.state.host_volumes().find(|other| other.node_id == row.node_id && other.name == row.name);

@@ -29,7 +29,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     pub(super) fn record_change(&mut self, change: Change) {
-        if let Some(index) = change.table().and_then(|table| self.state.table_index.get_mut(table as usize)) {
+        if let Some(index) = change.table().and_then(|table| self.state.table_index.0.get_mut(table as usize)) {
             *index = self.index;
         }
         self.effects.changes.push(change);

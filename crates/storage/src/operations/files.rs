@@ -129,8 +129,9 @@ fn xattr_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
     let length =
         rustix::fs::flistxattr(file, list.as_mut_slice()).or_else(|errno| if errno == Errno::NOTSUP { Ok(0) } else { Err(errno) })?;
     list.truncate(length);
-    // The label belongs to the machine's policy, and cannot be removed.
-    Ok(list.split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != b"security.selinux").map(<[u8]>::to_vec).collect())
+    // The label belongs to the machine's policy, and cannot be removed. The mark is the ledger's.
+    let skipped = [b"".as_slice(), b"security.selinux", crate::volumes::mark::ATTRIBUTE.as_bytes()];
+    Ok(list.split(|byte| *byte == 0).filter(|name| !skipped.contains(name)).map(<[u8]>::to_vec).collect())
 }
 
 impl Attributes {

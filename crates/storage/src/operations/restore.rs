@@ -33,7 +33,7 @@ pub(super) async fn prepare(
             let found = control.cancellable(async { repository.snapshot(snapshot).await.map_err(|error| error.to_string()) }).await?;
             let labels = VolumeLabels::of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;
             let (place, journal) = (place.clone(), journal.clone());
-            blocking(move || begin(&place, &journal, found.id, labels.bytes)).await?
+            blocking(move || begin(&place, &journal, found.id, labels)).await?
         }
     };
     let bytes = restore.bytes;
@@ -61,7 +61,7 @@ pub(super) async fn swap_in(
     Ok(StepResult { bytes, ..StepResult::default() })
 }
 
-fn begin(place: &Place, journal: &Journal, snapshot: String, bytes: u64) -> Result<Restore, String> {
+fn begin(place: &Place, journal: &Journal, snapshot: String, VolumeLabels { bytes, data_id, .. }: VolumeLabels) -> Result<Restore, String> {
     if place.is_named() {
         DirBuilder::new().recursive(true).mode(0o700).create(place.parent()).map_err(failed("create", place.parent()))?;
     }
@@ -70,7 +70,8 @@ fn begin(place: &Place, journal: &Journal, snapshot: String, bytes: u64) -> Resu
     let is_inside = place.path.is_dir() && (place.is_mount_point()? || device(&place.path)? != device(place.parent())?);
     let directory = if is_inside { place.path.as_path() } else { place.parent() };
     check_space(directory, bytes)?;
-    let restore = Restore::new(snapshot, bytes, place.path.clone(), directory.join(journal.staging_name()));
+    let mut restore = Restore::new(snapshot, bytes, place.path.clone(), directory.join(journal.staging_name()));
+    restore.data_id = data_id;
     journal.save(&restore)?;
     Ok(restore)
 }

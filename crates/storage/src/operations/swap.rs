@@ -37,6 +37,9 @@ pub(super) struct Restore {
     pub(super) snapshot: String,
     /// The disk usage that the backup recorded.
     pub(super) bytes: u64,
+    /// The ID of the backup's data; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) data_id: String,
     pub(super) volume: PathBuf,
     pub(super) staging: PathBuf,
     is_file: bool,
@@ -52,7 +55,17 @@ impl Record for Restore {
 
 impl Restore {
     pub(super) fn new(snapshot: String, bytes: u64, volume: PathBuf, staging: PathBuf) -> Self {
-        Self { phase: Phase::Prepared, snapshot, bytes, is_file: volume.is_file(), volume, staging, old: None, new: None }
+        Self {
+            phase: Phase::Prepared,
+            snapshot,
+            bytes,
+            data_id: String::new(),
+            is_file: volume.is_file(),
+            volume,
+            staging,
+            old: None,
+            new: None,
+        }
     }
 
     pub(super) fn is_staged_inside(&self) -> bool {

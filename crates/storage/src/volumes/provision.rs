@@ -3,7 +3,7 @@
 //! An operation runs to completion even if its caller goes away. A volume's record is written before the volume is advertised, and deleted
 //! after its directory, so repeating the request recovers from a crash in between.
 
-use super::{DynamicVolume, VolumeDirs, manifest, mkdir, plugin};
+use super::{DynamicVolume, Ledger, VolumeDirs, manifest, mkdir, plugin};
 use floe_api::node::{MadeHostVolume, NodeError};
 use floe_model::{HostVolume, NodeId, VolumeId, host_volume::MKDIR};
 use floe_node::crash;
@@ -28,6 +28,7 @@ pub struct Provisioner {
     node_id: NodeId,
     volume_set: watch::Sender<Arc<super::VolumeSet>>,
     store: Box<dyn VolumeStore>,
+    ledger: Arc<Ledger>,
     busy: Mutex<BTreeSet<VolumeId>>,
 }
 
@@ -42,8 +43,14 @@ impl Drop for VolumeLock<'_> {
 
 impl Provisioner {
     /// Creates a provisioner, which publishes each change in `volume_set` after `store` has persisted it.
-    pub fn new(dirs: VolumeDirs, node_id: NodeId, volume_set: watch::Sender<Arc<super::VolumeSet>>, store: Box<dyn VolumeStore>) -> Self {
-        Self { dirs, node_id, volume_set, store, busy: Mutex::default() }
+    pub fn new(
+        dirs: VolumeDirs,
+        node_id: NodeId,
+        volume_set: watch::Sender<Arc<super::VolumeSet>>,
+        store: Box<dyn VolumeStore>,
+        ledger: Arc<Ledger>,
+    ) -> Self {
+        Self { dirs, node_id, volume_set, store, ledger, busy: Mutex::default() }
     }
 
     fn lock(&self, id: &VolumeId) -> Result<VolumeLock<'_>, NodeError> {
@@ -81,6 +88,7 @@ pub async fn create(provisioner: Arc<Provisioner>, volume: HostVolume) -> Result
             }
             return Err(failure);
         }
+        provisioner.ledger.note_created(&HostVolume { capacity_bytes, ..volume });
         update_manifest(&provisioner).await;
         Ok(MadeHostVolume { host_path, capacity_bytes })
     })

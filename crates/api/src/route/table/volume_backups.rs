@@ -23,6 +23,10 @@ routes! {
     PurgeVolume: Put "/v1/volumes/purge", Namespace(Cap::HostVolumeDelete), Server,
         types::VolumePurgeRequest => types::VolumeLocation, [restricted, slow, query("force:bool")], volume_backups::start::purge().await;
 
+    /// Use a volume as it is, although its data is missing or superseded. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
+    AcceptVolume: Put "/v1/volumes/accept", Namespace(Cap::HostVolumeDelete), Server,
+        types::VolumeAcceptRequest => types::VolumeLocation, [restricted, slow], volume_backups::accept::accept().await;
+
     /// List running and recent operations, oldest first, without progress. Parameter: `name`.
     VolumeOperations: Get "/v1/volumes/operations", Namespace(Cap::HostVolumeRead), Server,
         () => Vec<types::VolumeOperationDetails>, [list, query("name")], volume_backups::operations().await;

@@ -1,0 +1,63 @@
+//! Volumes that lack their data, and stale copies that may have newer writes.
+
+use super::volumes::{finding, last_backup};
+use crate::{Finding, Kind};
+use floe_model::{
+    TaskGroup,
+    data_volume::DataVolume,
+    ids::short,
+    problem::Severity,
+    volume_mark::{VolumeMark, accept_command},
+    volume_operation::{VolumeKey, VolumeRef},
+};
+use floe_state::{State, known_volumes::KnownVolume};
+use std::collections::BTreeSet;
+
+pub(super) fn check(state: &State) -> Vec<Finding> {
+    let marked = state.volume_marks().filter(|row| row.is_missing() || row.is_diverged).map(|row| row.record.volume.key());
+    // The claims on a moved volume pass with its operation, unless only its node knew of that.
+    let held = state.volume_holds().filter(|hold| hold.operation_id.is_empty()).map(|hold| hold.volume.key());
+    let is_reachable = |key: &VolumeKey| state.node(&key.node).is_some_and(|node| !node.status.is_unreachable());
+    let suspects: BTreeSet<_> = marked.chain(held).filter(is_reachable).collect();
+    suspects.iter().filter_map(|key| examine(state, &state.known_volume(key)?, state.volume_mark(key).map(|row| &**row))).collect()
+}
+
+/// Whether a job that writes a volume of this name waits for a placement.
+fn is_wanted(state: &State, volume: &VolumeRef) -> bool {
+    let is_volume = |data: &DataVolume| data.name == volume.name && data.is_named == volume.is_named();
+    let writes = |group: &TaskGroup| DataVolume::of_group(group, "").iter().any(is_volume);
+    state.jobs().any(|job| !job.stop && state.open_evals_of_job(&job.key()).next().is_some() && job.task_groups.iter().any(writes))
+}
+
+fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Option<Finding> {
+    let volume = &known.volume;
+    let users = known.users.iter().map(|user| user.job.clone());
+    let writers = row.into_iter().flat_map(|row| &row.record.writers).map(|writer| writer.job_key());
+    let job = users.chain(writers).find(|job| job.namespace == volume.namespace).unwrap_or_default().id;
+    let found = |kind, severity, what: &str| finding(volume, &job, kind, severity, &format!("The {volume} {what}"));
+    let (finding, next) = match known.hold.as_ref().and_then(|hold| hold.moved_to.as_ref()) {
+        Some(live) if known.users.iter().any(|user| user.is_claimed) => (
+            found(Kind::VolumeDataMissing, Severity::Critical, "is a stale copy").cause(format!("The data went to {live}.")),
+            "Bring that node back, or accept this copy without the later writes.",
+        ),
+        Some(live) if row?.is_diverged => (
+            found(Kind::VolumeDiverged, Severity::Warning, "may have writes that the live copy lacks")
+                .cause(format!("Its jobs now use {live}, which did not get the last content of this copy."))
+                .cause(format!("Its files are in {}.", row?.record.path)),
+            "Save what you need and run floe volume delete -force, or go back to this copy.",
+        ),
+        None if !known.users.is_empty() || is_wanted(state, volume) => {
+            let place = |row: &VolumeMark| {
+                Some(format!("The data {} was in {} on node {}.", short(&row.expected()?.id), row.record.path, volume.node_name))
+            };
+            let finding =
+                found(Kind::VolumeDataMissing, Severity::Critical, row.and_then(VolumeMark::mismatch).unwrap_or("lacks its data"))
+                    .causes(row.and_then(place))
+                    .cause("No task starts on the volume, and it is not backed up.")
+                    .cause(last_backup(known.status.as_deref()));
+            (finding, "Mount its disk, run floe volume restore, or accept it as it is.")
+        }
+        _ => return None,
+    };
+    Some(finding.next(next, accept_command(volume)))
+}

@@ -1,0 +1,80 @@
+//! Which data each volume holds, according to its node.
+
+use crate::State;
+use floe_model::{
+    Node, NodeStatus,
+    volume_mark::{MARKS_SINCE, MAX_HISTORY, REPORTED_ATTRIBUTE, VolumeMark},
+    volume_operation::{HoldReason, VolumeKey, VolumeRef},
+};
+use std::sync::Arc;
+
+impl State {
+    /// All marks, by node.
+    pub fn volume_marks(&self) -> impl Iterator<Item = &Arc<VolumeMark>> {
+        self.volume_marks.values()
+    }
+
+    /// What is known about a volume's data.
+    pub fn volume_mark(&self, key: &VolumeKey) -> Option<&Arc<VolumeMark>> {
+        self.volume_marks.get(key)
+    }
+
+    /// The ID of the data that a volume should hold.
+    pub fn data_id(&self, key: &VolumeKey) -> Option<&str> {
+        self.volume_mark(key)?.expected().map(|mark| mark.id.as_str())
+    }
+
+    /// Whether the live copy of a volume's data is elsewhere.
+    pub fn is_superseded(&self, key: &VolumeKey) -> bool {
+        self.volume_hold(key).is_some_and(|hold| hold.reason == HoldReason::Moved)
+    }
+
+    /// The live copy that has replaced a stale one, perhaps through several moves.
+    pub fn live_successor(&self, key: &VolumeKey) -> Option<VolumeRef> {
+        let next = |key: &VolumeKey| self.volume_hold(key)?.moved_to.clone();
+        let last = std::iter::successors(next(key), |volume| next(&volume.key())).take(MAX_HISTORY).last()?;
+        // The holds end at a copy that has been deleted.
+        let mut live = self.volume_marks().map(|row| &row.record).filter(|record| !self.is_superseded(&record.volume.key()));
+        let later = live.find(|record| record.predecessors.iter().any(|old| old.volume.key() == last.key()));
+        let later = later.filter(|_| self.volume_mark(&last.key()).is_none()).map(|record| record.volume.clone());
+        later.or(Some(last)).filter(|volume| volume.key() != *key)
+    }
+
+    /// Whether a node marks volumes, and has not reported them since the servers were upgraded or restored.
+    pub fn lacks_report_of(&self, node: &Node) -> bool {
+        self.cluster_version() >= MARKS_SINCE
+            && node.attributes.get(REPORTED_ATTRIBUTE).is_some_and(|index| index.parse() != Ok(self.restored().index))
+    }
+
+    /// A ready node that may have data which the restored snapshot does not know.
+    pub fn unreported_node(&self) -> Option<&Arc<Node>> {
+        if self.restored().index == 0 {
+            return None;
+        }
+        self.nodes().find(|node| node.status == NodeStatus::Ready && self.lacks_report_of(node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, Entry, Stamp, volume_operations::DataChange};
+    use floe_model::volume_mark::DataRecord;
+
+    #[test]
+    fn marks_are_stored_only_from_version_15() {
+        let attributes = [(REPORTED_ATTRIBUTE.to_owned(), String::new())].into();
+        let node = Box::new(Node { id: "n".into(), attributes, volume_records: vec![DataRecord::default()], ..Node::default() });
+        let mut state = State::default();
+        let mut run = |command| {
+            state.apply(state.log_index() + 1, &Entry { stamp: Stamp::default(), command });
+            assert!(state.nodes().all(|node| node.volume_records.is_empty()));
+            (state.volume_marks().count(), state.nodes().any(|node| state.lacks_report_of(node)))
+        };
+        run(Command::SetClusterVersion { version: MARKS_SINCE - 1 });
+        assert_eq!(run(Command::RegisterNode { node: node.clone() }), (0, false));
+        assert_eq!(run(Command::SetClusterVersion { version: MARKS_SINCE }), (0, true));
+        assert_eq!(run(Command::RegisterNode { node }), (1, false));
+        assert_eq!(Command::VolumeData(Box::new(DataChange::Accept(VolumeRef::default()))).since(), MARKS_SINCE);
+    }
+}
