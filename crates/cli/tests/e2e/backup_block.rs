@@ -43,7 +43,7 @@ fn block_is_validated_updates_in_place_and_reports_a_missing_repository() {
 #[test]
 fn batch_and_system_jobs_run_again_after_a_hold() {
     world(|world| {
-        let mut builder = world.agent("n1").backs_up_to(&Repository::new(world));
+        let mut builder = world.agent("n1").backs_up_to(&Repository::uninitialized(world));
         let kinds = ["batch", "system"];
         for kind in kinds {
             builder = builder.static_volume(kind, &world.dir().join(kind));

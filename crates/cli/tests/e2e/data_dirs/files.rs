@@ -38,7 +38,7 @@ pub(crate) struct Files<'w> {
 
 impl<'w> Files<'w> {
     pub(crate) fn new(world: &'w World) -> Self {
-        Self { world, repository: Repository::new(world) }
+        Self { world, repository: Repository::uninitialized(world) }
     }
 
     /// Configures a server or client of the cluster.

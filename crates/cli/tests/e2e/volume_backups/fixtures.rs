@@ -14,14 +14,26 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A restic repository in a directory of the world. The leader initializes it.
+/// A restic repository in a directory of the world.
 pub(crate) struct Repository {
     pub(crate) path: PathBuf,
     pub(crate) password_file: PathBuf,
 }
 
 impl Repository {
+    /// An empty repository whose key has the smallest scrypt parameters. With those of `restic init`, each call takes 0.5 s of CPU time.
     pub(crate) fn new(world: &World) -> Self {
+        let repository = Self::uninitialized(world);
+        let empty = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/volume_backups/empty-repository");
+        run(world.program("cp", &["-rT", empty, repository.path.to_str().unwrap()])).ok();
+        for directory in ["data", "index", "locks", "snapshots"] {
+            fs::create_dir_all(repository.path.join(directory)).unwrap();
+        }
+        repository
+    }
+
+    /// A repository that the leader has to create.
+    pub(crate) fn uninitialized(world: &World) -> Self {
         let password_file = world.file("restic.password", "correct horse\n");
         fs::set_permissions(&password_file, fs::Permissions::from_mode(0o600)).unwrap();
         Self { path: world.dir().join("repository"), password_file }

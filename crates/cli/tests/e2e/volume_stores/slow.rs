@@ -34,7 +34,7 @@ fn minio_holds_backups_and_its_errors_show_no_secret() {
         let keys = |key: &str| secret(world, "keys", &format!("AWS_ACCESS_KEY_ID=minioadmin\nAWS_SECRET_ACCESS_KEY={key}\n"));
         let block = json!({
             "repository": format!("s3:https://{HOST}:9000/backups/floe"),
-            "password_file": Repository::new(world).password_file,
+            "password_file": Repository::uninitialized(world).password_file,
             "environment_file": keys("minioadmin"),
             "ca_file": world.dir().join("cert.pem"),
         });
@@ -54,7 +54,7 @@ fn minio_holds_backups_and_its_errors_show_no_secret() {
 #[test]
 fn restore_continues_after_a_kill_at_each_phase() {
     world(|world| {
-        let (repository, data) = (Repository::new(world), world.dir().join("data"));
+        let (repository, data) = (Repository::uninitialized(world), world.dir().join("data"));
         let server = world.agent("s").server_only().backs_up_to(&repository).start();
         let node = world.agent("a").client_of(&server).backs_up_to(&repository).static_volume("data", &data).start();
         shell(world, FILL);
@@ -82,7 +82,7 @@ fn restore_continues_after_a_kill_at_each_phase() {
 #[test]
 fn backup_that_lacks_files_fails_and_is_never_restored() {
     world(|world| {
-        let (repository, data) = (Repository::new(world), world.dir().join("data"));
+        let (repository, data) = (Repository::uninitialized(world), world.dir().join("data"));
         world.agent("n1").backs_up_to(&repository).static_volume("data", &data).start();
         let table = world.file("data/table", "complete");
         world.floe(&["volume", "backup", "data"]).ok();
@@ -99,7 +99,7 @@ fn backup_that_lacks_files_fails_and_is_never_restored() {
 #[test]
 fn restic_follows_no_link_and_ends_with_its_agent() {
     world(|world| {
-        let (repository, data) = (Repository::new(world), world.dir().join("data"));
+        let (repository, data) = (Repository::uninitialized(world), world.dir().join("data"));
         let server = world.agent("s").server_only().backs_up_to(&repository).start();
         let node = world.agent("a").client_of(&server).backs_up_to(&repository).static_volume("data", &data).start();
         // Reading this takes restic minutes.
@@ -125,7 +125,7 @@ fn restic_follows_no_link_and_ends_with_its_agent() {
 fn sftp_needs_the_right_keys_and_password() {
     world(|world| {
         let sshd = Sshd::start_with(world, "box", "Subsystem sftp internal-sftp");
-        let (repository, ssh) = (Repository::new(world), world.dir().join("ssh"));
+        let (repository, ssh) = (Repository::uninitialized(world), world.dir().join("ssh"));
         let block = json!({
             "repository": format!("sftp://root@{HOST}:{}/{}", sshd.port(), repository.path.display()),
             "password_file": repository.password_file,
@@ -153,7 +153,7 @@ fn sftp_needs_the_right_keys_and_password() {
 fn full_repository_and_full_target_are_named_and_lose_nothing() {
     world(|world| {
         let [store, disk] = ["store", "disk"].map(|name| SmallDisk::with_options(world, name, "size=16m"));
-        let repository = Repository { path: store.0.join("repository"), ..Repository::new(world) };
+        let repository = Repository { path: store.0.join("repository"), ..Repository::uninitialized(world) };
         let agent = world.agent("n1").backs_up_to(&repository).static_volume("data", &disk.0.join("data")).start();
         let write = || shell(world, "head -c 3M /dev/urandom >disk/data/table; cksum disk/data/table");
         let saved = write();
@@ -178,7 +178,7 @@ fn full_repository_and_full_target_are_named_and_lose_nothing() {
 #[test]
 fn file_is_restored_and_a_missing_or_empty_directory_is_not_backed_up() {
     world(|world| {
-        let (repository, data, file) = (Repository::new(world), world.dir().join("data"), world.file("single", "rows"));
+        let (repository, data, file) = (Repository::uninitialized(world), world.dir().join("data"), world.file("single", "rows"));
         let builder = world.agent("n1").backs_up_to(&repository).static_volume("data", &data);
         let agent = builder.set(|c| c["client"]["host_volume"]["single"] = json!({ "path": file })).start();
         world.floe(&["volume", "backup", "data"]).fails(1, &["is empty", "check that its disk is mounted"]);
