@@ -4,8 +4,14 @@
 //! h1 10.77.0.1 --+-- bridge "wire" in the world's namespace --+-- h2 10.77.0.2
 //! ```
 
-use super::{World, ip_batch};
+use super::{World, eventually, footprint::Footprint, ip_batch};
+use crate::agent::Agent;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use std::{
+    fs,
     io::Write as _,
     net::{IpAddr, Ipv4Addr},
     path::PathBuf,
@@ -34,6 +40,27 @@ impl World {
         host.configure(&format!("link set lo up\naddr add {}/16 dev up0\nlink set up0 up\n", host.ip()));
         hosts.push(host);
         host
+    }
+
+    /// Ends an agent and all other processes in its host's network at once, and removes the mounts and cgroups that a reboot would.
+    pub(crate) fn power_off(&self, host: Host, agent: &Agent) {
+        eventually("the host's processes end", || {
+            let listed = crate::command::run(self.program("ip", &["netns", "pids", &format!("h{}", host.number)])).ok();
+            // All are stopped first, so that none records the end of another.
+            for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
+                for pid in listed.lines() {
+                    let sent = kill(Pid::from_raw(pid.parse().unwrap()), signal);
+                    assert!(matches!(sent, Ok(()) | Err(nix::errno::Errno::ESRCH)), "signal {pid}: {sent:?}");
+                }
+            }
+            listed.is_empty().then_some(())
+        });
+        agent.kill_if_running();
+        Self::unmount_below(agent.data());
+        let slice = format!("{}.{}.slice", self.tag(), agent.name());
+        for cgroup in Footprint::cgroups_of(&self.markers).iter().rev().filter(|path| path.iter().any(|part| *part == *slice)) {
+            eventually(&format!("{} is empty", cgroup.display()), || fs::remove_dir(cgroup).ok());
+        }
     }
 
     /// Removes all hosts. Nothing may still be running on them.

@@ -309,8 +309,12 @@ impl World {
 
     /// Unmounts everything that the test and its agents mounted in the world's directory.
     pub(crate) fn unmount_all(&self) {
+        Self::unmount_below(self.dir());
+    }
+
+    fn unmount_below(dir: &Path) {
         let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default();
-        for point in mounts.lines().filter_map(|l| l.split(' ').nth(4)).filter(|p| Path::new(p).starts_with(self.dir())) {
+        for point in mounts.lines().filter_map(|l| l.split(' ').nth(4)).filter(|p| Path::new(p).starts_with(dir)) {
             let _ = umount2(point, MntFlags::MNT_DETACH);
         }
     }
