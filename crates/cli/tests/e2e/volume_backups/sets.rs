@@ -149,6 +149,26 @@ mod slow {
         });
     }
 
+    /// With `FLOE_OLDER_BUILD`, that build makes the backups. It can neither pause an allocation nor label a set.
+    #[test]
+    fn an_older_client_stops_once_and_its_backups_are_restored_after_its_upgrade() {
+        world(|world| {
+            let repository = Repository::new(world);
+            let server = world.agent("s").server_only().backs_up_to(&repository).start();
+            let client = node(world, "a", &repository).client_of(&server).older_build().start();
+            let job = run_database(&server);
+            assert_eq!(world.floe(&["volume", "backup", "data"]).ok().matches("Unavailable for").count(), 2);
+            wait_for_start(&server, &job, 2);
+            assert!(client.terminate().success());
+            client.upgrade();
+            client.start();
+            let later = VOLUMES.map(|volume| world.file(&format!("a.volumes/{volume}/later"), ""));
+            world.floe(&["volume", "restore", "-yes", "data", "wal"]).ok();
+            assert!(!later.iter().any(|file| file.exists()));
+            eventually("the job has started on the restored pair", || (starts(world, "a") == [2, 2]).then_some(()));
+        });
+    }
+
     #[test]
     fn replicas_are_stopped_in_turn() {
         world(|world| {
