@@ -9,6 +9,7 @@ use floe_model::{
     Nanos, Timestamp,
     problem::{ObjectType, Problem, Severity},
 };
+use floe_state::{State, keyring::MAX_ROOT_KEYS};
 
 /// How long a server may take to join, and a rollout to reach all servers.
 const CHANGE_GRACE: Nanos = Nanos::from_mins(15);
@@ -69,6 +70,15 @@ fn root_keys(observed: &Observations) -> impl Iterator<Item = Finding> {
         Finding::new(server_object(id, &machine.name), Kind::RootKeyUnavailable, Severity::Critical, &summary)
             .cause("It cannot read the variables and certificates that were encrypted with them.")
             .next("Restore the key in its keyring block, and reload it.", "floe operator root keyring list")
+    })
+}
+
+pub(super) fn full_keyring(state: &State) -> Option<Finding> {
+    (state.root_keys().count() >= MAX_ROOT_KEYS).then(|| {
+        let next = "Remove inactive keys with floe operator root keyring remove, which reports what still needs a key.";
+        Finding::new(cluster("keyring"), Kind::KeyringFull, Severity::Warning, "The root key cannot be rotated")
+            .cause(format!("The keyring is at its limit of {MAX_ROOT_KEYS} keys."))
+            .next(next, "floe operator root keyring list")
     })
 }
 
