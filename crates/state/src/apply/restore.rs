@@ -3,9 +3,10 @@
 use super::{Change, writer::Writer};
 use crate::{
     archive::{self, MAX_ARCHIVE_BYTES},
-    command::{Outcome, Refusal},
+    command::{NodeStatusUpdate, Outcome, Refusal},
     restore::{self, MAX_CHUNK_BYTES, Restore, RestoreRefusal, StageRestore, Staging},
 };
+use floe_model::NodeStatus;
 use std::sync::Arc;
 
 impl Writer<'_> {
@@ -53,6 +54,17 @@ impl Writer<'_> {
         self.keep_marked_volumes(&before);
         self.resume_unheld(None);
         self.keep_replicas(&before);
+        if self.supports_marks() {
+            self.keep_revoked_nodes_down()?;
+        }
         Ok(Outcome::Restored(self.state.restored.clone()))
+    }
+
+    /// A node that was revoked after the snapshot would be ready until it misses a heartbeat, beside the node that has taken its name.
+    fn keep_revoked_nodes_down(&mut self) -> Result<Outcome, Refusal> {
+        let revoked = self.state.nodes().filter(|node| node.status != NodeStatus::Down && self.state.is_agent_revoked(node.id.as_str()));
+        let down = |id| NodeStatusUpdate { id, status: NodeStatus::Down, message: "Node's certificate revoked".to_owned() };
+        let updates: Vec<_> = revoked.map(|node| down(node.id.clone())).collect();
+        self.update_node_status(&updates)
     }
 }

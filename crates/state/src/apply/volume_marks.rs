@@ -245,7 +245,7 @@ impl Writer<'_> {
             self.pass_claims(&live, volume);
         }
         self.remove_hold(&key);
-        let mark = DataMark { id: self.ids.next_uuid(), generation: 1 };
+        let mark = DataMark { id: self.ids.next_uuid(), generation: (self.now.0.unsigned_abs() / 1_000_000).max(1) };
         self.order(volume, MarkOrder { action: MarkAction::Accept, mark, predecessors, ..MarkOrder::default() });
         Ok(())
     }

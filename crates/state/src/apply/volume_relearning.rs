@@ -8,6 +8,7 @@ use floe_model::{
     volume_mark::{DataRecord, DataWriter, Predecessor, VolumeMark},
     volume_operation::{VolumeKind, VolumeRef},
 };
+use std::collections::BTreeMap;
 
 impl Writer<'_> {
     /// Keeps the marks of `before`, the state before a restore, with the rows and claims of their volumes.
@@ -20,12 +21,21 @@ impl Writer<'_> {
                 self.remove_hold(&volume.key());
             }
         }
+        // A claim keeps its ID when its group is renamed.
+        let by_id: BTreeMap<_, _> = self.state.volume_claims().map(|claim| (claim.id.clone(), claim.clone())).collect();
         for claim in before.volume_claims() {
             let live = before.claimed_volume(claim);
-            let old = self.state.volume_claims.get(&ClaimKey::of(claim)).cloned();
+            let old = self.state.volume_claims.get(&ClaimKey::of(claim)).or_else(|| by_id.get(&claim.id)).cloned();
             let old_volume = old.as_ref().map(|old| self.state.claimed_volume(old));
             if before.volume_mark(&live.key()).is_some() && old_volume.as_ref() != Some(&live) {
-                self.put_claim(VolumeClaim { released: claim.released && old.is_none_or(|old| old.released), ..VolumeClaim::clone(claim) });
+                let old = old.as_ref().unwrap_or(claim);
+                let (task_group, alloc_name) = (old.task_group.clone(), old.alloc_name.clone());
+                self.put_claim(VolumeClaim {
+                    task_group,
+                    alloc_name,
+                    released: claim.released && old.released,
+                    ..VolumeClaim::clone(claim)
+                });
                 old_volume.iter().for_each(|old| self.leave(old, &live));
             }
         }
@@ -123,7 +133,11 @@ impl Writer<'_> {
             if record.successor.is_some() || (&other.node_name, &other.id) == (&volume.node_name, &volume.id) {
                 return None;
             }
-            if old.modify_index > self.state.restored().index && !self.state.is_superseded(&other.key()) {
+            // If two nodes report the writer and it has not been placed since, it left the older data for the newer.
+            let other_mark = self.state.volume_mark(&other.key()).and_then(|row| row.expected());
+            let is_newer = old.alloc_id.is_empty()
+                && record.expected.as_ref().zip(other_mark).is_some_and(|(own, other)| own.generation > other.generation);
+            if !is_newer && old.modify_index > self.state.restored().index && !self.state.is_superseded(&other.key()) {
                 return Some(other);
             }
             self.leave(&other, volume);

@@ -316,7 +316,7 @@ impl Ledger {
         let takes_any = record.as_ref().is_none_or(|record| record.expected.is_none() || record.is_disposable);
         if found.is_none() && takes_any {
             read?;
-            return record.map_or(Ok(()), |_| self.stamp(place, DataMark { id: new_id(), generation: 1 }));
+            return record.map_or(Ok(()), |_| self.stamp(place, DataMark { id: new_id(), generation: first_generation() }));
         }
         self.edit(place, |record| {
             if takes_any || record.expected.as_ref().is_some_and(|mark| mark.is_met_by(found.as_ref())) {
@@ -377,6 +377,11 @@ impl Ledger {
         }
         written.map(|()| *saved = file)
     }
+}
+
+/// The time in milliseconds, by which recovered servers tell which of two volumes a job took last.
+fn first_generation() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().ok().and_then(|age| u64::try_from(age.as_millis()).ok()).unwrap_or(0).max(1)
 }
 
 /// Data is disposable only while no other writer relies on it.

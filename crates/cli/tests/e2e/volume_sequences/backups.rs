@@ -120,24 +120,27 @@ impl Operator<'_> {
             }
             let mut arguments = vec!["volume", "restore", "-yes", "-to-node", NAMES[node], name];
             arguments.extend(set.iter().flat_map(|set| ["-node", NAMES[self.home], "-backup", &set[index]]));
-            let (_, operations) = self.operate(&arguments);
+            let (outcome, mut operations) = self.operate(&arguments);
+            if outcome.stderr.contains("for the whole set") {
+                arguments.extend(self.cluster.setup.volumes.iter().filter(|other| *other != name));
+                operations = self.operate(&arguments).1;
+            }
             let Some(operation) = operations.first() else { return false };
             let (backup, latest) = (short(&operation["SnapshotID"]), self.backups.latest.get(&self.backups.data));
             assert!(
                 set.is_some() || latest.is_none_or(|latest| latest.contains(&backup)),
                 "older backup: {backup} was restored, not {latest:?}"
             );
-            let rows = &self.backups.rows[&backup];
+            // A restore that fails may or may not have replaced the content.
+            self.oracle.accept_loss(&self.backups.rows[&backup] & self.oracle.required());
             if !took_effect(&operations) {
-                // It may have failed before or after it replaced the content.
-                self.oracle.accept_loss(rows & self.oracle.required());
                 return false;
             }
-            self.oracle.accept_loss(rows.clone());
             restored.extend(operations);
         }
-        self.backups.return_to(&short(&restored[0]["SnapshotID"]));
-        self.set_home(node);
+        let backup = short(&restored[0]["SnapshotID"]);
+        self.backups.return_to(&backup);
+        self.observe_restore(self.backups.rows[&backup].clone(), node);
         true
     }
 

@@ -4,7 +4,7 @@ use super::{
     backups::Backups,
     cluster::{Cluster, Disk, NAMES},
     database::{self, Client},
-    oracle::{Event, Oracle},
+    oracle::{Event, Oracle, Rows},
     sequence::{Action, Kind, Setup, Target},
 };
 use crate::{
@@ -168,6 +168,8 @@ impl<'w> Operator<'w> {
                 self.cluster.machines[node].is_revoked |= is_revoked;
                 is_revoked
             }
+            // Only the node and the lost server knew of data that is newer than the snapshot. Without both, floe takes the job for a new one.
+            Action::RecoverServer if !self.has_data() || !self.cluster.machines[self.home].is_reachable() => false,
             _ => return None,
         })
     }
@@ -181,6 +183,12 @@ impl<'w> Operator<'w> {
             }
             Action::RestoreSnapshot => {
                 self.cluster.floe(&["operator", "snapshot", "restore", "-force", "state.snap"]).ok();
+                let is_member = |node: &Value| self.cluster.machines.iter().any(|machine| node["ID"] == machine.id);
+                let nodes = self.cluster.list("/v1/nodes");
+                assert!(
+                    nodes.iter().all(|node| node["Status"] != "ready" || is_member(node)),
+                    "wrong node status: a revoked node is ready"
+                );
                 (self.job, self.is_purged) = self.saved.clone();
             }
             Action::RecoverServer => {
@@ -363,7 +371,22 @@ impl<'w> Operator<'w> {
 
     /// Passes the client's events to the oracle.
     fn observe(&mut self) {
-        while let Ok(event) = self.client.events.try_recv() {
+        self.judge(self.client.events.try_iter().collect());
+        self.oracle.close_loss();
+    }
+
+    /// Tells the oracle that a restore has put `rows` on `node`. The writers that it stopped may have started before that.
+    pub(super) fn observe_restore(&mut self, rows: Rows, node: usize) {
+        let mut earlier: Vec<Event> = self.client.events.try_iter().collect();
+        let later = earlier.split_off(earlier.iter().rposition(|event| matches!(event, Event::Ended(_))).unwrap_or(0));
+        self.judge(earlier);
+        self.oracle.accept_loss(rows);
+        self.set_home(node);
+        self.judge(later);
+    }
+
+    fn judge(&mut self, events: Vec<Event>) {
+        for event in events {
             if let Event::Started(writer, found) = &event {
                 self.cluster.note(&format!("{writer:?} found {:?} rows", found.iter().map(|rows| rows.len()).collect::<Vec<_>>()));
             }
@@ -372,7 +395,6 @@ impl<'w> Operator<'w> {
                 self.is_purged = false;
             }
         }
-        self.oracle.close_loss();
     }
 
     /// Polls `is_done` while the oracle watches. Panics with `violation` if it stays false.
