@@ -63,6 +63,8 @@ wire! {
         "Expected" expected: Option<DataMark>,
         /// The mark on the directory at the last scan.
         "Found" found: Option<DataMark>,
+        /// The data that was expected before the last acceptance. It keeps its ID if it is accepted in turn.
+        "GivenUp" given_up: Option<DataMark>,
         /// Whether the volume's job can do without the data.
         "Disposable" is_disposable: bool,
         "Writers" writers: Vec<DataWriter>,
@@ -99,7 +101,7 @@ wire! {
 }
 
 impl DataMark {
-    /// Whether `found` is this data, and not an older copy of it.
+    /// Whether `found` is this data, and not a copy from before a restore or move.
     pub fn is_met_by(&self, found: Option<&DataMark>) -> bool {
         found.is_some_and(|found| found.id == self.id && found.generation >= self.generation)
     }
@@ -109,9 +111,16 @@ impl DataMark {
         match found {
             _ if self.is_met_by(found) => None,
             None => Some("lacks its data"),
-            Some(found) if found.id == self.id => Some("holds an older copy of its data"),
+            Some(found) if found.id == self.id => Some("holds its data from before a restore or move"),
             Some(_) => Some("holds other data"),
         }
+    }
+}
+
+impl DataRecord {
+    /// Whether `found` is the data that the last acceptance gave up.
+    pub fn has_given_up(&self, found: Option<&DataMark>) -> bool {
+        self.given_up.as_ref().is_some_and(|mark| mark.is_met_by(found))
     }
 }
 

@@ -1,8 +1,10 @@
 //! Which data each volume holds, according to its node.
 
-use crate::State;
+use crate::{State, volume_operations::DataRefusal};
 use floe_model::{
     Node, NodeStatus,
+    data_volume::DataVolume,
+    host_volume::VolumeClaim,
     volume_mark::{MARKS_SINCE, MAX_HISTORY, REPORTED_ATTRIBUTE, VolumeMark},
     volume_operation::{HoldReason, VolumeKey, VolumeRef},
 };
@@ -38,6 +40,42 @@ impl State {
         let later = live.find(|record| record.predecessors.iter().any(|old| old.volume.key() == last.key()));
         let later = later.filter(|_| self.volume_mark(&last.key()).is_none()).map(|record| record.volume.clone());
         later.or(Some(last)).filter(|volume| volume.key() != *key)
+    }
+
+    /// `volume` and, if it is a stale copy, the stale copies on its node of the other volumes that the same allocations claim.
+    ///
+    /// # Errors
+    /// If the node lacks one that a job needs, which could then run nowhere.
+    pub fn accepted_together(&self, volume: &VolumeRef) -> Result<Vec<VolumeRef>, DataRefusal> {
+        let (mut all, mut pending) = (vec![volume.clone()], Vec::from_iter(self.live_successor(&volume.key())));
+        while let Some(live) = pending.pop() {
+            let claims = self.claims_on(&live.key());
+            let is_beside =
+                |other: &&Arc<VolumeClaim>| claims.iter().any(|c| c.alloc_name == other.alloc_name && c.job_key() == other.job_key());
+            for claim in self.volume_claims().filter(is_beside) {
+                let other = self.claimed_volume(claim);
+                let key = VolumeKey { node: volume.node_id.clone(), ..other.key() };
+                if other.node_id != live.node_id || key == other.key() || all.iter().any(|known| known.key() == key) {
+                    continue;
+                }
+                if let Some(hold) = self.volume_hold(&key).filter(|_| self.live_successor(&key).is_some_and(|v| v.key() == other.key())) {
+                    all.push(hold.volume.clone());
+                    pending.push(other);
+                } else if self.is_relied_on(claim) {
+                    return Err(DataRefusal::Invalid(format!(
+                        "nothing was accepted: the job also needs {other}, of which node {} has no old copy; move or restore the volumes together",
+                        volume.node_name
+                    )));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Whether a claim is in force, and its group still writes the volume.
+    fn is_relied_on(&self, claim: &VolumeClaim) -> bool {
+        let group = self.job(&claim.job_key()).and_then(|job| job.group(&claim.task_group)).filter(|_| !claim.released);
+        group.is_some_and(|group| DataVolume::of_group(group, &claim.alloc_name).iter().any(|volume| volume.matches(claim)))
     }
 
     /// Whether a node marks volumes, and has not reported them since the servers were upgraded or restored.

@@ -51,6 +51,9 @@ pub(crate) enum VolumeCommand {
         volume: String,
         #[command(flatten)]
         select: super::VolumeSelectArgs,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
     },
     /// Show and cancel backups, restores and moves
     Operation {

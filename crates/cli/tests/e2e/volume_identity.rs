@@ -63,7 +63,7 @@ fn problem(server: &Agent, kind: &str) -> Value {
 }
 
 fn run_command_of(world: &World, problem: &Value) {
-    assert_contains(&world.floe(&text(&problem["Command"]).split(' ').skip(1).collect::<Vec<_>>()).ok(), &["Accepted"]);
+    assert_contains(&world.floe(&text(&problem["Command"]).split(' ').skip(1).chain(["-yes"]).collect::<Vec<_>>()).ok(), &["Accepted"]);
 }
 
 fn wait_for_refusal(server: &Agent, job: &Job, reason: &str) -> Value {
@@ -89,7 +89,7 @@ fn a_task_waits_for_its_disk_and_starts_when_it_is_back() {
             agent.api().stop(job);
         }
         assert_eq!(fs::read_dir(&data).unwrap().count(), 2, "the volume has only the task's files");
-        world.floe(&["volume", "accept", "data"]).fails(1, &["nothing to accept"]);
+        world.floe(&["volume", "accept", "-yes", "data"]).fails(1, &["nothing to accept"]);
 
         let disk = remove_disk(&data);
         agent.api().submit(&job);
@@ -125,6 +125,8 @@ fn lost_dynamic_and_named_data_is_given_up_only_by_the_operator() {
             wait_for_refusal(&agent, &job, "lacks its data");
             let found = problem(&agent, "volume-data-missing");
             assert_contains(&found.to_string(), &[path.to_str().unwrap(), "on node n1", job.id()]);
+            assert_contains(&world.floe(&["volume", "status", volume]).ok(), &["lacks its data"]);
+            world.floe(&["volume", "accept", volume]).fails(1, &["even if it is empty", "-yes"]);
             if volume == "state" {
                 run_command_of(world, &found);
             } else {

@@ -29,6 +29,20 @@ fn is_wanted(state: &State, volume: &VolumeRef) -> bool {
     state.jobs().any(|job| !job.stop && state.open_evals_of_job(&job.key()).next().is_some() && job.task_groups.iter().any(writes))
 }
 
+/// What the directory holds instead of its data, or where that may be.
+fn explain(row: &VolumeMark) -> Option<String> {
+    const HIDDEN: &str = "What was written while the disk was not mounted is hidden below the mount point.";
+    let Some(found) = &row.record.found else { return (!row.record.predecessors.is_empty()).then(|| HIDDEN.to_owned()) };
+    let id = short(&found.id);
+    Some(if found.id == row.expected()?.id {
+        format!("This copy may have writes that its replacement lacks. {HIDDEN}")
+    } else if row.record.has_given_up(Some(found)) {
+        format!("The data {id} from before the last acceptance is back. {HIDDEN}")
+    } else {
+        format!("It now holds the data {id}.")
+    })
+}
+
 fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Option<Finding> {
     let volume = &known.volume;
     let users = known.users.iter().map(|user| user.job.clone());
@@ -53,9 +67,14 @@ fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Opti
             let finding =
                 found(Kind::VolumeDataMissing, Severity::Critical, row.and_then(VolumeMark::mismatch).unwrap_or("lacks its data"))
                     .causes(row.and_then(place))
+                    .causes(row.and_then(explain))
                     .cause("No task starts on the volume, and it is not backed up.")
                     .cause(last_backup(known.status.as_deref()));
-            (finding, "Mount its disk, run floe volume restore, or accept it as it is.")
+            if row.is_some_and(|row| row.record.found.is_some()) {
+                (finding, "Check which disk is mounted. A restore would overwrite these files; to use them, accept them.")
+            } else {
+                (finding, "Mount its disk. If that is lost, run floe volume restore. Accept the volume only to go on without the data.")
+            }
         }
         _ => return None,
     };

@@ -121,7 +121,12 @@ impl<'a> Catalog<'a> {
     pub(crate) fn doubt(&self, chosen: &VolumeBackup, volume: Option<&VolumeRef>) -> Option<String> {
         let id = short(&chosen.id);
         let other_cluster = || self.lineage().iter().all(|b| b.id != chosen.id).then(|| format!("backup {id} is another cluster's"));
-        unreadable(self.listing).or_else(other_cluster).or_else(|| self.mismatch(volume?, Some(chosen)))
+        let unsaved_data = || {
+            let (volume, saved) = (volume?, chosen.labels.data_id.as_str());
+            let data = self.state.data_id(&volume.key()).filter(|data| !["", *data].contains(&saved))?;
+            Some(format!("backup {id} is of other data than that of {volume}, whose data {} has no backup", short(data)))
+        };
+        unreadable(self.listing).or_else(other_cluster).or_else(|| self.mismatch(volume?, Some(chosen))).or_else(unsaved_data)
     }
 
     /// How `chosen`, or the lack of a backup, contradicts what the state knows about `volume`.

@@ -18,6 +18,12 @@ impl<'a> Sets<'a> {
         Self(sets)
     }
 
+    /// Whether the set has a later backup of the same volume.
+    fn is_repeated(&self, backup: &VolumeBackup) -> bool {
+        let members = backup.labels.set.as_ref().and_then(|set| self.0.get(set.id.as_str()));
+        members.is_some_and(|members| members.values().any(|other| is_same_volume(other, backup) && other.id != backup.id))
+    }
+
     /// The backups of other volumes that were made with `backup`; `None` if one is missing.
     pub(crate) fn rest(&self, backup: &VolumeBackup) -> Option<Vec<&'a VolumeBackup>> {
         let Some(set) = &backup.labels.set else { return Some(Vec::new()) };
@@ -31,8 +37,8 @@ pub(crate) fn is_same_volume(a: &VolumeBackup, b: &VolumeBackup) -> bool {
     (a.labels.is_named, &a.labels.name) == (b.labels.is_named, &b.labels.name)
 }
 
-/// Leaves out the backups of incomplete sets.
+/// Leaves out the backups of incomplete sets, and those that were repeated.
 pub(crate) fn whole(backups: &[VolumeBackup]) -> Vec<VolumeBackup> {
     let sets = Sets::new(backups);
-    backups.iter().filter(|backup| sets.rest(backup).is_some()).cloned().collect()
+    backups.iter().filter(|backup| sets.rest(backup).is_some() && !sets.is_repeated(backup)).cloned().collect()
 }

@@ -237,9 +237,19 @@ impl Writer<'_> {
         if !is_refused && self.state.volume_hold(&key).is_none() {
             return Err(DataRefusal::Invalid(format!("{volume} is not waiting for its data, so there is nothing to accept")));
         }
-        let mut predecessors = Vec::new();
+        let all = self.state.accepted_together(volume)?;
+        for copy in all.iter().cloned().chain(all.iter().filter_map(|copy| self.state.live_successor(&copy.key()))) {
+            self.state.check_idle(&copy)?;
+        }
+        for copy in &all {
+            self.accept_copy(copy);
+        }
+        Ok(())
+    }
+
+    fn accept_copy(&mut self, volume: &VolumeRef) {
+        let (key, mut predecessors) = (volume.key(), Vec::new());
         if let Some(live) = self.state.live_successor(&key) {
-            self.state.check_idle(&live)?;
             predecessors = self.lineage(&live);
             self.set_aside(&live, volume);
             self.pass_claims(&live, volume);
@@ -247,6 +257,5 @@ impl Writer<'_> {
         self.remove_hold(&key);
         let mark = DataMark { id: self.ids.next_uuid(), generation: (self.now.0.unsigned_abs() / 1_000_000).max(1) };
         self.order(volume, MarkOrder { action: MarkAction::Accept, mark, predecessors, ..MarkOrder::default() });
-        Ok(())
     }
 }

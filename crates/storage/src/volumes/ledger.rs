@@ -187,7 +187,10 @@ impl Ledger {
         self.change(self.locate_local(volume), |place| {
             let recorded = || self.record(place)?.expected.map(|mark| mark.id);
             let id = (!id.is_empty()).then(|| id.to_owned()).or_else(recorded).unwrap_or_else(new_id);
-            self.edit(place, |record| record.successor = None);
+            self.edit(place, |record| {
+                record.successor = None;
+                record.given_up.take_if(|mark| mark.id == id);
+            });
             self.stamp(place, DataMark { id, generation: 0 })
         })
     }
@@ -226,10 +229,16 @@ impl Ledger {
             if record.as_ref().map_or(order.action == MarkAction::Retire, |record| record.last_order == order.id) {
                 return Ok(());
             }
+            let record = record.unwrap_or_default();
             if self.locate_local(volume).is_some()
-                && let Some(mark) = ordered_mark(order, &record.unwrap_or_default(), place.read()?)?
+                && let Some(mark) = ordered_mark(order, &record, place.read()?)?
             {
                 self.stamp(place, mark)?;
+                if order.action == MarkAction::Accept {
+                    // The history of a stale copy's data has continued elsewhere.
+                    let is_live = record.successor.is_none() && order.predecessors.is_empty();
+                    self.edit(place, |new| new.given_up = record.expected.filter(|_| is_live));
+                }
             }
             self.edit(place, |record| {
                 (record.last_order, record.successor) = (order.id.clone(), order.successor.clone());
@@ -254,6 +263,7 @@ impl Ledger {
         let mismatch = record.expected.as_ref().filter(|_| !record.is_disposable).and_then(|mark| mark.mismatch(found.as_ref()));
         let reason = match (&record.successor, mismatch) {
             (Some(live), _) => format!("is a stale copy: the data is on node {}", live.node_name),
+            (None, Some(mismatch)) if found.is_some() => format!("{mismatch}: check which disk is mounted at {}", record.path),
             (None, Some(mismatch)) => format!("{mismatch}: mount the disk that was at {}, or restore a backup", record.path),
             (None, None) => return Ok(()),
         };
@@ -403,6 +413,9 @@ fn ordered_mark(order: &MarkOrder, record: &DataRecord, found: Option<DataMark>)
     match order.action {
         MarkAction::Retire => Ok(None),
         MarkAction::Accept if is_intact && record.successor.is_none() && order.predecessors.is_empty() => Ok(None),
+        MarkAction::Accept if record.has_given_up(found.as_ref()) && record.successor.is_none() && order.predecessors.is_empty() => {
+            Ok(found.map(|found| DataMark { id: found.id, ..order.mark.clone() }))
+        }
         MarkAction::Accept => Ok(Some(order.mark.clone())),
         MarkAction::Succeed if !is_intact && record.expected.is_some() && !order.mark.is_met_by(found.as_ref()) => {
             Err(format!("the data that was written to {} is not there", record.path))

@@ -1,4 +1,4 @@
-//! `floe volume backup`, `backups` and `restore`.
+//! `floe volume backup`, `backups`, `restore` and `accept`.
 
 use super::{
     operation::{self, start_error},
@@ -14,7 +14,7 @@ use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient,
     route::endpoint,
-    types::{VolumeBackupRequest, VolumeOperationDetails, VolumeRestorePart, VolumeRestoreRequest, VolumeSelector},
+    types::{VolumeAcceptRequest, VolumeBackupRequest, VolumeOperationDetails, VolumeRestorePart, VolumeRestoreRequest, VolumeSelector},
 };
 use std::{
     io::{IsTerminal, Write},
@@ -64,11 +64,12 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
     if args.json {
         return output::json(&all);
     }
-    let mut rows = header(["ID", "Volume", "Type", "Node", "Job", "Time", "Age", "Size", "Consistency"]);
+    let mut rows = header(["ID", "Volume", "Type", "Node", "Job", "Time", "Age", "Size", "Consistency", "Data"]);
     for b in &all {
         let size = if b.size_bytes == 0 { "-".to_owned() } else { output::bytes(b.size_bytes) };
         let volume = [output::id(&b.id, args.verbose), b.name.clone(), b.kind.clone(), or_dash(&b.node_name), or_dash(b.job_id.as_str())];
-        rows.push(volume.into_iter().chain([output::timestamp(b.time.0), ago(b.time), size, b.consistency.clone()]).collect());
+        let data = or_dash(&output::id(&b.data_id, args.verbose));
+        rows.push(volume.into_iter().chain([output::timestamp(b.time.0), ago(b.time), size, b.consistency.clone(), data]).collect());
     }
     add_namespace_column(client, &mut rows, all.iter().map(|backup| &backup.namespace));
     output::line(if all.is_empty() { "No backups found".to_owned() } else { columns(&rows) });
@@ -77,11 +78,9 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
 
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
     let (first, rest) = args.volumes.split_first().context("name a volume")?;
-    let part =
-        |name: &str, snapshot_id: &str| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: snapshot_id.to_owned() };
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
-        together: rest.iter().map(|name| part(name, "")).collect(),
+        together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only,
         snapshot_id: args.backup.clone().unwrap_or_default(),
         in_place: true,
@@ -89,8 +88,15 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         target_node: args.to_node.clone().unwrap_or_default(),
         dry_run: true,
     };
+    let offers_set = !args.yes && !args.only && args.to.is_none() && std::io::stdin().is_terminal();
+    if offers_set {
+        name_whole_set(client, &mut request).await?;
+    }
     let planned = client.call(endpoint::RestoreVolume, &[], &request).await?.value;
     let effects: Vec<String> = operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(replacement).collect();
+    if request.together.len() > rest.len() && !effects.is_empty() {
+        output::note("These volumes were saved together. To restore only those that you name, add -only.");
+    }
     match effects.is_empty() {
         _ if args.yes => {}
         true => request.in_place = false,
@@ -98,14 +104,41 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         false => confirm(&format!("{}. Note that {}", effects.join(". It also "), planned.warning))?,
     }
     // Restore the backup that was confirmed, even if a newer one has been made since.
-    if !rest.is_empty() {
-        request.together =
-            planned.together.iter().filter_map(|other| Some(part(&other.target.as_ref()?.name, &other.snapshot_id))).collect();
+    for part in request.together.iter_mut().filter(|part| part.snapshot_id.is_empty()) {
+        let name = &part.volume.name;
+        let by_name = planned.together.iter().find(|other| other.target.as_ref().is_some_and(|target| target.name == *name));
+        let by_id = || planned.together.iter().find(|other| other.source.as_ref().is_some_and(|s| s.volume_id.as_str().starts_with(name)));
+        part.snapshot_id = by_name.or_else(by_id).map(|other| other.snapshot_id.clone()).unwrap_or_default();
     }
     (request.snapshot_id, request.dry_run) = (planned.snapshot_id, false);
     let started = client.call(endpoint::RestoreVolume, &[], &request).await.map_err(start_error)?.value;
     let named = if rest.is_empty() { vec![started] } else { operation::with_sets(&[started]) };
     operation::started(client, &named, args.wait).await
+}
+
+/// Adds the volumes that were saved with those of a dry run's `request`. The server overwrites only those that are named.
+async fn name_whole_set(client: &ApiClient, request: &mut VolumeRestoreRequest) -> anyhow::Result<()> {
+    let mut backups = client.call(endpoint::VolumeBackups, &[], &()).await?.value;
+    backups.retain(|backup| backup.set.is_some());
+    if backups.is_empty() {
+        return Ok(());
+    }
+    // On another node, a part of a set could not run, and the rest comes along unnamed.
+    if !request.target_node.is_empty() && client.call(endpoint::RestoreVolume, &[], &*request).await.is_ok_and(|plan| plan.value.takes_over)
+    {
+        return Ok(());
+    }
+    let alone = VolumeRestoreRequest { only: true, ..request.clone() };
+    let planned = operation::with_sets(&[client.call(endpoint::RestoreVolume, &[], &alone).await?.value]);
+    let mut chosen: Vec<_> = backups.iter().filter(|backup| planned.iter().any(|part| part.snapshot_id == backup.id)).collect();
+    for other in &backups {
+        if chosen.iter().any(|b| b.set == other.set) && chosen.iter().all(|b| (&b.kind, &b.name) != (&other.kind, &other.name)) {
+            let volume = VolumeSelector { name: other.name.clone(), kind: other.kind.clone(), node: request.volume.node.clone() };
+            request.together.push(VolumeRestorePart { volume, snapshot_id: String::new() });
+            chosen.push(other);
+        }
+    }
+    Ok(())
 }
 
 /// What a restore does to an existing volume; `None` if it replaces none.
@@ -119,15 +152,39 @@ fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
     Some(format!("stops the allocations that use {}, and {effect}", describe(source)))
 }
 
+pub(super) async fn accept(client: &ApiClient, name: &str, select: &VolumeSelectArgs, yes: bool) -> anyhow::Result<()> {
+    if !yes {
+        let volumes = overview::list(client).await?;
+        let found = Query { name, node: select.node.as_deref(), kind: select.kind.as_deref() }.matches(&volumes);
+        let effect = match found.as_slice() {
+            [only] if only.moved => format!(
+                "stops the jobs that use the live copy, and starts them on the old {} and the old copies of their other volumes. What they \
+                 wrote since then stays behind",
+                describe(&only.volume)
+            ),
+            _ => format!("lets jobs start on what volume {name:?} holds now, even if it is empty, instead of the data that they had"),
+        };
+        ensure!(std::io::stdin().is_terminal(), "nothing was accepted: this {effect}. Add -yes to confirm that without a terminal");
+        ask(&effect, "Accept", "accepted")?;
+    }
+    let accepted = client.call(endpoint::AcceptVolume, &[], &VolumeAcceptRequest { volume: selector(name, select) }).await?.value;
+    output::line(format!("Accepted {} as it is", describe(&accepted)));
+    Ok(())
+}
+
 fn confirm(effect: &str) -> anyhow::Result<()> {
     ensure!(
         std::io::stdin().is_terminal(),
         "nothing was restored: this {effect}. Add -yes to confirm that without a terminal, or restore to a new volume with -to NAME"
     );
+    ask(effect, "Restore", "restored")
+}
+
+fn ask(effect: &str, verb: &str, participle: &str) -> anyhow::Result<()> {
     output::note(&format!("This {effect}."));
-    write!(anstream::stderr(), "Restore? [y/N] ").context("ask for confirmation")?;
+    write!(anstream::stderr(), "{verb}? [y/N] ").context("ask for confirmation")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("read the confirmation")?;
-    ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "cancelled; nothing was restored");
+    ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "cancelled; nothing was {participle}");
     Ok(())
 }

@@ -25,7 +25,7 @@ use anyhow::{anyhow, bail};
 use floe_api::{
     ApiClient, Rows,
     route::endpoint,
-    types::{HostVolumeDetails, HostVolumeStub, VolumeAcceptRequest, VolumeOverview, VolumePurgeRequest, VolumeSelector},
+    types::{HostVolumeDetails, HostVolumeStub, VolumeOverview, VolumePurgeRequest, VolumeSelector},
 };
 use floe_jobspec::{Format, ParseInput, VolumeSpec, parse_any_volume, parse_volume};
 use floe_model::{
@@ -63,11 +63,7 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
         VolumeCommand::Backups(args) => backup::list(client, args).await?,
         VolumeCommand::Restore(args) => return backup::restore(client, args).await,
         VolumeCommand::Move(args) => return relocate::command(client, args).await,
-        VolumeCommand::Accept { volume, select } => {
-            let request = VolumeAcceptRequest { volume: backup::selector(volume, select) };
-            let accepted = client.call(endpoint::AcceptVolume, &[], &request).await?.value;
-            output::line(format!("Accepted {} as it is; its jobs can start on it", text::describe(&accepted)));
-        }
+        VolumeCommand::Accept { volume, select, yes } => backup::accept(client, volume, select, *yes).await?,
         VolumeCommand::Operation { command } => return operation::command(client, command).await,
         VolumeCommand::Repository { command } => repository::command(client, command).await?,
         VolumeCommand::Claim { command: ClaimCommand::List { job, group, volume_name, verbose, json } } => {

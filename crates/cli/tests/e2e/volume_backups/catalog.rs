@@ -181,6 +181,8 @@ fn retention_tells_data_clusters_and_sets_apart() {
         kept.extend([0; 2].map(|_| add(&format!("volume=data,cluster={cluster},data=other"))));
         floe(world, &agent, "volume restore -yes data").fails(1, &["is of other data", "-backup ID"]);
         let member = |volume: &str, set: &str| add(&format!("volume={volume},cluster={cluster},data={data},set={set},set-size=2"));
+        // A step that ran twice is listed once.
+        member("data", "whole");
         kept.extend([member("data", "whole"), member("wal", "whole")]);
         let partial = snapshot_file(&repository, &member("data", "partial"));
         kept.push(back_up(world, &agent, "last"));

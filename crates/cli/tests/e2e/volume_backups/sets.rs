@@ -9,7 +9,7 @@ mod slow {
         volume_backups::{
             backups,
             fixtures::{Repository, assert_contains, wait_for_start, writer},
-            shell, with_backup,
+            on_terminal, shell, with_backup,
         },
         world::{World, eventually, world},
     };
@@ -48,8 +48,29 @@ mod slow {
         job
     }
 
-    /// Gives the running job a schedule that is due once, and returns the two operations when they have ended.
-    fn back_up_on_schedule(agent: &Agent, job: Job, mut block: Value) -> Vec<Value> {
+    #[test]
+    fn old_copies_are_accepted_together_or_not_at_all() {
+        world(|world| {
+            let repository = Repository::new(world);
+            let agent = node(world, "a", &repository).start();
+            let job = run_database(&agent);
+            node(world, "b", &repository).client_of(&agent).start();
+            world.floe(&["volume", "move", "data", "wal", "b"]).ok();
+            wait_for_start(&agent, &job, 2);
+            for volume in VOLUMES {
+                fs::write(path(world, "a", volume).join("starts"), "\n".repeat(10)).unwrap();
+            }
+            world.floe(&["volume", "accept", "-node", "a", "data"]).fails(1, &["stops the jobs", "-yes"]);
+            world.floe(&["volume", "accept", "-yes", "-node", "a", "data"]).ok();
+            assert_eq!(wait_for_start(&agent, &job, 11)["NodeName"], "a");
+            let delete = || world.floe(&["volume", "delete", "-force", "-node", "b", "wal"]);
+            eventually("the old copy is deleted", || (delete().code == Some(0)).then_some(()));
+            world.floe(&["volume", "accept", "-yes", "-node", "b", "data"]).fails(1, &["also needs", "wal"]);
+        });
+    }
+
+    /// Gives the running job a schedule that is due once.
+    fn schedule_once(agent: &Agent, job: &Job, mut block: Value) {
         let api = agent.api();
         // The time counts only if it follows the submission.
         eventually("the schedule is submitted in time", || {
@@ -58,7 +79,12 @@ mod slow {
             api.submit(&with_backup(job.clone(), block.clone()));
             (jiff::Timestamp::now() < due).then_some(())
         });
-        let ended = api.wait("two backups end", "/v1/volumes/operations", |all| {
+    }
+
+    /// Returns the two operations of one scheduled time when they have completed.
+    fn back_up_on_schedule(agent: &Agent, job: &Job, block: Value) -> Vec<Value> {
+        schedule_once(agent, job, block);
+        let ended = agent.api().wait("two backups end", "/v1/volumes/operations", |all| {
             all.as_array().filter(|all| all.len() == 2 && all.iter().all(|operation| operation["Status"] != "running")).cloned()
         });
         assert!(ended.iter().all(|operation| operation["Status"] == "complete"), "{ended:#?}");
@@ -66,13 +92,13 @@ mod slow {
     }
 
     #[test]
-    fn a_schedule_stops_the_job_once_and_one_name_restores_all_or_nothing() {
+    fn a_schedule_stops_the_job_once_and_a_set_is_restored_whole_or_not_at_all() {
         world(|world| {
             let repository = Repository::new(world);
             let agent = node(world, "a", &repository).start();
             let job = run_database(&agent);
             let [before, after] = ["before", "after"].map(|name| shell(&format!("echo {name} >>/data/commands")));
-            back_up_on_schedule(&agent, job.clone(), json!({ "Consistency": "stop", "Before": before, "After": after }));
+            back_up_on_schedule(&agent, &job, json!({ "Consistency": "stop", "Before": before, "After": after }));
             wait_for_start(&agent, &job, 2);
             assert_eq!(starts(world, "a"), [2, 2]);
             assert_eq!(fs::read_to_string(path(world, "a", "data/commands")).unwrap(), "before\nafter\n");
@@ -81,14 +107,16 @@ mod slow {
             let chattr = |flag| run(world.program("chattr", &[flag, path(world, "a", "wal/later").to_str().unwrap()])).ok();
             let later = VOLUMES.map(|volume| world.file(&format!("a.volumes/{volume}/later"), ""));
             chattr("+i");
-            let failed = world.floe(&["volume", "restore", "-yes", "data"]);
+            let failed = world.floe(&["volume", "restore", "-yes", "data", "wal"]);
             chattr("-i");
             failed.fails(1, &["the restore of host volume \"wal\" on node a failed"]);
             wait_for_start(&agent, &job, 3);
             assert!(later.iter().all(|file| file.exists()));
 
-            world.floe(&["volume", "restore", "wal"]).fails(1, &["nothing was restored", "\"data\"", "\"wal\""]);
-            assert_eq!(world.floe(&["volume", "restore", "-yes", "-json", "wal"]).json()["Target"]["Name"], "wal");
+            let advice = ["nothing was restored", "`floe volume restore wal data`", "`floe volume restore -only wal`"];
+            world.floe(&["volume", "restore", "-yes", "wal"]).fails(1, &advice);
+            assert!(later.iter().all(|file| file.exists()));
+            assert_contains(&on_terminal(world, "volume restore wal", "y").ok(), &["It also stops", "add -only"]);
             assert!(!later.iter().any(|file| file.exists()));
 
             node(world, "b", &repository).client_of(&agent).start();
@@ -170,6 +198,73 @@ mod slow {
     }
 
     #[test]
+    fn a_live_set_overwrites_only_what_is_named_and_a_job_that_was_down_is_awaited() {
+        world(|world| {
+            let agent = node(world, "a", &Repository::new(world)).start();
+            let job = database().task(|t| t["Config"]["args"][1] = json!("echo start 1.; [ ! -e /data/broken ] && exec sleep 10000"));
+            let file = |name: &str| world.file(&format!("a.volumes/{name}"), "");
+            let saved = ["data/saved", "wal/saved"].map(file);
+            agent.api().submit(&job);
+            wait_for_start(&agent, &job, 1);
+            world.floe(&["volume", "backup", "data"]).ok();
+            let later = ["data/later", "wal/later"].map(file);
+            let restored = world.floe(&["volume", "restore", "-yes", "-json", "data"]).json();
+            assert_contains(text(&restored["Warning"]), &["\"wal\" on node a is not restored"]);
+            assert_eq!(later.map(|file| file.exists()), [false, true]);
+
+            let lose_data = || {
+                agent.api().stop(&job);
+                for directory in VOLUMES.map(|volume| path(world, "a", volume)) {
+                    fs::remove_dir_all(&directory).unwrap();
+                    fs::create_dir(&directory).unwrap();
+                }
+                agent.api().submit(&job);
+                agent.api().wait("both volumes lack their data", "/v1/problems", |problems| {
+                    let problems = problems.to_string();
+                    VOLUMES.iter().all(|volume| problems.contains(&format!("{volume}\\\" on node a lacks"))).then_some(())
+                });
+            };
+            lose_data();
+            let restored = world.floe(&["volume", "restore", "-yes", "-json", "-only", "data"]).json();
+            assert_contains(text(&restored["Warning"]), &["db.g[0] is not running yet", "needs the data of volume \"wal\""]);
+            world.floe(&["volume", "restore", "-yes", "wal"]).ok();
+            assert!(agent.api().allocs(&job).iter().any(|alloc| alloc["ClientStatus"] == "running"));
+
+            file("data/broken");
+            world.floe(&["volume", "backup", "data"]).ok();
+            lose_data();
+            world.floe(&["volume", "restore", "-yes", "data"]).fails(1, &["but db.g[0] has failed", "The job is down"]);
+            assert!(saved.iter().all(|file| file.exists()));
+        });
+    }
+
+    #[test]
+    fn a_schedule_stops_no_further_replica_after_one_stays_down() {
+        world(|world| {
+            let (names, agent) = (["db[0]", "db[1]", "db[2]"], world.agent("a").backs_up_to(&Repository::new(world)));
+            let agent = names.iter().fold(agent, |agent, name| agent.static_volume(name, &path(world, "a", name))).start();
+            let job = writer("db", "db").copies(3).group(|g| g["Volumes"]["data"]["PerAlloc"] = json!(true));
+            let job = job.task(|t| t["Config"]["args"][1] = json!("mkdir /data/once && exec sleep 10000"));
+            let api = agent.api();
+            api.run(&job);
+            schedule_once(&agent, &job, json!({ "Consistency": "stop" }));
+            let wait_for = |field: &str, part: &str, count: usize| {
+                api.wait(part, "/v1/volumes/operations", |all| {
+                    (all.as_array()?.iter().filter(|operation| text(&operation[field]).contains(part)).count() >= count).then_some(())
+                });
+            };
+            wait_for("Error", "the backup is saved, but", 1);
+            wait_for("Description", "to run again: db.g[", 2);
+            let waiting = api.get("/v1/volumes/operations");
+            for operation in waiting.as_array().unwrap().iter().filter(|operation| operation["Status"] == "running") {
+                let ended = world.floe(&["volume", "operation", "status", "-monitor", text(&operation["ID"])]);
+                ended.fails(1, &["no further allocation of the group is stopped, because db.g["]);
+            }
+            assert_eq!(api.allocs(&job).iter().filter(|alloc| alloc["ClientStatus"] == "running").count(), 2);
+        });
+    }
+
+    #[test]
     fn replicas_are_stopped_in_turn() {
         world(|world| {
             let repository = Repository::new(world);
@@ -177,7 +272,7 @@ mod slow {
             world.agent("b").client_of(&server).backs_up_to(&repository).static_volume("db[1]", &path(world, "b", "db")).start();
             let job = writer("db", "db").copies(2).group(|g| g["Volumes"]["data"]["PerAlloc"] = json!(true));
             server.api().run(&job);
-            let ended = back_up_on_schedule(&server, job, json!({ "Consistency": "stop" }));
+            let ended = back_up_on_schedule(&server, &job, json!({ "Consistency": "stop" }));
             let time = |value: &Value| serde_json::from_value::<Timestamp>(value.clone()).unwrap();
             let mut outages: Vec<_> =
                 ended.iter().map(|operation| [time(&operation["HoldTime"]), time(&operation["ResumeTime"])]).collect();

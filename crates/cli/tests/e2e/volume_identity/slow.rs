@@ -63,7 +63,39 @@ fn a_boot_without_the_disk_starts_and_saves_nothing_until_a_restore() {
         fs::remove_dir_all(&data).unwrap();
         fs::rename(disk, &data).unwrap();
         agent.api().submit(&job);
-        wait_for_refusal(&agent, &job, "holds an older copy");
+        wait_for_refusal(&agent, &job, "from before a restore");
+        let found = eventually("the problem warns", || {
+            open_problem(&agent, "volume-data-missing").map(|found| found.to_string()).filter(|found| found.contains("may have writes"))
+        });
+        assert_contains(&found, &["would overwrite", "below the mount point"]);
+    });
+}
+
+#[test]
+fn a_disk_that_returns_after_an_acceptance_keeps_its_history() {
+    world(|world| {
+        let (data, job) = (directory(world, "n1"), writer("db", "data"));
+        let agent = world.agent("n1").backs_up_to(&Repository::new(world)).static_volume("data", &data).start();
+        let accept = |cause: &str, starts| {
+            agent.api().submit(&job);
+            let found = eventually(cause, || open_problem(&agent, "volume-data-missing").filter(|found| found.to_string().contains(cause)));
+            run_command_of(world, &found);
+            wait_for_start(&agent, &job, starts);
+            data_id(&agent, "data")
+        };
+        agent.api().submit(&job);
+        wait_for_start(&agent, &job, 1);
+        let original = data_id(&agent, "data");
+        agent.api().stop(&job);
+        let disk = remove_disk(&data);
+        let interim = accept("lacks its data", 1);
+        world.floe(&["volume", "backup", "data"]).ok();
+        assert_contains(&world.floe(&["volume", "backups"]).ok(), &[&text(&interim)[..8]]);
+        agent.api().stop(&job);
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(disk, &data).unwrap();
+        assert_eq!(accept("is back", 2), original);
+        world.floe(&["volume", "restore", "-yes", "data"]).fails(1, &["is of other data", "-backup ID"]);
     });
 }
 
@@ -225,7 +257,7 @@ fn a_dynamic_volume_without_its_directory_can_be_restored_or_accepted() {
         agent.api().submit(&job);
         wait_for_start(&agent, &job, 1);
         world.floe(&["volume", "backup", "data"]).ok();
-        for (remedy, starts) in [(["volume", "restore", "-yes", "data"].as_slice(), 2), (&["volume", "accept", "data"], 1)] {
+        for (remedy, starts) in [(["volume", "restore", "-yes", "data"].as_slice(), 2), (&["volume", "accept", "-yes", "data"], 1)] {
             agent.api().stop(&job);
             fs::remove_dir_all(&data).unwrap();
             agent.api().submit(&job);

@@ -270,7 +270,7 @@ impl<'w> Operator<'w> {
         };
         let mut is_accepted = false;
         for problem in problems.iter().filter(|problem| is_on(problem, node)) {
-            is_accepted |= self.command(&text(&problem["Command"]).split(' ').skip(1).collect::<Vec<_>>());
+            is_accepted |= self.command(&text(&problem["Command"]).split(' ').skip(1).chain(["-yes"]).collect::<Vec<_>>());
         }
         if is_accepted && gives_up {
             self.give_up_data();

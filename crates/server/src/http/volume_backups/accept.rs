@@ -24,11 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeAcceptRequest>(ctx).await?;
     let known = select::volume(&state, &namespace, &request.volume, false)?;
-    let (volume, key) = (&known.volume, known.volume.key());
+    let volume = &known.volume;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     select::check_mount(ctx, volume, false)?;
-    let live = state.live_successor(&key).and_then(|live| state.known_volume(&live.key()));
-    let is_foreign = std::iter::once(&known).chain(&live).any(|copy| copy.is_shared_beyond(&namespace));
+    let all = state.accepted_together(volume).map_err(select::refused)?;
+    all.iter().try_for_each(|copy| select::check_mount(ctx, copy, false))?;
+    let live: Vec<_> = all.iter().filter_map(|copy| state.live_successor(&copy.key())).collect();
+    let is_foreign =
+        all.iter().chain(&live).filter_map(|copy| state.known_volume(&copy.key())).any(|copy| copy.is_shared_beyond(&namespace));
     if (is_foreign || (volume.kind == VolumeKind::Static && known.owners.is_empty())) && !ctx.principal.is_operator() {
         return Err(ctx.principal.denied("a management token, because the volume is not this namespace's alone"));
     }
@@ -36,12 +39,15 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("{volume} is a stale or incomplete copy: give its node to accept it all the same")));
     }
     let node = capable_node(&state, volume, false).map_err(Failure::bad)?;
+    if let Some(other) = all.iter().skip(1).find(|other| state.volume_mark(&other.key()).is_some_and(|row| row.is_missing())) {
+        return Err(Failure::bad(format!("nothing was accepted: the job also needs {other}, which lacks its data; mount its disk first")));
+    }
     if !volume.is_named() && !recreate(ctx, &state, volume).await? && !node.host_volumes.contains_key(&volume.name) {
         return Err(Failure::bad(format!("{volume} has no directory: create it first; `floe node status` shows the path")));
     }
     let (index, _) = ctx.write(Command::VolumeData(Box::new(DataChange::Accept(volume.clone())))).await?;
     let (server, started) = (ctx.server()?, tokio::time::Instant::now());
-    while server.view().volume_mark(&key).is_some_and(|row| row.order.is_some()) {
+    while all.iter().any(|copy| server.view().volume_mark(&copy.key()).is_some_and(|row| row.order.is_some())) {
         if started.elapsed() > TIMEOUT {
             return Err(internal(format!("{volume} is accepted, but its node has not marked it yet: see the leader's log")));
         }

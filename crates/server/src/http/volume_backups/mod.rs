@@ -26,7 +26,8 @@ use std::sync::Arc;
 
 const OPERATION: &str = "volume operation";
 /// The tables that the overview is derived from.
-const OVERVIEW_TABLES: [Table; 8] = [
+const OVERVIEW_TABLES: [Table; 9] = [
+    Table::VolumeMarks,
     Table::VolumeStatuses,
     Table::VolumeHolds,
     Table::DataOperations,
@@ -71,6 +72,9 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         let mut namespaces = known.owners.iter().chain(known.users.iter().map(|user| &user.job.namespace));
         let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
         let mut row = views::overview(known, namespace, now, |namespace| ctx.may_see(namespace));
+        if let Some(mismatch) = state.volume_mark(&known.volume.key()).and_then(|mark| mark.mismatch()).filter(|_| known.hold.is_none()) {
+            row.hold = format!("{} {mismatch}", known.volume);
+        }
         if !has_repository {
             row.next_backup_time = floe_model::Timestamp::NEVER;
         }
