@@ -1,11 +1,13 @@
 //! Chooses the node for a new host volume.
 
 mod changes;
+mod renames;
 mod restart;
 mod target;
 mod writers;
 
 pub use changes::data_left_behind;
+pub(crate) use renames::expected_data;
 pub use restart::check_restart;
 pub use target::check_target;
 pub use writers::second_writers;

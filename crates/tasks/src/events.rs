@@ -98,6 +98,9 @@ pub fn not_restarting(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { restart_reason: reason.to_owned(), fails_task: true, ..base(event::NOT_RESTARTING, now, reason.to_owned()) }
 }
 
+/// The reason of a restart that follows a request rather than a failure.
+pub const AS_REQUESTED: &str = "as requested";
+
 /// A restart of the task was requested.
 pub fn restart_signaled(now: Timestamp, reason: &str) -> TaskEvent {
     TaskEvent { restart_reason: reason.to_owned(), ..base(event::RESTART_SIGNALED, now, reason.to_owned()) }

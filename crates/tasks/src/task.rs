@@ -310,7 +310,7 @@ impl TaskMachine {
     }
 
     fn restart_as_requested(&mut self, now: Timestamp) -> Vec<TaskAction> {
-        self.state.push_event(events::restarting(now, Nanos::ZERO, "as requested"));
+        self.state.push_event(events::restarting(now, Nanos::ZERO, events::AS_REQUESTED));
         self.state.state = TaskPhase::Pending;
         self.state.restarts += 1;
         self.state.last_restart = now;

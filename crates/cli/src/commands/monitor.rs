@@ -8,7 +8,7 @@ use crate::output::{self, Progress};
 use floe_api::{ApiClient, ApiError, types::AllocationListStub};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobType, Nanos,
-    alloc::{TaskPhase, event},
+    alloc::{TaskEvent, TaskPhase, event},
     deployment::DeploymentStatus,
     ids,
     service::CheckStatus,
@@ -304,6 +304,10 @@ impl<'a> Monitor<'a> {
                 let key = format!("{task} {} {}", task_event.event_type, task_event.time);
                 let (is_ok, message) = match task_event.event_type.as_str() {
                     event::RECEIVED => continue,
+                    event::TERMINATED | event::RESTARTING if is_part_of_pause(&state.events, position) => continue,
+                    event::RESTART_SIGNALED if is_part_of_pause(&state.events, position) => {
+                        (true, format!("{} (task {task:?} of {id})", task_event.restart_reason))
+                    }
                     event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", task_event.display_message.to_lowercase())),
                     event::STARTED => (true, format!("started: task {task:?} of {id}")),
                     event::TERMINATED if task_event.exit_code == 0 && task_event.signal == 0 && task_event.time < stopped_at => {
@@ -349,6 +353,13 @@ impl<'a> Monitor<'a> {
     }
 }
 
+/// Whether the event at `position` lies between a volume operation's request to restart the task and that restart.
+fn is_part_of_pause(events: &[TaskEvent], position: usize) -> bool {
+    let earlier = events.iter().take(position).rev().take_while(|e| ![event::STARTED, event::RESTARTING].contains(&e.event_type.as_str()));
+    let request = events.get(position).into_iter().chain(earlier).find(|e| e.event_type == event::RESTART_SIGNALED);
+    request.is_some_and(|e| e.restart_reason.starts_with("Paused for ") || e.restart_reason.starts_with("Resumed after "))
+}
+
 /// Waits until all of a job's allocations are terminal.
 pub(super) async fn wait_until_stopped(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let mut index = 0;
@@ -372,4 +383,20 @@ pub(super) fn is_finished(job_type: JobType, allocs: &[AllocationListStub]) -> b
 /// Whether any task of the allocation is running.
 pub(super) fn is_running(alloc: &AllocationListStub) -> bool {
     alloc.task_states.values().any(|s| s.state == TaskPhase::Running)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_covers_its_own_exit_but_not_a_later_crash() {
+        let kinds = [event::RESTART_SIGNALED, event::TERMINATED, event::RESTARTING, event::STARTED, event::TERMINATED, event::RESTARTING];
+        for (reason, expected) in [("Paused for backup 8ac678fa", vec![0, 1, 2]), ("the check is unhealthy", vec![])] {
+            let events =
+                kinds.map(|kind| TaskEvent { event_type: kind.to_owned(), restart_reason: reason.to_owned(), ..TaskEvent::default() });
+            let paused: Vec<usize> = (0..events.len()).filter(|position| is_part_of_pause(&events, *position)).collect();
+            assert_eq!(paused, expected);
+        }
+    }
 }

@@ -210,6 +210,7 @@ fn a_single_writer_excludes_a_canary_and_a_second_instance_and_can_be_updated() 
             wait_problem(&api, "placement-blocked", "that nobody else writes");
             assert_eq!(api.allocs(&job).len(), 1);
         }
+        wait_problem(&api, "placement-blocked", "Remove canary");
         run(&api, &updated(job).set(|j| j["Update"]["Order"] = json!("start_first")));
         assert_eq!(log(world), "start\nend\nstart\n");
     });

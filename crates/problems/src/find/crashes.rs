@@ -66,6 +66,8 @@ pub(super) fn failures(alloc: &Allocation) -> Vec<Failure<'_>> {
             let failure = |uptime, message| Failure { alloc, task, time, uptime, is_oom: false, message };
             // A task that should keep running has failed even with exit code 0. The restart policy then acts on it.
             let is_restarted = || state.events.get(position + 1).is_some_and(|next| is_policy_event(&next.event_type));
+            // Only the latest events are kept, so the request itself may be gone.
+            was_requested |= state.events.get(position + 1).is_some_and(|next| next.restart_reason == floe_tasks::events::AS_REQUESTED);
             match e.event_type.as_str() {
                 event::STARTED => (started, was_requested) = (Some(time), false),
                 event::RESTART_SIGNALED | event::KILLING => {
@@ -188,4 +190,22 @@ pub(super) fn without_events(finding: Finding, alloc: &Allocation) -> Finding {
     finding
         .cause(format!("Allocation {} ended on node {}: {reason}", alloc.id.short(), alloc.node_name))
         .next("Its events show each step.", format!("floe alloc status {}", alloc.id.short()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_model::alloc::TaskEvent;
+    use floe_tasks::events::{AS_REQUESTED, restarting};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn a_requested_exit_is_no_failure_after_its_request_was_dropped() {
+        for (reason, count) in [(AS_REQUESTED, 0), ("Restart within policy", 1)] {
+            let exit = TaskEvent { event_type: event::TERMINATED.to_owned(), ..TaskEvent::default() };
+            let task = TaskState { events: vec![exit, restarting(Timestamp(1), Nanos::ZERO, reason)], ..TaskState::default() };
+            let alloc = Allocation { task_states: BTreeMap::from([("t".to_owned(), task)]).into(), ..Allocation::default() };
+            assert_eq!(failures(&alloc).len(), count, "{reason}");
+        }
+    }
 }

@@ -38,7 +38,7 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job) -> Option<Finding> {
 }
 
 fn unplaced(state: &State, job: &Job, eval: &Evaluation, mut finding: Finding, owner: &Job) -> Option<Finding> {
-    let mut is_exhausted = false;
+    let (mut is_exhausted, mut has_writer, mut has_canary) = (false, false, false);
     for (group, metric) in &eval.failed_tg_allocs {
         // A system job skips the nodes that its constraints exclude. That is a problem only if it runs nowhere.
         let runs_somewhere = || state.allocs_of_job(&job.key()).any(|alloc| alloc.task_group == *group && !alloc.is_terminal());
@@ -47,9 +47,17 @@ fn unplaced(state: &State, job: &Job, eval: &Evaluation, mut finding: Finding, o
         }
         is_exhausted |= metric.nodes_exhausted > 0;
         let reasons = floe_scheduler::explain(metric, group);
+        if reasons.iter().any(|line| line.contains("that nobody else writes")) {
+            has_writer = true;
+            has_canary |= job.group(group).is_some_and(|spec| spec.canaries() > 0) && runs_somewhere();
+        }
         finding = finding.cause(format!("No node fits group {group:?}.")).causes(reasons.iter().map(|line| line.trim_start_matches("* ")));
     }
-    let next = if is_exhausted {
+    let next = if has_canary {
+        "Remove canary from the update block: a canary cannot share a single-writer volume with the old allocation."
+    } else if has_writer && !is_exhausted {
+        "Stop the single-writer volume's other writer, or give each writer its own volume."
+    } else if is_exhausted {
         "Request less, stop other jobs, or add a node."
     } else {
         "Bring back or add a node that meets the job's requirements, or relax them."

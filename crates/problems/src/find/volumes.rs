@@ -7,10 +7,10 @@ use crate::{
 };
 use floe_control::cron::Schedule;
 use floe_model::{
-    AllocClientStatus, Job, JobId, Nanos, Timestamp,
+    AllocClientStatus, Allocation, Job, JobId, Nanos, Timestamp,
     ids::{DEFAULT_NAMESPACE, short},
     problem::{ObjectType, Severity},
-    volume_operation::{DataOperation, HoldReason, OperationPhase, VolumeBackupStatus, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationPhase, VOLUME_SETS_SINCE, VolumeBackupStatus, VolumeRef},
 };
 use floe_state::{State, known_volumes::VolumePolicy, volume_holds::mounted_by};
 use std::collections::BTreeMap;
@@ -53,13 +53,20 @@ pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool 
         false => operation.outage.is_empty() && now.since(operation.release_time) < RESTART_TIME,
     };
     let key = job.key();
-    // The stop does not explain a replacement that has failed or lost its node.
-    let is_returning =
-        |id| state.alloc(id).is_none_or(|next| matches!(next.client_status, AllocClientStatus::Pending | AllocClientStatus::Running));
-    let is_awaited = |id| state.running_data_operations().any(|operation| operation.stopped.contains(id));
+    let is_awaited = |alloc: &Allocation| state.running_data_operations().any(|operation| operation.stopped.contains(&alloc.id));
+    // The stop does not explain a replacement that has failed, has lost its node, or has been up since.
+    let is_returning = |alloc: &Allocation| {
+        let Some(next) = state.alloc(&alloc.next_allocation) else { return alloc.next_allocation.is_empty() };
+        let may_be_starting = is_awaited(alloc) || state.cluster_version() < VOLUME_SETS_SINCE;
+        match next.client_status {
+            AllocClientStatus::Pending => may_be_starting || next.task_states.unpack().values().all(|task| task.started_at.is_never()),
+            AllocClientStatus::Running => may_be_starting,
+            _ => false,
+        }
+    };
     let stopped = state.allocs_of_job(&key).filter(|alloc| match alloc.is_terminal() {
-        true => alloc.is_stopped_by_hold() && is_returning(&alloc.next_allocation),
-        false => is_awaited(&alloc.id),
+        true => alloc.is_stopped_by_hold() && is_returning(alloc),
+        false => is_awaited(alloc),
     });
     let mut volumes = stopped.flat_map(|alloc| mounted_by(alloc));
     volumes.any(|volume| state.data_operations().any(|operation| is_recent(operation) && operation.involves(&volume)))

@@ -8,7 +8,7 @@ impl<'a> Placer<'a> {
     pub(super) fn data_locations(&self, request: &PlacementRequest) -> Vec<DataLocation<'a>> {
         let job = request.version.as_deref().unwrap_or(self.job);
         let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job, group: rules.spec, name: &request.name });
-        requester.map(|requester| self.view.data_locations(requester)).unwrap_or_default()
+        requester.map(|requester| crate::volumes::expected_data(self.view, requester)).unwrap_or_default()
     }
 
     /// Fails for an allocation that writes volumes while a restored snapshot may be wrong about where their data is.
@@ -56,7 +56,8 @@ impl<'a> Placer<'a> {
         let others = (self.candidates.len as u64).saturating_sub(stats.evaluated);
         if others > 0 {
             stats.evaluated += others;
-            stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first)).into(), others);
+            let has_writer = stats.alloc_filtered.keys().any(|reason| reason.contains("that nobody else writes"));
+            stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first), has_writer).into(), others);
         }
         Err(Box::new(self.metric(request.group, stats)))
     }
@@ -68,7 +69,7 @@ impl<'a> Placer<'a> {
         if missing.is_empty() { String::new() } else { format!("started without the data in {}", missing.join(" and ")) }
     }
 
-    fn claim_filter_reason(&self, data: &DataLocation<'_>) -> String {
+    fn claim_filter_reason(&self, data: &DataLocation<'_>, has_writer: bool) -> String {
         let node = self.view.node(data.node);
         let state = match node {
             None => ", which is gone",
@@ -80,6 +81,20 @@ impl<'a> Placer<'a> {
         };
         let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
         let key = self.view.claimed_volume(data.claim).key();
+        if data.claim.job_id != self.job.id && self.view.job(&data.claim.job_key()).is_some_and(|owner| !owner.stop) {
+            return format!(
+                "missing {} of job {:?} (the data is on node {name}{state}; stop that job to take it over, or constrain this one to another node)",
+                data.volume,
+                data.claim.job_id.as_str()
+            );
+        }
+        // The data is not the obstacle in these cases, so do not advise giving it up.
+        if has_writer {
+            let mut users = self.view.running_users(&key).filter(|alloc| alloc.namespace == self.job.namespace);
+            let user =
+                users.next().map(|alloc| format!(", in use by allocation {} of {}", alloc.id.short(), alloc.name)).unwrap_or_default();
+            return format!("missing {} of claim {claim} (the data is on node {name}{user})", data.volume);
+        }
         if self.view.operation_on(&key).is_some() {
             return format!("missing {} of claim {claim} (the data is on node {name}{state})", data.volume);
         }

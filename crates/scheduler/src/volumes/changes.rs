@@ -14,6 +14,7 @@ const MAX_NAMED: usize = 5;
 pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
     let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group)).collect();
     lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
+    lines.extend(job.task_groups.iter().filter_map(|group| super::renames::unused_data_warning(view, job, group)));
     if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
         return lines;
     }

@@ -54,7 +54,7 @@ fn written<'a>(view: &'a State, job: &Job, group: &'a TaskGroup) -> Vec<Written<
     if volumes.is_empty() {
         return Vec::new();
     }
-    let locations = view.data_locations(PendingAlloc { job, group, name: &name });
+    let locations = super::expected_data(view, PendingAlloc { job, group, name: &name });
     let pinned = locations.iter().find(|data| data.is_required && group.count() == 1).map(|data| data.node);
     let mut cache = FeasibilityCache::default();
     let requirements = Requirements::new(job, group, &mut cache);
@@ -101,7 +101,13 @@ impl Written<'_> {
             false if self.volume.is_named => return None,
             false => "a job of another namespace".to_owned(),
         };
-        self.may_meet(&other.node_id, mode).then(|| self.warning(&format!("it and {name}"), mode, "stop that job first"))
+        let lacks_data =
+            |node: &&Node| node.id != other.node_id && (self.volume.is_named || is_local(node, &self.volume.name) != Some(false));
+        let remedy = match self.nodes.iter().any(lacks_data) {
+            true => "it may start on another node, which lacks that job's data; stop that job first",
+            false => "stop that job first",
+        };
+        self.may_meet(&other.node_id, mode).then(|| self.warning(&format!("it and {name}"), mode, remedy))
     }
 
     fn may_meet(&self, node: &NodeId, other: AccessMode) -> bool {

@@ -95,6 +95,22 @@ fn a_planned_stop_is_notified_only_if_it_lasts() {
 }
 
 #[test]
+fn a_finished_stop_does_not_explain_a_later_problem() {
+    let mut cluster = with_database();
+    let id = start(&mut cluster.world, backup(data(1))).unwrap();
+    act(&mut cluster.world, &id, HoldAction::Hold).unwrap();
+    end_stopped(&mut cluster.world);
+    finish(&mut cluster.world, &id, None);
+    assert_eq!(cluster.titles(2), NONE);
+    cluster.world.process_blocked_evals();
+    cluster.report_all("web", None);
+    let mut unplaceable = crate::support::with_new_env(&database(), "next");
+    unplaceable.constraints.push(crate::support::constraint("${node.unique.name}", "=", "absent"));
+    cluster.submit(&unplaceable);
+    assert_ne!(cluster.titles(100), NONE);
+}
+
+#[test]
 fn a_failed_repository_check_is_a_problem_until_one_passes() {
     let mut cluster = with_database();
     let record = |cluster: &mut Cluster, error: &str| {

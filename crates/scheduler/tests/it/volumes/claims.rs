@@ -9,6 +9,7 @@ use floe_model::{
     data_volume::LOCAL_ATTRIBUTE,
     group::{Affinity, DisconnectStrategy},
     volume::VolumeMount,
+    volume_mark::MARKS_SINCE,
 };
 use floe_state::{
     Command, State,
@@ -264,4 +265,45 @@ fn claims_of_removed_jobs_are_bounded() {
         w.process_due_evals();
         assert_eq!((w.state.volume_claims().count(), w.state.claims_of_job(&key(id)).count()), (MAX_RETAINED_CLAIMS, claims));
     }
+}
+
+fn single_writer(id: &str) -> Job {
+    let mut job = Job { id: id.into(), ..database() };
+    "single-node-single-writer".clone_into(&mut volume_request(&mut job).access_mode);
+    job
+}
+
+#[test]
+fn renamed_single_writer_waits_for_the_running_job() {
+    let mut w = running_at(MARKS_SINCE, &single_writer("web"), |i| volume_node(i, true));
+    assert_eq!(update(&mut w, &single_writer("new")), "n1");
+    assert!(w.log.contains("stop that job to take it over") && !w.log.contains("claim delete"), "{}", w.log);
+    w.deregister("web", false);
+    schedule_and_list_nodes(&mut w);
+    assert_eq!(schedule_and_list_nodes(&mut w), "n1");
+    assert_eq!(w.live_allocs("new").len(), 1);
+}
+
+#[test]
+fn other_jobs_start_on_another_node_with_a_warning() {
+    let mut w = running_at(MARKS_SINCE, &database(), |i| volume_node(i, true));
+    let mut plain = Job { id: "new".into(), ..database() };
+    canonicalize(&mut plain);
+    assert!(floe_scheduler::volumes::second_writers(&w.state, &plain).concat().contains("lacks that job's data"));
+    let elsewhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "node-2")], ..single_writer("new") };
+    assert_eq!(update(&mut w, &elsewhere), "n2 n1");
+    w.deregister("web", false);
+    w.deregister("new", true);
+    schedule_and_list_nodes(&mut w);
+    assert!(warnings(&w, &plain).concat().contains("stopped job \"web\" instead, constrain it to node node-1"));
+    assert_eq!(warnings(&w, &elsewhere), [""; 0]);
+}
+
+#[test]
+fn blocked_canary_names_the_writer_and_keeps_the_claim() {
+    let mut job = single_writer("web");
+    job.task_groups[0].update.get_or_insert_default().canary = Some(1);
+    let mut w = running_at(MARKS_SINCE, &job, |i| volume_node(i, true));
+    assert_eq!(update(&mut w, &job), "n1");
+    assert!(w.log.contains("in use by allocation") && !w.log.contains("claim delete"), "{}", w.log);
 }
