@@ -77,7 +77,7 @@ wire! {
         "TakesOver" takes_over: bool,
     }
 
-    /// Starts a restore of a backup, and of the others of its set.
+    /// Starts a restore of a backup, and of the others of its set if that overwrites no data of a volume that is not named.
     pub struct VolumeRestoreRequest {
         /// The volume whose backup is restored. It need not exist.
         "Volume" volume: VolumeSelector,

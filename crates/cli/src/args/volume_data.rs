@@ -52,7 +52,7 @@ pub(crate) struct VolumeBackupsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeRestoreArgs {
-    /// Name or ID of the volume that was backed up; it need not exist any more. Volumes that were saved with it are restored too
+    /// Name or ID of the volume that was backed up; it need not exist any more. Volumes that were saved with it are overwritten only if named or confirmed
     #[arg(value_name = "VOLUME", required = true)]
     pub(crate) volumes: Vec<String>,
     #[command(flatten)]

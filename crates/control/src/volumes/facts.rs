@@ -1,12 +1,13 @@
 //! What an operation's next step depends on, extracted from the state.
 
 use floe_model::{
-    AllocClientStatus, AllocId, Allocation, Nanos, NodeId, Timestamp,
+    AllocClientStatus, AllocId, Allocation, Nanos, NodeId, TaskGroup, Timestamp,
     alloc::TaskPhase,
     backup_policy::Consistency,
-    volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeRef},
+    ids::alloc_index,
+    volume_operation::{DataOperation, OperationKind, OperationPhase, VOLUME_SETS_SINCE, VolumeKey, VolumeRef},
 };
-use floe_state::{State, host_volumes::PendingAlloc};
+use floe_state::{State, host_volumes::PendingAlloc, known_volumes::VolumeUser, volume_holds::mounted_volumes};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// How many operations of one kind copy data on a node at a time.
@@ -34,6 +35,15 @@ pub enum Resumption {
     },
     /// Another operation keeps it stopped.
     Held,
+}
+
+/// Why an allocation that was down before a restore has not been started on the restored data. That does not fail the restore.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Obstacle {
+    /// How long the restore waits for it to pass.
+    pub timeout: Nanos,
+    /// Names the allocation and the cause.
+    pub warning: String,
 }
 
 /// Whether a node can be expected to respond.
@@ -88,7 +98,13 @@ pub struct Facts {
     pub awaits_set: bool,
     /// Whether the stop must wait until another allocation of the group runs again.
     pub awaits_turn: bool,
-    /// The least advanced of the stopped allocations; `None` if their jobs need none of them any more.
+    /// The least advanced of the group's other allocations that must be up before a scheduled backup stops one more.
+    pub replicas: Option<Resumption>,
+    /// Whether this is a restore that also waits for the allocations that were down before it.
+    pub starts_users: bool,
+    /// What keeps one of those down, other than the restored data.
+    pub obstacle: Option<Obstacle>,
+    /// The least advanced of the awaited allocations; `None` if their jobs need none of them any more.
     pub resumption: Option<Resumption>,
 }
 
@@ -111,11 +127,18 @@ impl Facts {
         };
         let awaited = operation.stopped.iter().filter(|_| operation.phase == OperationPhase::Resume);
         let running = || state.running_data_operations();
+        let starts_users = operation.kind == OperationKind::Restore && state.cluster_version() >= VOLUME_SETS_SINCE;
+        let restored = (starts_users && operation.phase == OperationPhase::Resume).then(|| state.known_volume(&worked_on(operation).key()));
+        let starts: Vec<_> =
+            restored.iter().flatten().flat_map(|known| &known.users).filter_map(|u| start_of(state, operation, u)).collect();
         Self {
+            starts_users,
+            obstacle: starts.iter().filter_map(|start| start.as_ref().err()).max().cloned(),
+            replicas: users.iter().filter_map(|user| replicas(state, operation, user)).max(),
             is_queued: operation.phase == OperationPhase::Prepare && is_queued(operation, running().map(|other| &**other), connections),
             awaits_set: awaits_set(operation, &state.rest_of_set(operation).map(|other| &**other).collect::<Vec<_>>()),
             awaits_turn: operation.phase == OperationPhase::Stop && operation.hold_time.is_never() && state.awaits_turn(operation),
-            resumption: awaited.filter_map(|id| resumption(state, operation, state.alloc(id)?)).max(),
+            resumption: awaited.filter_map(|id| resumption(state, operation, state.alloc(id)?)).chain(starts.into_iter().flatten()).max(),
             source: presence(state, &operation.volume.node_id),
             worker: presence(state, &worked_on(operation).node_id),
             users: users.iter().map(|alloc| format!("{} ({})", alloc.name, alloc.id.short())).collect(),
@@ -162,15 +185,81 @@ fn resumption(state: &State, operation: &DataOperation, stopped: &Allocation) ->
     if hold.is_some_and(|hold| state.data_operation(&hold.operation_id).is_some_and(|other| other.is_running())) {
         return Some(Resumption::Held);
     }
-    let deadline = group.update.as_ref().and_then(|update| update.healthy_deadline).filter(|deadline| *deadline > Nanos::ZERO);
     let (timeout, what) = match current.map(|alloc| alloc.client_status) {
         None => (PLACEMENT_TIMEOUT, "has not been placed"),
         Some(AllocClientStatus::Complete) if job.job_type.is_batch() => return None,
         Some(AllocClientStatus::Failed) => (Nanos::ZERO, "has failed"),
-        Some(_) => (deadline.unwrap_or(RESUME_TIMEOUT), "is not running or not healthy"),
+        Some(_) => (resume_timeout(group), "is not running or not healthy"),
     };
     let name = if job.namespace == operation.volume.namespace { &stopped.name } else { "an allocation of another namespace" };
     Some(Resumption::Down { timeout, reason: format!("{name} {what}") })
+}
+
+fn resume_timeout(group: &TaskGroup) -> Nanos {
+    group.update.as_ref().and_then(|update| update.healthy_deadline).filter(|deadline| *deadline > Nanos::ZERO).unwrap_or(RESUME_TIMEOUT)
+}
+
+/// The state of a restored volume's user; `None` if the restore stopped it, or it is not meant to keep running.
+fn start_of(state: &State, operation: &DataOperation, user: &VolumeUser) -> Option<Result<Resumption, Obstacle>> {
+    let (target, name) = (worked_on(operation), user.alloc_name.as_str());
+    let job = state.job(&user.job).filter(|job| !job.stop && !job.job_type.is_batch() && job.namespace == target.namespace)?;
+    let group = job.group(&user.group).filter(|group| alloc_index(name).is_none_or(|index| index < group.count()))?;
+    let (pending, node) = (PendingAlloc { job, group, name }, &target.node_id);
+    let mounted = mounted_volumes(pending, node);
+    let allocs: Vec<_> = state.allocs_of_job(&user.job).filter(|alloc| alloc.name == name).collect();
+    if !mounted.contains(&target.key()) || allocs.iter().any(|alloc| operation.stopped.contains(&alloc.id)) {
+        return None;
+    }
+    // A failure from before the restore says nothing about the restored data.
+    let has_failed = |alloc: &Allocation| alloc.client_status == AllocClientStatus::Failed && alloc.modify_time >= operation.phase_time.0;
+    let current = allocs.into_iter().filter(|alloc| alloc.node_id == *node && !alloc.is_server_terminal());
+    let current = current.filter(|alloc| !alloc.is_terminal() || has_failed(alloc)).max_by_key(|alloc| alloc.create_index);
+    if let Some(since) = current.and_then(|alloc| alloc.up_since()) {
+        return Some(Ok(Resumption::Up(since)));
+    }
+    let obstacle = |timeout, cause: &str| Err(Obstacle { timeout, warning: format!("{name} is not running yet: {cause}") });
+    let is_restored = |key: &VolumeKey| *key == target.key() || state.rest_of_set(operation).any(|other| worked_on(other).key() == *key);
+    let lacks_data = |key: &VolumeKey| {
+        key.node != *node || state.volume_hold(key).is_some() || state.volume_mark(key).is_some_and(|row| row.is_missing())
+    };
+    let locations = state.data_locations(pending);
+    let claimed = locations.iter().filter(|at| at.is_required).map(|at| state.claimed_volume(at.claim).key());
+    if let Some(other) = claimed.chain(mounted).find(|key| !is_restored(key) && lacks_data(key)) {
+        return Some(obstacle(Nanos::ZERO, &format!("it also needs the data of volume {:?}", other.name)));
+    }
+    Some(match current {
+        Some(alloc) if has_failed(alloc) => Ok(Resumption::Down { timeout: Nanos::ZERO, reason: format!("{name} has failed") }),
+        Some(_) => Ok(Resumption::Down { timeout: resume_timeout(group), reason: format!("{name} is not running or not healthy") }),
+        None if state.node(node).is_some_and(|node| node.is_schedulable()) => {
+            obstacle(PLACEMENT_TIMEOUT, "it has not been placed; see `floe job status`")
+        }
+        None => obstacle(Nanos::ZERO, &format!("node {} takes no new allocations", target.node_name)),
+    })
+}
+
+/// What must be up before a scheduled backup stops `user`: each replica that an operation left down, and one of those that have data.
+fn replicas(state: &State, operation: &DataOperation, user: &Allocation) -> Option<Resumption> {
+    let is_about_to_stop = operation.phase == OperationPhase::Stop
+        && operation.hold_time.is_never()
+        && state.rest_of_set(operation).all(|other| other.hold_time.is_never());
+    if operation.scheduled_for.is_never() || !is_about_to_stop || user.up_since().is_none() {
+        return None;
+    }
+    let key = user.job_key();
+    let count = state.job(&key).filter(|job| job.namespace == operation.volume.namespace)?.group(&user.task_group)?.count();
+    let unresumed = state.data_operations().filter(|other| other.resume_time.is_none());
+    let left_down = unresumed
+        .flat_map(|other| other.stopped.iter().filter_map(move |id| Some((other, state.alloc(id)?))))
+        .filter(|(_, alloc)| alloc.id != user.id && alloc.task_group == user.task_group && alloc.job_key() == key)
+        .filter_map(|(other, alloc)| resumption(state, other, alloc));
+    let claims = state.claims_of_job(&key).filter(|claim| !claim.released && claim.task_group == user.task_group);
+    let others = claims.map(|claim| &claim.alloc_name).filter(|name| **name != user.name && alloc_index(name).is_some_and(|i| i < count));
+    let others = others.map(|name| {
+        let since =
+            state.allocs_of_job(&key).filter(|alloc| alloc.name == *name && !alloc.is_terminal()).find_map(|alloc| alloc.up_since());
+        since.map_or_else(|| Resumption::Down { timeout: Nanos::ZERO, reason: format!("{name} is down") }, Resumption::Up)
+    });
+    left_down.chain(others.min()).max()
 }
 
 /// The companions that are not on the target's node yet. Those of an unreachable node can only be restored, so they do not count.

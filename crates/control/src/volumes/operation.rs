@@ -33,9 +33,12 @@ pub const TASK_TIMEOUT: Nanos = Nanos::from_mins(2);
 pub const COMPANION_TIMEOUT: Nanos = Nanos::from_secs(30);
 /// How long tasks must stay up to count as running again. A database that rejects its files exits soon after its start.
 pub const SETTLE_TIME: Nanos = Nanos::from_secs(2);
+/// How long a scheduled backup waits for a replica that is down.
+pub const REPLICA_TIMEOUT: Nanos = Nanos::from_secs(30);
 /// How often a failing undo or cleanup is tried.
 pub const CLEANUP_ATTEMPTS: u32 = 3;
 const RESUMING: &str = "waiting for the tasks to run again";
+const OTHER_REPLICA: &str = "waiting for another allocation of the group to run again";
 const OTHER_VOLUMES: &str = "waiting for the job's other volumes";
 
 /// What the driver does next.
@@ -105,7 +108,7 @@ pub struct Run {
     /// The current phase with the time of the hold, which is taken within a phase, and when this leader first saw both.
     phase: Option<((Phase, Timestamp), Nanos)>,
     silent_since: Option<Nanos>,
-    /// The start time of the resumed tasks, and when this leader first saw them up.
+    /// The start time of the awaited tasks, and when this leader first saw them up.
     up: Option<(Timestamp, Nanos)>,
     failures: u32,
 }
@@ -135,6 +138,15 @@ impl Run {
         if op.phase == Phase::Resume {
             return self.resume(op, facts, Nanos(now.0 - since.0), now);
         }
+        if self.settled_for(facts.replicas.as_ref(), now).is_none()
+            && let Some(replica) = &facts.replicas
+        {
+            let reason = if let Resumption::Down { reason, .. } = replica { reason } else { "one has not stayed up yet" };
+            return match Nanos(now.0 - since.0) < REPLICA_TIMEOUT {
+                true => Action::Wait(format!("{OTHER_REPLICA}: {reason}")),
+                false => fail(op, format!("no further allocation of the group is stopped, because {reason}")),
+            };
+        }
         if matches!(response, Some(Response::Running | Response::Done(_))) {
             self.silent_since = None;
         }
@@ -156,21 +168,28 @@ impl Run {
         }
     }
 
-    /// Waits until the allocations that were stopped stay up.
-    fn resume(&mut self, op: &DataOperation, facts: &Facts, elapsed: Nanos, now: Nanos) -> Action {
+    /// How long the tasks have been seen up, once that is [`SETTLE_TIME`].
+    fn settled_for(&mut self, tasks: Option<&Resumption>, now: Nanos) -> Option<Nanos> {
         let seen = self.up.take();
-        match &facts.resumption {
-            None => propose(change(op, next_phase(op))),
-            Some(Resumption::Down { timeout, reason }) if elapsed >= *timeout => fail(op, reason.clone()),
-            Some(Resumption::Up(started)) => {
-                let since = seen.filter(|(earlier, _)| earlier == started).map_or(now, |(_, since)| since);
-                self.up = Some((*started, since));
-                match Nanos(now.0 - since.0) {
-                    up_for if up_for >= SETTLE_TIME => propose(Advance { up_for: Some(up_for), ..change(op, next_phase(op)) }),
-                    _ => Action::Wait(RESUMING.to_owned()),
-                }
-            }
-            Some(_) => Action::Wait(RESUMING.to_owned()),
+        let Some(Resumption::Up(started)) = tasks else { return None };
+        let since = seen.filter(|(earlier, _)| earlier == started).map_or(now, |(_, since)| since);
+        self.up = Some((*started, since));
+        Some(Nanos(now.0 - since.0)).filter(|up_for| *up_for >= SETTLE_TIME)
+    }
+
+    /// Waits until the allocations that were stopped, or that lacked the restored data, stay up.
+    fn resume(&mut self, op: &DataOperation, facts: &Facts, elapsed: Nanos, now: Nanos) -> Action {
+        let up_for = self.settled_for(facts.resumption.as_ref(), now);
+        match (&facts.resumption, &facts.obstacle) {
+            (Some(Resumption::Down { timeout, reason }), _) if elapsed >= *timeout => fail(op, reason.clone()),
+            (Some(_), _) if up_for.is_none() => Action::Wait(RESUMING.to_owned()),
+            (_, Some(obstacle)) if elapsed < obstacle.timeout => Action::Wait(RESUMING.to_owned()),
+            (_, obstacle) => propose(Advance {
+                // The downtime of a job that was down before is unknown.
+                up_for: up_for.filter(|_| !op.stopped.is_empty()),
+                warning: obstacle.as_ref().map(|obstacle| obstacle.warning.clone()),
+                ..change(op, next_phase(op))
+            }),
         }
     }
 }
@@ -180,7 +199,7 @@ fn other_operation(op: &DataOperation, facts: &Facts) -> Option<&'static str> {
     if (facts.awaits_set && !is_aborted(op)) || facts.resumption == Some(Resumption::Held) {
         return Some(OTHER_VOLUMES);
     }
-    facts.awaits_turn.then_some("waiting for another allocation of the group to run again")
+    facts.awaits_turn.then_some(OTHER_REPLICA)
 }
 
 fn is_aborted(op: &DataOperation) -> bool {
@@ -329,6 +348,9 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
     let awaits_companion = (op.phase, op.kind) == (Phase::FinalCopy, Kind::Move) && facts.companion != Companion::Verified;
     if awaits_companion || (op.phase == Phase::Swap && op.set.is_some()) {
         return propose(Advance { to: Phase::Commit, ..advance });
+    }
+    if op.phase == Phase::Swap && facts.starts_users {
+        advance.to = Phase::Resume;
     }
     advance.action = match (op.phase, op.kind) {
         (Phase::FinalCopy, Kind::Move) | (Phase::Swap, _) => HoldAction::Commit,

@@ -26,6 +26,7 @@ use floe_control::volumes::facts::{Presence, presence, worked_on};
 use floe_model::{
     Namespace, Nanos, Node, Timestamp,
     acl::Capability,
+    backup_policy::Consistency,
     container::is_valid_name,
     ids::short,
     volume_operation::{DataOperation, HoldReason, OperationKind, VolumeRef},
@@ -51,33 +52,39 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
     let (state, backups) = (linearizable(server).await?, visible_backups(ctx, &listing));
-    let (catalog, mut operations) = (Catalog::new(server, &earlier, &listing), Vec::new());
+    let catalog = Catalog::new(server, &earlier, &listing);
     let name = &request.volume.name;
     if backups.iter().all(|backup| backup.labels.name != *name)
         && let Some(missing) = catalog.missing().into_iter().find(|(volume, _)| volume.namespace == namespace && volume.name == *name)
     {
         return Err(Failure::text(StatusCode::NOT_FOUND, format!("{}: see `floe problems`", not_listed(missing))));
     }
-    for (request, backup) in choose_parts(&state, &namespace, requests, &backups, server.now())? {
-        let (operation, target) = plan(&state, &namespace, &request, &backup)?;
-        select::check_mount(ctx, &origin(&backup), true)?;
+    let prepare = |(request, backup): &Part| {
+        let (operation, target) = plan(&state, &namespace, request, backup)?;
+        select::check_mount(ctx, &origin(backup), true)?;
         select::check_mount(ctx, &target, false)?;
         if request.in_place && operation.is_in_place() {
             ctx.check_capability(&namespace, Capability::HostVolumeDelete)?;
         }
-        let current = current_volume(&state, &request, &origin(&backup))?.map(|known| known.volume);
-        if let Some(doubt) = catalog.doubt(&backup, current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
+        let current = current_volume(&state, request, &origin(backup))?.map(|known| known.volume);
+        if let Some(doubt) = catalog.doubt(backup, current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
             return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
         }
-        operations.push(DataOperation { bytes: backup.labels.bytes, ..operation });
+        Ok(DataOperation { bytes: backup.labels.bytes, ..operation })
+    };
+    let named = choose_parts(&state, &namespace, requests, &backups, server.now())?;
+    let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
+    if let Some(reply) = operations.first().filter(|_| request.together.is_empty()).and_then(|first| join(&state, first, &backups)) {
+        return reply;
+    }
+    let unnamed = unnamed_parts(&named, &backups)?;
+    if may_come_along(ctx, &state, &namespace, &named, &unnamed).await? {
+        operations.extend(unnamed.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?);
     }
     let warning = warnings(&state, &operations).join("; ");
     let Some(first) = operations.first_mut() else { return Err(Failure::bad("name a volume or a snapshot")) };
     first.warning = warning;
     let first = first.clone();
-    if let Some(reply) = join(&state, &first, &backups).filter(|_| request.together.is_empty()) {
-        return reply;
-    }
     check(ctx, &state, &request, &operations).await?;
     if request.dry_run {
         return Reply::plain(&views::started(&first, operations.iter().skip(1), &backups));
@@ -106,7 +113,7 @@ fn split(request: &VolumeRestoreRequest) -> Result<Vec<VolumeRestoreRequest>, Fa
     Ok(all)
 }
 
-/// The backup of each named volume, and the rest of its set. Without an ID, only complete sets count.
+/// The backup of each named volume. The first of a set chooses that set for the others. Without an ID, only complete sets count.
 fn choose_parts(
     state: &State,
     namespace: &Namespace,
@@ -116,8 +123,20 @@ fn choose_parts(
 ) -> Result<Vec<Part>, Failure> {
     let (sets, mut parts) = (Sets::new(backups), Vec::<Part>::new());
     for mut request in requests {
+        let selector = &request.volume;
+        let by_id = select::volume(state, namespace, selector, false).ok().map(|known| known.volume).filter(|v| v.name != selector.name);
+        let is_selected = |other: &&VolumeBackup| {
+            let labels = &other.labels;
+            let is_named = by_id.as_ref().map_or(labels.name == selector.name, |volume| origin(other).key() == volume.key());
+            is_named && select::is_kind(&selector.kind, views::kind_of(labels).as_str())
+        };
+        let earlier = parts.iter().filter(|(other, _)| request.snapshot_id.is_empty() && other.volume.node == selector.node);
+        let member = earlier.flat_map(|(_, chosen)| sets.rest(chosen).unwrap_or_default()).find(is_selected);
         let choose = |backups| choose_backup(state, namespace, &request, backups, now);
-        let mut backup = choose(whole(backups)).or_else(|_| choose(backups.to_vec()))?;
+        let mut backup = match member {
+            Some(member) => member.clone(),
+            None => choose(whole(backups)).or_else(|_| choose(backups.to_vec()))?,
+        };
         // The ID of the first backup stands for its set.
         if let Some((_, first)) = parts.first().filter(|(first, _)| !first.snapshot_id.is_empty() && request.snapshot_id.is_empty()) {
             let member = sets.rest(first).unwrap_or_default().into_iter().find(|other| is_same_volume(other, &backup));
@@ -126,24 +145,96 @@ fn choose_parts(
             backup = member.ok_or_else(|| Failure::bad(format!("volume {name:?} was not saved with backup {id}: {advice}")))?.clone();
             request.snapshot_id.clone_from(&backup.id);
         }
-        if parts.iter().any(|(_, chosen)| chosen.id == backup.id) {
-            continue;
+        if parts.iter().all(|(_, chosen)| chosen.id != backup.id) {
+            parts.push((request, backup));
         }
+    }
+    Ok(parts)
+}
+
+/// The rest of the sets of the `named` backups.
+fn unnamed_parts(named: &[Part], backups: &[VolumeBackup]) -> Result<Vec<Part>, Failure> {
+    let (sets, mut parts) = (Sets::new(backups), Vec::<Part>::new());
+    for (request, backup) in named {
         let is_alone = request.only || (!request.target_name.is_empty() && request.target_name != backup.labels.name);
-        let Some(rest) = (if is_alone { Some(Vec::new()) } else { sets.rest(&backup) }) else {
+        let Some(rest) = (if is_alone { Some(Vec::new()) } else { sets.rest(backup) }) else {
             return Err(Failure::bad(format!(
                 "the set of backup {} is incomplete: choose another backup, or restore volume {:?} alone with -only",
                 short(&backup.id),
                 backup.labels.name
             )));
         };
-        parts.push((request.clone(), backup));
-        parts.extend(rest.into_iter().map(|other| {
+        for other in rest {
+            let chosen: Vec<_> = named.iter().chain(&parts).map(|(_, chosen)| chosen).filter(|b| is_same_volume(b, other)).collect();
+            if chosen.iter().any(|chosen| chosen.labels.set == other.labels.set) {
+                continue;
+            }
+            if !chosen.is_empty() {
+                return Err(Failure::bad(format!(
+                    "the backups of {:?} and {:?} are not of one set: choose a set with -backup ID, or mix them with -only",
+                    other.labels.name, backup.labels.name
+                )));
+            }
             let volume = VolumeSelector { name: other.labels.name.clone(), kind: String::new(), node: request.volume.node.clone() };
-            (VolumeRestoreRequest { volume, target_name: String::new(), ..request.clone() }, other.clone())
-        }));
+            parts.push((VolumeRestoreRequest { volume, target_name: String::new(), ..request.clone() }, other.clone()));
+        }
     }
     Ok(parts)
+}
+
+/// Whether the `unnamed` parts overwrite no data. If they do, a set whose volumes must match is refused.
+async fn may_come_along(ctx: &Ctx, state: &State, namespace: &Namespace, named: &[Part], unnamed: &[Part]) -> Result<bool, Failure> {
+    let mut occupied = None;
+    for (request, backup) in unnamed {
+        let (operation, target) = plan(state, namespace, request, backup)?;
+        // `check` requires an empty target of one that takes over.
+        if !operation.takes_over && may_have_data(ctx, state, request, &target).await? {
+            occupied = Some(target);
+            break;
+        }
+    }
+    let Some(target) = occupied else { return Ok(true) };
+    // A backup does not record its commands.
+    let has_commands = state.known_volume(&target.key()).is_some_and(|known| {
+        known.policy.is_some_and(|block| block.policy.has_commands())
+            || known.status.is_some_and(|status| status.last_backup.as_ref().is_some_and(|last| last.has_commands))
+    });
+    if !has_commands && unnamed.iter().all(|(_, backup)| backup.labels.consistency == Consistency::Live.as_str()) {
+        return Ok(false);
+    }
+    let [named, unnamed] = [named, unnamed].map(|parts| parts.iter().map(|(_, b)| b.labels.name.as_str()).collect::<Vec<_>>().join(" "));
+    Err(Failure::bad(format!(
+        "nothing was restored: the backup's set would also overwrite {target}. With the same options, run `floe volume restore {named} \
+         {unnamed}` for the whole set, or `floe volume restore -only {named}` if the volumes need not match"
+    )))
+}
+
+/// Whether a volume has files or a task that may write some, or cannot be examined.
+async fn may_have_data(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, volume: &VolumeRef) -> Result<bool, Failure> {
+    let is_gone = state.volume_mark(&volume.key()).is_some_and(|row| row.is_missing() && row.record.found.is_none());
+    if !is_gone && state.running_users(&volume.key()).next().is_some() {
+        return Ok(true);
+    }
+    if select::is_incomplete(state, volume) && !is_in_use(state, volume) {
+        return Ok(false);
+    }
+    match select::is_empty(ctx, state, volume).await {
+        Ok(is_empty) => Ok(!is_empty),
+        // A dynamic volume's directory can be examined once it is created again.
+        Err(_) if is_gone && !volume.id.is_empty() => {
+            select::check_mount(ctx, volume, false)?;
+            if request.dry_run {
+                return Ok(false);
+            }
+            super::accept::recreate(ctx, state, volume).await?;
+            Ok(!select::is_empty(ctx, state, volume).await?)
+        }
+        Err(failure) => {
+            let error = failure.into_message();
+            tracing::warn!(%volume, error, "assuming that a volume has data");
+            Ok(true)
+        }
+    }
 }
 
 /// What the user should know before volumes are replaced.

@@ -77,7 +77,8 @@ fn obstacle(lost: &LostVolume) -> Option<String> {
         Some("it has no backup; to start without its data, run `floe volume claim delete`".to_owned())
     } else if lost.target_node_id.is_empty() {
         Some(format!(
-            "no node has that name; run `floe volume restore -namespace {} -node {} -backup {} -to-node NODE {}`",
+            "no node has that name; run `floe volume restore -namespace {} -node {} -backup {} -to-node NODE {}`, which also restores \
+             the volumes that were saved with it",
             volume.namespace,
             volume.node_name,
             short(&lost.snapshot_id),
