@@ -130,6 +130,7 @@ impl AllocTable {
         }
         let indexes = changed.into_iter().filter_map(|id| Some((id.clone(), self.registry.get(&id)?.alloc.alloc_modify_index)));
         self.known_indexes.send_modify(|known| known.extend(indexes));
+        self.components.link.presume_member(Membership::Unchecked);
     }
 
     fn start(&self, alloc: Arc<Allocation>) {

@@ -1,5 +1,6 @@
 //! A revoked node starts no task, and stops the allocations that must not run twice. The servers have replaced them, and cannot stop them.
 
+use crate::writers::Writers;
 use floe_model::{Allocation, disconnect::group_of};
 use floe_node::{
     link::{Link, Membership},
@@ -40,13 +41,19 @@ pub(crate) async fn save(paths: &NodePaths, link: &Link, membership: Membership)
     }
 }
 
-/// Fails if the node is revoked. That may have happened while the machine was off, so a new agent asks first. Cancel-safe.
-pub(crate) async fn check(link: &Link, alloc: &Allocation) -> Result<(), String> {
+/// Fails if the node is revoked. While the machine was off, that may have happened or the allocation may have been replaced, so a new
+/// agent asks first. Cancel-safe.
+pub(crate) async fn check(link: &Link, writers: &Writers, alloc: &Allocation) -> Result<(), String> {
     let mut membership = link.membership();
     if must_stop(alloc) {
+        let was_stopping = writers.is_stopping(&alloc.id);
         let checked = membership.wait_for(|known| *known != Membership::Unchecked);
         if tokio::time::timeout(FIRST_CONTACT_TIMEOUT, checked).await.is_err() {
             tracing::warn!(alloc = %alloc.id, "starting a task although no server has responded yet");
+        }
+        if !was_stopping && writers.is_stopping(&alloc.id) {
+            // The stop cancels this start as soon as it is saved.
+            tokio::time::sleep(FIRST_CONTACT_TIMEOUT).await;
         }
     }
     if *membership.borrow() == Membership::Revoked { Err(REASON.to_owned()) } else { Ok(()) }

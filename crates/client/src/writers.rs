@@ -83,6 +83,10 @@ impl Writers {
         self.0.send_if_modified(|all| all.get_mut(id).is_some_and(|writer| !std::mem::replace(&mut writer.is_stopping, true)));
     }
 
+    pub(crate) fn is_stopping(&self, id: &AllocId) -> bool {
+        self.0.borrow().get(id).is_some_and(|writer| writer.is_stopping)
+    }
+
     pub(crate) fn remove(&self, id: &AllocId) {
         self.0.send_if_modified(|all| all.remove(id).is_some());
     }

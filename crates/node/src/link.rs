@@ -48,9 +48,9 @@ pub enum LinkError {
 /// What the node knows about its membership in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// The agent has just started, and has not tried every server yet.
+    /// The agent has just started, and has neither received its allocations nor tried every server.
     Unchecked,
-    /// The node has registered, or no server responds.
+    /// The node has received its allocations, or no server responds.
     Presumed,
     /// A server has refused the node as revoked. Only a registration ends this, after a removed server was added again.
     Revoked,
@@ -78,6 +78,11 @@ impl Link {
     /// Records the node's membership, and notifies of a change.
     pub fn set_membership(&self, new: Membership) {
         self.membership.send_if_modified(|current| std::mem::replace(current, new) != new);
+    }
+
+    /// Changes the membership to `Presumed` if it is `from`.
+    pub fn presume_member(&self, from: Membership) {
+        self.membership.send_if_modified(|current| *current == from && std::mem::replace(current, Membership::Presumed) == from);
     }
 
     /// The ID of the node that makes the calls.

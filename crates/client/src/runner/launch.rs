@@ -129,7 +129,7 @@ impl Launcher {
 
     /// Prepares everything that the task needs to start. Cancel-safe.
     async fn prepare(&mut self) -> Result<Launch, LaunchFailure> {
-        revocation::check(&self.components.link, &self.alloc).await?;
+        revocation::check(&self.components.link, &self.components.writers, &self.alloc).await?;
         if self.netns.is_none() && group_of(&self.alloc).is_some_and(|group| namespace_mode(group) != NetworkMode::Host) {
             // Never fall back to the host network.
             return Err("the allocation lost its network".to_owned().into());

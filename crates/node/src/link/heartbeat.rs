@@ -65,7 +65,7 @@ impl Link {
                     self.servers.learn(&lease.servers);
                     if !is_registered {
                         tracing::info!(node = %self.node_id, "the node is registered");
-                        self.set_membership(Membership::Presumed);
+                        self.presume_member(Membership::Revoked);
                         on_registered();
                     }
                     registered.send_replace(true);
@@ -79,8 +79,8 @@ impl Link {
                         tracing::warn!(%error, "failed to contact the servers");
                     }
                     failures += 1;
-                    if failures >= servers && *self.membership.borrow() == Membership::Unchecked {
-                        self.set_membership(Membership::Presumed);
+                    if failures >= servers {
+                        self.presume_member(Membership::Unchecked);
                     }
                     next_backoff(&mut retry).min(MAX_HEARTBEAT_RETRY)
                 }

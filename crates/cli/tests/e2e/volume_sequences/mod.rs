@@ -102,6 +102,7 @@ mod slow {
         "dynamic 2: backup reboot-without-disk restore",
         "dynamic 1: reboot-without-disk accept",
         "static 1: backup purge reinstall update",
+        "static 1: backup power-off restore-to-other repair",
         "static 1: save-snapshot reset move rename-group restore-snapshot",
         "dynamic 1: backup reinstall restore-snapshot",
         "static 1: purge drain update rename-job recover-server update",
