@@ -15,6 +15,7 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group)).collect();
     lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
     lines.extend(job.task_groups.iter().filter_map(|group| super::renames::unused_data_warning(view, job, group)));
+    lines.extend(job.task_groups.iter().filter_map(|group| unreported_node_warning(view, job, group)));
     if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
         return lines;
     }
@@ -44,6 +45,20 @@ fn node_name<'a>(view: &'a State, id: &NodeId) -> Option<&'a str> {
 fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
     let mut names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
     names.any(|name| view.data_locations(PendingAlloc { job, group, name: &name }).iter().any(|data| !data.is_required))
+}
+
+/// Warns if the group has no claim, and a node may have data that a restored snapshot does not know.
+fn unreported_node_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+    let name = alloc_name(&job.id, &group.name, 0);
+    let volume = DataVolume::all(job, group, &name).into_iter().next().filter(|_| view.restored().index > 0)?;
+    let node = &view.nodes().find(|node| view.lacks_report_of(node))?.name;
+    view.data_locations(PendingAlloc { job, group, name: &name }).is_empty().then(|| {
+        format!(
+            "group {:?}: node {node} has not reported its volumes since a snapshot was restored, so {volume} may start empty on another \
+             node; if its data is on {node}, constrain the job to that node",
+            group.name
+        )
+    })
 }
 
 /// Warns if the group's `disconnect` block allows failover to another node although the group's data is node-local.

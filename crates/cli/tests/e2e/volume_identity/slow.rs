@@ -268,3 +268,20 @@ fn a_dynamic_volume_without_its_directory_can_be_restored_or_accepted() {
         }
     });
 }
+
+#[test]
+fn a_node_that_is_silent_since_a_recovery_is_named_at_submission() {
+    world(|world| {
+        let server = recoverable_server(world);
+        let node = client(world, &server, "a");
+        server.api().wait("the node registers", "/v1/nodes", |nodes| (nodes[0]["Status"] == "ready").then_some(()));
+        let snapshot = save_snapshot(world);
+        node.kill();
+        recover(world, &server, &snapshot);
+        let request = json!({ "Job": writer("db", "data").json() });
+        let warns = || server.api().put("/v1/job/db/plan", &request).to_string().contains("node a has not reported its volumes");
+        assert!(warns());
+        node.start();
+        eventually("the warning ends", || (!warns()).then_some(()));
+    });
+}
