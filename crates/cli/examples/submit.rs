@@ -1,9 +1,10 @@
 //! Measures the time from job submission to a running process, and the memory use of idle agents and per running task.
 //!
-//! usage: submit [RUNS] [bridge|host]
+//! usage: submit [RUNS] [bridge|host|volume]
 //!
 //! In a private network namespace, runs a server with a separate client, then a combined agent, and submits RUNS jobs to the latter in
 //! sequence. Each submission is one HTTP request; the clock stops at the process start time that the task's supervisor recorded.
+//! `volume` compares jobs with and without a large host volume instead.
 #![allow(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -20,7 +21,7 @@ mod namespace;
 
 use agent::{ADDRESS, Agent, job, register};
 use floe_api::ApiClient;
-use floe_model::Nanos;
+use floe_model::{Job, Nanos, volume::VolumeRequest};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -37,7 +38,11 @@ fn main() {
 
 /// Submits a job and returns the milliseconds until its process started.
 async fn submit(client: &ApiClient, id: &str, mode: &str) -> f64 {
-    let job = job(id, mode, 1, &["/usr/bin/sleep", "1000"]);
+    time_start(client, job(id, mode, 1, &["/usr/bin/sleep", "1000"])).await
+}
+
+async fn time_start(client: &ApiClient, job: Job) -> f64 {
+    let id = &job.id.to_string();
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as i64;
     register(client, job).await;
     let mut index = 0;
@@ -137,7 +142,34 @@ async fn bench_separate_agents() {
     server.terminate();
 }
 
+/// The volume is requested but not mounted, so the difference is the cost of its claim and its checks.
+async fn bench_volume(runs: usize) {
+    let dir = tempfile::tempdir_in("/var/tmp").unwrap();
+    (0..100_000).for_each(|n| fs::write(dir.path().join(n.to_string()), "").unwrap());
+    let mut settings = json!({ "server": { "enabled": true }, "client": agent::client() });
+    settings["client"]["host_volume"] = json!({ "data": { "path": dir.path() } });
+    let (agent, client) = (Agent::with_config(namespace::floe(), settings), ApiClient::new(ADDRESS, None, None).unwrap());
+    agent.wait_ready(&client).await;
+    let volume = VolumeRequest { volume_type: "host".to_owned(), source: "data".to_owned(), ..VolumeRequest::default() };
+    let mut times = [Vec::new(), Vec::new()];
+    for i in 0..2 * runs {
+        let id = format!("v{i}");
+        let mut job = job(&id, "host", 1, &["/usr/bin/sleep", "1000"]);
+        job.task_groups[0].volumes.extend((i % 2 == 1).then(|| ("data".to_owned(), volume.clone())));
+        times[i % 2].push(time_start(&client, job).await);
+        stop(&client, &id).await;
+    }
+    for (label, mut times) in ["without a volume", "with 100,000 files"].into_iter().zip(times) {
+        times.sort_by(f64::total_cmp);
+        println!("{label}: p50 {:.1} ms, p90 {:.1} ms", percentile(&times, 50), percentile(&times, 90));
+    }
+    agent.terminate();
+}
+
 async fn bench(runs: usize, mode: &str) {
+    if mode == "volume" {
+        return bench_volume(runs).await;
+    }
     bench_separate_agents().await;
     let before = shims();
     let agent = Agent::start();
