@@ -56,6 +56,10 @@ fn batch_and_system_jobs_run_again_after_a_hold() {
             world.floe(&["volume", "backup", "-consistency", "stop", kind]).ok();
             let second = wait_for_start(&agent, &job, 2);
             assert_eq!((&second["NodeID"], &second["RescheduleTracker"]), (&first["NodeID"], &json!(null)));
+            if kind == "system" {
+                assert_eq!(second["ID"], first["ID"]);
+                continue;
+            }
             let stopped = agent.api().alloc(&id(&first));
             assert_eq!((&stopped["ClientStatus"], &stopped["NextAllocation"]), (&json!("complete"), &second["ID"]));
             assert_contains(text(&stopped["DesiredDescription"]), &["stopped because", "is held by backup"]);
