@@ -128,8 +128,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        // Both processes hold the FIFO open, so EOF means that both have exited.
-        let script = format!("exec 3>{}; echo up >&3; sleep 1000 & sleep 1000", pipe.display());
+        // Both processes hold the FIFO open, so EOF means that both have exited. The shell forks before it reports, because dash
+        // blocks signals while it forks, and the child would miss one.
+        let script = format!("exec 3>{}; sleep 100 & echo up >&3; wait", pipe.display());
         let task = tokio::spawn(run(shell(&script), OPTIONS, |_| {}));
         let mut reader = tokio::fs::File::open(&pipe).await.unwrap();
         let mut first = [0; 3];
