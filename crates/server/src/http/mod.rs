@@ -79,6 +79,7 @@ mod usage;
 mod variables;
 mod viewer;
 mod volume_backups;
+mod volume_reports;
 pub(crate) mod volumes;
 mod waiting;
 mod workers;

@@ -9,6 +9,7 @@ use super::{
     page::{Key, Order, Row},
     proxy,
     reply::{Failure, Reply},
+    volume_reports,
 };
 use crate::{Server, rpc::volumes};
 use axum::{body::Bytes, http::StatusCode};
@@ -195,7 +196,7 @@ async fn change(server: &Server, change: HostVolumeChange) -> Result<(u64, Outco
 
 async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume), Failure> {
     let server = server_of(agent)?;
-    let view = linearizable(server).await?;
+    let view = volume_reports::wait(server).await?;
     if !spec.id.is_empty() {
         let existing =
             view.host_volume(&spec.id).filter(|existing| existing.namespace == spec.namespace).ok_or_else(|| Failure::not_found(OBJECT))?;
@@ -210,6 +211,7 @@ async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume)
     if let Some(node) = view.node(&spec.node_id).filter(|node| !namespace.allows_pool(&node.node_pool)) {
         return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", spec.namespace, node.node_pool)));
     }
+    volume_reports::require(&view, &spec.node_id)?;
     make(agent, spec).await
 }
 

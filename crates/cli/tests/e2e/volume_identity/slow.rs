@@ -285,3 +285,22 @@ fn a_node_that_is_silent_since_a_recovery_is_named_at_submission() {
         eventually("the warning ends", || (!warns()).then_some(()));
     });
 }
+
+#[test]
+fn no_volume_takes_the_name_of_one_that_is_not_reported_yet() {
+    world(|world| {
+        let server = recoverable_server(world);
+        let node = world.agent("a").client_of(&server).start();
+        let node_id = server.api().wait("the node registers", "/v1/nodes", |nodes| (nodes[0]["Status"] == "ready").then(|| id(&nodes[0])));
+        let snapshot = save_snapshot(world);
+        dynamic_volume(world, "data", &node_id);
+        let original = recorded(&node, "data", "/Volume/ID");
+        node.signal(Signal::SIGSTOP);
+        recover(world, &server, &snapshot);
+        let spec = world.dir().join(format!("data.{node_id}.volume.hcl"));
+        world.floe(&["volume", "create", spec.to_str().unwrap()]).fails(1, &["node"]);
+        assert_eq!(server.api().get("/v1/volumes"), json!([]));
+        node.signal(Signal::SIGCONT);
+        server.api().wait("the volume is known again", "/v1/volumes", |volumes| (volumes[0]["ID"] == original).then_some(()));
+    });
+}

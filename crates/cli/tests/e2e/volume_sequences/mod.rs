@@ -105,6 +105,7 @@ mod slow {
         "static 1: backup power-off restore-to-other repair",
         "static 1: save-snapshot reset move rename-group restore-snapshot",
         "dynamic 1: backup reinstall restore-snapshot",
+        "dynamic 1: backup move recover-server restore-oldest update",
         "static 1: purge drain update rename-job recover-server update",
     ];
 

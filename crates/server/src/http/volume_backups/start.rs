@@ -5,8 +5,8 @@ use crate::{
     ServerError,
     http::{
         Agent, Ctx,
-        blocking::linearizable,
         reply::{Failure, Reply},
+        volume_reports,
         volumes::{self, internal, run_detached},
     },
     volume_operations::{
@@ -46,7 +46,7 @@ pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx) -> Result<(T, Namespac
     if let Some(field) = decoded.unknown.first() {
         return Err(Failure::bad(format!("unknown field {field}")));
     }
-    let state = linearizable(ctx.server()?).await?;
+    let state = volume_reports::wait(ctx.server()?).await?;
     require_version(&state)?;
     Ok((decoded.value, namespace, state))
 }
@@ -57,6 +57,7 @@ fn command(ctx: &Ctx, operations: Vec<DataOperation>) -> Command {
 
 /// Applies the start to a copy of the state, to learn whether it would be refused.
 pub(super) fn rehearse(ctx: &Ctx, state: &State, operations: &[DataOperation]) -> Result<(), Failure> {
+    operations.iter().filter_map(|op| op.target.as_ref()).try_for_each(|target| volume_reports::require(state, &target.node_id))?;
     let entry = Entry { stamp: Stamp { now: ctx.server()?.now(), ..Stamp::default() }, command: command(ctx, operations.to_vec()) };
     match state.clone().apply(state.index() + 1, &entry).outcome {
         Outcome::Refused(refusal) => Err(ServerError::Refused(refusal).into()),
