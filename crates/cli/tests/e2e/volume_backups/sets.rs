@@ -248,17 +248,10 @@ mod slow {
             let api = agent.api();
             api.run(&job);
             schedule_once(&agent, &job, json!({ "Consistency": "stop" }));
-            let wait_for = |field: &str, part: &str, count: usize| {
+            for (part, count) in [("the backup is saved, but", 1), ("no further allocation of the group is stopped, because db.g[", 2)] {
                 api.wait(part, "/v1/volumes/operations", |all| {
-                    (all.as_array()?.iter().filter(|operation| text(&operation[field]).contains(part)).count() >= count).then_some(())
+                    (all.as_array()?.iter().filter(|operation| text(&operation["Error"]).contains(part)).count() >= count).then_some(())
                 });
-            };
-            wait_for("Error", "the backup is saved, but", 1);
-            wait_for("Description", "to run again: db.g[", 2);
-            let waiting = api.get("/v1/volumes/operations");
-            for operation in waiting.as_array().unwrap().iter().filter(|operation| operation["Status"] == "running") {
-                let ended = world.floe(&["volume", "operation", "status", "-monitor", text(&operation["ID"])]);
-                ended.fails(1, &["no further allocation of the group is stopped, because db.g["]);
             }
             assert_eq!(api.allocs(&job).iter().filter(|alloc| alloc["ClientStatus"] == "running").count(), 2);
         });
