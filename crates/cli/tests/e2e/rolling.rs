@@ -42,6 +42,25 @@ fn use_older_cli(world: &World, server: &Agent, name: &str) {
     server.api().wait_status(&alloc, "complete");
 }
 
+/// Saves and restores the state with the older CLI. A server of that build must not restore the snapshot's envelope in place of its content.
+fn use_older_cli_for_snapshots(world: &World, server: &Agent) {
+    let file = world.dir().join("older.snap").display().to_string();
+    let snapshot = |arguments: &[&str]| run(world.program(&older_floe(), &[&["operator", "snapshot"], arguments, &[&file]].concat()));
+    let has_variable = |agent: &Agent| agent.api().try_get("/v1/var/s1").is_some();
+    for command in ["save", "verify", "inspect"] {
+        snapshot(&[command]).ok();
+    }
+    world.floe(&["var", "purge", "s1"]).ok();
+    assert!(!has_variable(server));
+    snapshot(&["restore"]).ok();
+    assert!(has_variable(server));
+
+    let old = world.agent("old").server_only().older_build().start();
+    let outcome = snapshot(&["restore", "-force", "-address", &format!("http://{}", old.http())]);
+    let has_content = old.api().try_get("/v1/job/web").is_some();
+    assert!(has_content || outcome.stderr.contains("nothing was changed"), "{outcome:?}");
+}
+
 mod slow {
     use super::*;
 
@@ -138,6 +157,7 @@ mod slow {
                 assert_eq!(servers[0].api().alloc(&alloc)["DesiredStatus"], "run");
                 assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task of {alloc} was restarted");
             }
+            use_older_cli_for_snapshots(world, &servers[0]);
         });
     }
 }

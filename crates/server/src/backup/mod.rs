@@ -45,8 +45,6 @@ pub(crate) enum SaveError {
 pub(crate) struct Backup {
     /// The archive.
     pub(crate) bytes: Vec<u8>,
-    /// The archive's SHA-256.
-    pub(crate) sha256: [u8; 32],
     /// The Raft index of the last change included.
     pub(crate) index: u64,
     /// The state that it holds.
@@ -72,5 +70,5 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
 
 fn encode(state: &State, origin: Origin) -> Result<Backup, ArchiveError> {
     let bytes = archive::encode(state, origin)?;
-    Ok(Backup { sha256: archive::sha256(&bytes), index: state.index(), bytes, state: state.clone() })
+    Ok(Backup { index: state.index(), bytes, state: state.clone() })
 }

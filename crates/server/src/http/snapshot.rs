@@ -15,7 +15,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::{DIGEST_HEADER, recovery::RecoveryRequest, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
-use floe_state::State;
+use floe_state::{State, archive};
 use std::time::Duration;
 
 /// How long a restore response waits for the snapshot's root keys to be decrypted.
@@ -41,8 +41,10 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_stale = ctx.query.flag("stale").map_err(Failure::bad)?;
     let backup = backup::save(ctx.server()?, is_stale).await.map_err(save_failure)?;
-    let digest = format!("sha-256={}", STANDARD.encode(backup.sha256));
-    let mut response = Response::new(Body::from(backup.bytes));
+    let wrapped = super::page::run_blocking(|| archive::envelope::wrap(backup.bytes).map(|bytes| (archive::sha256(&bytes), bytes)));
+    let (sha256, bytes) = wrapped.map_err(|error| save_failure(error.into()))?;
+    let digest = format!("sha-256={}", STANDARD.encode(sha256));
+    let mut response = Response::new(Body::from(bytes));
     let headers = response.headers_mut();
     // The archive is already compressed, and the router exempts this content type from compression.
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

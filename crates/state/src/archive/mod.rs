@@ -12,6 +12,7 @@
 //! Numbers are big endian. Any truncation, insertion or modification invalidates the trailing digest, and the whole file is rejected. The
 //! digest proves integrity only; it does not authenticate the writer.
 
+pub mod envelope;
 mod error;
 mod metadata;
 pub(crate) mod redact;
@@ -84,17 +85,24 @@ fn encode_with_limits(state: &State, origin: Origin, max_body: u64, max_archive:
     if body.len() as u64 > max_body {
         return Err(ArchiveError::state_too_large(body.len(), max_body));
     }
-    let metadata = Metadata::of(state, origin, body.len() as u64).to_bytes();
+    let bytes = assemble(&Metadata::of(state, origin, body.len() as u64), &body, &[]);
+    if bytes.len() > max_archive {
+        return Err(ArchiveError::state_too_large(bytes.len(), max_archive as u64));
+    }
+    Ok(bytes)
+}
+
+/// Writes a file, with the `trailers` between its body and its digest.
+fn assemble(metadata: &Metadata, body: &[u8], trailers: &[&[u8]]) -> Vec<u8> {
+    let metadata = metadata.to_bytes();
     let mut bytes = MAGIC.to_vec();
     bytes.extend(FORMAT.to_be_bytes());
     bytes.extend(u32::try_from(metadata.len()).unwrap_or(u32::MAX).to_be_bytes());
     bytes.extend(metadata);
-    let bytes = compress(bytes, &body);
-    if bytes.len() + DIGEST_BYTES > max_archive {
-        return Err(ArchiveError::state_too_large(bytes.len() + DIGEST_BYTES, max_archive as u64));
-    }
-    let digest = Sha256::digest(&bytes);
-    Ok([bytes, digest.to_vec()].concat())
+    let mut bytes = compress(bytes, body);
+    trailers.iter().for_each(|trailer| bytes.extend_from_slice(trailer));
+    bytes.extend(sha256(&bytes));
+    bytes
 }
 
 /// Appends the body to `bytes`, compressed.
@@ -111,7 +119,7 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     if bytes.len() > MAX_ARCHIVE_BYTES {
         return Err(ArchiveError::too_large(bytes.len()));
     }
-    let (payload, digest) = verify_integrity(bytes)?;
+    let (payload, digest) = verify_integrity(envelope::content(bytes)?)?;
     let (metadata, body) = split_payload(payload)?;
     let body = inflate(body, metadata.body_bytes)?;
     let state = State::decode_backup(&body)?;
@@ -125,7 +133,7 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
 /// # Errors
 /// As [`decode`] and [`Archive::check_digest`].
 pub fn verify_for_transfer(bytes: &[u8]) -> Result<Metadata, ArchiveError> {
-    let (metadata, _) = split_payload(verify_integrity(bytes)?.0)?;
+    let (metadata, _) = split_payload(verify_integrity(envelope::content(bytes)?)?.0)?;
     if metadata.cluster_version <= crate::command::CLUSTER_VERSION {
         decode(bytes)?.check_digest()?;
     }

@@ -35,6 +35,25 @@ fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
     assert!(verify_for_transfer(&bytes[..bytes.len() - 1]).is_err());
 }
 
+#[test]
+fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
+    let [old, new] = [14, 15].map(|cluster_version| encode(&State { cluster_version, ..state() }, origin()).unwrap());
+    assert_eq!(envelope::wrap(old.clone()).unwrap(), old);
+    let wrapped = envelope::wrap(new.clone()).unwrap();
+    assert_eq!(envelope::content(&wrapped).unwrap(), new);
+    assert_eq!(decode(&wrapped).unwrap().state.jobs().count(), 1);
+    assert_eq!(verify_for_transfer(&wrapped).unwrap(), decode(&new).unwrap().metadata);
+
+    let (metadata, body) = split_payload(verify_integrity(&wrapped).unwrap().0).unwrap();
+    let outer = State::decode_backup(&inflate(body, metadata.body_bytes).unwrap()).unwrap();
+    metadata.check(&outer).unwrap();
+    assert_eq!((metadata.cluster_version, metadata.index), (12, 7));
+    assert!(crate::keyring::merge(&state(), &outer).is_err());
+    for damaged in [&[][..], &[0; 8], &[0xff; 8], &body[..body.len() - 1]] {
+        assert!(decode(&forged(&metadata.to_bytes(), damaged)).is_err());
+    }
+}
+
 /// Builds an archive from arbitrary metadata and body, with a valid digest.
 fn forged(metadata: &[u8], compressed: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &u32::try_from(metadata.len()).unwrap().to_be_bytes()].concat();

@@ -33,7 +33,8 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
         bytes.extend_from_slice(&chunk);
     }
     let m = archive::verify_for_transfer(&bytes).context("the agent sent an invalid snapshot")?;
-    write_atomic(&path, &bytes, args.overwrite)?;
+    let bytes = archive::envelope::content(&bytes)?;
+    write_atomic(&path, bytes, args.overwrite)?;
     output::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest));
     Ok(ExitCode::SUCCESS)
 }

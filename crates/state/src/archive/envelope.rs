@@ -1,0 +1,73 @@
+//! Lets the CLIs of cluster versions 12 to 14 save, verify and restore the snapshots of newer servers.
+//!
+//! Those decode every snapshot that they transfer, and refuse a newer one. An envelope is an archive of an empty state that they accept. Its
+//! body is followed by the real archive, which they ignore, and by that archive's length in 8 bytes. The file's digest covers both.
+
+use super::{ArchiveError, MAX_ARCHIVE_BYTES, Metadata, Origin, assemble, split_payload, verify_integrity};
+use crate::{
+    State,
+    keyring::{KeyState, WrappedKey},
+};
+use floe_model::keyring::Wrapped;
+use std::sync::Arc;
+
+/// The first cluster version whose CLI transfers newer snapshots.
+const SINCE: u32 = 15;
+/// The cluster version of the first release.
+const OUTER_VERSION: u32 = 12;
+/// Identifies an envelope. Readers do not compare a content digest whose version they do not know.
+const DIGEST_FORM: &str = "envelope";
+/// One more than the servers of those versions accept.
+const TOO_MANY_WRAPS: usize = 17;
+
+/// Puts an archive into an envelope, if it needs one and still fits the size limit.
+///
+/// # Errors
+/// If the input is not an intact archive.
+pub fn wrap(archive: Vec<u8>) -> Result<Vec<u8>, ArchiveError> {
+    let (inner, _) = split_payload(verify_integrity(&archive)?.0)?;
+    if inner.cluster_version < SINCE {
+        return Ok(archive);
+    }
+    let state = outer_state(&inner);
+    let body = state.encode_for_backup();
+    let floe_version = format!("{} (use that version to read the content)", inner.floe_version);
+    // `operator recover` refuses a redacted snapshot.
+    let outer = Metadata::of(&state, Origin { floe_version, redacted: true, ..inner.origin() }, body.len() as u64);
+    let outer = Metadata { digest: inner.digest, digest_form: DIGEST_FORM.to_owned(), ..outer };
+    let wrapped = assemble(&outer, &body, &[&archive, &(archive.len() as u64).to_be_bytes()]);
+    Ok(if wrapped.len() > MAX_ARCHIVE_BYTES { archive } else { wrapped })
+}
+
+/// An older server must never restore this empty state. An oversized root key is the only thing that it refuses even with `force`.
+fn outer_state(inner: &Metadata) -> State {
+    let key = WrappedKey {
+        id: "none".into(),
+        state: KeyState::Inactive,
+        since: inner.created,
+        create_time: inner.created,
+        create_index: 0,
+        modify_index: 0,
+        wraps: vec![Wrapped { kek: "-".to_owned(), bytes: Vec::new() }; TOO_MANY_WRAPS],
+        signing: None,
+    };
+    let mut state = State { cluster_version: OUTER_VERSION, log_index: inner.index, ..State::default() };
+    state.root_keys.insert(key.id.clone(), Arc::new(key));
+    state
+}
+
+/// The archive in an envelope, or the input if it is no envelope.
+///
+/// # Errors
+/// If the input is not an intact archive.
+pub fn content(bytes: &[u8]) -> Result<&[u8], ArchiveError> {
+    let (metadata, body) = split_payload(verify_integrity(bytes)?.0)?;
+    if metadata.digest_form != DIGEST_FORM {
+        return Ok(bytes);
+    }
+    let inner = body.split_last_chunk::<8>().and_then(|(rest, length)| {
+        let start = rest.len().checked_sub(usize::try_from(u64::from_be_bytes(*length)).ok()?)?;
+        rest.get(start..)
+    });
+    inner.ok_or(ArchiveError::Damaged("its envelope has another length"))
+}
