@@ -2,13 +2,18 @@
 
 use crate::{State, volume_operations::DataRefusal};
 use floe_model::{
-    Node, NodeStatus,
+    Node, NodeId, NodeStatus,
     data_volume::DataVolume,
     host_volume::VolumeClaim,
     volume_mark::{MARKS_SINCE, MAX_HISTORY, REPORTED_ATTRIBUTE, VolumeMark},
     volume_operation::{HoldReason, VolumeKey, VolumeRef},
 };
 use std::sync::Arc;
+
+/// Whether two volumes have one name on nodes of one name, as before and after a node's reset.
+pub(crate) fn is_namesake(one: &VolumeRef, other: &VolumeRef) -> bool {
+    one.node_name == other.node_name && one.name == other.name && one.key().named_in == other.key().named_in
+}
 
 impl State {
     /// All marks, by node.
@@ -31,13 +36,31 @@ impl State {
         self.volume_hold(key).is_some_and(|hold| hold.reason == HoldReason::Moved)
     }
 
+    /// The ready node that has the name of an unreachable one, and so is probably its machine after a reset or reinstallation.
+    pub fn rejoined_as(&self, id: &NodeId, name: &str) -> Option<&Arc<Node>> {
+        let is_away = self.node(id).is_none_or(|node| node.status.is_unreachable());
+        self.nodes().find(|node| is_away && node.name == name && node.status == NodeStatus::Ready)
+    }
+
+    /// `volume` under the node ID to which its records have passed.
+    fn after_resets(&self, volume: &VolumeRef) -> VolumeRef {
+        if !self.is_agent_revoked(volume.node_id.as_str()) || self.volume_mark(&volume.key()).is_some() {
+            return volume.clone();
+        }
+        let marked = self.volume_marks().map(|row| row.record.volume.clone());
+        let held = self.volume_holds().map(|hold| hold.volume.clone());
+        let mut known = self.volume_claims().map(|claim| self.claimed_volume(claim)).chain(held).chain(marked);
+        let heir = known.find(|other| is_namesake(other, volume) && other.id == volume.id);
+        VolumeRef { node_id: heir.map_or_else(|| volume.node_id.clone(), |heir| heir.node_id), ..volume.clone() }
+    }
+
     /// The live copy that has replaced a stale one, perhaps through several moves.
     pub fn live_successor(&self, key: &VolumeKey) -> Option<VolumeRef> {
-        let next = |key: &VolumeKey| self.volume_hold(key)?.moved_to.clone();
+        let next = |key: &VolumeKey| Some(self.after_resets(self.volume_hold(key)?.moved_to.as_ref()?));
         let last = std::iter::successors(next(key), |volume| next(&volume.key())).take(MAX_HISTORY).last()?;
         // The holds end at a copy that has been deleted.
         let mut live = self.volume_marks().map(|row| &row.record).filter(|record| !self.is_superseded(&record.volume.key()));
-        let later = live.find(|record| record.predecessors.iter().any(|old| old.volume.key() == last.key()));
+        let later = live.find(|record| record.predecessors.iter().any(|old| self.after_resets(&old.volume).key() == last.key()));
         let later = later.filter(|_| self.volume_mark(&last.key()).is_none()).map(|record| record.volume.clone());
         later.or(Some(last)).filter(|volume| volume.key() != *key)
     }

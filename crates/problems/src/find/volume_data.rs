@@ -31,8 +31,10 @@ fn is_wanted(state: &State, volume: &VolumeRef) -> bool {
 
 /// What the directory holds instead of its data, or where that may be.
 fn explain(row: &VolumeMark) -> Option<String> {
-    const HIDDEN: &str = "What was written while the disk was not mounted is hidden below the mount point.";
-    let Some(found) = &row.record.found else { return (!row.record.predecessors.is_empty()).then(|| HIDDEN.to_owned()) };
+    const HIDDEN: &str = "If it was written while its disk was not mounted, those files are hidden below the mount point.";
+    let Some(found) = &row.record.found else {
+        return (row.awaited.is_none() && !row.record.predecessors.is_empty()).then(|| HIDDEN.to_owned());
+    };
     let id = short(&found.id);
     Some(if found.id == row.expected()?.id {
         format!("This copy may have writes that its replacement lacks. {HIDDEN}")

@@ -98,6 +98,12 @@ impl<'a> Placer<'a> {
         if self.view.operation_on(&key).is_some() {
             return format!("missing {} of claim {claim} (the data is on node {name}{state})", data.volume);
         }
+        if self.view.rejoined_as(data.node, name).is_some() && !self.view.is_agent_revoked(data.node.as_str()) {
+            return format!(
+                "missing {} of claim {claim} (the data is on an earlier node {name}; if that machine has rejoined, run `floe node revoke {}`)",
+                data.volume, data.node
+            );
+        }
         let is_lost = node.is_none_or(|node| node.status.is_unreachable());
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
         let restore = if is_lost && has_backup { "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`" } else { "" };

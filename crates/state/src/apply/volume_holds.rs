@@ -115,7 +115,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn awaits_data(&self, volume: &VolumeRef) -> bool {
+    pub(super) fn awaits_data(&self, volume: &VolumeRef) -> bool {
         self.state.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::AwaitsData)
     }
 

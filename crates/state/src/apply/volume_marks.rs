@@ -4,7 +4,7 @@ use super::writer::Writer;
 use crate::volume_operations::DataRefusal;
 use floe_model::{
     Node, NodeId,
-    host_volume::HostVolumeState,
+    host_volume::{HostVolumeState, VolumeClaim},
     volume_mark::{
         DataMark, DataRecord, MARKS_SINCE, MAX_HISTORY, MAX_NODE_RECORDS, MarkAction, MarkOrder, Predecessor, REPORTED_ATTRIBUTE,
         VolumeMark,
@@ -71,7 +71,10 @@ impl Writer<'_> {
         }
         self.edit_mark(&volume, |row| {
             row.order.take_if(|order| order.id == record.last_order);
-            row.record = record;
+            let old = std::mem::replace(&mut row.record, record);
+            if row.awaited.is_some() && row.record.predecessors.is_empty() {
+                row.record.predecessors = old.predecessors;
+            }
         });
     }
 
@@ -108,9 +111,22 @@ impl Writer<'_> {
 
     /// The same, or a purged job would find the data when it runs again.
     fn may_be_needed(&self, row: &VolumeMark) -> bool {
-        let has_purged_job =
-            || self.state.claims_on(&row.record.volume.key()).iter().any(|claim| self.state.job(&claim.job_key()).is_none());
+        let has_purged_job = || self.state.claims_on(&row.record.volume.key()).iter().any(|claim| self.is_of_purged_job(claim));
         self.is_needed(row) || (!row.record.is_disposable && has_purged_job())
+    }
+
+    /// Whether the claim's job is gone, or has been registered again and not yet placed.
+    fn is_of_purged_job(&self, claim: &VolumeClaim) -> bool {
+        let placed = self.state.alloc(&claim.alloc_id).map_or(claim.create_index, |alloc| alloc.create_index);
+        self.state.job(&claim.job_key()).is_none_or(|job| job.create_index > placed)
+    }
+
+    /// Whether an operator has restored or accepted `volume` after the last change of `former`. Recovered servers learn that only here.
+    fn has_replaced(&self, volume: &VolumeRef, former: &VolumeMark) -> bool {
+        let generation = |row: &VolumeMark| row.expected().map(|mark| mark.generation);
+        self.state.volume_mark(&volume.key()).is_some_and(|row| {
+            !row.record.last_order.is_empty() && row.record.last_order != former.record.last_order && generation(row) > generation(former)
+        })
     }
 
     /// Holds `volume` unless it has the data of `former`.
@@ -121,6 +137,7 @@ impl Writer<'_> {
             row.awaited = Some(mark.clone());
             row.record.path.clone_from(&former.record.path);
             row.record.writers.clone_from(&former.record.writers);
+            row.record.predecessors.clone_from(&former.record.predecessors);
         });
         if self.state.volume_hold(&volume.key()).is_none_or(|hold| hold.reason == HoldReason::Operation) {
             self.put_hold(volume, HoldReason::AwaitsData, None);
@@ -128,15 +145,18 @@ impl Writer<'_> {
     }
 
     /// Expects the data of a former node on the one that has its name. This must precede the holds and claims, which pass with the
-    /// revocation. A system job has neither, and would start at once.
+    /// revocation. A system job or a purged one has neither, and would start at once.
     pub(super) fn inherit_marks(&mut self, node: &Node) {
         let is_inherited = |row: &&Arc<VolumeMark>| {
             let volume = &row.record.volume;
             let is_away = || self.state.node(&volume.node_id).is_none_or(|old| old.status.is_unreachable());
-            let is_for_system_job = || volume.kind != VolumeKind::Dynamic && self.is_needed(row) && !self.is_claimed(&volume.key());
+            let is_unclaimed = || volume.kind != VolumeKind::Dynamic && self.may_be_needed(row) && !self.is_claimed(&volume.key());
+            // A lost dynamic volume keeps its mark, from which a restore takes its history.
+            let is_lost = || self.state.host_volume(&volume.id).is_some_and(|row| row.node_id == volume.node_id);
             volume.node_name == node.name
                 && volume.node_id != node.id
-                && (self.state.is_agent_revoked(volume.node_id.as_str()) || (is_away() && is_for_system_job()))
+                && (self.state.is_agent_revoked(volume.node_id.as_str()) || (is_away() && is_unclaimed()))
+                && !is_lost()
         };
         if !node.attributes.contains_key(REPORTED_ATTRIBUTE) || node.status.is_unreachable() {
             return;
@@ -145,7 +165,15 @@ impl Writer<'_> {
             let volume = VolumeRef { node_id: node.id.clone(), ..former.record.volume.clone() };
             self.remove::<VolumeMark>(&former.record.volume.key());
             let is_restored = self.state.volume_status(&volume.key()).is_some_and(|status| status.took_over);
-            if volume.kind != VolumeKind::Dynamic && !is_restored && self.may_be_needed(&former) {
+            let found = self.state.volume_mark(&volume.key()).and_then(|row| row.record.found.as_ref());
+            if former.is_diverged && found.is_some() && found == former.expected() {
+                self.edit_mark(&volume, |row| row.is_diverged = true);
+            }
+            if self.has_replaced(&volume, &former) {
+                if self.awaits_data(&former.record.volume) {
+                    self.remove_hold(&former.record.volume.key());
+                }
+            } else if volume.kind != VolumeKind::Dynamic && !is_restored && self.may_be_needed(&former) {
                 self.await_mark(&volume, &former);
             }
         }
@@ -176,7 +204,9 @@ impl Writer<'_> {
         // Unlike a counter, the time also grows across the restore of a snapshot.
         let known = [source, target].into_iter().filter_map(|volume| self.state.volume_mark(&volume.key())?.expected());
         let generation = known.map(|mark| mark.generation.saturating_add(1)).fold(self.now.0.unsigned_abs() / 1_000_000, u64::max);
-        let predecessors = if operation.takes_over { self.lineage(source) } else { Vec::new() };
+        // A reinstalled node has lost the history with the data.
+        let awaited = self.state.volume_mark(&target.key()).filter(|row| row.awaited.is_some()).map(|row| row.record.predecessors.clone());
+        let predecessors = if operation.takes_over { self.lineage(source) } else { awaited.unwrap_or_default() };
         self.order(target, MarkOrder { mark: DataMark { id, generation }, predecessors, ..MarkOrder::default() });
         if operation.takes_over {
             self.retire(source, target);

@@ -1,7 +1,7 @@
 //! Brings a restored snapshot up to date with the disks: from the running cluster if there is one, and from each node's next report.
 
 use super::writer::Writer;
-use crate::{State, host_volumes::ClaimKey};
+use crate::{State, host_volumes::ClaimKey, volume_marks::is_namesake};
 use floe_model::{
     HostVolume,
     host_volume::{Capability, HostVolumeState, VolumeClaim},
@@ -50,9 +50,7 @@ impl Writer<'_> {
     pub(super) fn relearn(&mut self, record: &DataRecord) {
         let (volume, key) = (&record.volume, record.volume.key());
         // A node that was reset has its records under a new ID.
-        let is_same =
-            |other: &VolumeRef| other.node_name == volume.node_name && other.name == volume.name && other.key().named_in == key.named_in;
-        let row = self.state.volume_mark(&key).or_else(|| self.state.volume_marks().find(|row| is_same(&row.record.volume)));
+        let row = self.state.volume_mark(&key).or_else(|| self.state.volume_marks().find(|row| is_namesake(&row.record.volume, volume)));
         let known = row.map(|row| row.record.clone()).unwrap_or_default();
         if volume.kind == VolumeKind::Dynamic && known.volume.id != volume.id {
             self.relearn_dynamic_volume(record);

@@ -21,8 +21,10 @@ pub(super) fn namespace_flag(client: &ApiClient, namespace: &Namespace) -> Strin
 
 /// The arguments that select exactly this copy of a volume.
 pub(super) fn selection(volume: &VolumeLocation) -> String {
-    let separator = if volume.name.starts_with('-') { "-- " } else { "" };
-    format!("-type {} -node {} {separator}{}", volume.kind, quote(&node_name(volume)), quote(&volume.name))
+    // A reinstalled node may have a new volume under the same names.
+    let name = if volume.volume_id.is_empty() { volume.name.clone() } else { output::id(volume.volume_id.as_str(), false) };
+    let separator = if name.starts_with('-') { "-- " } else { "" };
+    format!("-type {} -node {} {separator}{}", volume.kind, quote(&node_name(volume)), quote(&name))
 }
 
 pub(super) fn or_dash(text: &str) -> String {
