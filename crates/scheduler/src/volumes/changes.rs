@@ -23,13 +23,22 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     let mut without_rollout = Job { update: None, ..job.clone() };
     without_rollout.task_groups.iter_mut().for_each(|group| group.update = None);
     // Ignore a refusal here; the real registration reports it.
-    let placed = crate::preview(view, &without_rollout, now, seed).map(|preview| preview.placed).unwrap_or_default();
+    let Ok(crate::Preview { placed, failed, .. }) = crate::preview(view, &without_rollout, now, seed) else { return lines };
     let mut moves = Vec::new();
     for alloc in &placed {
         let Some(group) = job.group(&alloc.task_group) else { continue };
         for data in view.data_locations(PendingAlloc { job, group, name: &alloc.name }).iter().filter(|data| *data.node != alloc.node_id) {
             let from = node_name(view, data.node).unwrap_or(&data.claim.node_name);
             moves.push(format!("{} leaves node {from} without the data in {}, which stays there", alloc.name, data.volume));
+        }
+    }
+    for group in job.task_groups.iter().filter(|group| failed.contains_key(&group.name)) {
+        let names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
+        for name in names.filter(|name| placed.iter().all(|alloc| alloc.name != *name)) {
+            for data in view.data_locations(PendingAlloc { job, group, name: &name }).iter().filter(|data| data.claim.released) {
+                let (volume, node) = (&data.volume, &data.claim.node_name);
+                moves.push(format!("{name} no longer claims {volume} on node {node}, so it may start empty on the first node that fits"));
+            }
         }
     }
     let more = moves.len().saturating_sub(MAX_NAMED);
@@ -51,7 +60,7 @@ fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
 fn unreported_node_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let name = alloc_name(&job.id, &group.name, 0);
     let volume = DataVolume::all(job, group, &name).into_iter().next().filter(|_| view.restored().index > 0)?;
-    let node = &view.nodes().find(|node| view.lacks_report_of(node))?.name;
+    let node = &view.nodes().find(|node| view.lacks_report_of(node) && view.rejoined_as(&node.id, &node.name).is_none())?.name;
     view.data_locations(PendingAlloc { job, group, name: &name }).is_empty().then(|| {
         format!(
             "group {:?}: node {node} has not reported its volumes since a snapshot was restored, so {volume} may start empty on another \

@@ -224,6 +224,8 @@ fn released_claim_is_preferred_and_moving_away_warns() {
     schedule_and_list_nodes(&mut w);
     assert_eq!(warnings(&w, &job), [""; 0]);
     assert_eq!(warnings(&w, &elsewhere), ["web.g[0] leaves node node-1 without the data in host volume \"data\", which stays there"]);
+    let nowhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "later")], ..job.clone() };
+    assert!(warnings(&w, &nowhere)[0].contains("on node node-1, so it may start empty"));
     assert_eq!(update(&mut w, &job), "n1");
     assert_eq!(update(&mut w, &elsewhere), "n1", "it is claimed again");
 
