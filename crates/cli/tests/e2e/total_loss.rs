@@ -9,7 +9,7 @@ mod slow {
         job::service,
         keyring::{kek, wait_keys_settled},
         stack::slow::prepare_example,
-        volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
+        volume_backups::fixtures::{Repository, assert_contains, dynamic_volume, wait_for_start, writer},
         world::{World, eventually, world},
     };
     use serde_json::{Value, json};
@@ -167,6 +167,35 @@ mod slow {
             floe(world, &new, &["volume", "repository", "prune"]).ok();
             assert_eq!((own(), &snapshot_ids(world, &repository, "floe-cluster")[..saved.len()]), (1, &saved[..]));
             read_with_restic(world, &new, &repository);
+        });
+    }
+
+    #[test]
+    fn volumes_whose_disks_survived_keep_their_later_writes() {
+        world(|world| {
+            let (repository, key) = (Repository::new(world), kek(world, "keyring-key"));
+            let agent = machine(world, "n1", &repository, &key);
+            let kept = [dynamic_volume(world, "made", "n1"), world.dir().join("n1.files")];
+            let jobs = ["made", "files", "scratch"].map(|volume| writer(volume, volume));
+            for job in &jobs {
+                agent.api().submit(job);
+                wait_for_start(&agent, job, 1);
+                back_up(world, &agent, job.id());
+            }
+            kept.iter().for_each(|volume| fs::write(volume.join("starts"), "start\n".repeat(5)).unwrap());
+            agent.kill();
+            world.floe(&["operator", "reset", "-data-dir", agent.data().to_str().unwrap(), "-new-cluster", "-confirm"]).ok();
+            let lost = world.dir().join("n1.scratch");
+            fs::remove_dir_all(&lost).unwrap();
+            fs::create_dir(&lost).unwrap();
+            agent.start();
+
+            let recovered = floe(world, &agent, &from_page("floe operator recover", "-confirm"));
+            assert_eq!(recovered.stderr.matches("keeps the data on its disk").count(), 2, "{recovered:?}");
+            assert_contains(&recovered.ok(), &["Restored host volume \"scratch\""]);
+            for (job, starts) in jobs.iter().zip([6, 6, 2]) {
+                wait_for_start(&agent, job, starts);
+            }
         });
     }
 

@@ -45,6 +45,7 @@ mod volume_marks;
 mod volume_operations;
 mod volume_relearning;
 mod volume_restore;
+mod volume_survivors;
 mod writer;
 
 use crate::{

@@ -22,15 +22,20 @@ impl State {
     /// If one of them could not take effect.
     pub fn after_operations(&self, operations: &[DataOperation], now: Timestamp) -> Result<State, DataRefusal> {
         let mut copy = self.clone();
-        copy.skip(self.log_index().saturating_add(1));
-        let (index, ids) = (copy.index(), IdSource::new((0, 0)));
-        let mut writer = Writer { state: &mut copy, index, now, ids, effects: Effects::default(), evaluated: BTreeSet::new() };
+        let mut writer = Writer::outside_log(&mut copy, now);
         operations.iter().try_for_each(|operation| writer.assume_success(DataOperation { hold_time: now, ..operation.clone() }))?;
         Ok(copy)
     }
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    /// Edits a copy of the state as if by one more entry.
+    pub(super) fn outside_log(state: &'a mut State, now: Timestamp) -> Self {
+        state.skip(state.log_index().saturating_add(1));
+        let (index, ids) = (state.index(), IdSource::new((0, 0)));
+        Self { state, index, now, ids, effects: Effects::default(), evaluated: BTreeSet::new() }
+    }
+
     fn assume_success(&mut self, operation: DataOperation) -> Result<(), DataRefusal> {
         let key = operation.volume.key();
         self.hold_for(&operation, &operation.volume);

@@ -3,6 +3,7 @@
 //! The old state is edited before it is restored, so one Raft entry takes the cluster from empty to a state in which nothing can start:
 //!
 //! - The old nodes are purged. They are not revoked, because their claims would then pass to the new, empty nodes.
+//! - A volume whose disk has survived passes to its new node.
 //! - The new nodes are ineligible. The caller restores the [`volumes`], and then makes them eligible.
 //! - The old clusters count as this one's predecessors, so it may write to the repository.
 
@@ -124,12 +125,17 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Resul
     // Read again, because nodes may have joined during the download.
     let current = server.consensus().linearizable().await?;
     let stamp = Stamp { now: server.now(), seed: server.consensus().random() };
-    let (state, bytes) = blocking(move || {
-        let state = adapt(archive.state, &current, writers, stamp)?;
+    let (state, bytes, survivors) = blocking(move || {
+        let mut state = archive.state;
+        let survivors = state.adopt_surviving_volumes(&current, stamp.now);
+        let state = adapt(state, &current, writers, stamp)?;
         let bytes = archive::encode(&state, archive.metadata.origin())?;
-        Ok::<_, RecoverError>((state, bytes))
+        Ok::<_, RecoverError>((state, bytes, survivors))
     })
     .await??;
+    for volume in survivors {
+        warnings = format!("{warnings}\n{volume} keeps the data on its disk; if that is an old copy, run `floe volume restore` afterwards");
+    }
     let (planned, mut doubts) = remaining(server, &state, &listing);
     if let Some(shared) = shared_with(&snapshots, &snapshot) {
         warnings = format!("{warnings}\n{shared}");
