@@ -118,7 +118,11 @@ fn a_reinstalled_node_waits_for_the_data_of_its_namesake() {
             let disk = remove_disk(&data);
             fs::create_dir(data.join("from-tmpfiles")).unwrap();
             world.agent("a2").client_of(&server).static_volume("data", &data).set(|c| c["name"] = json!("a")).start();
-            world.floe(&["node", "revoke", text(&node)]).ok();
+            // A purged job has no claim that would hold it until the revocation.
+            if has_disk {
+                assert_contains(&server.api().evaluate(&job).to_string(), &[&format!("floe node revoke {}", text(&node))]);
+                world.floe(&["node", "revoke", text(&node)]).ok();
+            }
             assert_contains(&server.api().evaluate(&job).to_string(), &["waits for its data"]);
             let found = problem(&server, "volume-data-missing");
             assert_contains(&found.to_string(), &[data.to_str().unwrap(), "on node a"]);
@@ -193,6 +197,68 @@ fn a_server_recovered_from_before_a_move_never_starts_the_stale_copy() {
             assert_eq!(fs::read_to_string(stale.join("starts")).unwrap(), "start\n");
         });
     }
+}
+
+/// Resets a client, and starts one of its name on its static volume, but with a new data directory.
+fn reinstall(world: &World, server: &Agent, old: &Agent) -> Arc<Agent> {
+    old.kill();
+    world.floe(&["operator", "reset", "-data-dir", old.data().to_str().unwrap(), "-confirm"]).ok();
+    let new = world.agent(&format!("{}2", old.name())).client_of(server);
+    new.static_volume("data", &directory(world, old.name())).set(|c| c["name"] = json!(old.name())).start()
+}
+
+#[test]
+fn an_old_copy_stays_guarded_when_either_node_gets_a_new_id() {
+    world(|world| {
+        let server = server(world).start();
+        let (a, job) = (client(world, &server, "a"), writer("db", "data"));
+        server.api().submit(&job);
+        let first = wait_for_start(&server, &job, 1)["NodeID"].clone();
+        let b = client(world, &server, "b");
+        world.floe(&["volume", "move", "data", "b"]).ok();
+        let second = wait_for_start(&server, &job, 2)["NodeID"].clone();
+        recorded(&b, "data", "/Predecessors/0");
+        let disk = remove_disk(&directory(world, "b"));
+        reinstall(world, &server, &b);
+        world.floe(&["node", "revoke", text(&second)]).ok();
+        world.floe(&["volume", "delete", "-node", "a", "data"]).fails(1, &["may be the only copy"]);
+        world.floe(&["volume", "accept", "-yes", "-node", "a", "data"]).ok();
+        assert_eq!(wait_for_start(&server, &job, 2)["NodeName"], "a");
+
+        fs::rename(disk, directory(world, "b")).unwrap();
+        world.floe(&["volume", "accept", "-yes", "-node", "b", "data"]).ok();
+        assert_eq!(wait_for_start(&server, &job, 3)["NodeName"], "b");
+        reinstall(world, &server, &a);
+        world.floe(&["node", "revoke", text(&first)]).ok();
+        let nodes = server.api().get("/v1/nodes");
+        let node = nodes.as_array().unwrap().iter().find(|node| node["Name"] == "a" && node["ID"] != first).unwrap();
+        world.floe(&["volume", "delete", "-node", &id(node), "data"]).fails(1, &["may have writes"]);
+    });
+}
+
+#[test]
+fn the_restore_of_a_lost_volume_spares_another_job_on_the_target() {
+    world(|world| {
+        let repository = Repository::new(world);
+        let server = server(world).backs_up_to(&repository).start();
+        let [(a, node), _] = ["a", "b"].map(|name| {
+            let agent =
+                world.agent(name).client_of(&server).backs_up_to(&repository).static_volume("data", &directory(world, name)).start();
+            let job = crate::data_dirs::files::on_node(writer(name, "data"), name);
+            server.api().submit(&job);
+            (agent, wait_for_start(&server, &job, 1)["NodeID"].clone())
+        });
+        world.floe(&["volume", "backup", "-node", "a", "data"]).ok();
+        let own = directory(world, "b").join("own");
+        fs::write(&own, "").unwrap();
+        a.kill();
+        wait_until_lost(&server, &node);
+        world.floe(&["volume", "restore", "-yes", "-to-node", "b", "data"]).fails(1, &["in use by another allocation"]);
+        assert!(own.exists());
+        world.floe(&["volume", "restore", "-yes", "-to", "data", "-to-node", "b", "data"]).ok();
+        assert!(!own.exists());
+        a.start();
+    });
 }
 
 #[test]

@@ -126,6 +126,10 @@ impl Operator<'_> {
                 operations = self.operate(&arguments).1;
             }
             let Some(operation) = operations.first() else { return false };
+            // The job has left that volume, and stays with the data that it has now.
+            if node != self.home && operation["Source"]["NodeID"] == operation["Target"]["NodeID"] && self.is_tied_to_home() {
+                return false;
+            }
             let (backup, latest) = (short(&operation["SnapshotID"]), self.backups.latest.get(&self.backups.data));
             assert!(
                 set.is_some() || latest.is_none_or(|latest| latest.contains(&backup)),
@@ -142,6 +146,11 @@ impl Operator<'_> {
         self.backups.return_to(&backup);
         self.observe_restore(self.backups.rows[&backup].clone(), node);
         true
+    }
+
+    fn is_tied_to_home(&self) -> bool {
+        (self.has_data() && self.cluster.machines[self.home].is_reachable())
+            || self.cluster.list("/v1/volumes/claims").iter().any(|claim| claim["NodeName"] == NAMES[self.home])
     }
 
     pub(super) fn move_volumes(&mut self) -> bool {

@@ -107,6 +107,10 @@ mod slow {
         "dynamic 1: backup reinstall restore-snapshot",
         "dynamic 1: backup move recover-server restore-oldest update",
         "static 1: purge drain update rename-job recover-server update",
+        "named 1: backup partition gc restore-to-other",
+        "static 1: save-snapshot reinstall repair recover-server",
+        "dynamic 1: backup save-snapshot reinstall repair reinstall rename-group repair recover-server",
+        "static 1: save-snapshot move backup reinstall-other reinstall rename-job repair recover-server",
     ];
 
     fn chosen() -> Vec<Sequence> {

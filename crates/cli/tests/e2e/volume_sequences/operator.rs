@@ -34,6 +34,8 @@ pub(super) struct Operator<'w> {
     disk: Option<Disk>,
     /// Whether the job was purged, and has not written since.
     is_purged: bool,
+    /// Whether the operator was told that the purged job may start on another machine.
+    may_leave: bool,
     client: Client,
     job: Job,
     /// `job` and `is_purged` at the time of the last snapshot.
@@ -48,7 +50,19 @@ impl<'w> Operator<'w> {
         let cluster = Cluster::start(world, setup, &images);
         let client = Client::start(cluster.machines.each_ref().map(|machine| machine.host), setup.volumes);
         let (oracle, backups, disk) = (Oracle::default(), Backups::default(), Some(Disk::default()));
-        Self { cluster, oracle, backups, home: 0, disk, client, is_purged: false, saved: (job.clone(), false), job, edits: 0 }
+        Self {
+            cluster,
+            oracle,
+            backups,
+            home: 0,
+            disk,
+            client,
+            is_purged: false,
+            may_leave: false,
+            saved: (job.clone(), false),
+            job,
+            edits: 0,
+        }
     }
 
     /// Creates the volumes and starts the job.
@@ -236,6 +250,7 @@ impl<'w> Operator<'w> {
             self.oracle.abandon(self.home);
         }
         // A purge is one of the documented ways to give up a claim. A warning alone accepts nothing.
+        self.may_leave |= self.is_purged && (says("without the data") || says("no longer claims"));
         if says("without the data") && self.is_purged {
             self.give_up_data();
         }
@@ -389,6 +404,9 @@ impl<'w> Operator<'w> {
         for event in events {
             if let Event::Started(writer, found) = &event {
                 self.cluster.note(&format!("{writer:?} found {:?} rows", found.iter().map(|rows| rows.len()).collect::<Vec<_>>()));
+                if std::mem::take(&mut self.may_leave) && (writer.node != self.home || !self.has_data()) {
+                    self.give_up_data();
+                }
             }
             if let Some(node) = self.oracle.observe(event) {
                 self.set_home(node);

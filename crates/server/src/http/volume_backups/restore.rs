@@ -70,6 +70,16 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         if let Some(doubt) = catalog.doubt(backup, current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
             return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
         }
+        if let Some(lost) = current.filter(|volume| presence(&state, &volume.node_id) != Presence::Ready)
+            && lost.node_name != target.node_name
+            && request.target_name.is_empty()
+            && is_in_use(&state, &target)
+        {
+            return Err(Failure::bad(format!(
+                "{target} is in use by another allocation, so it cannot replace {lost}: choose another node, or name it with -to to \
+                 overwrite its data"
+            )));
+        }
         Ok(DataOperation { bytes: backup.labels.bytes, ..operation })
     };
     let named = choose_parts(&state, &namespace, requests, &backups, server.now())?;
@@ -243,7 +253,14 @@ fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
     for volume in operations.iter().filter(|operation| operation.stops_users()).map(|operation| &operation.volume) {
         let left_out = state.saved_with(volume).into_iter().filter(|other| !operations.iter().any(|op| op.involves(&other.key())));
         found.extend(left_out.map(|other| format!("{other} is not restored, so it may not match the job's other data")));
-        if presence(state, &volume.node_id) == Presence::Down {
+        let is_active = |known: &KnownVolume| known.users.iter().any(|user| state.job(&user.job).is_some_and(|job| !job.stop));
+        if !state.known_volume(&volume.key()).is_some_and(|known| is_active(&known))
+            && let Some(used) = copies(state, volume).into_iter().find(is_active)
+        {
+            found.insert(format!("no running job uses {volume}, and the jobs on {} keep their data", used.volume));
+        }
+        // A node that was garbage-collected may only be cut off.
+        if presence(state, &volume.node_id) != Presence::Ready {
             found.insert(format!(
                 "node {} is unreachable, so its tasks may still run and write the old copy until it reconnects",
                 volume.node_name
@@ -268,6 +285,13 @@ async fn check(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, operati
         let has_remains = select::is_incomplete(state, target) && !is_in_use(state, target);
         let is_written = state.running_users(&target.key()).next().is_some();
         if !overwrites && !has_remains && (is_written || !select::is_empty(ctx, state, target).await?) {
+            let (source, data) = (&operation.volume, state.data_id(&target.key()));
+            if operation.takes_over && source.node_name == target.node_name && data.is_some() && data == state.data_id(&source.key()) {
+                let old = &source.node_id;
+                return Err(Failure::bad(format!(
+                    "{target} is not empty, and still has its data: to use that, run `floe node revoke {old}`"
+                )));
+            }
             let advice = if operation.takes_over { "empty it" } else { "restore in place to replace its content" };
             return Err(Failure::bad(format!("{target} is in use or not empty: {advice}, or choose another name or node")));
         }
