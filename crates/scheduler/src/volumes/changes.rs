@@ -29,15 +29,22 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
         let Some(group) = job.group(&alloc.task_group) else { continue };
         for data in view.data_locations(PendingAlloc { job, group, name: &alloc.name }).iter().filter(|data| *data.node != alloc.node_id) {
             let from = node_name(view, data.node).unwrap_or(&data.claim.node_name);
-            moves.push(format!("{} leaves node {from} without the data in {}, which stays there", alloc.name, data.volume));
+            moves.push(format!(
+                "{} leaves node {from} without the data in {}, which stays there{}",
+                alloc.name,
+                data.volume,
+                fence_note(view, data.node)
+            ));
         }
     }
     for group in job.task_groups.iter().filter(|group| failed.contains_key(&group.name)) {
         let names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
         for name in names.filter(|name| placed.iter().all(|alloc| alloc.name != *name)) {
             for data in view.data_locations(PendingAlloc { job, group, name: &name }).iter().filter(|data| data.claim.released) {
-                let (volume, node) = (&data.volume, &data.claim.node_name);
-                moves.push(format!("{name} no longer claims {volume} on node {node}, so it may start empty on the first node that fits"));
+                let (volume, node, note) = (&data.volume, &data.claim.node_name, fence_note(view, data.node));
+                moves.push(format!(
+                    "{name} no longer claims {volume} on node {node}, so it may start empty on the first node that fits{note}"
+                ));
             }
         }
     }
@@ -45,6 +52,12 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     lines.extend(moves.into_iter().take(MAX_NAMED));
     lines.extend((more > 0).then(|| format!("{more} more volumes are left behind")));
     lines
+}
+
+/// The end of a warning about leaving a node whose tasks cannot be stopped.
+fn fence_note(view: &State, id: &NodeId) -> &'static str {
+    let is_reachable = view.node(id).is_some_and(|node| !node.status.is_unreachable());
+    if is_reachable { "" } else { "; its old node is unreachable, so its tasks may still run there" }
 }
 
 fn node_name<'a>(view: &'a State, id: &NodeId) -> Option<&'a str> {
