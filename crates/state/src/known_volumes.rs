@@ -13,6 +13,7 @@ use floe_model::{
     disconnect::group_of,
     host_volume::VolumeClaim,
     ids::short,
+    volume_mark::MARKS_SINCE,
     volume_operation::{DataOperation, HoldReason, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{
@@ -249,12 +250,17 @@ impl State {
 
     /// A reference to a dynamic volume.
     pub fn dynamic_volume(&self, row: &HostVolume) -> VolumeRef {
+        // A restore recognizes the volume by its node's name, also after that node was garbage-collected.
+        let former_name = || {
+            let key = VolumeKey { node: row.node_id.clone(), name: row.name.clone(), named_in: None };
+            self.volume_status(&key).filter(|_| self.cluster_version() >= MARKS_SINCE).map(|status| status.volume.node_name.clone())
+        };
         VolumeRef {
             namespace: row.namespace.clone(),
             kind: VolumeKind::Dynamic,
             name: row.name.clone(),
             node_id: row.node_id.clone(),
-            node_name: self.node(&row.node_id).map(|node| node.name.clone()).unwrap_or_default(),
+            node_name: self.node(&row.node_id).map(|node| node.name.clone()).or_else(former_name).unwrap_or_default(),
             id: row.id.clone(),
         }
     }

@@ -45,6 +45,18 @@ fn explain(row: &VolumeMark) -> Option<String> {
     })
 }
 
+/// Whether the node has found data in the directory, or knows the volume and cannot mark it.
+fn has_files(row: &VolumeMark) -> bool {
+    row.record.found.is_some() || (row.record.expected.is_none() && !row.record.last_order.is_empty())
+}
+
+/// Names a copy that `volume` has replaced, and that is still intact.
+fn older_copy(state: &State, volume: &VolumeRef) -> Option<String> {
+    let mut intact = state.volume_marks().filter(|row| has_files(row) && !row.is_missing()).map(|row| &row.record.volume);
+    let old = intact.find(|old| state.live_successor(&old.key()).is_some_and(|live| live.key() == volume.key()))?;
+    Some(format!("Node {} has an older copy. To go back to it, run {}", old.node_name, accept_command(old)))
+}
+
 fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Option<Finding> {
     let volume = &known.volume;
     let users = known.users.iter().map(|user| user.job.clone());
@@ -56,7 +68,7 @@ fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Opti
             found(Kind::VolumeDataMissing, Severity::Critical, "is a stale copy").cause(format!("The data went to {live}.")),
             "Bring that node back, or accept this copy without the later writes.",
         ),
-        Some(live) if row?.is_diverged => (
+        Some(live) if row?.is_diverged && has_files(row?) => (
             found(Kind::VolumeDiverged, Severity::Warning, "may have writes that the live copy lacks")
                 .cause(format!("Its jobs now use {live}, which did not get the last content of this copy."))
                 .cause(format!("Its files are in {}.", row?.record.path)),
@@ -71,7 +83,8 @@ fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Opti
                     .causes(row.and_then(place))
                     .causes(row.and_then(explain))
                     .cause("No task starts on the volume, and it is not backed up.")
-                    .cause(last_backup(known.status.as_deref()));
+                    .cause(last_backup(known.status.as_deref()))
+                    .causes(older_copy(state, volume));
             if row.is_some_and(|row| row.record.found.is_some()) {
                 (finding, "Check which disk is mounted. A restore would overwrite these files; to use them, accept them.")
             } else {

@@ -222,17 +222,47 @@ fn an_old_copy_stays_guarded_when_either_node_gets_a_new_id() {
         reinstall(world, &server, &b);
         world.floe(&["node", "revoke", text(&second)]).ok();
         world.floe(&["volume", "delete", "-node", "a", "data"]).fails(1, &["may be the only copy"]);
+        assert_contains(&problem(&server, "volume-data-missing").to_string(), &["Node a has an older copy"]);
         world.floe(&["volume", "accept", "-yes", "-node", "a", "data"]).ok();
         assert_eq!(wait_for_start(&server, &job, 2)["NodeName"], "a");
+        eventually("the data is back", || open_problem(&server, "volume-data-missing").is_none().then_some(()));
+        assert_eq!(open_problem(&server, "volume-diverged"), None, "a blank disk has no writes");
 
         fs::rename(disk, directory(world, "b")).unwrap();
         world.floe(&["volume", "accept", "-yes", "-node", "b", "data"]).ok();
         assert_eq!(wait_for_start(&server, &job, 3)["NodeName"], "b");
         reinstall(world, &server, &a);
         world.floe(&["node", "revoke", text(&first)]).ok();
-        let nodes = server.api().get("/v1/nodes");
-        let node = nodes.as_array().unwrap().iter().find(|node| node["Name"] == "a" && node["ID"] != first).unwrap();
-        world.floe(&["volume", "delete", "-node", &id(node), "data"]).fails(1, &["may have writes"]);
+        world.floe(&["volume", "delete", "-node", "a", "data"]).fails(1, &["may have writes"]);
+    });
+}
+
+#[test]
+fn a_restore_does_not_displace_the_volumes_of_a_node_that_was_reset() {
+    world(|world| {
+        let repository = Repository::new(world);
+        let server = server(world).backs_up_to(&repository).start();
+        let a = world.agent("a").client_of(&server).backs_up_to(&repository).static_volume("data", &directory(world, "a")).start();
+        dynamic_volume(world, "made", "a");
+        let jobs = ["data", "made"].map(|volume| writer(volume, volume));
+        for job in &jobs {
+            server.api().submit(job);
+            wait_for_start(&server, job, 1);
+            world.floe(&["volume", "backup", job.id()]).ok();
+        }
+        let node = server.api().get("/v1/nodes")[0]["ID"].clone();
+        a.kill();
+        world.floe(&["operator", "reset", "-data-dir", a.data().to_str().unwrap(), "-confirm"]).ok();
+        world.file("a.token", text(&server.api().put("/v1/operator/join-token", &json!({ "Role": "client" }))["Token"]));
+        a.start();
+        wait_until_lost(&server, &node);
+        for job in &jobs {
+            world.floe(&["volume", "restore", "-yes", job.id()]).fails(1, &[&format!("floe node revoke {}", text(&node))]);
+        }
+        world.floe(&["node", "revoke", text(&node)]).ok();
+        for job in &jobs {
+            wait_for_start(&server, job, 2);
+        }
     });
 }
 

@@ -111,6 +111,8 @@ mod slow {
         "static 1: save-snapshot reinstall repair recover-server",
         "dynamic 1: backup save-snapshot reinstall repair reinstall rename-group repair recover-server",
         "static 1: save-snapshot move backup reinstall-other reinstall rename-job repair recover-server",
+        "static 1: partition purge update",
+        "dynamic 1: backup reset stop reinstall gc restore",
     ];
 
     fn chosen() -> Vec<Sequence> {

@@ -80,8 +80,15 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         Some(row)
     };
-    let is_selected =
-        |known: &&KnownVolume| selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str());
+    // A revoked node's static and named volumes have passed to the node of its name.
+    let has_passed = |KnownVolume { volume, .. }: &KnownVolume| {
+        volume.id.is_empty()
+            && state.is_agent_revoked(volume.node_id.as_str())
+            && state.rejoined_as(&volume.node_id, &volume.node_name).is_some()
+    };
+    let is_selected = |known: &&KnownVolume| {
+        selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str()) && !has_passed(known)
+    };
     run_blocking(|| Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta))
 }
 

@@ -116,6 +116,10 @@ pub(super) fn counterpart(state: &State, like: &VolumeRef, node: &Node) -> Resul
     if like.is_named() {
         return Ok(target);
     }
+    let offered = node.host_volumes.get(&like.name).and_then(|offered| state.host_volume(&offered.id.as_str().into()));
+    if let Some(old) = offered.map(|row| &row.node_id).filter(|old| **old != node.id) {
+        return Err(Failure::bad(format!("{target} is still there from before a reset: to use it, run `floe node revoke {old}`")));
+    }
     match state.host_volumes().find(|row| row.node_id == node.id && row.name == like.name) {
         Some(row) if row.namespace != like.namespace => {
             return Err(refused(DataRefusal::Forbidden(format!("{target} belongs to another namespace: choose another name or node"))));
