@@ -80,15 +80,19 @@ fn random_kills_lose_no_acknowledged_write() {
         let agent = world.start_agent("n1");
         let (next, acknowledged) = (AtomicUsize::new(0), Acknowledged::default());
         for round in 0..ROUNDS {
-            let stop = AtomicBool::new(false);
+            let (stop, earlier) = (AtomicBool::new(false), acknowledged.lock().unwrap().len());
             thread::scope(|scope| {
                 for _ in 0..CLIENTS {
                     scope.spawn(|| submit(&agent, &next, &acknowledged, &stop));
                 }
+                // The clients must also be stopped if this fails.
+                let is_writing = || (acknowledged.lock().unwrap().len() > earlier).then_some(());
+                let has_written = catch_unwind(AssertUnwindSafe(|| eventually("a new job is acknowledged", is_writing))).is_ok();
                 // This sleep picks the time of the kill. It does not wait for a condition.
                 thread::sleep(random_delay());
                 agent.kill();
                 stop.store(true, Ordering::Relaxed);
+                assert!(has_written, "round {round}: no job was acknowledged");
             });
             agent.start();
             let stored: BTreeMap<String, u64> =
@@ -98,8 +102,6 @@ fn random_kills_lose_no_acknowledged_write() {
                 assert!(found.is_some_and(|f| f >= revision), "round {round}: job {id} was acknowledged with {revision}, found {found:?}");
             }
         }
-        let acknowledged = acknowledged.into_inner().unwrap();
-        assert!(acknowledged.len() > ROUNDS, "only {} jobs were acknowledged", acknowledged.len());
         assert_each_task_runs_once(&agent);
     });
 }
