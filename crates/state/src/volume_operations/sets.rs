@@ -20,12 +20,15 @@ impl DataChange {
 
 impl State {
     /// The other volumes of the node that are saved with `volume`: those that the same block covers for the same allocation or, without a
-    /// block, those that have the same writers.
+    /// block, those that have the same writers, or had them until a purge.
     pub fn saved_with(&self, volume: &VolumeRef) -> Vec<VolumeRef> {
         let mut others = self.volumes_on(Some(&volume.node_id));
         let writers = |known: &KnownVolume| -> BTreeSet<_> {
             match &known.policy {
                 Some(policy) => [(policy.job.key(), policy.alloc_name.clone())].into(),
+                None if known.users.is_empty() => {
+                    self.claims_on(&known.volume.key()).iter().map(|claim| (claim.job_key(), claim.alloc_name.clone())).collect()
+                }
                 None => known.users.iter().filter(|user| user.writes).map(|user| (user.job.clone(), user.alloc_name.clone())).collect(),
             }
         };
