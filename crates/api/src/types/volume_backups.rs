@@ -115,6 +115,13 @@ wire! {
         "Volume" volume: VolumeSelector,
     }
 
+    /// The result of an acceptance.
+    pub struct VolumeAcceptResponse {
+        /// The requested volume, and those that its job needs with it.
+        "Volumes" volumes: Vec<VolumeLocation>,
+        "Warnings" warnings: String,
+    }
+
     /// Deletes the old copy of a moved volume, or a named volume.
     pub struct VolumePurgeRequest {
         "Volume" volume: VolumeSelector,

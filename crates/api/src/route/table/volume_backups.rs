@@ -25,7 +25,7 @@ routes! {
 
     /// Use a volume as it is, although its data is missing or superseded. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
     AcceptVolume: Put "/v1/volumes/accept", Namespace(Cap::HostVolumeDelete), Server,
-        types::VolumeAcceptRequest => types::VolumeLocation, [restricted, slow], volume_backups::accept::accept().await;
+        types::VolumeAcceptRequest => types::VolumeAcceptResponse, [restricted, slow], volume_backups::accept::accept().await;
 
     /// List running and recent operations, oldest first, without progress. Parameter: `name`.
     VolumeOperations: Get "/v1/volumes/operations", Namespace(Cap::HostVolumeRead), Server,

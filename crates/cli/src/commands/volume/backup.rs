@@ -168,7 +168,8 @@ pub(super) async fn accept(client: &ApiClient, name: &str, select: &VolumeSelect
         ask(&effect, "Accept", "accepted")?;
     }
     let accepted = client.call(endpoint::AcceptVolume, &[], &VolumeAcceptRequest { volume: selector(name, select) }).await?.value;
-    output::line(format!("Accepted {} as it is", describe(&accepted)));
+    accepted.volumes.iter().for_each(|volume| output::line(format!("Accepted {} as it is", describe(volume))));
+    accepted.warnings.lines().for_each(output::warning);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Accepts a volume's present content in place of data that is missing or elsewhere.
 
-use super::{select, start::begin, views};
+use super::{restore::unfenced, select, start::begin, views};
 use crate::{
     http::{
         Ctx,
@@ -9,7 +9,7 @@ use crate::{
     },
     volume_operations::steps::capable_node,
 };
-use floe_api::types::VolumeAcceptRequest;
+use floe_api::types::{VolumeAcceptRequest, VolumeAcceptResponse};
 use floe_model::{
     acl::Capability,
     volume_operation::{VolumeKind, VolumeRef},
@@ -53,7 +53,8 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Reply::written(&views::location(volume), index)
+    let warnings = live.iter().find_map(|copy| unfenced(&state, copy)).unwrap_or_default();
+    Reply::written(&VolumeAcceptResponse { volumes: all.iter().map(views::location).collect(), warnings }, index)
 }
 
 /// Has the plugin create a dynamic volume again whose directory may have gone with its disk. Returns whether it did.

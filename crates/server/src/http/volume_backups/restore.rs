@@ -259,15 +259,15 @@ fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
         {
             found.insert(format!("no running job uses {volume}, and the jobs on {} keep their data", used.volume));
         }
-        // A node that was garbage-collected may only be cut off.
-        if presence(state, &volume.node_id) != Presence::Ready {
-            found.insert(format!(
-                "node {} is unreachable, so its tasks may still run and write the old copy until it reconnects",
-                volume.node_name
-            ));
-        }
+        found.extend(unfenced(state, volume));
     }
     found.into_iter().collect()
+}
+
+/// Warns if the tasks on a replaced copy cannot be stopped. A node that was garbage-collected may only be cut off.
+pub(super) fn unfenced(state: &State, volume: &VolumeRef) -> Option<String> {
+    (presence(state, &volume.node_id) != Presence::Ready)
+        .then(|| format!("node {} is unreachable, so its tasks may still run and write the old copy until it reconnects", volume.node_name))
 }
 
 /// Checks that every restore could start, overwrites only what the request allows, and lets the jobs run again.
