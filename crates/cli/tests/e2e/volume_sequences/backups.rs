@@ -62,7 +62,7 @@ impl Operator<'_> {
 
     pub(super) fn back_up(&mut self) -> bool {
         let (rows, mut saved) = (self.oracle.required().clone(), BTreeMap::new());
-        // Without a job, nothing says that the volumes belong together.
+        // Without a claim, nothing says that the volumes belong together.
         for name in self.cluster.setup.volumes {
             if saved.contains_key(*name) {
                 continue;

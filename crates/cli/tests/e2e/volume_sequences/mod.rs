@@ -113,6 +113,8 @@ mod slow {
         "static 1: save-snapshot move backup reinstall-other reinstall rename-job repair recover-server",
         "static 1: partition purge update",
         "dynamic 1: backup reset stop reinstall gc restore",
+        "static 2: purge backup update restore",
+        "static 2: backup partition restore-to-other repair backup partition accept",
     ];
 
     fn chosen() -> Vec<Sequence> {

@@ -34,8 +34,12 @@ pub(super) struct Operator<'w> {
     disk: Option<Disk>,
     /// Whether the job was purged, and has not written since.
     is_purged: bool,
-    /// Whether the operator was told that the purged job may start on another machine.
+    /// Whether the job may start on another machine: the operator was told so after a purge, or has returned to the job that ran there.
     may_leave: bool,
+    /// Whether the operator has given up a database that may still be on the other node.
+    has_left: bool,
+    /// The writers of that database.
+    bystanders: Vec<u32>,
     client: Client,
     job: Job,
     /// `job` and `is_purged` at the time of the last snapshot.
@@ -59,6 +63,8 @@ impl<'w> Operator<'w> {
             client,
             is_purged: false,
             may_leave: false,
+            has_left: false,
+            bystanders: Vec::new(),
             saved: (job.clone(), false),
             job,
             edits: 0,
@@ -203,7 +209,7 @@ impl<'w> Operator<'w> {
                     nodes.iter().all(|node| node["Status"] != "ready" || is_member(node)),
                     "wrong node status: a revoked node is ready"
                 );
-                (self.job, self.is_purged) = self.saved.clone();
+                self.return_to_saved_job();
             }
             Action::RecoverServer => {
                 server.kill();
@@ -211,7 +217,7 @@ impl<'w> Operator<'w> {
                 let config = server.config().to_str().unwrap();
                 self.cluster.floe(&["operator", "recover", "-from-snapshot", "state.snap", "-config", config, "-confirm"]).ok();
                 server.start();
-                (self.job, self.is_purged) = self.saved.clone();
+                self.return_to_saved_job();
                 self.revoke_again();
                 self.command(&["operator", "recover", "-from-repository", "-keep-state", "-confirm"]);
             }
@@ -233,6 +239,11 @@ impl<'w> Operator<'w> {
             Action::Repair => self.repair(),
             _ => unreachable!("{action:?} is a command"),
         }
+    }
+
+    fn return_to_saved_job(&mut self) {
+        self.may_leave |= self.has_left && self.job.id() != self.saved.0.id();
+        (self.job, self.is_purged) = self.saved.clone();
     }
 
     /// Runs a command, and returns whether it succeeded.
@@ -404,9 +415,17 @@ impl<'w> Operator<'w> {
         for event in events {
             if let Event::Started(writer, found) = &event {
                 self.cluster.note(&format!("{writer:?} found {:?} rows", found.iter().map(|rows| rows.len()).collect::<Vec<_>>()));
+                if self.has_left && writer.index > 0 && writer.node != self.home {
+                    self.bystanders.push(writer.id);
+                    continue;
+                }
                 if std::mem::take(&mut self.may_leave) && (writer.node != self.home || !self.has_data()) {
                     self.give_up_data();
+                    self.has_left = true;
                 }
+            }
+            if matches!(&event, Event::Acknowledged { writer, .. } if self.bystanders.contains(writer)) {
+                continue;
             }
             if let Some(node) = self.oracle.observe(event) {
                 self.set_home(node);
@@ -442,7 +461,7 @@ impl<'w> Operator<'w> {
         if count(&job) == 0 {
             let is_stopped = |this: &mut Self| this.oracle.writers.values().all(|w| !this.cluster.machines[w.node].is_reachable());
             self.wait("not stopped: a reachable node runs a stopped job", is_stopped);
-        } else if self.has_data() && self.cluster.machines[self.home].is_reachable() && self.is_eligible(self.home) {
+        } else if !self.may_leave && self.has_data() && self.cluster.machines[self.home].is_reachable() && self.is_eligible(self.home) {
             self.wait("job down: its data is intact on an eligible node", |this| this.runs(&job));
         } else {
             let explains = |problem: &Value| problem["JobID"] == job["ID"] && !text(&problem["Cause"][0]).is_empty();
