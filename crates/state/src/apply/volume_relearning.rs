@@ -71,6 +71,11 @@ impl Writer<'_> {
             }
             let new = record.predecessors.iter().filter(|old| !known.predecessors.contains(old));
             new.filter(|old| old.volume.name == volume.name && old.volume.key() != key).for_each(|old| self.relearn_move(old, volume));
+            // A dynamic volume that has returned to its node has a new ID.
+            let is_former = |id| id != volume.id && record.predecessors.iter().any(|old| old.volume.id == id);
+            for claim in self.state.claims_on(&key).iter().filter(|claim| is_former(claim.volume_id.clone())) {
+                self.retarget_claim(claim, volume);
+            }
         }
         let writers = record.writers.iter().filter(|writer| !writer.is_system && !known.writers.contains(writer));
         let rivals: Vec<_> = writers.filter_map(|writer| self.relearn_claim(writer, record)).collect();

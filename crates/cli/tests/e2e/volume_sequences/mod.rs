@@ -115,6 +115,7 @@ mod slow {
         "dynamic 1: backup reset stop reinstall gc restore",
         "static 2: purge backup update restore",
         "static 2: backup partition restore-to-other repair backup partition accept",
+        "dynamic 1: save-snapshot move move recover-server update",
     ];
 
     fn chosen() -> Vec<Sequence> {
