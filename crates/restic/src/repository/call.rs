@@ -97,7 +97,7 @@ impl Repository {
         let Output { stdout, summary, mut errors } = output;
         if let Store::Sftp(args) = &self.store
             && errors.contains("unable to start the sftp session")
-            && !errors.contains("subprocess ssh")
+            && !errors.cause().1.starts_with("subprocess ssh")
         {
             errors.push(&probe_ssh(args).await.unwrap_or_default());
         }
