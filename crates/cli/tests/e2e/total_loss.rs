@@ -185,9 +185,7 @@ mod slow {
             kept.iter().for_each(|volume| fs::write(volume.join("starts"), "start\n".repeat(5)).unwrap());
             agent.kill();
             world.floe(&["operator", "reset", "-data-dir", agent.data().to_str().unwrap(), "-new-cluster", "-confirm"]).ok();
-            let lost = world.dir().join("n1.scratch");
-            fs::remove_dir_all(&lost).unwrap();
-            fs::create_dir(&lost).unwrap();
+            crate::integrations::programs::shell(world, "rm -r n1.scratch/*");
             agent.start();
 
             let recovered = floe(world, &agent, &from_page("floe operator recover", "-confirm"));

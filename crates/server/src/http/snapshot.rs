@@ -84,7 +84,8 @@ pub(super) async fn recover(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad("KeepState restores nothing, so it cannot be combined with Force or SnapshotID"));
     }
     let before = server.view();
-    let mut plan = backup::recover(server, &request).await.map_err(recovery_failure)?;
+    let with_files = if request.keep_state { Vec::new() } else { super::volume_backups::marked_with_files(ctx, &before).await };
+    let mut plan = backup::recover(server, &request, with_files).await.map_err(recovery_failure)?;
     if plan.snapshot.is_some() && !request.dry_run {
         let own = Some(plan.warnings).filter(|warning| !warning.is_empty());
         plan.warnings = own.into_iter().chain(warnings_after_restore(server, &before).await).collect::<Vec<_>>().join("\n");

@@ -5,13 +5,18 @@ use crate::{State, volume_marks::is_namesake};
 use floe_model::{
     HostVolume, Timestamp,
     volume_mark::{DataRecord, VolumeMark},
-    volume_operation::{VolumeBackupStatus, VolumeRef},
+    volume_operation::{VolumeBackupStatus, VolumeKey, VolumeRef},
 };
 
 impl State {
-    /// Gives each volume of a lost node to the node of `current` that has its name and reports its data. Returns those volumes.
-    pub fn adopt_surviving_volumes(&mut self, current: &State, now: Timestamp) -> Vec<VolumeRef> {
-        let reports = current.volume_marks().filter(|row| row.record.successor.is_none() && !row.is_missing()).map(|row| &row.record);
+    /// Gives each volume of a lost node to the node of `current` that has its name and reports its data, if that is among `with_files`.
+    /// Returns those volumes.
+    pub fn adopt_surviving_volumes(&mut self, current: &State, with_files: &[VolumeKey], now: Timestamp) -> Vec<VolumeRef> {
+        let reports = with_files
+            .iter()
+            .filter_map(|key| current.volume_mark(key))
+            .filter(|row| row.record.successor.is_none() && !row.is_missing())
+            .map(|row| &row.record);
         let survivors: Vec<_> = reports.filter_map(|report| Some((self.lost_original(current, report)?, report))).collect();
         let mut writer = Writer::outside_log(self, now);
         survivors.iter().map(|(lost, report)| writer.adopt_survivor(lost, report)).collect()

@@ -27,7 +27,7 @@ use crate::{
 };
 use floe_api::recovery::{ClusterSnapshot, RecoveryPlan, RecoveryRequest, RecoveryStatus, WaitingNode};
 use floe_consensus::ReadError;
-use floe_model::{Node, NodeId, NodeStatus, ids::short, node::SchedulingEligibility};
+use floe_model::{Node, NodeId, NodeStatus, ids::short, node::SchedulingEligibility, volume_operation::VolumeKey};
 use floe_restic::{Listing, Repository};
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,
@@ -80,7 +80,7 @@ pub(crate) async fn status(server: &Server) -> Result<RecoveryStatus, RecoverErr
 }
 
 /// Restores the state unless an earlier call has, and returns what is left to do.
-pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Result<RecoveryPlan, RecoverError> {
+pub(crate) async fn recover(server: &Server, request: &RecoveryRequest, with_files: Vec<VolumeKey>) -> Result<RecoveryPlan, RecoverError> {
     let Some(repository) = server.backups().repository() else {
         return refused("this server has no backup repository: set backup.repository, or cluster.backup in the inventory");
     };
@@ -127,7 +127,7 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest) -> Resul
     let stamp = Stamp { now: server.now(), seed: server.consensus().random() };
     let (state, bytes, survivors) = blocking(move || {
         let mut state = archive.state;
-        let survivors = state.adopt_surviving_volumes(&current, stamp.now);
+        let survivors = state.adopt_surviving_volumes(&current, &with_files, stamp.now);
         let state = adapt(state, &current, writers, stamp)?;
         let bytes = archive::encode(&state, archive.metadata.origin())?;
         Ok::<_, RecoverError>((state, bytes, survivors))

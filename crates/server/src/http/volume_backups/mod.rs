@@ -19,7 +19,11 @@ use floe_api::{
     types::BackupRepositoryStatus,
 };
 use floe_control::volumes::schedule::{Maintenance, next_check};
-use floe_model::{Namespace, backup_policy::VOLUME_BACKUPS_SINCE, volume_operation::DataOperation};
+use floe_model::{
+    Namespace,
+    backup_policy::VOLUME_BACKUPS_SINCE,
+    volume_operation::{DataOperation, VolumeKey},
+};
 use floe_restic::{BackupState, Listing, VolumeBackup, volume_backups};
 use floe_state::{Change, Command, State, Table, Topic, known_volumes::KnownVolume, volume_operations::DataChange};
 use std::sync::Arc;
@@ -90,6 +94,19 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str()) && !has_passed(known)
     };
     run_blocking(|| Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta))
+}
+
+/// The marked volumes that are not empty. A directory keeps its mark when its files are deleted.
+pub(super) async fn marked_with_files(ctx: &Ctx, state: &State) -> Vec<VolumeKey> {
+    let marked: Vec<_> = state.volume_marks().filter(|row| row.record.found.is_some()).map(|row| row.record.volume.clone()).collect();
+    let mut found = Vec::new();
+    for volume in marked {
+        match select::is_empty(ctx, state, &volume).await.map_err(Failure::into_message) {
+            Ok(is_empty) => found.extend((!is_empty).then(|| volume.key())),
+            Err(error) => tracing::warn!(%volume, error, "cannot tell whether a volume has survived"),
+        }
+    }
+    found
 }
 
 pub(super) async fn operations(ctx: &Ctx) -> Result<Reply, Failure> {
