@@ -287,8 +287,10 @@ with subtest("nothing was lost, and the task never noticed"):
 with subtest("certificates are renewed by themselves, and the cluster outlives the first ones"):
     renewed = lambda machine: machine.succeed("journalctl --unit floe.service --output cat | grep --count 'certificate is renewed' || true").strip()
     t.assertEqual([renewed(machine) for machine in machines], ["0"] * 4, "before two thirds of their 30 days are over")
+    # The clocks are still hours apart, and a server refuses a certificate from its future.
+    later = int(one.succeed("date --date '+21 days' +%s"))
     for machine in machines:
-        machine.succeed("date --set '+21 days'")
+        machine.succeed(f"date --set @{later}")
     for machine in machines:
         wait_for(f"{machine.name} has its next one", lambda: renewed(machine) == "1", timeout=150)
     for machine in machines:
