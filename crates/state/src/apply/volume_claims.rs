@@ -29,6 +29,8 @@ impl Writer<'_> {
         for volume in volumes_of(alloc) {
             match claimable_volume_id(&node, &volume) {
                 Some(id) => self.write_claim(alloc, &node, &volume, id),
+                // The directory has vanished since the plan was made, and the claim still says where the data belongs.
+                None if self.supports_marks() && !node.host_volumes.contains_key(&volume.name) => {}
                 None => drop(self.remove::<VolumeClaim>(&key_of(alloc, &volume))),
             }
         }
@@ -191,5 +193,28 @@ fn never_ran(alloc: &Allocation) -> bool {
     matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Complete) && {
         let states = alloc.task_states.unpack();
         !states.is_empty() && states.values().all(|task| task.started_at.is_never())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::State;
+    use floe_model::{Job, TaskGroup, node::HostVolumeInfo, volume::VolumeRequest, volume_mark::MARKS_SINCE};
+
+    #[test]
+    fn a_placement_keeps_the_claim_on_a_volume_that_has_just_vanished() {
+        let request = VolumeRequest { volume_type: "host".into(), source: "data".into(), sticky: true, ..VolumeRequest::default() };
+        let group = TaskGroup { volumes: [("data".into(), request)].into(), ..TaskGroup::default() };
+        let alloc = Allocation { job: Some(Arc::new(Job { task_groups: vec![group], ..Job::default() })), ..Allocation::default() };
+        for (cluster_version, kept) in [(MARKS_SINCE - 1, 0), (MARKS_SINCE, 1)] {
+            let mut state = State { cluster_version, ..State::default() };
+            let offering = Node { host_volumes: [("data".into(), HostVolumeInfo::default())].into(), ..Node::default() };
+            for (node, claims) in [(offering, 1), (Node::default(), kept)] {
+                state.set_node(Arc::new(node));
+                Writer::outside_log(&mut state, Timestamp::NEVER).claim_data(&alloc);
+                assert_eq!(state.volume_claims().count(), claims);
+            }
+        }
     }
 }
