@@ -223,5 +223,8 @@ pub(super) fn blame_node(state: &State, job: &Job, mut finding: Finding) -> Find
     let Some(node) = missing.filter_map(displaced).next() else { return finding };
     let status = if node.status.is_unreachable() { node.status.as_str() } else { "drained" };
     finding.problem.node_name.clone_from(&node.name);
-    finding.cause(format!("It ran on node {}, which is {status}.", node.name))
+    let rejoined = state.rejoined_as(&node.id, &node.name).filter(|_| !state.is_agent_revoked(node.id.as_str()));
+    finding
+        .cause(format!("It ran on node {}, which is {status}.", node.name))
+        .causes(rejoined.map(|_| format!("A node of that name is ready. If it is the same machine, run floe node revoke {}", node.id)))
 }

@@ -256,6 +256,8 @@ fn a_restore_does_not_displace_the_volumes_of_a_node_that_was_reset() {
         world.file("a.token", text(&server.api().put("/v1/operator/join-token", &json!({ "Role": "client" }))["Token"]));
         a.start();
         wait_until_lost(&server, &node);
+        let advice = format!("same machine, run floe node revoke {}", text(&node));
+        eventually(&advice, || server.api().get("/v1/problems").to_string().contains(&advice).then_some(()));
         for job in &jobs {
             world.floe(&["volume", "restore", "-yes", job.id()]).fails(1, &[&format!("floe node revoke {}", text(&node))]);
         }
