@@ -73,7 +73,7 @@ fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
 fn unreported_node_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let name = alloc_name(&job.id, &group.name, 0);
     let volume = DataVolume::all(job, group, &name).into_iter().next().filter(|_| view.restored().index > 0)?;
-    let node = &view.nodes().find(|node| view.lacks_report_of(node) && view.rejoined_as(&node.id, &node.name).is_none())?.name;
+    let node = &view.nodes().find(|node| view.lacks_report_of(node))?.name;
     view.data_locations(PendingAlloc { job, group, name: &name }).is_empty().then(|| {
         format!(
             "group {:?}: node {node} has not reported its volumes since a snapshot was restored, so {volume} may start empty on another \
