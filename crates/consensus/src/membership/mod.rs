@@ -19,6 +19,7 @@ use crate::{
     raft_types::{StoredMembership, WatchReceiver},
 };
 use std::{fmt, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +70,24 @@ impl Consensus {
     /// See [`ChangeError`]; mainly if it is the last voter or too few of the others are reachable.
     pub async fn remove(&self, id: ServerId) -> Result<(), ChangeError> {
         self.change(Change::Remove(id)).await
+    }
+
+    /// Like [`Consensus::remove`], but if an election interrupts the removal, it is completed under the next leader.
+    ///
+    /// # Errors
+    /// As for [`Consensus::remove`].
+    pub async fn remove_across_elections(&self, id: ServerId) -> Result<(), ChangeError> {
+        let end = deadline_in(self.timings().deadline);
+        let first = self.remove(id.clone()).await;
+        while matches!(first, Err(ChangeError::Unknown { .. })) && id != *self.id() && Instant::now() < end {
+            let is_gone = self.linearizable().await.is_ok() && self.members().iter().all(|member| member.id != id);
+            // Whatever fails here, the outcome of the first attempt remains unknown.
+            if is_gone || self.remove(id.clone()).await.is_ok() {
+                return Ok(());
+            }
+            sleep(self.timings().heartbeat).await;
+        }
+        first
     }
 
     /// Checks whether [`Consensus::remove`] would be accepted. Only the leader knows which servers are reachable; other servers return

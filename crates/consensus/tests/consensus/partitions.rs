@@ -1,7 +1,7 @@
 //! Partitions, crashes and shutdowns: the remaining servers continue, and acknowledged writes survive.
 
 use crate::support::{
-    net::{Cluster, Writer},
+    net::{Cluster, Writer, id},
     *,
 };
 use floe_consensus::ProposeError;
@@ -164,5 +164,22 @@ async fn leader_transfers_leadership_on_shutdown() {
     assert!(started.elapsed() < Duration::from_millis(1500), "leadership moved by election timeout, not by transfer");
     assert_eq!(cluster.get(&next).status().term, term + 1);
     cluster.get(&next).propose(register_node("n")).await.unwrap();
+    cluster.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_removal_is_completed_under_the_next_leader() {
+    let cluster = Cluster::bootstrap(&["a", "b", "c", "d"]).await;
+    let first = cluster.leader().await;
+    let (server, others) = (cluster.get(&first), cluster.others(&first));
+    let others: Vec<&str> = others.iter().map(String::as_str).collect();
+    cluster.net.isolate(&first, &others);
+    let heal = async {
+        server.leadership().wait_for(|l| !l.is_leader).await.unwrap();
+        cluster.net.heal();
+    };
+    let (removed, ()) = tokio::join!(server.remove_across_elections(id(others[0])), heal);
+    removed.unwrap();
+    wait_for("three members", || (server.members().len() == 3).then_some(())).await;
     cluster.close().await;
 }

@@ -93,7 +93,7 @@ pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
     // Revoke before removing, so that the server cannot rejoin in between.
     ctx.server()?.propose(Command::RefuseAgent { id: member.id.to_string() }).await?;
     let is_another = member.id != *consensus.id();
-    consensus.remove(member.id).await.map_err(failure)?;
+    consensus.remove_across_elections(member.id).await.map_err(failure)?;
     if is_another {
         wait_for_change(consensus).await;
     }
