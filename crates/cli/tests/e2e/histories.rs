@@ -202,6 +202,8 @@ fn send(api: Api, request: &Request, success: &Output) -> Outcome {
         409 => Outcome::Completed(RegisterOutput::Swapped(false)),
         _ if text.contains("Enforcing job modify index") => Outcome::Completed(RegisterOutput::Swapped(false)),
         _ if text.contains("no cluster leader") => Outcome::Refused,
+        // A restarted agent replaces its local token just after it has bound its port.
+        403 if text == "ACL token not found" => Outcome::Refused,
         status => {
             assert!(status >= 500, "{status}: {text}");
             Outcome::Unknown
