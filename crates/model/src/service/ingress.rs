@@ -25,7 +25,9 @@ pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFIC
 pub fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         let has_only_allowed = label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        (1..=63).contains(&label.len()) && has_only_allowed && !label.starts_with('-') && !label.ends_with('-')
+        // Caddy refuses its whole configuration for one label that it cannot decode.
+        let is_decodable = || label.strip_prefix("xn--").is_none_or(|encoded| idna::punycode::decode(encoded).is_some());
+        (1..=63).contains(&label.len()) && has_only_allowed && is_decodable() && !label.starts_with('-') && !label.ends_with('-')
     };
     let name = text.strip_prefix("*.").unwrap_or(text);
     let has_top_level = name.rsplit_once('.').is_some_and(|(_, last)| last.starts_with(|c: char| c.is_ascii_lowercase()));
@@ -85,6 +87,14 @@ mod tests {
             "a.com/x",
             &too_long,
         ] {
+            assert!(!is_hostname(bad), "{bad}");
+        }
+    }
+
+    #[test]
+    fn internationalized_labels_must_decode() {
+        assert!(is_hostname("xn--bcher-kva.xn--p1ai"));
+        for bad in ["xn--bcher-kv.example", "www.xn--mnchen-3y.de", "xn---kva.example", "xn--99999a.example", "xn--999999999999a.example"] {
             assert!(!is_hostname(bad), "{bad}");
         }
     }

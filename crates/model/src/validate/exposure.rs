@@ -75,8 +75,9 @@ pub(super) fn hostnames(report: &mut Report, group: &TaskGroup, s: &Service) {
         return;
     }
     for host in s.all_hostnames().filter(|host| !is_hostname(host)) {
+        let punycode = if host.contains("xn--") { ", and with valid Punycode after xn--" } else { "" };
         report.error(format_args!(
-            "host name {} must be a DNS name such as shop.example.com or *.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path",
+            "host name {} must be a DNS name such as shop.example.com or *.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path{punycode}",
             quoted(host)
         ));
     }
