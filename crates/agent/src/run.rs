@@ -542,6 +542,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
         region: config.region.clone(),
         authoritative_region: config.authoritative_region.clone(),
         datacenter: config.datacenter.clone(),
+        remote_api: config.api.as_ref().map(|api| api.bind),
         workers: config.file.server.num_schedulers.map_or(default.workers, usize::from),
         heartbeat: config.heartbeat(),
         gc_thresholds: config.gc_thresholds(),
@@ -572,7 +573,6 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         reloadable_config(config, shared.data_dir.path());
     let client = &config.file.client;
     let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
-    let remote_api = config.api.as_ref().filter(|_| config.server);
     ClientConfig {
         name: config.name.clone(),
         region: config.region.clone(),
@@ -583,8 +583,8 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         version: VERSION,
         revision: revision(),
         http_addr: shared.http.to_string(),
-        // Nomad's clients try this address before the servers, and give up if it refuses them. A client agent refuses exec and file access.
-        remote_api: remote_api.map(|api| (SocketAddr::new(api.bind, shared.http.port()), api.tls != ApiTls::Off)),
+        is_server: config.server,
+        remote_api: config.api.as_ref().map(|api| (SocketAddr::new(api.bind, shared.http.port()), api.tls != ApiTls::Off)),
         rpc_addr: shared.rpc.clone(),
         node_id: shared.identity.as_ref().map(|i| i.credentials.me().id.to_string().into()),
         servers,

@@ -31,7 +31,9 @@ pub struct ClientConfig {
     pub revision: &'static str,
     /// The address of the node's HTTP API, `host:port`.
     pub http_addr: String,
-    /// Where this agent serves the whole API to other machines, if it does, and whether with TLS.
+    /// Whether this agent is also a server.
+    pub is_server: bool,
+    /// Where this agent serves the API to other machines, if it does, and whether with TLS.
     pub remote_api: Option<(std::net::SocketAddr, bool)>,
     /// Where this agent listens for RPC, `host:port`.
     pub rpc_addr: String,

@@ -237,6 +237,9 @@ pub fn store_attribute(store: &str) -> String {
 /// Node attribute: `true` if containers may join host namespaces.
 pub const HOST_NAMESPACES: &str = "floe.host_namespaces";
 
+/// The attribute with the address of the agent's HTTP API, as `host:port`. It is a loopback address unless `addresses.http` is set.
+pub const HTTP_ADDRESS_ATTRIBUTE: &str = "unique.floe.http_address";
+
 /// The attribute with the agent's RPC address, as `host:port`.
 pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
 

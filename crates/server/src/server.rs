@@ -25,7 +25,7 @@ use floe_control::{
 };
 use floe_keyring::Keks;
 use floe_model::{JobType, StringMap, Timestamp};
-use floe_problems::FloatingIpStatus;
+use floe_problems::{FloatingIpStatus, find::ScalingErrors};
 use floe_state::{Command, Outcome, State, command::Refusal};
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError, RwLock},
@@ -51,6 +51,8 @@ pub struct ServerConfig {
     pub datacenter: String,
     /// The port of the agent's HTTP API.
     pub http_port: u16,
+    /// The address on which the agent serves the HTTP API to other machines, if it does.
+    pub remote_api: Option<std::net::IpAddr>,
     /// Number of scheduler workers.
     pub workers: usize,
     /// Heartbeat timing, which determines when a silent node is marked down.
@@ -79,6 +81,7 @@ impl Default for ServerConfig {
             authoritative_region: None,
             datacenter: "dc1".to_owned(),
             http_port: floe_api::HTTP_PORT,
+            remote_api: None,
             workers: std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get),
             heartbeat: Timing::default(),
             gc_thresholds: Thresholds::default(),
@@ -137,6 +140,7 @@ struct Inner {
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
     floating_ip_status: Mutex<FloatingIpStatus>,
+    scaling_errors: Mutex<ScalingErrors>,
     host_health: Mutex<StringMap>,
     revoked_callers: RevokedCallers,
     replication_error: Mutex<Option<String>>,
@@ -180,6 +184,7 @@ impl Server {
             workers,
             providers: Default::default(),
             floating_ip_status: Mutex::default(),
+            scaling_errors: Mutex::default(),
             host_health: Mutex::default(),
             revoked_callers: RevokedCallers::default(),
             replication_error: Mutex::default(),
@@ -242,6 +247,11 @@ impl Server {
     /// What this server, as the leader, finds wrong with the floating IP.
     pub(crate) fn floating_ip_status(&self) -> std::sync::MutexGuard<'_, FloatingIpStatus> {
         self.inner.floating_ip_status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The errors of this server's autoscaler, while it leads.
+    pub(crate) fn scaling_errors(&self) -> std::sync::MutexGuard<'_, ScalingErrors> {
+        self.inner.scaling_errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the member tags that describe the health of this server's host. Empty ones are left out.

@@ -13,12 +13,14 @@ pub struct NodeDetails(pub Node);
 /// The address at which other machines reach the node, without a port. The API usually listens on loopback or on all addresses, and its
 /// address then does not identify the node.
 pub(super) fn advertised_host(node: &Node) -> String {
-    let api_host = node.http_addr.rsplit_once(':').map_or(node.http_addr.as_str(), |(host, _)| host).trim_matches(['[', ']']);
-    if api_host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
-        floe_model::endpoint::node_address(node).trim_matches(['[', ']']).to_owned()
-    } else {
-        api_host.to_owned()
-    }
+    remote_api_host(node).map_or_else(|| floe_model::endpoint::node_address(node).trim_matches(['[', ']']).to_owned(), str::to_owned)
+}
+
+/// The host of the node's API, unless it would lead a caller to the caller's own machine.
+fn remote_api_host(node: &Node) -> Option<&str> {
+    let host = node.http_addr.rsplit_once(':').map_or(node.http_addr.as_str(), |(host, _)| host).trim_matches(['[', ']']);
+    let is_local = host.is_empty() || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    (!is_local).then_some(host)
 }
 
 impl Serialize for NodeDetails {
@@ -35,6 +37,10 @@ impl Serialize for NodeDetails {
         if let Some(Value::Object(fields)) = value.get_mut("NodeResources") {
             fields.insert("NodeNetworks".to_owned(), networks.collect());
             fields.insert("Processors".to_owned(), json!({"Topology": {"Cores": cores.collect::<Value>()}}));
+        }
+        // Nomad's clients send their token to this address for logs, files and exec. If it is empty, they ask the server.
+        if let Some(address) = value.get_mut("HTTPAddr").filter(|_| remote_api_host(node).is_none()) {
+            *address = json!("");
         }
         // Nodes authenticate with certificates. Nomad always sends this field empty.
         value.as_object_mut().map(|fields| fields.insert("SecretID".to_owned(), json!("")));

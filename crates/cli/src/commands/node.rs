@@ -185,7 +185,7 @@ fn show_header(node: &Node, verbose: bool) {
         ("Class", if node.node_class.is_empty() { "<none>".to_owned() } else { node.node_class.clone() }),
         ("DC", node.datacenter.clone()),
         ("Address", NodeListStub::from(node).address),
-        ("HTTP Address", node.http_addr.clone()),
+        ("HTTP Address", node.attributes.get(floe_model::node::HTTP_ADDRESS_ATTRIBUTE).unwrap_or(&node.http_addr).clone()),
         ("Eligibility", output::status(node.scheduling_eligibility.as_str())),
         ("Drain", drain(node)),
         ("Status", format_status(node.status, &node.status_description)),

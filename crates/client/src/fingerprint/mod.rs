@@ -63,11 +63,18 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_model::node::REVISION_ATTRIBUTE, config.revision.to_owned());
     set("nomad.service_discovery", "true".to_owned());
     set(PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS.to_owned());
+    set(floe_model::secret::CHECK_ATTRIBUTE, "true".to_owned());
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
     let address = interfaces::address(config.advertise_ip, &config.network.bridge);
     set("unique.network.ip-address", address.ip.clone());
+    let http_addr = match config.remote_api {
+        Some((api, _)) if api.ip().is_unspecified() => floe_tasks::env::host_and_port(&address.ip, api.port().into()),
+        Some((api, _)) => api.to_string(),
+        None => config.http_addr.clone(),
+    };
+    set(floe_model::node::HTTP_ADDRESS_ATTRIBUTE, http_addr.clone());
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());
     set("nomad.bridge.hairpin_mode", config.network.hairpin.to_string());
     if let Ok(nix) = checks.packages {
@@ -92,12 +99,10 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
         node_pool: config.node_pool.clone(),
         node_class: config.node_class.clone(),
         meta: config.meta.clone(),
-        http_addr: match config.remote_api {
-            Some((api, _)) if api.ip().is_unspecified() => floe_tasks::env::host_and_port(&address.ip, api.port().into()),
-            Some((api, _)) => api.to_string(),
-            None => config.http_addr.clone(),
-        },
-        tls_enabled: config.remote_api.is_some_and(|(_, has_tls)| has_tls),
+        // Nomad's clients try this address before the servers, and give up if it refuses them. A client agent refuses exec and file access,
+        // so it registers its loopback address, which the API does not advertise.
+        http_addr: if config.is_server { http_addr } else { config.http_addr.clone() },
+        tls_enabled: config.is_server && config.remote_api.is_some_and(|(_, has_tls)| has_tls),
         cgroup_parent: config.cgroup_parent.clone(),
         ..Node::default()
     };
@@ -119,9 +124,13 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
 fn consul(node: &mut Node, config: &ClientConfig) {
     use floe_model::{service::feed::CONSUL_API_ATTRIBUTE, variable::kv};
     node.attributes.insert(kv::NODE_ATTRIBUTE.to_owned(), "true".to_owned());
-    if let Some(consul) = config.stores.get(&floe_template::Store::Consul) {
-        let paths: Vec<&str> = consul.paths.iter().map(|path| if path.is_empty() { "/" } else { path.as_str() }).collect();
-        node.attributes.insert(kv::CONSUL_PATHS_ATTRIBUTE.to_owned(), paths.join(","));
+    for (store, settings) in &config.stores {
+        let attribute = match store {
+            floe_template::Store::Consul => kv::CONSUL_PATHS_ATTRIBUTE,
+            floe_template::Store::Vault => floe_model::secret::VAULT_PATHS_ATTRIBUTE,
+        };
+        let paths: Vec<&str> = settings.paths.iter().map(|path| if path.is_empty() { "/" } else { path.as_str() }).collect();
+        node.attributes.insert(attribute.to_owned(), paths.join(","));
     }
     if let Some(port) = config.consul_api_port {
         node.attributes.insert(CONSUL_API_ATTRIBUTE.to_owned(), port.to_string());
