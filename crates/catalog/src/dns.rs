@@ -57,6 +57,8 @@ pub struct Request<'a> {
     pub namespace: &'a Namespace,
     /// Whether the query arrived over TCP.
     pub is_tcp: bool,
+    /// Whether the sender is a task on the bridge, which has its own loopback.
+    pub is_bridged: bool,
     /// Whether an external Consul is available for `.consul` names that the catalog lacks.
     pub has_consul: bool,
     /// Selects the first instance in the rotation.
@@ -163,7 +165,8 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             if all.is_empty() && to_consul {
                 return Err(Action::ForwardToConsul);
             }
-            let all = if all.is_empty() && service.namespace.is_none() { agents(catalog, &service) } else { all };
+            let listed_agents = if all.is_empty() && service.namespace.is_none() { agents(catalog, request, &service) } else { Vec::new() };
+            let all = if all.is_empty() { listed_agents.iter().collect() } else { all };
             if catalog.version().is_none() {
                 return Ok(ResponseCode::ServFail);
             }
@@ -261,9 +264,16 @@ fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, ca
 }
 
 /// The agents that are listed under the service's name.
-fn agents<'a>(catalog: &'a Catalog, service: &ServiceName<'_>) -> Vec<&'a Instance> {
+///
+/// A server is listed on loopback only if the whole cluster is on one machine. A bridged task gets a node's address for it.
+fn agents(catalog: &Catalog, request: Request<'_>, service: &ServiceName<'_>) -> Vec<Instance> {
+    let is_usable = |agent: &&Instance| !request.is_bridged || !agent.address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let for_sender = |agent: &Instance| {
+        let address = [agent].into_iter().chain(catalog.agents.iter()).find(is_usable)?.address.clone();
+        Some(Instance { address, ..agent.clone() })
+    };
     let is_in_datacenter = |agent: &&Instance| service.datacenter.is_none_or(|name| agent.datacenter.eq_ignore_ascii_case(name));
-    catalog.agents.iter().filter(|agent| agent.key.name == service.name).filter(is_in_datacenter).collect()
+    catalog.agents.iter().filter(|agent| agent.key.name == service.name).filter(is_in_datacenter).filter_map(for_sender).collect()
 }
 
 /// The instances that may receive traffic, in rotating order. As in Consul, a warning does not exclude one from `.consul`.

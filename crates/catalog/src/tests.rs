@@ -56,7 +56,8 @@ fn node() -> Responder {
 }
 
 fn dispatch(catalog: &Catalog, packet: &[u8], edit: impl FnOnce(&mut Request<'_>)) -> Action {
-    let mut request = Request { packet, namespace: &"default".into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
+    let mut request =
+        Request { packet, namespace: &"default".into(), is_tcp: false, is_bridged: false, has_consul: false, seed: 0, node: &node() };
     edit(&mut request);
     handle(catalog, request)
 }
@@ -68,8 +69,15 @@ fn message(action: Action) -> Message {
 
 /// Resolves a name and formats the answers or the error code.
 fn resolve(namespace: &str, name: &str, kind: RecordType) -> String {
-    let request =
-        Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
+    let request = Request {
+        packet: &query(name, kind),
+        namespace: &namespace.into(),
+        is_tcp: false,
+        is_bridged: false,
+        has_consul: false,
+        seed: 0,
+        node: &node(),
+    };
     format_response(&message(handle(&catalog(), request)))
 }
 
@@ -327,9 +335,27 @@ fn agents_resolve_unless_a_job_or_consul_has_their_name() {
     restored.apply(catalog.snapshot());
     let packet = query("nomad.service.consul", A);
     for (namespace, expected) in [("other", "10.9.0.1"), ("team", "10.0.0.7")] {
-        let request = Request { packet: &packet, namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
+        let request = Request {
+            packet: &packet,
+            namespace: &namespace.into(),
+            is_tcp: false,
+            is_bridged: false,
+            has_consul: false,
+            seed: 0,
+            node: &node(),
+        };
         let answers = message(handle(&restored, request)).answers;
         assert_eq!(answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>(), [expected]);
     }
     assert_eq!(dispatch(&restored, &packet, |request| request.has_consul = true), Action::ForwardToConsul);
+}
+
+#[test]
+fn bridged_tasks_get_the_nodes_address_for_a_server_on_loopback() {
+    let mut catalog = Catalog::default();
+    let agents = Some(vec![instance("default", "nomad", "127.0.0.1", Passing), instance("default", "nomad-client", "10.9.0.1", Passing)]);
+    catalog.apply([CatalogFrame { agents, version: Some((1, 1)), ..CatalogFrame::default() }]);
+    let packet = query("nomad.service.consul", A);
+    let address = |is_bridged| format_response(&message(dispatch(&catalog, &packet, |request| request.is_bridged = is_bridged)));
+    assert_eq!([false, true].map(address), ["127.0.0.1", "10.9.0.1"]);
 }

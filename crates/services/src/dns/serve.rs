@@ -103,7 +103,10 @@ impl Server {
         let namespace = context.namespaces.get(&source).unwrap_or(&self.default_namespace);
         let seed = usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0);
         let has_consul = context.settings.consul.is_some();
-        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, has_consul, seed, node: &self.node })
+        // The host's own queries come from the bridge's address.
+        let is_bridged =
+            context.subnet.is_some_and(|subnet| matches!(source, IpAddr::V4(ip) if subnet.contains(ip) && ip != subnet.gateway()));
+        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, is_bridged, has_consul, seed, node: &self.node })
     }
 
     /// Executes an action. The target of an alias is resolved like a query from the same sender.
