@@ -18,8 +18,9 @@ job "db" {
     }
 
     service {
-      name = "db"
-      port = "sql"
+      name     = "db"
+      port     = "sql"
+      provider = "nomad"
 
       check {
         type     = "tcp"

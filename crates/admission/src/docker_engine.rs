@@ -10,7 +10,7 @@ use floe_model::{
 };
 
 const BRIDGE_ADDRESS: &str = "172.17.0.1";
-const BRIDGE_ATTRIBUTE: &str = "attr.driver.docker.bridge_ip";
+pub(crate) const BRIDGE_ATTRIBUTE: &str = "attr.driver.docker.bridge_ip";
 
 /// The warnings for a canonical job.
 pub(crate) fn warnings(job: &Job) -> Vec<String> {

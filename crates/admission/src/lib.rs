@@ -4,26 +4,37 @@
 //! [`Cluster`], and has already checked the submitter's permissions.
 #![forbid(unsafe_code)]
 
+mod agent_api;
 mod backups;
+mod connect_ports;
+mod consul_names;
 mod consul_port;
+mod consul_provider;
 mod cron;
 mod default_disk;
 mod dependencies;
 mod docker_engine;
 mod group_defaults;
+mod host_mode;
 mod ingress;
 mod keys;
 mod legacy_ports;
+mod mentions;
 mod network;
 mod node_features;
+mod node_values;
 mod pipeline;
+mod prefill;
 mod preserve;
 mod propagation;
 mod request;
 mod scope;
+mod secrets;
 mod spec;
 mod uploads;
 
-pub use pipeline::{admit, needs_current_state, validate};
+pub use pipeline::{admit, needs_current_state, validate, validate_with};
+pub use prefill::{clear_unstated, prefill};
 pub use preserve::{preserve_counts, preserve_resources};
-pub use request::{Cluster, Operation, Rejection, Request};
+pub use request::{Cluster, Operation, Rejection, Request, ServerApi};
+pub use secrets::VariableAccess;

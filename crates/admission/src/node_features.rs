@@ -3,7 +3,7 @@
 //! These are not errors, because such a node may join later.
 
 use crate::request::MAX_WARNINGS;
-use floe_model::{Job, Node, NodeStatus, container_network::cni_networks, device::DeviceName, group::Constraint, node::store_attribute};
+use floe_model::{Job, Node, container_network::cni_networks, device::DeviceName, group::Constraint, node::store_attribute};
 use floe_state::State;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ enum Feature<'a> {
 
 /// The warnings for a canonical job. There are none without nodes, because placement already reports that.
 pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
-    let nodes = || state.nodes().filter(|node| node.status != NodeStatus::Down && floe_scheduler::is_in_datacenter_and_pool(job, node));
+    let nodes = || crate::mentions::nodes(job, state);
     let features = required_features(job);
     if features.is_empty() || nodes().next().is_none() {
         return Vec::new();

@@ -20,14 +20,19 @@ enum Stage {
     /// Also receives the unknown fields.
     Job(fn(&mut Job, &[String]) -> Outcome),
     Both(fn(&mut Job, &Cluster<'_>) -> Outcome),
+    /// Only warns, and is skipped without a cluster.
+    Advice(fn(&Job, &Cluster<'_>) -> Vec<String>),
 }
 
 const SUBMIT: &[Operation] = &[Register, Plan];
+const CHECK: &[Operation] = &[Register, Plan, Validate];
 
 const PIPELINE: &[(&[Operation], Stage)] = &[
     (&[Register, Revert, Dispatch, Scale], Stage::Cluster(check_registration_allowed)),
     // Defaults that depend on the cluster or the stored job. They must see which fields the submitter left unset.
     (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
+    (CHECK, Stage::Advice(|job, cluster| crate::consul_provider::warnings(job, cluster.state))),
+    (CHECK, Stage::Job(|job, _| Ok(crate::host_mode::warnings(job)))),
     (SUBMIT, Stage::Both(keep_service_names)),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(crate::legacy_ports::qualify(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::group_defaults::mark(job, cluster.stored(job), cluster.state.cluster_version())))),
@@ -56,10 +61,17 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     ),
     (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::consul_port::warnings(job, cluster.state)))),
+    (CHECK, Stage::Job(|job, _| Ok(crate::connect_ports::tag_warnings(job)))),
+    (CHECK, Stage::Advice(|job, cluster| crate::connect_ports::caller_warnings(job, cluster.state))),
+    (CHECK, Stage::Advice(crate::agent_api::warnings)),
+    (CHECK, Stage::Advice(|job, cluster| crate::consul_port::warnings(job, cluster.state))),
+    (CHECK, Stage::Advice(|job, cluster| crate::consul_names::warnings(job, cluster.state))),
+    (CHECK, Stage::Advice(|job, cluster| crate::node_values::warnings(job, cluster.state))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(node_features::warnings(job, cluster.state)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(backups::warnings(job, cluster)))),
+    (&[Plan, Validate], Stage::Advice(crate::secrets::warnings)),
+    (&[Register, Revert], Stage::Both(|job, cluster| Ok(crate::secrets::check(job, cluster)?))),
     // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(scope::check(job, cluster.state, cluster.now)?))),
 ];
@@ -75,6 +87,7 @@ pub fn admit(Request { operation, mut job, unknown_fields, cluster }: Request<'_
             (Stage::Cluster(run), _, Some(cluster)) => run(cluster),
             (Stage::Job(run), Some(job), _) => run(job, unknown_fields),
             (Stage::Both(run), Some(job), Some(cluster)) => run(job, cluster),
+            (Stage::Advice(run), Some(job), _) => Ok(cluster.map(|cluster| run(job, cluster)).unwrap_or_default()),
             _ => Err(format!("admission of {operation:?} lacks the job or the cluster").into()),
         }?);
     }
@@ -86,7 +99,18 @@ pub fn admit(Request { operation, mut job, unknown_fields, cluster }: Request<'_
 /// # Errors
 /// [`Rejection::Invalid`], with every problem found.
 pub fn validate(job: &mut Job, unknown_fields: &[String]) -> Result<Vec<String>, Rejection> {
-    let check = |job: &mut Job| admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster: None });
+    validate_with(job, unknown_fields, None)
+}
+
+/// Like [`validate`]. If the job is for the cluster's region, also warns about addresses and names that would not work there.
+///
+/// # Errors
+/// As [`validate`], whatever the cluster.
+pub fn validate_with(job: &mut Job, unknown_fields: &[String], cluster: Option<&Cluster<'_>>) -> Result<Vec<String>, Rejection> {
+    let check = |job: &mut Job| {
+        let cluster = cluster.filter(|cluster| ["", floe_model::ids::DEFAULT_REGION, cluster.region].contains(&job.region.as_str()));
+        admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster })
+    };
     if job.regions().next().is_none() {
         return check(job);
     }
@@ -111,6 +135,7 @@ pub fn needs_current_state(job: &Job) -> bool {
         || container_network::relies_on_default(job)
         || service_name::relies_on_default(job)
         || crate::keys::depends_on_state(job)
+        || crate::secrets::depends_on_state(job)
         || crate::cron::depends_on_stored(job)
         || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()
@@ -168,7 +193,9 @@ mod tests {
             keyring_problem: None,
             is_management: false,
             has_backup_repository: false,
+            variables: Default::default(),
             ingress_warnings: &Vec::new,
+            server_api: &Default::default,
         };
         admit(Request { operation, job, unknown_fields: &[], cluster: Some(&cluster) })
     }

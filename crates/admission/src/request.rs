@@ -13,7 +13,7 @@ pub enum Operation {
     Register,
     /// A dry run of registration.
     Plan,
-    /// Checking a job without a cluster.
+    /// Checking a job. A cluster is optional, and only adds warnings.
     Validate,
     /// Storing an earlier version again.
     Revert,
@@ -31,7 +31,7 @@ pub struct Request<'a> {
     pub job: Option<&'a mut Job>,
     /// The paths of the request's unknown fields.
     pub unknown_fields: &'a [String],
-    /// The cluster context; `None` for validation.
+    /// The cluster context; optional for validation.
     pub cluster: Option<&'a Cluster<'a>>,
 }
 
@@ -51,8 +51,23 @@ pub struct Cluster<'a> {
     pub is_management: bool,
     /// Whether the server has a backup repository.
     pub has_backup_repository: bool,
+    /// Access to the variables that tasks read.
+    pub variables: crate::VariableAccess<'a>,
     /// Returns warnings about ingress nodes. Called only for jobs with host names.
     pub ingress_warnings: &'a dyn Fn() -> Vec<String>,
+    /// Returns where this server's HTTP API listens.
+    pub server_api: &'a dyn Fn() -> ServerApi,
+}
+
+/// Where a server's HTTP API listens. The state does not record this, so admission assumes that all servers are alike.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ServerApi {
+    /// The API's port.
+    pub port: u16,
+    /// Whether it listens on the server's address, besides loopback.
+    pub is_remote: bool,
+    /// Whether the service `nomad` lists a loopback address, as on a single machine.
+    pub is_listed_on_loopback: bool,
 }
 
 impl<'a> Cluster<'a> {

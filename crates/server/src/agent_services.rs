@@ -2,6 +2,7 @@
 //! each read, and never stored. A job's service of the same name takes precedence.
 
 use crate::Server;
+use floe_admission::ServerApi;
 use floe_model::{
     Node, NodeId, NodeStatus, ServiceRegistration,
     endpoint::node_address,
@@ -12,6 +13,7 @@ use floe_model::{
     variable::kv::Source,
 };
 use floe_state::State;
+use std::net::IpAddr;
 
 const SERVERS: &str = "nomad";
 const CLIENTS: &str = "nomad-client";
@@ -51,6 +53,16 @@ pub(crate) fn for_dns(server: &Server, state: &State) -> Vec<Instance> {
 /// The instance that only the node's own DNS server lists.
 pub(crate) fn for_own_dns(node: &Node) -> Option<Instance> {
     consul_api(node).map(|agent| Instance::for_node(&agent, &NodeId::default()))
+}
+
+/// How this server's API relates to the addresses that [`servers`] lists.
+pub(crate) fn server_api(server: &Server) -> ServerApi {
+    let peers = server.consensus().status().peers;
+    let listed: Vec<IpAddr> = peers.iter().filter_map(|peer| split_address(&peer.server.address.rpc)?.0.parse().ok()).collect();
+    let is_listed_on_loopback = listed.iter().any(IpAddr::is_loopback);
+    // Neither loopback nor a host name can be compared with the API's address.
+    let is_listed = |bind: IpAddr| bind.is_unspecified() || listed.contains(&bind) || is_listed_on_loopback || listed.len() < peers.len();
+    ServerApi { port: server.config().http_port, is_remote: server.config().remote_api.is_some_and(is_listed), is_listed_on_loopback }
 }
 
 /// An `http` and an `rpc` instance for each Raft member. The membership records neither the HTTP port, the datacenter nor the health, so a

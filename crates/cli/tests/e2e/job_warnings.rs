@@ -47,6 +47,7 @@ fn submission_names_what_is_ignored_or_missing() {
             (container("volumes", json!(["/var/run/docker.sock:/var/run/docker.sock"])), "no Docker API"),
             (network(json!({ "Mode": "bridge", "DNS": { "Servers": ["172.17.0.1"] } })), "address of Docker's bridge"),
             (container("image", json!("shop/api:local")), "docker-archive:PATH or oci:PATH"),
+            (batch("j", "curl ${attr.nomad.advertise.address}"), "gets no value"),
             (container("network_mode", json!("lan")), "a node with a CNI network named \"lan\""),
             (job().task(|t| t["Resources"]["Devices"] = json!([{ "Name": "1234/usb/5678" }])), "no device plugins"),
             (job().template(r#"{{ secret "a/b" }}"#, "local/a"), "add a vault block"),
@@ -58,6 +59,22 @@ fn submission_names_what_is_ignored_or_missing() {
         for job in [constraint("${attr.kernel.name}", "is_set"), constraint("${attr.absent}", "is_not_set")] {
             assert_eq!(warnings(&job), "");
         }
+    });
+}
+
+#[test]
+fn api_on_loopback_is_not_offered_to_other_networks() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let (api, port) = (agent.api(), agent.http().port());
+        let lookup = "until getent hosts nomad.service.consul >/local/a; do sleep 0.1; done; cut -d' ' -f1 /local/a";
+        assert_eq!(output(&agent, &batch("host", lookup)), "127.0.0.1\n");
+        let stub = api.get("/v1/nodes")[0].clone();
+        assert_eq!(output(&agent, &batch("bridged", lookup).network("bridge")).trim(), text(&stub["Address"]));
+        assert_eq!(api.get(&format!("/v1/node/{}", text(&stub["ID"])))["HTTPAddr"], "");
+        let job = batch("j", &format!("curl nomad-client.service.consul:{port}"));
+        let validated = api.put("/v1/validate/job", &json!({ "Job": job.json() }));
+        assert!(text(&validated["Warnings"]).contains("set addresses.http"), "{validated}");
     });
 }
 

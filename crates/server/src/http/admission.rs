@@ -2,8 +2,8 @@
 
 use super::{Ctx, reply::Failure, volumes};
 use axum::http::StatusCode;
-use floe_admission::{Cluster, Operation, Rejection, Request};
-use floe_model::Job;
+use floe_admission::{Cluster, Operation, Rejection, Request, VariableAccess};
+use floe_model::{Job, Variable, acl::Capability, ids::DEFAULT_NAMESPACE, variable};
 use floe_state::State;
 
 impl Ctx {
@@ -15,7 +15,39 @@ impl Ctx {
         unknown_fields: &[String],
         state: &State,
     ) -> Result<Vec<String>, Failure> {
+        // Only a caller who can run the job could also learn its variables' keys from a task.
+        let sees_keys = operation != Operation::Plan || job.as_deref().is_some_and(|job| self.may_submit(job));
+        let admitted = self.with_cluster(state, sees_keys, |cluster| {
+            floe_admission::admit(Request { operation, job, unknown_fields, cluster: Some(cluster) })
+        })?;
+        admitted.map_err(|rejection| match rejection {
+            Rejection::Closed => Failure::text(StatusCode::FORBIDDEN, rejection.to_string()),
+            _ => Failure::bad(rejection),
+        })
+    }
+
+    /// Validates a job. Warnings that reveal the cluster's nodes and services are only for callers who could submit it.
+    pub(super) fn validate_job(&self, job: &mut Job, unknown_fields: &[String]) -> Result<Result<Vec<String>, Rejection>, Failure> {
+        let state = self.server()?.view();
+        if job.namespace.is_empty() {
+            let requested = Some(self.query.namespace()).filter(|name| state.namespace(name).is_some());
+            job.namespace = requested.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
+        }
+        let may_submit = self.may_submit(job);
+        self.with_cluster(&state, may_submit, |cluster| floe_admission::validate_with(job, unknown_fields, may_submit.then_some(cluster)))
+    }
+
+    fn may_submit(&self, job: &Job) -> bool {
+        self.check_capability(&job.namespace, Capability::SubmitJob).is_ok()
+    }
+
+    fn with_cluster<T>(&self, state: &State, sees_keys: bool, run: impl FnOnce(&Cluster<'_>) -> T) -> Result<T, Failure> {
         let server = self.server()?;
+        // A variable that cannot be decrypted is left to the node, which reports the reason.
+        let keys = |row: &Variable| -> Option<std::collections::BTreeSet<String>> {
+            let plaintext = server.root_keys().get(&row.items.key)?.decrypt(&row.key.context(), &row.items).ok()?;
+            Some(variable::unpack(&plaintext)?.into_keys().collect())
+        };
         let cluster = Cluster {
             state,
             now: server.now(),
@@ -24,12 +56,11 @@ impl Ctx {
             keyring_problem: server.keks().is_none().then_some(crate::keyring::NO_KEK),
             is_management: self.agent.access.is_enabled() && self.principal.is_operator(),
             has_backup_repository: server.backups().repository().is_some(),
+            variables: VariableAccess { has_acls: self.agent.access.is_enabled(), keys: if sees_keys { Some(&keys) } else { None } },
             ingress_warnings: &|| server.ingress_warnings(state),
+            server_api: &|| crate::agent_services::server_api(server),
         };
-        floe_admission::admit(Request { operation, job, unknown_fields, cluster: Some(&cluster) }).map_err(|rejection| match rejection {
-            Rejection::Closed => Failure::text(StatusCode::FORBIDDEN, rejection.to_string()),
-            _ => Failure::bad(rejection),
-        })
+        Ok(run(&cluster))
     }
 
     /// Admits a submitted job. Also dry-runs the scheduler, to warn about data that the job would leave behind.
