@@ -1,13 +1,38 @@
 //! Decides whether a group's default disk size is a limit or only a reservation, by comparing the submitted job with the stored one.
 
-use floe_model::{Job, change::spec_changed, group::DEFAULT_DISK_SINCE};
+use floe_model::{
+    Job, Task, TaskGroup,
+    change::spec_changed,
+    group::{DEFAULT_DISK_SINCE, DEFAULT_EPHEMERAL_DISK_MB},
+};
 
-/// Restores `size_is_default` in a job that was read from the API and resubmitted, because Nomad's client libraries drop unknown fields.
-/// Must run before canonicalization, which clears `job_modify_index`.
+/// Restores `size_is_default`, which Nomad's client libraries drop. A job that was read from the API follows the stored one. In any other
+/// job whose defaults are filled in, the default size counts as unstated. Must run before canonicalization, which clears
+/// `job_modify_index`, and clears the flag of any other size.
 pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
-    let Some(stored) = stored.filter(|_| job.job_modify_index != 0) else { return };
-    for group in job.task_groups.iter_mut().filter(|group| stored.group(&group.name).is_some_and(|old| !old.has_disk_limit())) {
-        group.ephemeral_disk.iter_mut().for_each(|disk| disk.size_is_default = true);
+    let stored = stored.filter(|_| job.job_modify_index != 0);
+    for group in &mut job.task_groups {
+        let is_default = stored.and_then(|job| job.group(&group.name)).map_or_else(|| is_prefilled(group), |old| !old.has_disk_limit());
+        group.ephemeral_disk.iter_mut().for_each(|disk| disk.size_is_default |= is_default);
+    }
+}
+
+/// Whether a program filled in the group's defaults. A job file sets `cpu` or `cores`, not both.
+fn is_prefilled(group: &TaskGroup) -> bool {
+    let sets_both = |task: &Task| task.resources.as_ref().is_some_and(|resources| resources.cpu.is_some() && resources.cores.is_some());
+    group.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky.is_some() && disk.migrate.is_some()) && group.tasks.iter().all(sets_both)
+}
+
+/// Unsets a redundant field of a canonical group that states the default size, so that [`restore`] leaves its limit alone.
+pub(crate) fn keep_stated(group: &mut TaskGroup) {
+    if let Some(disk) =
+        group.ephemeral_disk.as_mut().filter(|disk| !disk.size_is_default && disk.size_mb == Some(DEFAULT_EPHEMERAL_DISK_MB))
+    {
+        if disk.migrate == Some(true) {
+            disk.sticky = None;
+        } else {
+            disk.migrate = None;
+        }
     }
 }
 
@@ -71,6 +96,15 @@ mod tests {
     fn only_an_explicit_size_is_a_limit() {
         let disks = [json!(null), json!({"Sticky": true}), json!({"SizeMB": 300}), json!({"SizeMB": 500, "SizeIsDefault": true})];
         assert_eq!(disks.map(|disk| has_limit(submit(job(&disk), None, 14))), [false, false, true, true]);
+    }
+
+    #[test]
+    fn a_filled_in_size_is_no_limit_but_a_stored_limit_stays() {
+        let mut filled = job(&json!(null));
+        floe_model::canonical::canonicalize(&mut filled);
+        assert!(!has_limit(submit(filled, None, 14)));
+        let (stored, _) = submit(job(&json!({"SizeMB": 300})), None, 14);
+        assert!(has_limit(submit(Job { job_modify_index: 7, priority: Some(60), ..stored.clone() }, Some(&stored), 14)));
     }
 
     #[test]

@@ -35,8 +35,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
 }
 
 fn print_json(mut job: Job) -> anyhow::Result<ExitCode> {
-    floe_model::canonical::mark_default_disks(&mut job);
-    floe_model::canonical::canonicalize(&mut job);
+    floe_admission::prefill(&mut job);
     output::json(&serde_json::json!({ "Job": job }))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -133,7 +133,8 @@ impl<'a> SourceFile<'a> {
     }
 
     /// Prints the warnings, and pairs each job with this file's text.
-    fn sources(&self, parsed: JobFile, is_built: bool) -> Vec<Source> {
+    fn sources(&self, mut parsed: JobFile, is_built: bool) -> Vec<Source> {
+        parsed.jobs.iter_mut().for_each(floe_admission::clear_unstated);
         for warning in &parsed.warnings {
             output::warning(&warning.to_string());
         }

@@ -5,6 +5,7 @@ use crate::{
     files::floe,
     http::{Request, TOKEN_HEADER},
     job::{batch, seconds, service},
+    saved_files::write_file,
     world::{HOST, eventually, world},
 };
 use serde_json::{Value, json};
@@ -92,7 +93,8 @@ fn nomad_pack_plans_runs_lists_and_destroys_a_job() {
         go(api, "PUT", "/v1/jobs?namespace=team", &json!({ "Job": job }));
         assert_eq!((&get("/v1/job/app?namespace=team")["Namespace"], get("/v1/jobs")), (&json!("team"), json!([])));
         api.put("/v1/jobs?namespace=team", &json!({ "Job": job }));
-        assert_eq!(get("/v1/job/app")["Namespace"], "default", "for other callers, the job's namespace wins");
+        floe(world, &agent, &["job", "run", "-detach", "-namespace", "team", &write_file(world, "app.json", job.to_string())]).ok();
+        assert_eq!(get("/v1/jobs"), json!([]), "the request's namespace applies for other callers too");
     });
 }
 

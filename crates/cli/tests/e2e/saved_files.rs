@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const BOM: &str = "\u{feff}";
 
-fn write_file(world: &World, name: &str, content: impl AsRef<[u8]>) -> String {
+pub(crate) fn write_file(world: &World, name: &str, content: impl AsRef<[u8]>) -> String {
     world.file(name, content).to_str().unwrap().to_owned()
 }
 

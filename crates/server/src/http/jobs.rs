@@ -6,6 +6,7 @@ use super::{
     multiregion,
     page::{Order, Rows, select},
     reply::{Failure, Reply},
+    write_namespace,
 };
 use axum::http::StatusCode;
 use floe_admission::{Operation, Rejection};
@@ -13,7 +14,7 @@ use floe_api::types::{
     JobDeregisterResponse, JobListStub, JobRegisterRequest, JobRegisterResponse, JobValidateRequest, JobValidateResponse,
     JobVersionsResponse, JobsParseRequest,
 };
-use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, canonical, wire};
+use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, wire};
 use floe_state::{Change, Command, Outcome, State, Table, command::RegisterJob, rollout::RolloutChange};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -54,7 +55,13 @@ fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Job>>, F
 }
 
 /// Takes the job from a request, resolves its namespace and checks the caller's permissions. `path_id` is the job ID in the path, if any.
-pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_id: Option<String>) -> Result<Job, Failure> {
+/// Also returns warnings.
+pub(super) fn submitted_job(
+    ctx: &Ctx,
+    job: Option<Job>,
+    namespace: &Namespace,
+    path_id: Option<String>,
+) -> Result<(Job, Vec<String>), Failure> {
     let mut job = job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     if job.id.is_empty() {
         return Err(Failure::bad("Job ID hasn't been provided"));
@@ -62,38 +69,27 @@ pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, p
     if path_id.is_some_and(|id| job.id != *id) {
         return Err(Failure::bad("Job ID does not match name"));
     }
-    // In Nomad, the request's namespace overrides the job's. nomad-pack relies on that: its jobs say "default" if their file names none.
-    let requested = [ctx.query.get("namespace").unwrap_or_default(), namespace.as_str()].into_iter().find(|name| !["", "*"].contains(name));
-    if let Some(requested) = requested.filter(|_| ctx.is_go_client) {
-        job.namespace = requested.into();
-    } else if job.namespace.is_empty() {
-        job.namespace = if namespace.is_empty() { ctx.query.namespace() } else { namespace };
-    }
+    floe_admission::clear_unstated(&mut job);
+    let (namespace, warning) = write_namespace::for_job(ctx, job.namespace.as_str(), namespace.as_str());
+    job.namespace = namespace;
     ctx.check_namespace(&job.namespace)?;
     ctx.check_mounts(&job)?;
-    Ok(job)
+    Ok((job, warning.into_iter().collect()))
 }
 
-/// Warnings about a request as a whole: its unknown fields, if admission will not see them, and a namespace that its job overrides.
-pub(super) fn request_warnings(ctx: &Ctx, job: &Job, unknown: &[String]) -> Vec<String> {
-    let ignored = ctx.query.get("namespace").filter(|requested| !["", "*", job.namespace.as_str()].contains(requested));
-    let namespace = ignored.map(|requested| {
-        format!(
-            "the job's Namespace {:?} overrides namespace {requested:?} of the request: leave it empty to use the latter",
-            job.namespace
-        )
-    });
-    unknown.iter().map(|path| format!("unknown field {path} was ignored")).chain(namespace).collect()
+/// Warnings about unknown fields that admission will not see.
+pub(super) fn unknown_field_warnings(unknown: &[String]) -> impl Iterator<Item = String> {
+    unknown.iter().map(|path| format!("unknown field {path} was ignored"))
 }
 
 pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let mut request = decoded.value;
-    let job = submitted_job(ctx, request.job.take(), request.namespace.clone(), path_id)?;
+    let (job, mut warnings) = submitted_job(ctx, request.job.take(), &request.namespace, path_id)?;
     let is_multiregion = job.regions().next().is_some();
-    let mut warnings = request_warnings(ctx, &job, if is_multiregion { &decoded.unknown } else { &[] });
     request.job = Some(job);
     if is_multiregion {
+        warnings.extend(unknown_field_warnings(&decoded.unknown));
         return Box::pin(multiregion::register(ctx, request, warnings)).await;
     }
     let (command, admitted) = admit_registration(ctx, request, &decoded.unknown).await?;
@@ -178,8 +174,7 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
     let random = floe_jobspec::RandomOnly(|| uuid::Uuid::new_v4().into_bytes());
     let mut job = floe_jobspec::parse_hcl_text_with(&request.job_hcl, &request.variables, &random).map_err(Failure::bad)?.job;
     if request.canonicalize {
-        canonical::mark_default_disks(&mut job);
-        canonical::canonicalize(&mut job);
+        floe_admission::prefill(&mut job);
     }
     // Send empty fields as `null`, by which clients tell unset fields from defaults.
     let mut json = serde_json::json!(job);
@@ -193,7 +188,8 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobValidateRequest>()?;
     let mut job = decoded.value.job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     let mut response = JobValidateResponse { driver_config_validated: true, ..JobValidateResponse::default() };
-    match floe_admission::validate(&mut job, &decoded.unknown) {
+    floe_admission::clear_unstated(&mut job);
+    match ctx.validate_job(&mut job, &decoded.unknown)? {
         Ok(warnings) => response.warnings = warnings.join("\n"),
         Err(rejection) => {
             response.error = rejection.to_string();

@@ -82,6 +82,7 @@ mod volume_backups;
 mod volume_reports;
 pub(crate) mod volumes;
 mod waiting;
+mod write_namespace;
 mod workers;
 
 use crate::{
@@ -182,7 +183,7 @@ pub(crate) struct Ctx {
     pub(crate) forwarded: bool,
     /// The region that forwarded the request, if any.
     pub(crate) from_region: Option<String>,
-    /// Whether the caller is a Go program, and therefore written for Nomad.
+    /// Whether the caller has Go's default `User-Agent`. Only `write_namespace` may depend on it.
     is_go_client: bool,
     principal: Principal,
     /// The caller's credentials, kept so that a stream can re-authenticate.
@@ -235,7 +236,7 @@ async fn dispatch(agent: Arc<Agent>, mut request: Request, record: &mut audit::R
         }
         access::check_forwardable(&principal, &route, &request)?;
         let server_checks_token = required.permission != Permission::Public && access::request_token(request.headers()).is_some();
-        let response = Box::pin(proxy::to_server(&agent, request, &principal, route.max_body())).await?;
+        let response = Box::pin(proxy::to_server(&agent, request, &principal, &route)).await?;
         if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
             connection.authenticate();
         }

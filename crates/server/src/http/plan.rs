@@ -21,12 +21,11 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobPlanRequest>()?;
     let JobPlanRequest { job, diff, namespace, .. } = decoded.value;
-    let job = jobs::submitted_job(ctx, job, namespace, Some(id))?;
+    let (job, mut warnings) = jobs::submitted_job(ctx, job, &namespace, Some(id))?;
     if job.regions().next().is_some() {
-        let warnings = jobs::request_warnings(ctx, &job, &decoded.unknown);
+        warnings.extend(jobs::unknown_field_warnings(&decoded.unknown));
         return Box::pin(multiregion::plan(ctx, job, diff, warnings)).await;
     }
-    let mut warnings = jobs::request_warnings(ctx, &job, &[]);
     if let Some(stored) = ctx.server()?.view().job(&job.key()).filter(|stored| stored.multiregion.is_some()) {
         warnings.extend(multiregion::removed_block(&Job { region: stored.region.clone(), ..job.clone() }, stored));
     }

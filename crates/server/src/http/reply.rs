@@ -97,6 +97,8 @@ impl Reply {
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        // The caller decides which empty values are `null`.
+        headers.insert(header::VARY, HeaderValue::from_static("user-agent, accept-encoding"));
         if let Some(meta) = meta {
             meta.write(headers);
         }

@@ -111,13 +111,13 @@ pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure
 pub(super) async fn put(ctx: &Ctx, operation: VolumeOperation) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<HostVolumeRequest>()?;
     let mut volume = decoded.value.volume.ok_or_else(|| Failure::bad("Volume is missing: provide a volume specification"))?;
-    if volume.namespace.is_empty() {
-        volume.namespace = ctx.query.namespace();
-    }
+    let (namespace, conflict) = crate::http::write_namespace::for_volume(ctx, volume.namespace.as_str());
+    volume.namespace = namespace;
     ctx.check_namespace(&volume.namespace)?;
     volume.canonicalize(operation);
     volume.check(operation).map_err(Failure::bad)?;
-    let mut warnings: Vec<String> = decoded.unknown.iter().map(|path| format!("unknown field {path} was ignored")).collect();
+    let mut warnings: Vec<String> =
+        decoded.unknown.iter().map(|path| format!("unknown field {path} was ignored")).chain(conflict).collect();
     if volume.plugin_id == MKDIR && (volume.min_bytes > 0 || volume.max_bytes > 0) {
         warnings.push("the mkdir plugin does not enforce capacity: the volume is limited only by its disk".to_owned());
     }

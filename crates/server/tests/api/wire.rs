@@ -76,7 +76,7 @@ async fn responses_are_indented_and_compressed_on_request() {
 
     let gzip = |path: &str| Request::get(path).header("accept-encoding", "gzip").body(Body::empty()).unwrap();
     let compressed = world.send(gzip("/v1/job/web")).await;
-    assert_eq!((compressed.header("content-encoding"), compressed.header("vary")), (Some("gzip"), Some("accept-encoding")));
+    assert_eq!((compressed.header("content-encoding"), compressed.header("vary")), (Some("gzip"), Some("user-agent, accept-encoding")));
     assert!(compressed.body.starts_with(&[0x1f, 0x8b]) && compressed.body.len() < plain.body.len());
     assert_eq!(compressed.index(), plain.index());
     assert_eq!(plain.header("content-encoding"), None);

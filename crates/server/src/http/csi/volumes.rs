@@ -33,14 +33,14 @@ pub(in crate::http) async fn put(ctx: &Ctx, id: String, operation: VolumeOperati
     let decoded = ctx.decode::<CsiVolumes>()?;
     let is_known =
         |path: &String| path.rsplit('.').next().is_some_and(|name| IGNORED.contains(&name) || CsiVolumeStatus::FIELDS.contains(&name));
-    let warnings: Vec<String> =
+    let mut warnings: Vec<String> =
         decoded.unknown.iter().filter(|path| !is_known(path)).map(|path| format!("unknown field {path} was ignored")).collect();
     let Ok([mut volume]) = <[CsiVolume; 1]>::try_from(decoded.value.volumes) else {
         return Err(Failure::bad("Volumes must have exactly one entry"));
     };
-    if volume.namespace.is_empty() {
-        volume.namespace = ctx.query.namespace();
-    }
+    let (namespace, conflict) = crate::http::write_namespace::for_volume(ctx, volume.namespace.as_str());
+    volume.namespace = namespace;
+    warnings.extend(conflict);
     ctx.check_namespace(&volume.namespace)?;
     if volume.name.is_empty() {
         volume.name.clone_from(&volume.id);
