@@ -16,7 +16,7 @@ pub mod quota;
 mod space;
 pub mod watch;
 
-use floe_model::Allocation;
+use floe_model::{Allocation, Task, TaskGroup, group::DEFAULT_EPHEMERAL_DISK_MB, identity::API_AUDIENCE};
 use floe_node::paths::NodePaths;
 use std::{
     path::{Path, PathBuf},
@@ -78,7 +78,18 @@ pub async fn measure_allocs(
 
 /// Whether the allocation's size is a limit, and not only a reservation.
 pub fn has_limit(alloc: &Allocation) -> bool {
-    alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).is_none_or(floe_model::TaskGroup::has_disk_limit)
+    alloc
+        .job
+        .as_deref()
+        .and_then(|job| job.group(&alloc.task_group))
+        .is_none_or(|group| group.has_disk_limit() && !has_imported_size(group))
+}
+
+/// Whether a release's `floe import` stored Nomad's default size as if it were stated. It also kept the audience that Nomad writes into
+/// every task's default identity.
+fn has_imported_size(group: &TaskGroup) -> bool {
+    let is_from_nomad = |task: &Task| task.identity.as_ref().is_some_and(|identity| identity.audience == [API_AUDIENCE]);
+    group.disk_mb() == DEFAULT_EPHEMERAL_DISK_MB && !group.tasks.is_empty() && group.tasks.iter().all(is_from_nomad)
 }
 
 /// The allocation's reserved disk size.
@@ -101,4 +112,23 @@ fn log_allowance(alloc: &Allocation) -> u64 {
 pub fn free_bytes(dir: &Path) -> u64 {
     let dir: PathBuf = dir.to_owned();
     nix::sys::statvfs::statvfs(&dir).map_or(0, |s| s.blocks_free().saturating_mul(s.fragment_size()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn default_size_that_a_release_imported_is_no_limit() {
+        let is_limited = |size_mb: u32, identity: &Value| {
+            let group = json!({"Name": "g", "EphemeralDisk": {"SizeMB": size_mb}, "Tasks": [{"Identity": identity}]});
+            let alloc = json!({"TaskGroup": "g", "Job": {"TaskGroups": [group]}});
+            has_limit(&floe_model::wire::from_value::<Allocation>(alloc).unwrap().value)
+        };
+        let imported = json!({"Name": "default", "Audience": ["nomadproject.io"]});
+        assert!(!is_limited(300, &imported));
+        assert!(is_limited(500, &imported) && is_limited(300, &Value::Null) && is_limited(300, &json!({"Env": true})));
+    }
 }

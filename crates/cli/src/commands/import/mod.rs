@@ -74,6 +74,11 @@ pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Re
             failures += report(&label, import.copy(kind, &entry).await);
         }
     }
+    if let Some(import) = &nomad
+        && import.has_limited_token().await
+    {
+        output::warning("NOMAD_TOKEN is not a management token: Nomad hides the objects that it may not list, so those are not copied");
+    }
     if failures > 0 {
         output::warning(&format!("{failures} objects {} copied", if args.dry_run { "cannot be" } else { "were not" }));
     }
@@ -97,6 +102,12 @@ fn source_client(address: &str) -> anyhow::Result<ApiClient> {
 }
 
 impl Import<'_> {
+    /// Whether Nomad may have filtered its lists. A cluster without ACLs refuses this request, or returns a placeholder token.
+    async fn has_limited_token(&self) -> bool {
+        let token = self.source.get::<Value>("/v1/acl/token/self", &[]).await;
+        token.is_ok_and(|token| str_field(&token.value, "Type") == "client" && str_field(&token.value, "AccessorID") != "acls-disabled")
+    }
+
     /// Lists Nomad's objects of one kind, except child jobs and the built-in node pools.
     async fn list(&self, kind: Kind) -> anyhow::Result<Vec<Value>> {
         let [_, path, ..] = kind.parts();
@@ -122,7 +133,6 @@ impl Import<'_> {
         }
         let mut object: Value = self.source.get(&path, &query).await.context("read it from Nomad")?.value;
         if kind == Kind::Job {
-            job::prepare(&mut object, self.args.start);
             return self.copy_job(&path, &query, object).await;
         }
         if let Some(fields) = object.as_object_mut() {
@@ -137,7 +147,8 @@ impl Import<'_> {
         Ok("copied".to_owned())
     }
 
-    async fn copy_job(&self, path: &str, query: &[(&str, String)], job: Value) -> anyhow::Result<String> {
+    async fn copy_job(&self, path: &str, query: &[(&str, String)], mut job: Value) -> anyhow::Result<String> {
+        let differences = job::prepare(&mut job, self.args.start);
         let state = if job.get("Stop").is_some_and(|stop| stop == true) { "stopped" } else { "started" };
         let request = json!({ "Job": job });
         let (verb, warnings) = if self.args.dry_run {
@@ -147,7 +158,8 @@ impl Import<'_> {
         } else {
             ("copied", self.target.put::<JobRegisterResponse>(path, query, &request).await?.value.warnings)
         };
-        Ok(warnings.lines().fold(format!("{verb}, {state}"), |text, warning| format!("{text}\n  warning: {warning}")))
+        let warnings = differences.iter().map(String::as_str).chain(warnings.lines());
+        Ok(warnings.fold(format!("{verb}, {state}"), |text, warning| format!("{text}\n  warning: {warning}")))
     }
 }
 
