@@ -1,0 +1,9 @@
+job "system" {
+  type = "system"
+  group "g" {
+    task "t" {
+      driver = "exec"
+      config { command = "/bin/true" }
+    }
+  }
+}
