@@ -115,6 +115,9 @@ impl TaskProcess {
     /// If the task has exited or the program cannot be started. Nothing is left behind then.
     pub fn enter(&self, request: &EnterRequest, exe: &Path) -> Result<EnterSession, EnterError> {
         check(request)?;
+        if self.has_ended() {
+            return Err(EnterError::Refused("the task has ended".to_owned()));
+        }
         let operation = || "start a helper";
         let (control, theirs) = UnixStream::pair().context(operation)?;
         let pipe = || crate::process::stdio_pipe().context(|| "create a pipe");

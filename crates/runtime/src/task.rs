@@ -176,7 +176,7 @@ fn lost_reason(TaskHandle { shim, dir, .. }: &TaskHandle) -> Result<String, Syst
     Ok(format!("the task's shim (process {}) was killed, so the task was ended and its exit status is unknown", shim.pid))
 }
 
-/// A task whose shim is running.
+/// One run of a task. The next run reuses its directory and cgroup, so whatever acts on those must first check that this run has not ended.
 #[derive(Debug)]
 pub struct TaskProcess {
     handle: TaskHandle,
@@ -216,7 +216,17 @@ impl TaskProcess {
 
     /// The task's main process and when it started.
     pub fn started(&self) -> Option<Started> {
-        records::read(&self.handle.dir.join(STARTED_FILE)).ok().flatten()
+        records::read::<Started>(&self.handle.dir.join(STARTED_FILE)).ok().flatten().filter(|started| started.shim == self.handle.shim)
+    }
+
+    /// Whether the task's main process is running.
+    pub fn is_running(&self) -> bool {
+        self.started().is_some_and(|started| started.task.is_running())
+    }
+
+    /// Whether the shim has exited.
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.wait(std::time::Duration::ZERO), Ok(true))
     }
 
     /// The task's exit status. `None` while it runs, and permanently if the shim was killed (`reattach` then returns `Lost`).
@@ -253,7 +263,9 @@ impl TaskProcess {
 
     /// Sends SIGKILL to every process of the task. The shim then records the exit and cleans up.
     pub fn kill_all(&self) {
-        self.cgroup.kill_once();
+        if !self.has_ended() {
+            self.cgroup.kill_once();
+        }
     }
 
     /// Pins the task to `cpus`. An empty list removes the pinning.
@@ -261,7 +273,12 @@ impl TaskProcess {
     /// # Errors
     /// If the cgroup cannot be updated, for instance without the `cpuset` controller.
     pub fn set_cpus(&self, cpus: &[u16]) -> Result<(), SystemError> {
-        self.cgroup.set_cpus(cpus)
+        if self.has_ended() { Ok(()) } else { self.cgroup.set_cpus(cpus) }
+    }
+
+    /// How many of the task's processes the OOM killer has killed.
+    pub fn oom_kills(&self) -> u64 {
+        self.cgroup.oom_kills()
     }
 
     /// The task's current resource usage.

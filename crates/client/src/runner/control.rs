@@ -41,9 +41,8 @@ impl Runner {
     /// Replies only when the current processes of these tasks have exited, so that a caller that restarts allocations in batches does not
     /// take the next batch down too early.
     fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
-        let running = tasks.iter().filter(|task| self.tasks.running.contains_key(*task));
-        let exits: Vec<_> =
-            running.map(|task| self.tasks.awaited_exits.entry(task.clone()).or_default().clone().cancelled_owned()).collect();
+        let running: Vec<_> = tasks.iter().filter(|task| self.tasks.running.contains_key(*task)).collect();
+        let exits: Vec<_> = running.into_iter().map(|task| self.tasks.exit_token(task).cancelled_owned()).collect();
         tokio::spawn(async move {
             // The restart continues after the timeout.
             let _ = tokio::time::timeout(RESTART_WAIT, futures::future::join_all(exits)).await;

@@ -17,5 +17,8 @@ pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: 
         Ok((None, output)) => (format!("change_script {name:?} took longer than its timeout of {timeout} and was killed{output}"), false),
         Err(reason) => (format!("change_script {name:?} was not run: {reason}"), false),
     };
-    ScriptOutcome { message, failed: (!succeeded).then(|| script.fail_on_error == Some(true)) }
+    // A script dies with the task's process. The restart policy decides what follows, and the next process may be running already.
+    let process = process.clone();
+    let is_running = tokio::task::spawn_blocking(move || process.is_running()).await.unwrap_or(true);
+    ScriptOutcome { message, failed: (!succeeded).then_some(is_running && script.fail_on_error == Some(true)) }
 }

@@ -29,6 +29,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long open connections may delay the signal. Pooled connections never close by themselves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long new connections may still arrive after the deregistration. Ingress caches a service's instances for 100 ms.
+const ROUTING_LAG: Duration = Duration::from_millis(150);
 
 /// Resolves when a task may be signalled, with the time that it waited.
 type SignalDelay = Shared<BoxFuture<'static, Duration>>;
@@ -68,12 +70,12 @@ impl Runner {
             crash::point("stop: after the signal");
         };
         let db = self.components.db.clone();
-        tokio::spawn(async move {
+        tokio::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
             // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
             let _ = tokio::time::timeout(FLUSH_TIMEOUT, db.flush()).await;
             OptionFuture::from(delay).await;
             tokio::task::spawn_blocking(send_signal);
-        });
+        }));
     }
 
     /// The directory of the task's VM control socket, if the VM is to be shut down gracefully.
@@ -83,10 +85,10 @@ impl Runner {
         wanted.then(|| self.components.host.paths.alloc(&self.alloc.id).task(task).join("tmp"))
     }
 
-    pub(super) fn kill(&self, task: &str) {
+    pub(super) fn kill(&mut self, task: &str) {
         let Some(process) = self.tasks.running.get(task).cloned() else { return };
         let delay = self.stopping.delays.get(task).cloned();
-        tokio::spawn(async move {
+        tokio::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
             // Postpone the kill by as long as the signal was delayed, so that the task gets its whole `kill_timeout`.
             if let Some(delay) = delay {
                 tokio::time::sleep(delay.await).await;
@@ -96,7 +98,7 @@ impl Runner {
                 process.kill_all();
                 crash::point("stop: after the kill");
             });
-        });
+        }));
     }
 
     /// Starts the connection drain that delays the task's stop signal, if its services are being deregistered.
@@ -145,9 +147,8 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
         Err(error) => tracing::warn!(alloc = %request.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
     }
     let deadline = Instant::now() + DRAIN_TIMEOUT;
+    tokio::time::sleep(ROUTING_LAG).await;
     loop {
-        // Sleep before the first check, so that connections that were routed just before the deregistration can arrive.
-        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         let (process, ports) = (process.clone(), ports.clone());
         let is_busy = move || {
             let table = |name| std::fs::read_to_string(format!("/proc/{}/net/{name}", process.started()?.task.pid)).ok();
@@ -156,6 +157,7 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
         if Instant::now() >= deadline || !tokio::task::spawn_blocking(is_busy).await.unwrap_or(false) {
             return;
         }
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 

@@ -14,8 +14,8 @@ pub(super) struct Tasks {
     pub(super) running: BTreeMap<String, Arc<TaskProcess>>,
     /// Cancels the latest launch, as long as its process has not started.
     pub(super) starting: BTreeMap<String, CancellationToken>,
-    /// Tokens that are cancelled when the task's process exits. Restart requests wait for them.
-    pub(super) awaited_exits: BTreeMap<String, CancellationToken>,
+    /// Tokens that are cancelled when the task's process exits.
+    awaited_exits: BTreeMap<String, CancellationToken>,
     /// Guards for the tasks' [`WritePermit`]s. Removing an entry revokes the permit, and cancels the background work for that process.
     permits: BTreeMap<String, DropGuard>,
     /// Held while a task's files are written.
@@ -28,6 +28,11 @@ impl Tasks {
         let cancel = CancellationToken::new();
         self.permits.insert(task.to_owned(), cancel.clone().drop_guard());
         WritePermit { lock: self.write_lock.clone(), cancel }
+    }
+
+    /// A token that is cancelled when the running task's process exits. Every delayed action on the process must end with it.
+    pub(super) fn exit_token(&mut self, task: &str) -> CancellationToken {
+        self.awaited_exits.entry(task.to_owned()).or_default().clone()
     }
 
     pub(super) fn record_exit(&mut self, task: &str) {

@@ -458,3 +458,20 @@ fn task_stopped_by_shutdown_is_not_successful() {
     let status = fixture.finish(&handle);
     assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|error| error.contains("shutdown")), "{status:?}");
 }
+
+#[test]
+fn an_ended_run_cannot_act_on_the_next() {
+    let fixture = Fixture::new("nextrun");
+    let spec = fixture.exec("exec sleep 1000");
+    let (handle, old) = fixture.start(&spec);
+    old.kill_all();
+    fixture.finish(&handle);
+    let (handle, new) = fixture.start(&spec);
+    assert_eq!((old.is_running(), new.is_running()), (false, true));
+    assert!(matches!(old.signal(Signal::KILL), Err(SignalError::Ended { .. })));
+    let request = floe_runtime::EnterRequest { command: vec!["/bin/true".to_owned()], terminal: false };
+    assert!(old.enter(&request, crate::support::shim_exe()).is_err());
+    old.kill_all();
+    new.signal("SIGTERM".parse().unwrap()).unwrap();
+    assert_eq!(fixture.finish(&handle).signal, libc::SIGTERM);
+}
