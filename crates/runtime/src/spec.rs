@@ -40,6 +40,8 @@ pub const MAX_IMAGE_LAYERS: usize = 127;
 pub const DEFAULT_IMAGE_USER: &str = "0";
 /// Maximum number of Nix store paths per task. Each is a mount and needs a mount point in the task's small root tmpfs.
 pub const MAX_STORE_PATHS: usize = 3000;
+/// The only path in `/dev` at which a job may mount a directory.
+pub(crate) const SHM_DIR: &str = "/dev/shm";
 /// Maximum `oom_score_adj`.
 pub const MAX_OOM_SCORE_ADJ: u16 = 1000;
 /// Default size of `/dev/shm`.
@@ -421,6 +423,12 @@ impl TaskSpec {
         let has_capability = !self.has_user_namespace() && self.capabilities.iter().any(|name| name.ends_with("NET_BIND_SERVICE"));
         let is_restricted = self.netns.is_none() && !self.is_privileged() && !has_capability;
         !self.options.moved_ports.is_empty() || (is_restricted && (!self.low_ports.is_empty() || self.options.reports_denied_ports))
+    }
+
+    /// Whether a bind mount or volume replaces the task's own shared memory directory.
+    pub(crate) fn mounts_shm(&self) -> bool {
+        let mut destinations = self.binds.iter().map(|bind| &bind.destination).chain(self.volumes.iter().map(|volume| &volume.destination));
+        destinations.any(|path| path == std::path::Path::new(SHM_DIR))
     }
 
     /// The host ID of the container's root user.

@@ -31,7 +31,7 @@ use crate::mount::fd_path;
 use crate::namespaces::HostNamespaces;
 use crate::process::ProcessId;
 use crate::seccomp::Filter;
-use crate::spec::{DEFAULT_SHM_BYTES, TaskSpec};
+use crate::spec::{DEFAULT_SHM_BYTES, SHM_DIR, TaskSpec};
 use crate::user::Identity;
 
 /// Kernel interfaces that expose or modify the host.
@@ -326,7 +326,7 @@ fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciS
         ("/proc", if pid && is_remapped { host_bind } else { ("proc", &default_options) }),
         ("/dev", ("tmpfs", &["nosuid", "noexec", "strictatime", "mode=755", "size=64k"])),
         ("/dev/pts", ("devpts", &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"])),
-        ("/dev/shm", if ipc { host_bind } else { ("tmpfs", &["nosuid", "nodev", "noexec", "mode=1777", &shm]) }),
+        (SHM_DIR, if ipc { host_bind } else { ("tmpfs", &["nosuid", "nodev", "noexec", "mode=1777", &shm]) }),
         ("/dev/mqueue", if ipc && is_remapped { host_bind } else { ("mqueue", &default_options) }),
     ];
     let available = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
@@ -334,6 +334,14 @@ fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciS
     let needs_dev = spec.devices.hooks.is_empty();
     let available = available.filter(|(destination, _)| needs_dev || *destination != "/dev");
     let fixed = available.map(|(destination, (kind, options))| {
+        if *destination == SHM_DIR && spec.mounts_shm() {
+            return MountBuilder::default()
+                .destination(SHM_DIR)
+                .typ("bind")
+                .source(rootfs::JOB_SHM)
+                .options(vec!["rbind".to_owned()])
+                .build();
+        }
         let options: Vec<String> = options.iter().map(|option| (*option).to_owned()).collect();
         let source = if *kind == "bind" { destination } else { kind };
         MountBuilder::default().destination(*destination).typ(*kind).source(*source).options(options).build()

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use nix::mount::MsFlags;
@@ -40,7 +40,10 @@ impl Overlays {
         let scratch = Path::new(SHIM_TMPFS).join(format!("over{}", self.0.len()));
         let (lower, upper, work) = (fd_path(&dir), scratch.join("upper"), scratch.join("work"));
         fs::create_dir_all(&upper).and_then(|()| fs::create_dir(&work)).context(operation)?;
-        fs::set_permissions(&upper, fs::Permissions::from_mode(0o755)).context(operation)?;
+        // The overlay's root shows the owner and mode of `upper`, which must not open a private directory to the task.
+        let covered = fs::metadata(&lower).context(operation)?;
+        chown(&upper, Some(covered.uid()), Some(covered.gid())).context(operation)?;
+        fs::set_permissions(&upper, covered.permissions()).context(operation)?;
         // Clone the submounts first: an overlay hides the mounts below its lower directory, so they are reattached on top of it.
         let submounts = submounts(&lower)?;
         mount_new(

@@ -27,7 +27,7 @@ use crate::error::{Context, SystemError};
 use crate::ids::{IdMap, MAX_ID};
 use crate::mount::{Access, DetachedTree, Root, fd_path, mount_new, set_propagation};
 use crate::secrets::unmount;
-use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ImageRoot, TaskSpec, ViewEntry};
+use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ImageRoot, SHM_DIR, TaskSpec, ViewEntry};
 use crate::user::{self, Identity};
 
 /// Mount point of the task's file system, in the shim's mount namespace only. Every parent directory must be world-accessible, because the
@@ -40,6 +40,8 @@ const RUN_DIR: &str = "/run/floe";
 pub(super) const SHIM_TMPFS: &str = "/run/floe/shim";
 /// Mount point of an image's scratch directory.
 pub(super) const SCRATCH: &str = "/run/floe/shim/u";
+/// A copy of the job's mount at `/dev/shm`. The container's `/dev` hides the original, so libcontainer mounts this one again.
+pub(super) const JOB_SHM: &str = "/run/floe/shim/shm";
 /// libcontainer's configuration.
 pub(super) const BUNDLE: &str = "/run/floe/shim/bundle";
 /// libcontainer's state.
@@ -97,12 +99,21 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     // Stop later host mounts from propagating to the task.
     set_propagation(Path::new(SHIM_TMPFS), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&propagating)?;
+    if spec.mounts_shm() {
+        copy_shm_mount(&builder.root)?;
+    }
     spec.options.writable_root.as_deref().map_or(Ok(()), writable_root::restore)?;
     if let Some(dir) = &spec.allocs_mount {
         unmount(dir)?;
     }
     let Builder { root, identity, user_namespace, overlays, .. } = builder;
     Ok(Rootfs { root, identity, user_namespace, overlays })
+}
+
+fn copy_shm_mount(root: &Root) -> Result<(), SystemError> {
+    let mounted = root.find(Path::new(SHM_DIR)).context(|| format!("find {SHM_DIR}"))?;
+    fs::create_dir(JOB_SHM).context(|| format!("create {JOB_SHM}"))?;
+    DetachedTree::clone_of(&fd_path(&mounted))?.attach(open_dir(Path::new(JOB_SHM))?.as_fd())
 }
 
 /// Creates the empty root of a task without an image. It is made a mount point because hooks call `pivot_root` on it.
@@ -395,11 +406,13 @@ impl Builder<'_> {
 
     /// If `destination` is below an already mounted directory, creates the mount point in that directory's source. It cannot be created
     /// through the ID-mapped mount, where host root has no ID and so cannot own files. The lookup is confined to the source, so a symlink
-    /// left by a task cannot escape it.
-    pub(super) fn make_mount_point(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
+    /// left by a task cannot escape it. A read-only directory of the host view gets an overlay instead.
+    pub(super) fn make_mount_point(&mut self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
         let enclosing = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
         if let Some((inside, Some(root))) = enclosing {
             drop(if is_dir { root.ensure_dir(inside)? } else { root.ensure_file(inside)? });
+        } else if enclosing.is_none() && self.spec.image.is_none() {
+            self.overlays.allow_creating(&self.root, destination)?;
         }
         Ok(())
     }

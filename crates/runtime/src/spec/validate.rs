@@ -164,10 +164,10 @@ impl TaskSpec {
     }
 
     fn validate_destination(&self, field: &'static str, path: &Path) -> Result<(), SpecError> {
-        let reserved = ["/proc", "/sys", "/dev"].iter().any(|prefix| path.starts_with(prefix));
+        let reserved = ["/proc", "/sys", "/dev"].iter().any(|prefix| path.starts_with(prefix)) && path != Path::new(super::SHM_DIR);
         if !is_normalized_absolute(path) || path == Path::new("/") || reserved {
-            return Err(self
-                .invalid(field, format!("destination {} must be absolute, without '..', and not /, /proc, /sys or /dev", path.display())));
+            let rule = "must be absolute, without '..', and neither / nor in /proc, /sys or /dev (except /dev/shm itself)";
+            return Err(self.invalid(field, format!("destination {} {rule}", path.display())));
         }
         Ok(())
     }

@@ -307,9 +307,9 @@ fn volumes_keep_their_owners_and_read_only_is_read_only() {
     assert_eq!(fixture.stdout(), "content\ncontent\nwritten\nrefused\none file\n");
     assert_eq!(fs::metadata(fixture.path("rw/new")).unwrap().uid(), 999);
 
-    spec.binds = vec![bind("rw", "/usr/no/such/place", false)];
+    spec.binds = vec![bind("ro", "/srv", true), bind("rw", "/srv/no/such/place", false)];
     match fixture.spawn_error(&spec) {
-        SpawnError::Task(text) => assert!(text.contains("/usr/no/such/place") && text.contains("choose a destination"), "{text}"),
+        SpawnError::Task(text) => assert!(text.contains("/srv/no/such/place") && text.contains("choose a destination"), "{text}"),
         other => panic!("{other:?}"),
     }
     spec.binds = vec![bind("missing", "/srv/x", false)];

@@ -144,3 +144,28 @@ fn later_mounts_propagate_only_when_requested() {
         eventually(mount, || Command::new("umount").arg(&data).status().unwrap().success());
     }
 }
+
+#[test]
+fn volumes_can_be_mounted_in_the_host_view() {
+    let fixture = Fixture::new("volumeusr");
+    let data = create_dir(fixture.path("data"), 65_534, 0o755);
+    let script = "echo x >/usr/share/floe-shop/f; cat /usr/floe-shop/a/b/f; touch /usr/share/g || echo refused; ls /private || echo closed";
+    let volumes = ["/usr/share/floe-shop", "/usr/floe-shop/a/b", "/private/v"].map(|at| volume(&data, at));
+    let mut spec = with_volumes(fixture.exec(script), &volumes);
+    spec.host_view.push(floe_runtime::ViewEntry { host: create_dir(fixture.path("closed"), 0, 0o700), container: "/private".into() });
+    fixture.run(&spec);
+    assert_eq!(fixture.stdout(), "x\nrefused\nclosed\n", "{}", fixture.stderr());
+    assert!(data.join("f").exists() && !Path::new("/usr/share/floe-shop").exists());
+}
+
+#[test]
+fn a_volume_can_replace_the_shared_memory_directory() {
+    let fixture = Fixture::new("volumeshm");
+    let data = create_dir(fixture.path("data"), 65_534, 0o755);
+    for read_only in [false, true] {
+        let spec = fixture.exec("echo x >>/dev/shm/f || echo refused; cat /dev/shm/f");
+        fixture.run(&with_volumes(spec, &[Volume { read_only, ..volume(&data, "/dev/shm") }]));
+    }
+    assert_eq!(fixture.stdout(), "x\nrefused\nx\n", "{}", fixture.stderr());
+    assert_eq!(fs::metadata(data.join("f")).unwrap().uid(), 65_534);
+}
