@@ -115,6 +115,11 @@ fn assign_default_mode(group: &mut TaskGroup) {
     }
 }
 
+/// Whether the group's ports are mapped regardless of the `ports` that its containers list.
+pub fn maps_all_ports(group: &TaskGroup) -> bool {
+    group_mode(group) != NetworkMode::Host
+}
+
 /// Whether the group is in host mode but some of its containers are on the bridge.
 pub fn has_bridged_tasks(group: &TaskGroup) -> bool {
     group_mode(group) == NetworkMode::Host && group.tasks.iter().any(|task| declared_mode(task) == Some(BRIDGE))

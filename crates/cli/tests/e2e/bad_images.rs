@@ -35,8 +35,9 @@ fn pull_failures_are_reported() {
         let busy = driver_failure(&agent, &job("busy", &registry.name("other:v2")));
         assert!(busy.contains("status 503"), "{busy}");
         assert!(driver_failure(&agent, &job("name", "No/Such")).contains("is not a valid image"));
-        let command = driver_failure(&agent, &job("port", "x").task(|t| t["Config"]["ports"] = json!(["http"])));
-        assert!(command.contains("no port \"http\""), "{command}");
+        let command =
+            driver_failure(&agent, &job("port", "x").network("host").task(|t| t["Config"]["ports"] = json!(["${NOMAD_TASK_NAME}"])));
+        assert!(command.contains("no port \"t\""), "{command}");
     });
 }
 

@@ -13,7 +13,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{
     fs,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     process::{Command, Stdio},
 };
 
@@ -65,6 +65,11 @@ fn a_container_is_pid_1_and_has_its_own_ports() {
         assert_eq!(output(&agent, &docker(&image, "with-init", wrapped, &json!({ "init": true }))), "2\n");
         let unlisted = docker(&image, "unlisted", "busybox httpd -p 80 && busybox ls /sys/class/net", &none);
         assert_eq!(output(&agent, &unlisted.network("").dynamic_port("web", 0)), "eth0\nlo\n");
+        let stale = docker(&image, "stale", "echo ran", &json!({ "ports": ["old"] }));
+        assert_eq!(output(&agent, &stale.network("bridge").dynamic_port("web", 80)), "ran\n");
+        let stale = docker(&image, "stale", "", &json!({ "ports": ["old"] })).network("host").dynamic_port("web", 0);
+        let file = world.file("stale.json", json!({ "Job": stale.json() }).to_string());
+        world.floe(&["job", "run", file.to_str().unwrap()]).fails(1, &["has no port \"old\", so the task cannot start"]);
 
         // Each server becomes another user, as the entrypoints of most images do.
         let script = "echo $NOMAD_TASK_NAME >/local/index.html; exec busybox httpd -f -u 101:102 -p 8080 -h /local";
@@ -142,6 +147,9 @@ mod slow {
             let (none, on_host) = (json!({}), json!({ "network_mode": "host" }));
             output(&agent, &as_user(docker(&image, "32-bit", "/i386", &on_host)).network("host").static_port("low", 81, 0));
             output(&agent, &docker(&image, "mail", "busybox httpd -p 25 && ! busybox httpd -p 22", &on_host));
+            let shm = json!({ "volumes": ["/dev/shm:/dev/shm:ro"] });
+            let device = output(&agent, &docker(&image, "shm", "busybox stat -c %d /dev/shm", &shm));
+            assert_eq!(device.trim(), fs::metadata("/dev/shm").unwrap().dev().to_string());
 
             let script = "/setuid/id; busybox grep -E '^(CapPrm|Seccomp):' /proc/1/status";
             let sudo = as_user(docker(&image, "setuid", script, &json!({ "init": true })));

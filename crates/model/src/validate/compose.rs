@@ -5,6 +5,7 @@ use crate::{
     Task, TaskGroup,
     bind_mount::BindMount,
     container::{config_strings, image_setting, is_valid_name},
+    container_network::maps_all_ports,
     report::{Report, quoted},
     task_path::unmounted_entry,
 };
@@ -16,7 +17,7 @@ pub(super) fn config(report: &mut Report, group: &TaskGroup, task: &Task) {
     }
     report.within("config", |r| {
         let is_declared = |label: &str| group.networks.iter().flat_map(|network| network.ports()).any(|port| port.label == label);
-        config_strings(task, "ports").into_iter().filter(|label| !is_declared(label)).for_each(|text| undeclared_port(r, text));
+        config_strings(task, "ports").into_iter().filter(|label| !is_declared(label)).for_each(|text| undeclared_port(r, group, text));
         config_strings(task, "volumes")
             .into_iter()
             .filter_map(|text| BindMount::parse(text).ok())
@@ -24,7 +25,7 @@ pub(super) fn config(report: &mut Report, group: &TaskGroup, task: &Task) {
     });
 }
 
-fn undeclared_port(report: &mut Report, text: &str) {
+fn undeclared_port(report: &mut Report, group: &TaskGroup, text: &str) {
     let mut numbers = text.split('/').next().unwrap_or_default().rsplit(':').map(|part| part.parse::<u16>().ok());
     let (container_port, host_port) = (numbers.next().flatten(), numbers.next().flatten());
     if container_port.is_some() || (text.contains(':') && !text.contains("${")) {
@@ -36,7 +37,12 @@ fn undeclared_port(report: &mut Report, text: &str) {
             container_port.unwrap_or(80)
         ));
     } else if !text.contains("${") {
-        report.warn(format_args!("ports: the group's network has no port {}, so the task cannot start; add a port block", quoted(text)));
+        let missing = format!("ports: the group's network has no port {}", quoted(text));
+        if maps_all_ports(group) || group.count() == 0 {
+            report.warn(format_args!("{missing}, so nothing is mapped for it; add a port block, or remove the label"));
+        } else {
+            report.error(format_args!("{missing}, so the task cannot start; add a port block, or remove the label"));
+        }
     }
 }
 

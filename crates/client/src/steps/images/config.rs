@@ -14,6 +14,8 @@ use floe_model::{
     AllocId, Allocation, Nanos, Value,
     bind_mount::BindMount,
     container::{blocks, requirements::VERSION_13_KEYS},
+    container_network::maps_all_ports,
+    disconnect::group_of,
     network::DnsConfig,
 };
 use floe_node::paths::{NodePaths, shim_id};
@@ -71,8 +73,11 @@ pub(super) fn scratch_dir(paths: &NodePaths, alloc: &AllocId, task: &str) -> Pat
     paths.alloc(alloc).task(task).join("image")
 }
 
-/// Checks that the `ports` exist in the group's network, which already maps them.
+/// Checks that the `ports` exist in the group's network, if they select what is mapped.
 fn check_ports(config: &Config, alloc: &Allocation) -> Result<(), String> {
+    if group_of(alloc).is_some_and(maps_all_ports) {
+        return Ok(());
+    }
     let known: Vec<&str> = alloc.allocated_resources.shared.ports.iter().map(|p| p.label.as_str()).collect();
     match config.ports.iter().find(|label| !known.contains(&label.as_str())) {
         Some(label) => Err(format!("config: ports: the group's network has no port {label:?}")),
