@@ -2,6 +2,7 @@
 //!
 //! It lists routes and certificates but no instances, which Caddy resolves through SRV records. A service update therefore needs no reload.
 
+mod proxy;
 mod route;
 mod tls;
 

@@ -3,16 +3,14 @@
 //! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs is escaped with
 //! [`escape_braces`].
 
-use super::{Inputs, set};
-use crate::ingress::{Route, RouteKey, srv_name};
+use super::{Inputs, proxy, set};
+use crate::ingress::{Route, RouteKey};
 use floe_model::{
     StringMap,
     service::routes::{ROOT, Redirect},
 };
 use serde_json::{Map, Value, json};
 
-/// How long a WebSocket outlives the configuration under which it was opened: a year. By default, a reload closes it.
-const STREAM_CLOSE_DELAY: &str = "8760h";
 /// A `.` or `..` segment of a decoded path. Some servers also end a segment at a backslash or a semicolon.
 const DOT_SEGMENT: &str = r"[/\\]\.\.?([/\\;]|$)";
 
@@ -54,7 +52,7 @@ pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value
     steps.extend(settings.redirects.iter().filter(|rule| rule.host.is_empty() || rule.host == *host).flat_map(redirect));
     let auth = (!settings.basic_auth.is_empty()).then(|| basic_auth(host, &settings.basic_auth));
     let rewrite = (settings.strip_path && path != ROOT).then(|| strip(path));
-    steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
+    steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain([proxy::build(key, route, inputs)]).collect::<Vec<_>>() }));
     let mut matcher = json!({ "host": [host] });
     if path != ROOT {
         set(&mut matcher, "path", json!(["", "/*", ";*"].map(|rest| escape_braces(path) + rest)));
@@ -62,7 +60,7 @@ pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value
     json!({ "match": [matcher], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
 }
 
-fn header_changes(headers: &StringMap) -> Value {
+pub(super) fn header_changes(headers: &StringMap) -> Value {
     let (removed, kept): (Vec<_>, Vec<_>) = headers.iter().partition(|(_, value)| value.is_empty());
     let values: Map<_, _> = kept.into_iter().map(|(name, value)| (escape_braces(name), json!([escape_braces(value)]))).collect();
     json!({ "set": values, "delete": removed.into_iter().map(|(name, _)| escape_braces(name)).collect::<Vec<_>>() })
@@ -85,25 +83,4 @@ fn basic_auth(realm: &str, users: &StringMap) -> Value {
         users.iter().map(|(user, hash)| json!({ "username": escape_braces(user), "password": escape_braces(hash) })).collect();
     let basic = json!({ "accounts": accounts, "realm": realm, "hash": { "algorithm": "bcrypt" }, "hash_cache": {} });
     json!({ "handler": "authentication", "providers": { "http_basic": basic } })
-}
-
-fn proxy(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
-    let (settings, resolver) = (&route.settings, json!({ "addresses": [inputs.resolver.to_string()] }));
-    let mut transport = json!({ "protocol": "http", "resolver": resolver, "dial_timeout": "2s" });
-    if matches!(settings.protocol.as_str(), "http2" | "grpc") {
-        set(&mut transport, "versions", json!(["h2c", "2"]));
-    }
-    let mut proxy = json!({
-        "handler": "reverse_proxy",
-        "dynamic_upstreams": { "source": "srv", "name": srv_name(key, &route.namespace), "refresh": "100ms", "resolver": resolver },
-        "transport": transport,
-        "load_balancing": { "try_duration": "5s", "try_interval": "50ms" },
-    });
-    if !settings.request_headers.is_empty() {
-        set(&mut proxy, "headers", json!({ "request": header_changes(&settings.request_headers) }));
-    }
-    if inputs.features.is_supported {
-        set(&mut proxy, "stream_close_delay", json!(STREAM_CLOSE_DELAY));
-    }
-    proxy
 }

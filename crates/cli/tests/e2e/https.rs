@@ -4,6 +4,7 @@
 
 mod certificates;
 mod outage;
+mod repeats;
 mod rollouts;
 mod routes;
 
