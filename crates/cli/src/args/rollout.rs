@@ -247,6 +247,9 @@ pub(crate) struct RestartArgs {
     /// Skip the shutdown_delay of replaced allocations
     #[arg(long, requires = "reschedule")]
     pub(crate) no_shutdown_delay: bool,
+    /// Wait only until tasks run again, not until the allocation is healthy
+    #[arg(long)]
+    pub(crate) no_health_wait: bool,
     /// What to do after a batch with an error
     #[arg(long, value_name = "ACTION", default_value = "ask")]
     pub(crate) on_error: OnError,

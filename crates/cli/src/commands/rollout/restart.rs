@@ -1,5 +1,7 @@
 //! `floe job restart`. The CLI drives the batches itself, so after an interruption the remaining allocations are not restarted.
 
+mod health;
+
 use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
@@ -11,12 +13,15 @@ use floe_api::{
     ApiClient,
     types::{AllocRestartRequest, AllocationListStub},
 };
-use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, JobType, Nanos, alloc::TaskPhase};
+use floe_model::{AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, service::CheckStatus};
+use health::HealthWait;
 use std::{process::ExitCode, time::Duration};
+use tokio::time::Instant;
 
 /// How long to wait for a restarted allocation to run again, in addition to the time that its tasks may take to stop.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
+const MIN_QUERY_WAIT: Nanos = Nanos::from_millis(100);
 
 pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::Result<ExitCode> {
     let pause = (args.batch_wait != "ask").then(|| Nanos::parse(&args.batch_wait)).transpose().context("-batch-wait")?;
@@ -64,16 +69,21 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
     }
     allocs.retain(|a| a.desired_status == AllocDesiredStatus::Run && a.client_status == AllocClientStatus::Running);
     allocs.retain(|a| is_selected(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_selected(&args.task, task)));
-    allocs.sort_by(|a, b| a.name.cmp(&b.name));
+    // Restart those with a failing check first: the others may be all that still serves.
+    allocs.sort_by_cached_key(|a| (a.checks.values().all(|check| check.status == CheckStatus::Passing), a.name.clone()));
     Ok(allocs)
 }
 
-/// Restarts the allocations and waits until they run again. Returns the number that failed.
+/// Restarts the allocations and waits until they are healthy. Returns the number that failed.
 async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStub], args: &RestartArgs) -> usize {
     let timeout = START_TIMEOUT + job.max_stop_duration().to_std();
     let restarts = batch.iter().map(|alloc| async move {
         let restart = async { if args.reschedule { reschedule(client, alloc, args).await } else { restart(client, alloc, args).await } };
         let result = tokio::time::timeout(timeout, restart).await.context("it is not running again").and_then(|result| result);
+        let result = match result {
+            Ok(running) if !args.no_health_wait => wait_until_healthy(client, &running).await,
+            result => result.map(drop),
+        };
         let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);
         match &result {
             Ok(()) => output::line(format!("{} {name}", if args.reschedule { "Rescheduled" } else { "Restarted" })),
@@ -84,7 +94,8 @@ async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStu
     futures::future::join_all(restarts).await.into_iter().sum()
 }
 
-async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<()> {
+/// Returns the allocation's ID once its tasks run again.
+async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<AllocId> {
     let id = alloc.id.as_str();
     let mut before = client.allocation(id).await?.task_states;
     before.retain(|name, state| if args.task.is_empty() { state.state == TaskPhase::Running } else { args.task.contains(name) });
@@ -98,12 +109,13 @@ async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartA
             current.task_states.get(name).is_some_and(|new| new.restarts > old.restarts && new.pending_restart().is_none() && !new.failed)
         });
         ensure!(has_restarted || !current.client_status.is_terminal(), "it is {}", current.client_status);
-        Ok(has_restarted)
+        Ok(has_restarted.then(|| alloc.id.clone()))
     })
     .await
 }
 
-async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<()> {
+/// Returns the replacement's ID once it runs.
+async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<AllocId> {
     let eval_id = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?.eval_id;
     let mut eval = client.evaluation(eval_id.as_str(), 0, QUERY_WAIT).await?;
     while !eval.value.is_terminal() {
@@ -116,23 +128,39 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
                 && new.create_index > eval.value.create_index
                 && (!alloc.job_type.is_system() || new.node_id == alloc.node_id)
         };
-        let status = all.iter().find(|new| new.previous_allocation == alloc.id || is_replacement(new)).map(|new| new.client_status);
+        let replacement = all.iter().find(|new| new.previous_allocation == alloc.id || is_replacement(new));
+        let status = replacement.map(|new| new.client_status);
         ensure!(status.is_some() || !unplaced, "its replacement could not be placed; see floe eval status{REGION} {eval_id}");
         ensure!(!matches!(status, Some(AllocClientStatus::Failed | AllocClientStatus::Lost)), "its replacement failed");
-        Ok(matches!(status, Some(AllocClientStatus::Running | AllocClientStatus::Complete)))
+        let has_started = matches!(status, Some(AllocClientStatus::Running | AllocClientStatus::Complete));
+        Ok(replacement.filter(|_| has_started).map(|new| new.id.clone()))
     })
     .await
 }
 
-/// Polls the allocations of the job that `alloc` belongs to until `is_done` returns true.
+async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<()> {
+    let alloc = client.allocation(id.as_str()).await?;
+    let Some(mut health) = HealthWait::new(&alloc) else { return Ok(()) };
+    let (started, mut index, mut wait) = (Instant::now(), 0, QUERY_WAIT);
+    loop {
+        let response = client.job_allocations(alloc.job_id.as_str(), index, wait).await?;
+        let current = response.value.iter().find(|other| other.id == *id).context("it no longer exists")?;
+        let Some(left) = health.observe(current, started.elapsed())? else { return Ok(()) };
+        (index, wait) = (response.index, i64::try_from(left.as_nanos()).map_or(QUERY_WAIT, Nanos).clamp(MIN_QUERY_WAIT, QUERY_WAIT));
+    }
+}
+
+/// Polls the allocations of the job that `alloc` belongs to until `find` returns one.
 async fn wait_until(
     client: &ApiClient,
     alloc: &AllocationListStub,
-    is_done: impl Fn(&[AllocationListStub]) -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
+    find: impl Fn(&[AllocationListStub]) -> anyhow::Result<Option<AllocId>>,
+) -> anyhow::Result<AllocId> {
     let mut response = client.job_allocations(alloc.job_id.as_str(), 0, QUERY_WAIT).await?;
-    while !is_done(&response.value)? {
+    loop {
+        if let Some(id) = find(&response.value)? {
+            return Ok(id);
+        }
         response = client.job_allocations(alloc.job_id.as_str(), response.index, QUERY_WAIT).await?;
     }
-    Ok(())
 }

@@ -92,6 +92,38 @@ mod slow {
     }
 
     #[test]
+    fn job_restart_fails_no_request_and_stops_at_an_unhealthy_allocation() {
+        world(|world| {
+            let node = IngressNode::start(world, "n1", None, &json!({}));
+            let _caddy = node.start_caddy();
+            let check = json!({ "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(5) });
+            // A start takes longer than a request waits for an instance. The third start in an allocation fails.
+            let script = "echo >>/local/starts; sleep 7; [ $(wc -l </local/starts) -lt 3 ] && exec busybox nc -ll -p 8080 -e /bin/sh /local/echo app";
+            let job = echo("app", "app", json!({ "Hostnames": ["app.internal"], "Checks": [check] })).script(script).copies(2);
+            deploy(&node.api, &job, is_successful);
+            node.wait_for("https://app.internal/", "from app");
+            node.wait_attribute("without_certificate", "");
+            let restart = |flags: &[&str]| {
+                std::thread::scope(|scope| {
+                    let command = scope.spawn(|| node.floe(&[&["job", "restart", "app"], flags].concat()));
+                    loop {
+                        let is_last = command.is_finished();
+                        let response = node.get("https://app.internal/", &["--data", "a=1"]);
+                        assert!(response.ends_with("a=1"), "{flags:?}: {response}");
+                        if is_last {
+                            return command.join().unwrap();
+                        }
+                    }
+                })
+            };
+            restart(&["-reschedule"]).ok();
+            restart(&[]).ok();
+            restart(&["-on-error=fail"]).fails(1, &["it is failed", "allocations left alone: 1"]);
+            node.floe(&["job", "restart", "app", "-no-health-wait"]).ok();
+        });
+    }
+
+    #[test]
     fn requests_and_websockets_survive_service_renames_restarts_and_new_host_names() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
