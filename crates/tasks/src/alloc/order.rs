@@ -3,6 +3,7 @@
 use crate::{checks::Checks, task::TaskMachine};
 use floe_model::{
     Nanos, Task, TaskGroup, Timestamp,
+    service::{Service, ServiceCheck},
     task::{AfterState, LifecycleHook, TaskAfter},
 };
 use std::collections::BTreeMap;
@@ -48,6 +49,16 @@ struct Rules {
     role: Role,
     leader: bool,
     after: Vec<TaskAfter>,
+    backs_group_services: bool,
+}
+
+/// Whether a group service names the task, or has a check that is critical while the task is down.
+fn needs(service: &Service, task: &Task) -> bool {
+    let is_checked = |check: &ServiceCheck| match [&check.task_name, &service.task_name].into_iter().find(|name| !name.is_empty()) {
+        Some(name) => *name == task.name,
+        None => Role::of(task) == Role::Main,
+    };
+    service.task_name == task.name || service.checks.iter().any(is_checked)
 }
 
 /// Whether a task may start.
@@ -84,7 +95,8 @@ pub(super) struct Order {
 impl Order {
     pub(super) fn of(group: Option<&TaskGroup>) -> Order {
         let tasks = group.into_iter().flat_map(|g| &g.tasks);
-        let task_rules = |t: &Task| Rules { role: Role::of(t), leader: t.leader, after: t.after.clone() };
+        let backs = |t: &Task| group.is_some_and(|g| !g.services.is_empty() && g.services.iter().all(|service| needs(service, t)));
+        let task_rules = |t: &Task| Rules { role: Role::of(t), leader: t.leader, after: t.after.clone(), backs_group_services: backs(t) };
         let update = group.and_then(|g| g.update.as_ref()).and_then(|u| u.min_healthy_time);
         // Fall back to the default for a job without an `update` block, such as a batch job.
         let min_healthy = update.or(floe_model::canonical::default_update().min_healthy_time).unwrap_or_default();
@@ -96,6 +108,10 @@ impl Order {
     }
     pub(super) fn is_poststop(&self, name: &str) -> bool {
         self.role(name) == Role::Poststop
+    }
+    /// Whether the group has services, and none of them works without this task.
+    pub(super) fn backs_group_services(&self, name: &str) -> bool {
+        self.rules.get(name).is_some_and(|rules| rules.backs_group_services)
     }
     /// Whether the group shuts down when this task exits.
     pub(super) fn is_leader(&self, name: &str) -> bool {

@@ -2,8 +2,9 @@
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Nanos, Task, TaskGroup, Timestamp,
-    alloc::event,
+    alloc::{GROUP_RESTART_DETAIL, event},
     group::{RestartMode, RestartPolicy, UpdateStrategy},
+    service::{Service, ServiceCheck},
 };
 use floe_tasks::{Action, AllocMachine, Exit, Input, Recovered};
 use proptest::prelude::*;
@@ -60,6 +61,61 @@ fn last_event(m: &AllocMachine, task: &str) -> String {
 
 fn event_types(m: &AllocMachine, task: &str) -> Vec<String> {
     m.task_states()[task].events.iter().map(|e| e.event_type.clone()).collect()
+}
+
+fn running_batch() -> AllocMachine {
+    let mut m = AllocMachine::new(&alloc(&["a"], JobType::Batch, 0), at(0));
+    m.handle(Input::Prepared, at(0), 0);
+    m.handle(started("a", 0), at(0), 0);
+    m
+}
+
+fn oom_kills(count: u64) -> Input {
+    Input::OomKills { task: "a".to_owned(), count }
+}
+
+#[test]
+fn an_exit_is_blamed_only_on_an_oom_kill_that_caused_it() {
+    // The exit code at 100 s, when a kill was noticed, whether a restart was requested, and whether the kill is the cause.
+    for case @ (code, noticed, is_requested, is_cause) in [
+        (0, None, false, false),
+        (0, Some(99), false, false),
+        (1, None, false, true),
+        (1, Some(99), false, true),
+        (1, Some(5), false, false),
+        (137, Some(5), false, true),
+        (137, None, true, false),
+    ] {
+        let mut m = running_batch();
+        if let Some(time) = noticed {
+            m.handle(oom_kills(1), at(time), 0);
+        }
+        if is_requested {
+            m.handle(Input::RestartAll("test".to_owned()), at(99), 0);
+        }
+        m.handle(Input::Exited { task: "a".to_owned(), exit: Exit { oom_killed: true, ..exit(code, 100) } }, at(100), 0);
+        let task = &m.task_states()["a"];
+        assert_eq!(task.failed, code != 0 && !is_requested, "{case:?}");
+        assert_eq!(task.events.iter().any(|e| e.display_message.contains("OOM Killed")), is_cause, "{case:?}");
+        let reports = task.events.iter().filter(|e| e.event_type == event::OUT_OF_MEMORY).count();
+        assert_eq!(reports, usize::from(noticed.is_some() || !is_cause), "{case:?}");
+    }
+}
+
+#[test]
+fn each_run_has_one_event_for_its_oom_kills() {
+    let mut m = running_batch();
+    let kills = |m: &AllocMachine| floe_tasks::OomKills::of(&m.task_states()["a"]).map(|kills| (kills.count, kills.last, kills.previous));
+    // A restarted agent reports the last count again.
+    for (count, time) in [(1, 1), (3, 2), (3, 3)] {
+        m.handle(oom_kills(count), at(time), 0);
+    }
+    assert_eq!(event_types(&m, "a")[2..], [event::STARTED, event::OUT_OF_MEMORY]);
+    assert_eq!(kills(&m), Some((3, at(2), Some(at(1)))));
+    for input in [Input::RestartAll("test".to_owned()), exited("a", 0, 4), started("a", 4), oom_kills(1)] {
+        m.handle(input, at(4), 0);
+    }
+    assert_eq!(kills(&m), Some((1, at(4), None)));
 }
 
 #[test]
@@ -145,6 +201,27 @@ fn a_restart_waits_for_the_group_delay_only_when_all_main_tasks_go_down() {
         assert_eq!(m.handle(Input::Tick, at(delay - 1), 0)[0], Action::WakeAt(at(delay)));
         assert_eq!(m.handle(Input::Tick, at(delay), 0)[0], signal);
         assert_eq!(m.handle(Input::Tick, at(delay + 3), 0)[0], kill);
+    }
+}
+
+#[test]
+fn a_template_restart_deregisters_group_services_that_need_the_task() {
+    let service =
+        |task: &str, checks| Service { task_name: task.to_owned(), checks: vec![ServiceCheck::default(); checks], ..Service::default() };
+    for (case, tasks, services, expected) in [
+        ("the only task", &["a"][..], vec![service("", 0)], true),
+        ("either task may serve", &["a", "b"], vec![service("", 0)], false),
+        ("the check needs both", &["a", "b"], vec![service("", 1)], true),
+        ("the service names it", &["a", "b"], vec![service("a", 0)], true),
+        ("another service still works", &["a", "b"], vec![service("a", 1), service("b", 1)], false),
+    ] {
+        let mut alloc = alloc(tasks, JobType::Service, 0);
+        Arc::make_mut(alloc.job.as_mut().unwrap()).task_groups[0].services = services;
+        let mut m = AllocMachine::new(&alloc, at(0));
+        for input in [Input::Prepared].into_iter().chain(tasks.iter().map(|task| started(task, 0))).chain([restart("a")]) {
+            m.handle(input, at(0), 0);
+        }
+        assert_eq!(m.task_states()["a"].pending_restart().unwrap().details.contains_key(GROUP_RESTART_DETAIL), expected, "{case}");
     }
 }
 
@@ -238,6 +315,23 @@ fn restart_ends_backoff_and_yields_to_a_stop() {
     assert_eq!(m.handle(Input::Tick, at(10), 0), vec![Action::Kill("t".to_owned())]);
     assert_eq!(m.handle(exited("t", 137, 11), at(11), 0), vec![Action::CleanUp, Action::Report], "it is not started again");
     assert_eq!(m.status().0, AllocClientStatus::Complete);
+}
+
+#[test]
+fn an_open_condition_outlasts_later_events_and_is_reported_once() {
+    let condition = floe_model::condition::Condition::MissingKey;
+    let set = |message: Option<&str>| Input::Condition { task: "t".to_owned(), condition, message: message.map(str::to_owned) };
+    let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 3), at(0));
+    m.handle(Input::Prepared, at(0), 0);
+    for message in [Some("a"), Some("b"), None] {
+        assert_eq!(m.handle(set(message), at(1), 0), vec![Action::Report]);
+        for n in 0..20 {
+            m.handle(Input::Template { task: "t".to_owned(), message: n.to_string() }, at(1), 0);
+            assert_eq!(m.task_states()["t"].condition(condition), message);
+        }
+        assert_eq!(m.handle(set(message), at(1), 0), vec![]);
+        assert_eq!(m.task_states()["t"].events.len(), floe_model::alloc::MAX_TASK_EVENTS);
+    }
 }
 
 #[test]
