@@ -13,7 +13,7 @@ use crate::federation::replication;
 use crate::sso::{
     binding::Identity,
     jwt::{self, Rejection},
-    provider::{MAX_AGE, MIN_AGE, Provider, check_url},
+    provider::{MAX_AGE, MIN_AGE, Provider, UserInfo, check_url},
     redemption::{self, AuthorizationCode, ProviderTokens, RedeemError},
 };
 use axum::http::StatusCode;
@@ -76,6 +76,17 @@ impl<'c> Login<'c> {
             result = verify(self.provider(MIN_AGE).await?);
         }
         result.map_err(rejected)
+    }
+
+    async fn user_info(&self, access_token: &str) -> Result<Value, Failure> {
+        let (config, provider) = (&self.method.config, self.provider(MAX_AGE).await?);
+        let claims = provider.user_info(config, access_token).await.and_then(|info| match info {
+            UserInfo::Claims(claims) => Ok(claims),
+            UserInfo::Signed(token) => {
+                jwt::verify_user_info(&token, &provider.keys, config, &provider.discovery.issuer).map_err(|reason| reason.to_string())
+            }
+        });
+        claims.map_err(|reason| provider_failed(format!("read the user info: {reason}; to use only the ID token, set OIDCDisableUserInfo")))
     }
 
     /// Redeems the code in the region that has the method's client secret.
@@ -164,7 +175,7 @@ pub(super) async fn complete_oidc(ctx: &Ctx) -> Result<Reply, Failure> {
     let mut claims = login.verify(&tokens.id_token).await?;
     check_id_token(&claims, &config.client_id, &derive_secret("nonce", &request)).map_err(rejected)?;
     if !config.disable_user_info && !provider.discovery.userinfo_endpoint.is_empty() {
-        let user = provider.user_info(config, &tokens.access_token).await.map_err(provider_failed)?;
+        let user = login.user_info(&tokens.access_token).await?;
         claims = with_user_info(claims, user).ok_or_else(|| rejected("the user info is for another subject"))?;
     }
     login.issue(&claims).await

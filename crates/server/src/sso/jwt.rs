@@ -59,19 +59,33 @@ pub(crate) fn algorithms(config: &AuthMethodConfig) -> Result<Vec<Algorithm>, St
 
 /// Verifies a JWT and returns its claims. If the method has no bound issuers, the token must come from `issuer`, unless that is empty.
 pub(crate) fn verify(token: &str, keys: &[Key], config: &AuthMethodConfig, issuer: &str, now: Timestamp) -> Result<Value, Rejection> {
+    let claims = decode(token, keys, config, |algorithm| rules(algorithm, config, issuer))?;
+    check_times(&claims, config, now).map_err(|reason| Rejection::Other(reason.to_owned()))?;
+    Ok(claims)
+}
+
+/// Verifies signed user info. It comes directly from the provider, so it needs no times, and its issuer and audience are optional.
+pub(crate) fn verify_user_info(token: &str, keys: &[Key], config: &AuthMethodConfig, issuer: &str) -> Result<Value, Rejection> {
+    let config = AuthMethodConfig { audiences: vec![config.client_id.clone()], ..config.clone() };
+    decode(token, keys, &config, |algorithm| {
+        let mut rules = rules(algorithm, &config, issuer);
+        rules.required_spec_claims.clear();
+        rules
+    })
+}
+
+fn decode(token: &str, keys: &[Key], config: &AuthMethodConfig, rules: impl Fn(Algorithm) -> Validation) -> Result<Value, Rejection> {
     signatures::install();
     let header = jsonwebtoken::decode_header(token).map_err(|_| Rejection::Other("it is not a signed JWT".to_owned()))?;
     if !algorithms(config).map_err(Rejection::Other)?.contains(&header.alg) {
         return Err(Rejection::Other(format!("its algorithm {:?} is not in SigningAlgs", header.alg)));
     }
-    let rules = rules(header.alg, config, issuer);
+    let rules = rules(header.alg);
     let matches =
         |key: &&Key| key.key.family() == header.alg.family() && (key.id.is_none() || header.kid.is_none() || key.id == header.kid);
     for key in keys.iter().filter(matches) {
         let problem = match jsonwebtoken::decode::<Value>(token, &key.key, &rules) {
-            Ok(data) => {
-                return check_times(&data.claims, config, now).map(|()| data.claims).map_err(|reason| Rejection::Other(reason.to_owned()));
-            }
+            Ok(data) => return Ok(data.claims),
             Err(error) => match error.kind() {
                 ErrorKind::InvalidSignature => continue,
                 ErrorKind::InvalidAudience => "its audience (aud) is not in BoundAudiences".to_owned(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use floe_model::acl::{AuthMethod, AuthMethodConfig};
 use floe_state::State;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, header};
+use hyper::{Request, StatusCode, header};
 use serde::Deserialize;
 use serde_json::Value;
 use std::{
@@ -105,8 +105,47 @@ pub(crate) fn client(config: &AuthMethodConfig) -> Result<floe_https::Client, St
     floe_https::client_with_ca_pem(pem.trim(), settings).map_err(|error| format!("JWKSCACert or DiscoveryCaPem: {error}"))
 }
 
+/// The response of a user info endpoint (OIDC Core 5.3.2).
+pub(crate) enum UserInfo {
+    Claims(Value),
+    /// A JWT that has not been verified.
+    Signed(String),
+}
+
+struct Response<'u> {
+    url: &'u str,
+    status: StatusCode,
+    is_jwt: bool,
+    body: Bytes,
+}
+
+impl Response<'_> {
+    fn error_code(&self) -> Option<String> {
+        serde_json::from_slice::<Value>(&self.body).ok()?.get("error")?.as_str().map(str::to_owned)
+    }
+
+    /// Whether a token endpoint refused the client's credentials, as opposed to the authorization code.
+    fn refuses_client(&self) -> bool {
+        self.status == StatusCode::UNAUTHORIZED || matches!(self.error_code().as_deref(), Some("invalid_client" | "unauthorized_client"))
+    }
+
+    fn json(&self) -> Result<Value, String> {
+        let Self { url, status, body, .. } = self;
+        if !status.is_success() {
+            let code = self.error_code().map(|code| format!(" ({code:.80})")).unwrap_or_default();
+            return Err(format!("identity provider {url}: status {status}{code}"));
+        }
+        serde_json::from_slice(body).map_err(|_| format!("identity provider {url}: the response is not JSON"))
+    }
+}
+
 /// Sends a GET, or a POST if there is a form. Redirects are not followed.
-async fn call(client: &floe_https::Client, url: &str, authorization: Option<String>, form: Option<String>) -> Result<Value, String> {
+async fn call<'u>(
+    client: &floe_https::Client,
+    url: &'u str,
+    authorization: Option<String>,
+    form: Option<String>,
+) -> Result<Response<'u>, String> {
     let mut request = Request::builder().uri(check_url(url)?.as_str()).header(header::ACCEPT, "application/json");
     request = request.header(header::USER_AGENT, "floe");
     if let Some(value) = authorization {
@@ -119,12 +158,8 @@ async fn call(client: &floe_https::Client, url: &str, authorization: Option<Stri
         let request = request.body(Full::new(Bytes::from(form.unwrap_or_default()))).map_err(|error| error.to_string())?;
         let (head, body) = client.request(request).await.map_err(|error| floe_https::error_chain(&error))?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
-        let json = serde_json::from_slice::<Value>(&body).map_err(|_| "the response is not JSON".to_owned());
-        if head.status.is_success() {
-            return json;
-        }
-        let code = json.ok().and_then(|json| json.get("error")?.as_str().map(|code| format!(" ({code:.80})")));
-        Err(format!("status {}{}", head.status, code.unwrap_or_default()))
+        let is_jwt = head.headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/jwt"));
+        Ok::<_, String>(Response { url, status: head.status, is_jwt, body })
     };
     let timed_out = |_| Err(format!("no response within {} s", TIMEOUT.as_secs()));
     tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out).map_err(|reason| format!("identity provider {url}: {reason}"))
@@ -138,21 +173,43 @@ async fn fetch(config: &AuthMethodConfig) -> Result<Provider, String> {
     let (client, base) = (client(config)?, config.discovery_url.trim_end_matches('/'));
     let mut discovery = Discovery { jwks_uri: config.jwks_url.clone(), ..Discovery::default() };
     if !base.is_empty() {
-        let document = call(&client, &format!("{base}/.well-known/openid-configuration"), None, None).await?;
+        let document = call(&client, &format!("{base}/.well-known/openid-configuration"), None, None).await?.json()?;
         discovery = serde_json::from_value(document).map_err(|error| format!("the discovery document of {base}: {error}"))?;
         if discovery.issuer.trim_end_matches('/') != base {
             return Err(format!("the provider at {base} calls itself {:?}: use that as OIDCDiscoveryURL", discovery.issuer));
         }
     }
-    let keys = Key::from_jwks(&call(&client, &discovery.jwks_uri, None, None).await?);
+    let keys = Key::from_jwks(&call(&client, &discovery.jwks_uri, None, None).await?.json()?);
     Ok(Provider { discovery, keys })
 }
 
 impl Provider {
     /// Exchanges an authorization code, and returns the token response.
-    pub(crate) async fn redeem(&self, config: &AuthMethodConfig, secret: &str, mut fields: Vec<(&str, String)>) -> Result<Value, String> {
+    ///
+    /// A provider may restrict a client to one of the authentication methods that it lists, so a refused secret is sent the other way too.
+    pub(crate) async fn redeem(&self, config: &AuthMethodConfig, secret: &str, fields: Vec<(&str, String)>) -> Result<Value, String> {
         let supported = &self.discovery.token_endpoint_auth_methods_supported;
         let uses_basic = !secret.is_empty() && (supported.is_empty() || supported.iter().any(|name| name == "client_secret_basic"));
+        let first = self.request_tokens(config, secret, fields.clone(), uses_basic).await?;
+        match first.json() {
+            Err(refusal) if !secret.is_empty() && first.refuses_client() => {
+                let second = self.request_tokens(config, secret, fields, !uses_basic).await?;
+                if second.refuses_client() {
+                    return Err(format!("{refusal}: check OIDCClientID and OIDCClientSecret"));
+                }
+                second.json().map_err(|error| format!("{refusal}; with the other client authentication method: {error}"))
+            }
+            result => result,
+        }
+    }
+
+    async fn request_tokens(
+        &self,
+        config: &AuthMethodConfig,
+        secret: &str,
+        mut fields: Vec<(&str, String)>,
+        uses_basic: bool,
+    ) -> Result<Response<'_>, String> {
         let escape = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let basic = uses_basic.then(|| format!("Basic {}", BASE64.encode(format!("{}:{}", escape(&config.client_id), escape(secret)))));
         if !uses_basic {
@@ -163,8 +220,12 @@ impl Provider {
         call(&client(config)?, &self.discovery.token_endpoint, basic, Some(form)).await
     }
 
-    pub(crate) async fn user_info(&self, config: &AuthMethodConfig, access_token: &str) -> Result<Value, String> {
-        call(&client(config)?, &self.discovery.userinfo_endpoint, Some(format!("Bearer {access_token}")), None).await
+    pub(crate) async fn user_info(&self, config: &AuthMethodConfig, access_token: &str) -> Result<UserInfo, String> {
+        let response = call(&client(config)?, &self.discovery.userinfo_endpoint, Some(format!("Bearer {access_token}")), None).await?;
+        if response.is_jwt && response.status.is_success() {
+            return Ok(UserInfo::Signed(String::from_utf8_lossy(&response.body).trim().to_owned()));
+        }
+        response.json().map(UserInfo::Claims)
     }
 }
 

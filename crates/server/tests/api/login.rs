@@ -5,7 +5,12 @@ use crate::{
     auth::text,
     world::{TestResponse, World},
 };
-use axum::{Json, Router, extract::State, http::Uri};
+use axum::{
+    Json, Router,
+    extract::State,
+    http::{HeaderMap, StatusCode, Uri},
+    response::{IntoResponse, Response},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use floe_api::Query;
 use ring::{
@@ -21,6 +26,8 @@ struct Provider {
     key: EcdsaKeyPair,
     /// The claims of the next ID token.
     claims: Mutex<Value>,
+    /// The user info as a JWT, if it is to be signed.
+    signed_user: Mutex<Option<String>>,
     /// The path and body of each request.
     requests: Mutex<Vec<(String, String)>>,
 }
@@ -46,7 +53,14 @@ fn patched(mut base: Value, changes: Value) -> Value {
     base
 }
 
-async fn respond(State(provider): State<Arc<Provider>>, uri: Uri, body: String) -> Json<Value> {
+async fn respond(State(provider): State<Arc<Provider>>, uri: Uri, headers: HeaderMap, body: String) -> Response {
+    // The provider lists two authentication methods, but allows this client only one.
+    if uri.path() == "/token" && (headers.contains_key("authorization") || !body.contains("client_secret=hunter2")) {
+        return (StatusCode::UNAUTHORIZED, Json(json!({"error": "unauthorized_client"}))).into_response();
+    }
+    if let Some(jwt) = provider.signed_user.lock().unwrap().clone().filter(|_| uri.path() == "/user") {
+        return ([("content-type", "application/jwt")], jwt).into_response();
+    }
     provider.requests.lock().unwrap().push((uri.path().to_owned(), body));
     let (url, point) = (&provider.url, provider.key.public_key().as_ref());
     Json(match uri.path() {
@@ -59,16 +73,18 @@ async fn respond(State(provider): State<Arc<Provider>>, uri: Uri, body: String) 
         _ => json!({
             "issuer": url, "jwks_uri": format!("{url}/keys"), "authorization_endpoint": format!("{url}/login"),
             "token_endpoint": format!("{url}/token"), "userinfo_endpoint": format!("{url}/user"),
-            "token_endpoint_auth_methods_supported": ["client_secret_post"],
+            "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
         }),
     })
+    .into_response()
 }
 
 /// Starts a mock provider, and a server with the policy `shop` and the auth method `idp`.
 async fn set_up(kind: &str, config: Value) -> (World, Arc<Provider>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let provider = Arc::new(Provider { url, key: new_key(), claims: Mutex::default(), requests: Mutex::default() });
+    let provider =
+        Arc::new(Provider { url, key: new_key(), claims: Mutex::default(), signed_user: Mutex::default(), requests: Mutex::default() });
     tokio::spawn(axum::serve(listener, Router::new().fallback(respond).with_state(provider.clone())).into_future());
     let world = World::with_acl(OPERATOR).await;
     world.token_with("shop", "node { policy = \"read\" }").await;
@@ -179,6 +195,22 @@ async fn an_oidc_login_is_bound_to_its_client_and_keeps_the_client_secret_encryp
     complete(json!({}), json!({"Iss": "https://other.test"})).await.fails_with(401, "another issuer");
     complete(json!({"aud": "other"}), json!({})).await.fails_with(401, "another client");
     complete(json!({"sub": "other"}), json!({})).await.fails_with(401, "another subject");
+
+    let with_signed_user = async |key: &EcdsaKeyPair, changes: Value| {
+        *provider.signed_user.lock().unwrap() = Some(sign(key, "ES256", &patched(json!({"sub": "user", "groups": ["admins"]}), changes)));
+        complete(json!({}), json!({})).await
+    };
+    for claims in [json!({}), json!({"iss": provider.url, "aud": "floe"})] {
+        assert_eq!(with_signed_user(&provider.key, claims).await.ok()["Policies"], json!(["shop"]));
+    }
+    with_signed_user(&new_key(), json!({})).await.fails_with(502, "signature; to use only the ID token, set OIDCDisableUserInfo");
+    with_signed_user(&provider.key, json!({"aud": "other"})).await.fails_with(502, "audience");
+    with_signed_user(&provider.key, json!({"iss": "https://other.test"})).await.fails_with(502, "issuer");
+    with_signed_user(&provider.key, json!({"sub": "other"})).await.fails_with(401, "another subject");
+
+    let wrong_secret = patched(stored["Config"].clone(), json!({"OIDCClientSecret": "wrong"}));
+    world.as_operator("PUT", "/v1/acl/auth-method/idp", &auth_method("OIDC", wrong_secret)).await;
+    complete(json!({}), json!({})).await.fails_with(401, "(unauthorized_client): check OIDCClientID and OIDCClientSecret");
     let id_token = json!({"AuthMethodName": "idp", "LoginToken": sign(&provider.key, "ES256", &valid)});
     world.put("/v1/acl/login", &id_token).await.fails_with(400, "JWT auth method \"idp\" not found");
     world.as_operator("DELETE", "/v1/acl/auth-method/idp", &Value::Null).await;
