@@ -19,6 +19,7 @@ use hyper::{
     header::{ACCEPT as ACCEPT_HEADER, AUTHORIZATION, LOCATION, RANGE, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE},
 };
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -47,9 +48,13 @@ pub(crate) struct Repository {
     endpoint: Endpoint,
     client: Client,
     reference: Reference,
-    /// The `Authorization` header value, once authenticated.
-    authorization: Mutex<Option<String>>,
+    /// The `Authorization` header value of each origin that has asked for one: the endpoint, and registries that it redirects to.
+    authorizations: Mutex<BTreeMap<String, String>>,
 }
+
+/// A response extension: the URL that responded, after any redirects.
+#[derive(Clone)]
+struct Responder(String);
 
 /// A request relative to the repository.
 struct RepoRequest<'a> {
@@ -80,7 +85,7 @@ impl Repository {
             location: endpoint.host().to_owned(),
             reason: e.to_string(),
         })?;
-        Ok(Self { settings, endpoint, client, reference, authorization: Mutex::new(None) })
+        Ok(Self { settings, endpoint, client, reference, authorizations: Mutex::default() })
     }
 
     /// The endpoint's host, for messages.
@@ -222,12 +227,25 @@ impl Repository {
 
     /// Sends a request and returns the final response, authenticating first if the registry requires it.
     async fn request_with_auth(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
-        let response = self.retry(|| self.follow_redirects(repo_request)).await?;
-        if response.status() != StatusCode::UNAUTHORIZED {
-            return Ok(response);
+        let mut challengers = BTreeSet::new();
+        loop {
+            let response = self.retry(|| self.follow_redirects(repo_request)).await?;
+            let responder = response.extensions().get::<Responder>().filter(|_| response.status() == StatusCode::UNAUTHORIZED);
+            let Some(Responder(address)) = responder.cloned() else { return Ok(response) };
+            let challenger = origin(&address).to_owned();
+            let is_new = challengers.len() <= MAX_REDIRECTS && challengers.insert(challenger.clone());
+            let authorization = match (challenger == self.endpoint.base, is_new) {
+                (true, true) => self.authenticate(challenge_of(&response)).await?,
+                (true, false) => return Ok(response),
+                (false, true) => self.authenticate_anonymously(&address, challenge_of(&response)).await?,
+                (false, false) => return Err(self.private_redirect(&address)),
+            };
+            self.authorizations().insert(challenger, authorization);
         }
-        self.authenticate(&response).await?;
-        self.retry(|| self.follow_redirects(repo_request)).await
+    }
+
+    fn authorizations(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
+        self.authorizations.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Repeats a request while the server is busy or unreachable.
@@ -268,19 +286,19 @@ impl Repository {
     async fn with_registry_message(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
         let body = self.body(response, MAX_ERROR_BYTES).await.unwrap_or_default();
         let Some(mut message) = error_message(&body) else { return error };
-        let sent = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        let sent = self.authorizations().clone();
         let credentials = self.endpoint.credentials.iter().flat_map(|c| [basic_auth(c), c.password.clone()]);
-        for secret in sent.into_iter().chain(credentials).filter(|secret| !secret.is_empty()) {
+        for secret in sent.into_values().chain(credentials).filter(|secret| !secret.is_empty()) {
             message = message.replace(secret.trim_start_matches("Basic ").trim_start_matches("Bearer "), "***");
         }
         let message = message.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_MESSAGE_CHARS).collect();
         ImageError::Explained(Box::new(error), message)
     }
 
-    /// Sends a request and follows redirects. Credentials go only to the registry's own origin.
+    /// Sends a request and follows redirects. Each origin gets only its own authorization.
     async fn follow_redirects(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
         let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, repo_request.path);
-        let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        let mut authorization = self.authorizations().get(&self.endpoint.base).cloned();
         for _ in 0..=MAX_REDIRECTS {
             let uri: Uri =
                 address.parse().map_err(|_| self.invalid_response(format!("it redirects to {address:?}, which is not a valid URL")))?;
@@ -291,14 +309,16 @@ impl Repository {
             if let Some(authorization) = &authorization {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            let response = self.send(request).await?;
+            let mut response = self.send(request).await?;
             if !response.status().is_redirection() || response.status() == StatusCode::NOT_MODIFIED {
+                response.extensions_mut().insert(Responder(address));
                 return Ok(response);
             }
             let to = response.headers().get(LOCATION).and_then(|l| l.to_str().ok()).unwrap_or_default();
             let next = self.resolve_redirect(&address, to)?;
             if origin(&next) != origin(&address) {
-                authorization = None;
+                // Another origin must not choose where the endpoint's credentials are used.
+                authorization = self.authorizations().get(origin(&next)).filter(|_| origin(&next) != self.endpoint.base).cloned();
             }
             address = next;
         }
@@ -343,24 +363,47 @@ impl Repository {
         }
     }
 
-    /// Answers the registry's authentication challenge and stores the `Authorization` value.
-    async fn authenticate(&self, response: &Response<Incoming>) -> Result<(), ImageError> {
-        let headers = response.headers().get_all(WWW_AUTHENTICATE);
-        let challenge = headers.iter().filter_map(|h| challenge::parse(h.to_str().ok()?)).next();
-        let authorization = match challenge {
-            Some(Challenge::Bearer { realm, service }) => format!("Bearer {}", self.token(&realm, service.as_deref()).await?),
-            Some(Challenge::Basic) => match &self.endpoint.credentials {
-                Some(credentials) => basic_auth(credentials),
-                None => return Err(ImageError::NotFound { image: self.reference.to_string(), location: self.host().to_owned() }),
-            },
-            None => return Err(self.invalid_response("it requires credentials but sent no usable authentication challenge".to_owned())),
-        };
-        *self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(authorization);
-        Ok(())
+    /// Answers the endpoint's authentication challenge, and returns the `Authorization` value.
+    async fn authenticate(&self, challenge: Option<Challenge>) -> Result<String, ImageError> {
+        let credentials = self.endpoint.credentials.as_ref();
+        match challenge {
+            Some(Challenge::Bearer { realm, service }) => {
+                let repository = format!("{}{}", self.endpoint.prefix, self.reference.repository);
+                self.bearer(&realm, service.as_deref(), &repository, credentials).await
+            }
+            Some(Challenge::Basic) => {
+                credentials.map(basic_auth).ok_or_else(|| ImageError::NotFound { image: self.image(), location: self.host().to_owned() })
+            }
+            None => Err(self.invalid_response("it requires credentials but sent no usable authentication challenge")),
+        }
     }
 
-    /// Gets a pull token for this repository from the registry's token service.
-    async fn token(&self, realm: &str, service: Option<&str>) -> Result<String, ImageError> {
+    /// Answers the challenge of another registry, which the endpoint redirected to. Its token service gets no credentials.
+    async fn authenticate_anonymously(&self, address: &str, challenge: Option<Challenge>) -> Result<String, ImageError> {
+        let (Some(Challenge::Bearer { realm, service }), Some(repository)) = (challenge, repository_of(address)) else {
+            return Err(self.private_redirect(address));
+        };
+        self.bearer(&realm, service.as_deref(), repository, None).await.map_err(|error| match error.inner() {
+            ImageError::NotFound { .. } | ImageError::Denied { .. } => self.private_redirect(address),
+            _ => error,
+        })
+    }
+
+    fn private_redirect(&self, address: &str) -> ImageError {
+        self.invalid_response(format!(
+            "it redirects to {}, which refuses an anonymous pull; name that registry in the image",
+            origin(address)
+        ))
+    }
+
+    /// Gets a pull token from a token service, and returns the `Authorization` value.
+    async fn bearer(
+        &self,
+        realm: &str,
+        service: Option<&str>,
+        repository: &str,
+        credentials: Option<&Credentials>,
+    ) -> Result<String, ImageError> {
         #[derive(serde::Deserialize)]
         struct TokenResponse {
             #[serde(default)]
@@ -371,12 +414,12 @@ impl Repository {
         if !self.is_allowed(realm) {
             return Err(self.invalid_response(format!("its token endpoint {realm:?} is not encrypted or not a valid URL")));
         }
-        let scope = format!("repository:{}{}:pull", self.endpoint.prefix, self.reference.repository);
+        let scope = format!("repository:{repository}:pull");
         let service = service.map(|s| format!("service={}&", percent_encode(s))).unwrap_or_default();
         let separator = if realm.contains('?') { '&' } else { '?' };
         let request = || {
             let request = Request::get(format!("{realm}{separator}{service}scope={}", percent_encode(&scope)));
-            match &self.endpoint.credentials {
+            match credentials {
                 Some(credentials) => request.header(AUTHORIZATION, basic_auth(credentials)),
                 None => request,
             }
@@ -398,8 +441,17 @@ impl Repository {
             serde_json::from_slice(&content).map_err(|e| self.invalid_response(format!("its token cannot be read: {e}")))?;
         let token = if response.token.is_empty() { response.access_token } else { response.token };
         let is_valid = !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
-        if is_valid { Ok(token) } else { Err(self.invalid_response("its token is invalid".to_owned())) }
+        if is_valid { Ok(format!("Bearer {token}")) } else { Err(self.invalid_response("its token is invalid".to_owned())) }
     }
+}
+
+fn challenge_of(response: &Response<Incoming>) -> Option<Challenge> {
+    response.headers().get_all(WWW_AUTHENTICATE).iter().find_map(|header| challenge::parse(header.to_str().ok()?))
+}
+
+/// The `NAME` in a URL with the path `/v2/NAME/manifests/REFERENCE` or `/v2/NAME/blobs/DIGEST`.
+fn repository_of(address: &str) -> Option<&str> {
+    address.strip_prefix(origin(address))?.split('?').next()?.strip_prefix("/v2/")?.rsplitn(3, '/').nth(2)
 }
 
 fn is_busy(status: StatusCode) -> bool {

@@ -71,3 +71,28 @@ async fn a_mirror_may_have_a_prefix_relative_redirects_and_a_busy_token_service(
     assert_eq!(node.pull(&origin.name("web:v1"), "one").await.unwrap().digest, digest);
     assert!(tokens.requests("scope=repository:cache/hub/web:pull")[2].user_agent.as_ref().unwrap().starts_with("floe/"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_that_is_redirected_to_gets_its_own_token_and_no_credentials() {
+    let (front, back, tokens) = (Registry::start(), Registry::start(), Registry::start());
+    let (digest, back_address) = (back.push("team/web", "v1", &image()), back.address);
+    front.rule(move |request, _| {
+        let target = format!("http://{back_address}{}", request.path.replace("/web/", "/team/web/"));
+        Some(match request.authorization.as_deref() {
+            Some(BASIC) => Response::status(307).header("location", target),
+            _ => Response::status(401).header("www-authenticate", "Basic"),
+        })
+    });
+    let challenge = Response::status(401).header("www-authenticate", format!("Bearer realm=\"http://{}/token\"", tokens.address));
+    back.rule(move |request, _| (request.authorization.as_deref() != Some("Bearer good")).then(|| challenge.clone()));
+    let settings = RegistrySettings { credentials: test_credentials(), ..RegistrySettings::default() };
+    let node = Node::new(Settings { registries: [(front.address.to_string(), settings)].into(), ..Settings::default() });
+    tokens.put("/token", r#"{"token":"good"}"#);
+    assert_eq!(node.pull(&front.name("web:v1"), "one").await.unwrap().digest, digest);
+    assert_eq!(tokens.requests("scope=repository:team/web:pull").len(), 1);
+
+    tokens.put("/token", r#"{"token":"insufficient"}"#);
+    let message = node.pull_error(&front.name("web:v2")).await.to_string();
+    assert!(message.contains(&format!("{back_address}, which refuses an anonymous pull")), "{message}");
+    assert!([back.requests(""), tokens.requests("")].concat().iter().all(|request| request.authorization.as_deref() != Some(BASIC)));
+}
