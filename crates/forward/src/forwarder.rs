@@ -30,6 +30,8 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Minimum interval between warnings about lost output.
 const LOSS_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a rejection is reported if no other batch follows. A single one ends before `log-forwarding-failed` is notified.
+const REJECTION_REPORT_TIME: Duration = Duration::from_secs(180);
 
 pub(crate) struct Forwarder {
     watcher: Watcher,
@@ -39,7 +41,8 @@ pub(crate) struct Forwarder {
 
 impl Forwarder {
     pub(crate) fn new(name: String, config: Config, table: LogTable, progress: watch::Sender<Progress>, stop: CancellationToken) -> Self {
-        let watcher = Watcher { name, table: Arc::new(Mutex::new(table)), progress, stop, reported_loss: (0, None) };
+        let watcher =
+            Watcher { name, table: Arc::new(Mutex::new(table)), progress, stop, reported_loss: (0, None), rejection_expiry: None };
         Self { watcher, sink: Sink::new(&config.sink), labels: config.labels }
     }
 
@@ -67,10 +70,11 @@ impl Forwarder {
         while !self.watcher.stop.is_cancelled() {
             match self.send(batch).await {
                 None => return,
-                Some(SendResult::Accepted) => return self.watcher.commit(total, 0).await,
+                Some(SendResult::Accepted) => return self.watcher.commit(total, 0, None).await,
                 Some(SendResult::Rejected(lines, why)) => {
                     tracing::warn!(forwarder = self.watcher.name, lines, why, "log lines were rejected and dropped");
-                    return self.watcher.commit(total.saturating_sub(lines), lines).await;
+                    let problem = format!("lines were rejected and dropped: {why}");
+                    return self.watcher.commit(total.saturating_sub(lines), lines, Some(problem)).await;
                 }
                 Some(SendResult::Unavailable(why)) => self.watcher.report_failure(why),
             }
@@ -107,10 +111,15 @@ struct Watcher {
     stop: CancellationToken,
     /// Lost bytes as of the last warning, and the time of that warning.
     reported_loss: (u64, Option<Instant>),
+    /// When the reported problem ends, if it is a rejection. Rejected lines are not retried, so no later success may end it.
+    rejection_expiry: Option<Instant>,
 }
 
 impl Watcher {
     async fn scan(&mut self) {
+        if self.rejection_expiry.take_if(|expiry| *expiry <= Instant::now()).is_some() {
+            self.progress.send_modify(|progress| progress.status.problem = None);
+        }
         let scanned = self.with_table(|table| {
             table.scan();
             (table.backlog(), table.lost_bytes, table.finished.clone())
@@ -136,20 +145,21 @@ impl Watcher {
     }
 
     /// Commits the in-flight batch and updates the counters.
-    async fn commit(&self, sent: u64, refused: u64) {
+    async fn commit(&mut self, sent: u64, refused: u64, rejection: Option<String>) {
         self.with_table(LogTable::commit).await;
-        if self.progress.borrow().status.problem.is_some() {
+        self.rejection_expiry = rejection.is_some().then(|| Instant::now() + REJECTION_REPORT_TIME);
+        if rejection.is_none() && self.progress.borrow().status.problem.is_some() {
             tracing::info!(forwarder = self.name, "log forwarding resumed");
         }
         self.progress.send_modify(|progress| {
             progress.status.sent_lines += sent;
             progress.status.refused_lines += refused;
-            progress.status.problem = None;
+            progress.status.problem = rejection;
         });
     }
 
-    fn report_failure(&self, why: String) {
-        if self.progress.borrow().status.problem.is_none() {
+    fn report_failure(&mut self, why: String) {
+        if self.rejection_expiry.take().is_some() || self.progress.borrow().status.problem.is_none() {
             tracing::warn!(forwarder = self.name, why, "log forwarding is failing; logs rotated out before it resumes will be lost");
         }
         self.progress.send_modify(|progress| progress.status.problem = Some(why));
@@ -160,5 +170,36 @@ impl Watcher {
         let table = self.table.clone();
         // Every scan starts from the current state of the files, so it repairs whatever a panic left incomplete.
         tokio::task::spawn_blocking(move || operation(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::{
+        config,
+        sink::tests::{batch, server},
+        table::tests::FakeAllocations,
+    };
+
+    #[tokio::test]
+    async fn a_rejection_is_a_problem_until_a_batch_is_accepted_or_it_expires() {
+        let ((url, _requests), fake) = (server(&["400 no metadata", "204 ", "400 too old"]).await, FakeAllocations::new());
+        let http =
+            config::Http { url, ca_cert: None, headers: BTreeMap::new(), credentials: None, batch_bytes: 1, batch_wait: Duration::ZERO };
+        let config = Config { sink: config::Sink::Loki(http), labels: BTreeMap::new() };
+        let table = LogTable::open(Arc::new(fake.clone()), fake.dir.path().join("positions.json"));
+        let (sender, progress) = watch::channel(Progress { status: Status::default(), finished: Default::default() });
+        let mut forwarder = Forwarder::new("loki".to_owned(), config, table, sender, CancellationToken::new());
+        for reason in [Some("no metadata"), None, Some("too old")] {
+            forwarder.deliver(&batch()).await;
+            forwarder.watcher.scan().await;
+            let expected = reason.map(|reason| format!("lines were rejected and dropped: it returned 400: {reason}"));
+            assert_eq!(progress.borrow().status.problem, expected);
+        }
+        *forwarder.watcher.rejection_expiry.as_mut().unwrap() -= REJECTION_REPORT_TIME;
+        forwarder.watcher.scan().await;
+        assert_eq!(progress.borrow().status.problem, None);
     }
 }

@@ -189,7 +189,7 @@ fn read_secret(path: &Path) -> Result<String, String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::{
         super::tests::{START_TIME, batch, part},
@@ -202,7 +202,7 @@ mod tests {
     };
 
     /// Serves the given responses in order, one per connection. The task returns the requests it received.
-    async fn server(responses: &'static [&'static str]) -> (String, tokio::task::JoinHandle<Vec<String>>) {
+    pub(crate) async fn server(responses: &'static [&'static str]) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/loki/api/v1/push", listener.local_addr().unwrap());
         let task = tokio::spawn(async move {

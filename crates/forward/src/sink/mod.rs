@@ -68,6 +68,7 @@ impl Sink {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    pub(crate) use super::http::tests::server;
     use crate::{Batch, Line, LogSource, Part, Stream};
     use floe_model::Timestamp;
     use std::sync::Arc;
