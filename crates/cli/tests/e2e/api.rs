@@ -197,6 +197,14 @@ impl Api {
             output.contains(expected).then(|| output.clone())
         })
     }
+
+    /// Waits until a problem of this kind contains `expected`, or with `None`, until there is no such problem.
+    pub(crate) fn wait_problem_text(&self, kind: &str, expected: Option<&str>) {
+        self.wait(&format!("the problem {kind} is {expected:?}"), "/v1/problems", |open| {
+            let found: String = open.as_array()?.iter().filter(|problem| problem["Kind"] == kind).map(Value::to_string).collect();
+            expected.map_or(found.is_empty(), |expected| found.contains(expected)).then_some(())
+        });
+    }
 }
 
 /// The value as a string; empty if it is not a JSON string.

@@ -236,6 +236,26 @@ fn stored_objects(store: &Fake) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+fn a_refused_deletion_is_a_problem_while_no_snapshot_is_due() {
+    world(|world| {
+        let store = Fake::start_tls(HOST.into());
+        store.fail_times(10_000, "delete", Fault::Reject(403, "AccessDenied"));
+        let keys = world.file("keys", format!("aws_access_key_id = {}\naws_secret_access_key = {}\n", s3::KEY_ID, s3::SECRET));
+        fs::set_permissions(&keys, fs::Permissions::from_mode(0o600)).unwrap();
+        let bucket = json!({
+            "s3_bucket": s3::BUCKET, "s3_region": s3::REGION, "s3_endpoint": store.endpoint(),
+            "credentials_file": keys, "ca_cert": world.file("ca.pem", s3::CA_CERT),
+        });
+        let server = world.agent("s").server_only().set(|c| c["snapshot"] = json!({ "interval": "1s", "aws_storage": bucket })).start();
+        eventually("two snapshots exist", || (store.keys().len() >= 2).then_some(()));
+        assert!(server.terminate().success());
+        server.reconfigure(|c| c["snapshot"] = json!({ "interval": "1h", "retain": 1, "aws_storage": bucket }));
+        server.start();
+        server.api().wait_problem_text("snapshot-failed", Some("403 AccessDenied"));
+    });
+}
+
+#[test]
 fn s3_and_local_snapshots_continue_after_leader_failover() {
     world(|world| {
         let store = Fake::start_tls(HOST.into());

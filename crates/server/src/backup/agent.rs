@@ -269,7 +269,9 @@ impl Agent {
         self.status.record_listing(&retained);
         let now = self.server.now();
         if self.schedule.due(&retained, now) > now {
-            return Ok(retained);
+            // Repeat a failed deletion. Otherwise its error would end at the first retry, before it is notified.
+            let is_pruned = self.schedule.to_prune(&retained, now).is_empty();
+            return Ok(if is_pruned { retained } else { target.prune(scope, now).await? });
         }
         let backup = save(&self.server, false).await?;
         let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.bytes.len());

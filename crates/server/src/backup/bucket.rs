@@ -3,7 +3,10 @@
 use super::target::{BackupScope, TargetError};
 use floe_control::snapshots::Backup;
 use floe_model::Timestamp;
-use floe_s3::Store;
+use floe_s3::{Reason, S3Error, Store};
+
+/// After this many refused deletions, pruning assumes that the store refuses the rest too.
+const MAX_REFUSALS: usize = 10;
 
 /// Lists the cluster's backups, oldest first. Deletes the newest backup for as long as it is incomplete: it determines when the next is
 /// due, so it must be valid.
@@ -24,18 +27,25 @@ pub(super) async fn list(store: &Store, scope: &BackupScope) -> Result<Vec<Backu
 pub(super) async fn prune(store: &Store, scope: &BackupScope, now: Timestamp) -> Result<Vec<Backup>, TargetError> {
     let mut backups = list(store, scope).await?;
     let surplus = scope.schedule.to_prune(&backups, now);
+    let mut refusals = Vec::new();
     for old in &surplus {
-        store.remove(&old.name).await?;
+        match store.remove(&old.name).await {
+            // One protected object must not keep all later ones.
+            Err(error @ S3Error::Call { reason: Reason::Rejected { status: 400..=499, .. }, .. }) if refusals.len() < MAX_REFUSALS => {
+                refusals.push(error)
+            }
+            result => result?,
+        }
     }
     backups.retain(|k| !surplus.contains(k));
     // Only log this error: some stores cannot list uploads, and a bucket lifecycle rule can remove them too.
     if let Err(error) = abort_uploads(store, scope).await {
         tracing::info!(%error, "incomplete uploads may remain in the bucket");
     }
-    Ok(backups)
+    refusals.into_iter().next().map_or(Ok(backups), |error| Err(error.into()))
 }
 
-async fn abort_uploads(store: &Store, scope: &BackupScope) -> Result<(), floe_s3::S3Error> {
+async fn abort_uploads(store: &Store, scope: &BackupScope) -> Result<(), S3Error> {
     for upload in store.incomplete_uploads(&scope.schedule.stem(&scope.cluster)).await? {
         if scope.schedule.parse(&scope.cluster, &upload.name).is_some() {
             store.abort_upload(&upload).await?;

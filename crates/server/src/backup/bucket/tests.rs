@@ -155,3 +155,14 @@ fn error_names_bucket_and_reason_but_no_credentials() {
     assert!(error.contains("bucket backups at http://127.0.0.1:") && error.contains("403 AccessDenied"), "{error}");
     assert!(!error.contains(SECRET) && !error.contains(KEY_ID), "{error}");
 }
+
+#[test]
+fn a_protected_snapshot_is_reported_and_keeps_no_other() {
+    let fixture = fixture();
+    let key = |round| format!("floe/{}", fixture.name(round));
+    fixture.fake.state().objects.extend((0..5).map(|round| (key(round), Stored::default())));
+    fixture.fake.fail("delete", Fault::Reject(403, "AccessDenied"));
+    let error = runtime().block_on(fixture.target.prune(&fixture.scope, round_time(5))).unwrap_err().to_string();
+    assert!(error.contains(&key(0)), "{error}");
+    assert_eq!(fixture.fake.keys(), [0, 3, 4].map(key));
+}
