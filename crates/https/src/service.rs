@@ -68,6 +68,8 @@ pub struct Response {
     pub status: u16,
     /// The `Location` header of a redirect.
     pub location: Option<String>,
+    /// The headers.
+    pub headers: hyper::HeaderMap,
     /// The body.
     pub body: Zeroizing<Vec<u8>>,
     token: Zeroizing<String>,
@@ -174,7 +176,7 @@ impl Service {
         let response = self.client.request(request).await.map_err(|e| CallError::Unreachable(error_chain(&e)))?;
         let status = response.status().as_u16();
         let location = response.headers().get(LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);
-        let mut incoming = response.into_body();
+        let (head, mut incoming) = response.into_parts();
         let content_length = incoming.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         let mut body = Zeroizing::new(Vec::with_capacity(content_length.unwrap_or(0).min(max)));
         while let Some(frame) = incoming.frame().await {
@@ -191,7 +193,7 @@ impl Service {
             }
             body.extend_from_slice(chunk);
         }
-        Ok(Response { status, location, body, token })
+        Ok(Response { status, location, headers: head.headers, body, token })
     }
 }
 

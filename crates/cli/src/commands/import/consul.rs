@@ -46,6 +46,9 @@ async fn read_keys(address: &str, prefix: &str) -> anyhow::Result<Vec<Value>> {
     let prefix = prefix.trim_start_matches('/').split('/').map(escape).collect::<Vec<_>>().join("/");
     let (token, path) = (env("CONSUL_HTTP_TOKEN").unwrap_or_default(), format!("/v1/kv/{prefix}?recurse"));
     let response = consul.call_with_token(&token, hyper::Method::GET, &path, bytes::Bytes::new()).await.context(address.clone())?;
+    if response.status == 200 && response.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true") {
+        output::warning("some keys are not copied: Consul hides those that CONSUL_HTTP_TOKEN may not read");
+    }
     match response.status {
         200 => serde_json::from_slice(&response.body).map_err(|_| anyhow!("{address} is not a Consul agent")),
         404 if response.body.is_empty() => Ok(Vec::new()),
