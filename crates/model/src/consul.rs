@@ -9,6 +9,9 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
+/// Node attribute: why the node's services are not in sync with its Consul agent.
+pub const CONSUL_PROBLEM: &str = "unique.consul.problem";
+
 wire! {
     /// The Consul cluster, namespace and partition that a group or task uses.
     pub struct Consul {

@@ -36,7 +36,7 @@ pub struct Background {
     catalog: watch::Sender<Catalog>,
     journal_dir: PathBuf,
     dns_server: dns::BoundServer,
-    dns_address: Option<Ipv4Addr>,
+    dns_address: watch::Receiver<Option<Ipv4Addr>>,
 }
 
 impl Services {
@@ -54,8 +54,8 @@ impl Services {
         settings.ingress.iter().for_each(|ingress| ingress.write_into(node));
         let routes::Restored { catalog, subnet, problem } = routes::restore(&settings, paths, network).await;
         let (dns, dns_server) = dns::prepare(&settings, paths, network, subnet, live).await;
-        let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address);
-        node.attributes.extend(dns_address.map(|address| (dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
+        let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address.clone());
+        dns_server.publish(node);
         let connect = Arc::new(Connect::new(&settings, link.clone(), catalog.subscribe()));
         let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe() };
         let (link, network, journal_dir) = (link.clone(), network.cloned(), paths.catalog());
@@ -75,9 +75,9 @@ impl Background {
     ) {
         let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, .. } = self;
         let has_ingress = settings.ingress.is_some();
-        tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
+        tasks.spawn(dns_server.run(catalog.subscribe(), node.clone(), stop.clone()));
         if let Some(consul) = settings.consul {
-            let registrar = Registrar::new(consul, link.node_id().clone(), failures);
+            let registrar = Registrar::new(consul, node.clone(), failures);
             tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));
         }
         if let Some(settings) = settings.ingress {

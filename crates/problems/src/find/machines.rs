@@ -7,6 +7,7 @@ use crate::{
 };
 use floe_model::{
     Nanos, Node, NodeStatus,
+    consul::CONSUL_PROBLEM,
     host_network::NETWORK_PROBLEMS,
     ids::short,
     node::{DrainStatus, SchedulingEligibility},
@@ -50,7 +51,7 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
             let finding = || expiry.map_or_else(|| down(node), |client| expired(node_object(node), client));
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
-            found.extend([full_disk(node), components(node)].into_iter().flatten());
+            found.extend([full_disk(node), components(node), consul(node)].into_iter().flatten());
         }
     }
     // A node that was off for that long has usually been garbage-collected.
@@ -139,6 +140,13 @@ fn components(node: &Node) -> Option<Finding> {
             .next("Repair it on the node.", status_command(node))
             .grace(COMPONENT_GRACE)
     })
+}
+
+fn consul(node: &Node) -> Option<Finding> {
+    let cause = node.attributes.get(CONSUL_PROBLEM)?;
+    let summary = format!("Node {} cannot update its services in Consul", node.name);
+    let finding = Finding::new(node_object(node), Kind::ConsulSyncFailed, Severity::Warning, &summary).cause(cause);
+    Some(finding.next("Check that node's Consul agent, and that its token has service:write.", status_command(node)).grace(COMPONENT_GRACE))
 }
 
 fn low_disk(state: &State, object: Object<'_>, machine: &Machine) -> Option<Finding> {

@@ -8,11 +8,11 @@ use floe_api::types::consul::{ConsulCheck, ConsulService, NAMESPACE_META};
 use floe_catalog::Catalog;
 use floe_https::service::Service;
 use floe_inputs::{settings::StoreSettings, values::stores};
-use floe_model::{AllocId, NodeId, ServiceRegistration};
+use floe_model::{AllocId, Node, NodeId, ServiceRegistration, consul::CONSUL_PROBLEM};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -33,7 +33,8 @@ type Instances = BTreeMap<String, ServiceRegistration>;
 
 pub(crate) struct Registrar {
     settings: StoreSettings,
-    node: NodeId,
+    node_id: NodeId,
+    node: watch::Sender<Arc<Node>>,
     failures: mpsc::Sender<(AllocId, String)>,
     /// The registrations that Consul has accepted.
     registered: Instances,
@@ -42,8 +43,9 @@ pub(crate) struct Registrar {
 }
 
 impl Registrar {
-    pub(crate) fn new(settings: StoreSettings, node: NodeId, failures: mpsc::Sender<(AllocId, String)>) -> Self {
-        Self { settings, node, failures, registered: Instances::new(), reported: BTreeMap::new() }
+    pub(crate) fn new(settings: StoreSettings, node: watch::Sender<Arc<Node>>, failures: mpsc::Sender<(AllocId, String)>) -> Self {
+        let node_id = node.borrow().id.clone();
+        Self { settings, node_id, node, failures, registered: Instances::new(), reported: BTreeMap::new() }
     }
 
     /// Keeps Consul in sync with the catalog. Waits for the first update from a server, because the journal may list instances that have
@@ -77,12 +79,12 @@ impl Registrar {
         let consul =
             tokio::task::spawn_blocking(open).await.map_err(|e| e.to_string()).and_then(|opened| opened.map_err(|e| e.to_string()));
         let ready = match consul {
-            Ok(consul) => self.deregister_stale(&consul, desired).await.map(|()| consul),
+            Ok(consul) => self.deregister_stale(&consul, desired).await.map(|refusal| (consul, refusal)),
             Err(reason) => Err(reason),
         };
         for instance in desired.values() {
             let outcome = match &ready {
-                Ok(consul) => self.register(consul, instance, is_refresh).await,
+                Ok((consul, _)) => self.register(consul, instance, is_refresh).await,
                 Err(reason) => Err(reason.clone()),
             };
             if let Err(reason) = outcome {
@@ -102,19 +104,39 @@ impl Registrar {
             let _ = self.failures.send((alloc.clone(), message.clone())).await;
         }
         self.reported = failures;
-        ready.is_ok() && self.reported.is_empty()
+        let refusal = ready.as_ref().ok().and_then(|(_, refusal)| refusal.as_ref());
+        let problem = self.reported.values().next().or(refusal);
+        self.set_problem(problem);
+        ready.is_ok() && problem.is_none()
+    }
+
+    fn set_problem(&self, problem: Option<&String>) {
+        if self.node.borrow().attributes.get(CONSUL_PROBLEM) != problem {
+            self.node.send_modify(|node| {
+                let attributes = &mut Arc::make_mut(node).attributes;
+                attributes.remove(CONSUL_PROBLEM);
+                attributes.extend(problem.map(|problem| (CONSUL_PROBLEM.to_owned(), problem.clone())));
+            });
+        }
     }
 
     /// Deregisters this node's instances that are not desired, and drops those that Consul has lost from `registered`.
-    async fn deregister_stale(&mut self, consul: &Service, desired: &Instances) -> Result<(), String> {
+    ///
+    /// Returns the first failed deregistration. It is no error, because the other instances turn critical unless they are renewed.
+    async fn deregister_stale(&mut self, consul: &Service, desired: &Instances) -> Result<Option<String>, String> {
         let body = call(consul, Method::GET, "/v1/agent/services", Value::Null).await?;
         let present: BTreeMap<String, ConsulService> = floe_model::wire::from_slice(&body).map_err(|_| "not a Consul response")?.value;
         self.registered.retain(|id, _| present.contains_key(id) && desired.contains_key(id));
-        let is_own = |service: &ConsulService| service.meta.get(NODE_META).is_some_and(|node| self.node == **node);
-        for (id, _) in present.iter().filter(|(id, service)| is_own(service) && !desired.contains_key(*id)) {
-            call(consul, Method::PUT, &format!("/v1/agent/service/deregister/{}", escape(id)), Value::Null).await?;
+        let is_own = |service: &ConsulService| service.meta.get(NODE_META).is_some_and(|node| self.node_id == **node);
+        let mut refusal = None;
+        for (id, stale) in present.iter().filter(|(id, service)| is_own(service) && !desired.contains_key(*id)) {
+            if let Err(reason) = call(consul, Method::PUT, &format!("/v1/agent/service/deregister/{}", escape(id)), Value::Null).await {
+                let (name, address) = (&stale.service, &self.settings.address);
+                refusal
+                    .get_or_insert_with(|| format!("Failed to deregister service {name:?} from Consul at {address}, retrying: {reason}"));
+            }
         }
-        Ok(())
+        Ok(refusal)
     }
 
     async fn register(&mut self, consul: &Service, instance: &ServiceRegistration, is_refresh: bool) -> Result<(), String> {
@@ -125,7 +147,7 @@ impl Registrar {
         self.registered.remove(&instance.id);
         if !is_current {
             let ConsulService { id, service, tags, address, port, mut meta, tagged_addresses, weights } = instance.into();
-            meta.extend([(NODE_META.to_owned(), self.node.to_string()), (NAMESPACE_META.to_owned(), instance.namespace.to_string())]);
+            meta.extend([(NODE_META.to_owned(), self.node_id.to_string()), (NAMESPACE_META.to_owned(), instance.namespace.to_string())]);
             let definition = json!({
                 "ID": id, "Name": service, "Tags": tags, "Address": address, "Port": port, "Meta": meta,
                 "TaggedAddresses": tagged_addresses, "Weights": weights,
