@@ -39,6 +39,8 @@ struct SampleHistory {
     samples: BTreeMap<String, Vec<(Timestamp, f64)>>,
     /// The number of consecutive evaluations in which a check failed.
     failure_streak: u32,
+    /// The first error of a Prometheus query in the last evaluation.
+    query_error: Option<String>,
 }
 
 /// A group whose policy is due for evaluation.
@@ -103,11 +105,24 @@ impl Autoscaler {
                 if !is_waiting && is_measurable(view, job, group, &policy) {
                     entry.last_evaluated = now;
                     due.push(DuePolicy { job: job.clone(), group: group.name.clone(), policy });
+                } else if !is_waiting {
+                    entry.query_error = None;
                 }
                 self.histories.insert(key, entry);
             }
         }
         due
+    }
+
+    /// The jobs whose Prometheus queries fail, with one error for each group.
+    pub fn query_errors(&self) -> BTreeMap<JobKey, Vec<String>> {
+        let mut errors = BTreeMap::<_, Vec<_>>::new();
+        for ((job, group), history) in &self.histories {
+            if let Some(error) = &history.query_error {
+                errors.entry(job.clone()).or_default().push(format!("Group {group:?}, {error}"));
+            }
+        }
+        errors
     }
 
     /// Evaluates a group's policy. `measured` has the results of its checks, in order.
@@ -120,6 +135,8 @@ impl Autoscaler {
         let count = i64::from(group.count());
         let Recommendation { count: desired, reason, errors } = history.recommend(&due.policy, count, measured, now);
         history.failure_streak = if errors.is_empty() { 0 } else { history.failure_streak.saturating_add(1) };
+        let mut queries = due.policy.checks.iter().zip(measured).filter(|(check, _)| matches!(check.query, Query::Prometheus(_)));
+        history.query_error = queries.find_map(|(check, result)| Some(format!("check {:?}: {}", check.name, result.error.as_ref()?)));
         // An error that clears by the next evaluation is not worth reporting.
         let should_report = history.failure_streak == 2;
         let keep = || if should_report { Decision::ChecksFailed(errors.join("; ")) } else { Decision::Keep };
@@ -161,7 +178,7 @@ struct Recommendation {
 
 impl SampleHistory {
     fn new(now: Timestamp) -> Self {
-        SampleHistory { last_evaluated: now, count: 0, since: now, samples: BTreeMap::new(), failure_streak: 0 }
+        SampleHistory { last_evaluated: now, count: 0, since: now, samples: BTreeMap::new(), failure_streak: 0, query_error: None }
     }
 
     /// Records the check results in `measured`, which are in check order and were taken at `count`, and returns the recommended count.

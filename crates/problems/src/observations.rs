@@ -30,6 +30,8 @@ pub struct Observations {
     pub replication_error: Option<String>,
     /// What is wrong with the floating IP.
     pub floating_ip: FloatingIpStatus,
+    /// The autoscaler's errors.
+    pub scaling: crate::find::ScalingErrors,
     /// The last error of each receiver that has an undelivered message, by name.
     pub receiver_errors: BTreeMap<String, String>,
 }

@@ -22,6 +22,7 @@ use floe_model::{
     scaling::{Aggregate, Metric, PoolPolicy, Query},
     wire,
 };
+use floe_problems::find::ScalingErrors;
 use floe_state::{Command, State, scaling::ScaleJob};
 use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
@@ -105,6 +106,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
                 () = pools => {}
                 () = leadership_lost(&server) => {}
             }
+            *server.scaling_errors() = ScalingErrors::default();
         }
     };
     server.stopping().run_until_cancelled(scale).await;
@@ -132,6 +134,7 @@ async fn scale_groups(server: &Server, sources: &MetricSources) {
             let decision = scaler.evaluate(&server.view(), &due, &results, server.now());
             apply_decision(server, &due, decision).await;
         }
+        server.scaling_errors().jobs = scaler.query_errors();
     }
 }
 
@@ -177,7 +180,7 @@ impl MetricSources {
                     let value = aggregate_values(aggregate, usage.iter().map(|usage| usage.value(metric)));
                     CheckResult { value, error: error.clone() }
                 }
-                Query::Prometheus(query) => self.query_prometheus(&query).await.into(),
+                Query::Prometheus(query) => self.query_prometheus(&query).await,
                 Query::Pool(_) | Query::None => CheckResult::default(),
             }
         };
@@ -222,7 +225,11 @@ impl MetricSources {
         wire::from_slice(&body).map(|decoded| decoded.value).map_err(|e| e.to_string())
     }
 
-    async fn query_prometheus(&self, query: &str) -> Result<f64, String> {
+    async fn query_prometheus(&self, query: &str) -> CheckResult {
+        self.try_query(query).await.unwrap_or_else(|error| CheckResult::from(Err(error)))
+    }
+
+    async fn try_query(&self, query: &str) -> Result<CheckResult, String> {
         let unconfigured = "no Prometheus is configured: add it to the server configuration (autoscaler { prometheus { address = ... } })";
         let service = self.prometheus.as_ref().ok_or(unconfigured)?.as_ref().map_err(Clone::clone)?;
         let path = format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
@@ -231,11 +238,23 @@ impl MetricSources {
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let describe = |describe: &str| format!("Prometheus at {}: {}", service.origin(), response.sanitize(describe));
         match json.get("status").and_then(Value::as_str) {
-            Some("success") => single_value(&json).map_err(|e| describe(&e)),
+            Some("success") => Ok(CheckResult {
+                value: Some(single_value(&json).map_err(|e| describe(&e))?),
+                error: why_partial(&json).map(|reason| describe(&format!("the result may be partial: {reason}"))),
+            }),
             Some(_) => Err(describe(json.get("error").and_then(Value::as_str).unwrap_or("it rejected the query without a reason"))),
             None => Err(describe(&format!("not a Prometheus response (status {}): check the address", response.status))),
         }
     }
+}
+
+/// Why a successful response may lack data. Prometheus and Thanos report a failed store in `warnings`, next to remarks on the query that
+/// start with `PromQL`. VictoriaMetrics sets `isPartial`.
+fn why_partial(json: &Value) -> Option<&str> {
+    let mut warnings = json.get("warnings").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let is_partial = json.get("isPartial") == Some(&Value::Bool(true));
+    let is_remark = |warning: &&str| warning.starts_with("PromQL ") || warning.ends_with("annotations omitted");
+    warnings.find(|warning| !is_remark(warning)).or(is_partial.then_some("a storage node did not respond"))
 }
 
 /// Extracts the value from an instant query response: a scalar, or a vector with one element.
@@ -332,5 +351,13 @@ mod tests {
             [Metric::Cpu, Metric::Memory, Metric::CpuAllocated, Metric::MemoryAllocated].map(|m| usage.value(m)),
             [150.0, 64.0, 150.0, 25.0]
         );
+    }
+
+    #[test]
+    fn a_failed_store_makes_a_result_partial_but_a_remark_does_not() {
+        let remark = "PromQL info: metric might not be a counter";
+        assert_eq!(why_partial(&json!({"warnings": [remark], "isPartial": false})), None);
+        assert_eq!(why_partial(&json!({"warnings": [remark, "remote_read: refused"]})), Some("remote_read: refused"));
+        assert!(why_partial(&json!({"isPartial": true})).is_some());
     }
 }

@@ -5,21 +5,26 @@
 mod availability;
 mod batch;
 mod cluster;
+mod conditions;
 mod crashes;
 mod deployments;
 pub mod host;
 mod ingress;
 mod machines;
+mod pinned;
 mod placement;
+mod ports;
 mod regions;
 mod replication;
 mod repository;
+mod scaling;
 mod turns;
 mod volume_data;
 mod volumes;
 
 pub use cluster::no_leader;
 pub use regions::{LinkedRegion, Regions};
+pub use scaling::ScalingErrors;
 
 use crate::{Finding, Observations};
 use floe_model::{AllocClientStatus, Allocation, Job, JobKey, Timestamp, job::JobSummary};
@@ -59,13 +64,15 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     }
     let (key, summary) = (job.key(), state.job_summary(&job.key()));
     let (mut crash_loop, mut lacking, mut waits, mut is_healthy) = (None, Vec::new(), Vec::new(), true);
+    let mut faults = Vec::new();
     if previous.healthy.get(&key) != summary.as_ref() {
         let allocs: Vec<&Allocation> = state.allocs_of_job(&key).map(|alloc| &**alloc).collect();
         checks.examined += allocs.len();
         (crash_loop, lacking) = (crashes::check(state, job, job, now), availability::lacking(state, job, &allocs));
         let has_failed = |alloc: &&Allocation| alloc.client_status == AllocClientStatus::Failed && alloc.next_allocation.is_empty();
         waits.extend(allocs.iter().copied().filter_map(turns::wait));
-        is_healthy = crash_loop.is_none() && waits.is_empty() && lacking.is_empty() && !allocs.iter().any(has_failed);
+        faults = conditions::check(job, conditions::of_live_tasks(state, job));
+        is_healthy = crash_loop.is_none() && faults.is_empty() && waits.is_empty() && lacking.is_empty() && !allocs.iter().any(has_failed);
     }
     checks.healthy.extend(summary.filter(|_| is_healthy).map(|summary| (key, summary)));
     let blocked = placement::check(state, job, job).or_else(|| turns::check(job, waits, now));
@@ -74,19 +81,21 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
     let [unavailable, blocked] =
         [unavailable, blocked].map(|found| found.map(|found| if is_planned { volumes::planned(found) } else { found }));
-    [unavailable, crash_loop, blocked, deployments::check(state, job, now)].into_iter().flatten().collect()
+    [unavailable, crash_loop, blocked, deployments::check(state, job, now)].into_iter().flatten().chain(faults).collect()
 }
 
 /// The problems of nodes, servers, ingress, volumes and the cluster.
 pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
     let mut found = machines::check(state, observed);
     found.extend(host::check(state, observed, now));
+    found.extend(ports::check(state, observed));
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));
     found.extend(cluster::full_keyring(state));
     found.extend(regions::check(&observed.regions));
     found.extend(replication::check(state, observed));
     found.extend(repository::check(state, observed));
+    found.extend(scaling::check(state, &observed.scaling));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));
     found

@@ -78,6 +78,10 @@ struct Pool<'a> {
     reported: BTreeSet<String>,
     /// The last recorded error of the target.
     last_error: String,
+    /// The errors of the last listing and of the requests since, except create requests.
+    errors: BTreeSet<String>,
+    /// Why the last create request failed.
+    create_error: Option<String>,
 }
 
 /// Runs the pool's policy until the future is dropped, which the caller does when this server loses leadership.
@@ -88,7 +92,9 @@ pub(super) async fn scale_pool(server: &Server, sources: &MetricSources, policy:
     let target = match Target::new(policy, hcloud) {
         Ok(target) => target,
         Err(reason) => {
-            record(server, note(policy, format!("cannot use the target: {reason}"), true)).await;
+            let message = format!("cannot use the target: {reason}");
+            server.scaling_errors().pools.insert(policy.pool.clone(), vec![format!("{message}; correct it and restart the server")]);
+            record(server, note(policy, message, true)).await;
             return;
         }
     };
@@ -107,6 +113,8 @@ pub(super) async fn scale_pool(server: &Server, sources: &MetricSources, policy:
         actions: BTreeMap::new(),
         reported: BTreeSet::new(),
         last_error: String::new(),
+        errors: BTreeSet::new(),
+        create_error: None,
     };
     let (mut indexes, mut blocked) = ([0; 3], Vec::new());
     loop {
@@ -127,6 +135,7 @@ pub(super) async fn scale_pool(server: &Server, sources: &MetricSources, policy:
         }
         if is_due || has_changed {
             pool.run_round(view).await;
+            pool.publish_errors();
         }
         tokio::time::sleep(TICK).await;
     }
@@ -159,7 +168,23 @@ impl Pool<'_> {
         record(self.server, MachineChange { machine: machine.to_owned(), action, ..note(self.policy, message, error) }).await
     }
 
+    fn publish_errors(&mut self) {
+        // A failure to create is over after a success, or when the retry turns out not to be needed.
+        if self.next_create.wait.is_zero() || self.next_create.until.elapsed() > self.interval() * 2 {
+            self.create_error = None;
+        }
+        let queries = self.query_results.values().filter_map(|result| result.error.as_ref());
+        let errors = self.errors.iter().chain(&self.create_error).chain(queries).cloned().collect();
+        self.server.scaling_errors().pools.insert(self.policy.pool.clone(), errors);
+    }
+
+    fn create_failed(&mut self, reason: &str) {
+        self.next_create.fail(self.interval());
+        self.create_error = Some(format!("cannot create a server: {reason}"));
+    }
+
     async fn report_target_error(&mut self, message: String) {
+        self.errors.insert(message.clone());
         if message != self.last_error && record(self.server, note(self.policy, message.clone(), true)).await {
             self.last_error = message;
         }
@@ -170,6 +195,7 @@ impl Pool<'_> {
         let at = self.server.now();
         self.query_results.clear();
         self.deleted.clear();
+        self.errors.clear();
         match self.target.list().await {
             Ok(servers) => {
                 if self.listing.replace(Listing { at, servers }).is_none() {
@@ -202,15 +228,15 @@ impl Pool<'_> {
                 }
             }
             match failure {
-                Some(reason) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {reason}")).await,
+                Some(reason) => self.abandon(&name, &reason, format!("deleting: Hetzner failed to create its server: {reason}")).await,
                 None if running.is_empty() => self.next_create = Backoff::new(),
                 None => drop(self.actions.insert(name, running)),
             }
         }
     }
 
-    async fn abandon(&mut self, name: &str, message: String) {
-        self.next_create.fail(self.interval());
+    async fn abandon(&mut self, name: &str, reason: &str, message: String) {
+        self.create_failed(reason);
         self.record_change(name, MachineAction::Delete { timed_out: false }, message, true).await;
     }
 
@@ -270,7 +296,7 @@ impl Pool<'_> {
             if let Query::Prometheus(promql) = &check.query
                 && !self.query_results.contains_key(promql)
             {
-                let result = self.sources.query_prometheus(promql).await.into();
+                let result = self.sources.query_prometheus(promql).await;
                 self.query_results.insert(promql.clone(), result);
             }
         }
@@ -302,14 +328,15 @@ impl Pool<'_> {
                 self.record_change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
             }
             Err(CreateError::Failed(reason)) => {
-                let message = format!("cannot create its server: {}", redact(reason));
+                let reason = redact(reason);
+                let message = format!("cannot create its server: {reason}");
                 self.record_change(&name, MachineAction::Created { server_id: String::new() }, message, true).await;
-                self.abandon(&name, "deleting: the create request failed".to_owned()).await;
+                self.abandon(&name, &reason, "deleting: the create request failed".to_owned()).await;
             }
             Err(CreateError::Unknown(reason)) => {
-                self.next_create.fail(self.interval());
-                self.record_change(&name, MachineAction::Note, format!("the create request may have failed: {}", redact(reason)), true)
-                    .await;
+                let reason = redact(reason);
+                self.create_failed(&reason);
+                self.record_change(&name, MachineAction::Note, format!("the create request may have failed: {reason}"), true).await;
             }
         }
     }

@@ -7,10 +7,11 @@ pub(crate) mod hostnames;
 pub(crate) mod probe;
 mod regions;
 mod revoked;
+mod self_test;
 
 pub use deliver::HEARTBEAT;
-pub(crate) use deliver::send_test;
 pub(crate) use revoked::RevokedCallers;
+pub(crate) use self_test::send_test;
 
 use crate::{Server, http::Agent};
 use floe_model::{Nanos, Timestamp, problem::PROBLEMS_SINCE};
@@ -189,6 +190,7 @@ impl Monitor<'_> {
             snapshots,
             repository: self.server.backups().comparison(),
             floating_ip,
+            scaling: self.server.scaling_errors().clone(),
             expired_clients,
             receiver_errors: shared.receiver_errors.clone(),
             revoked_callers: self.server.revoked_callers().recent(),
