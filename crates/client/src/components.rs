@@ -1,6 +1,13 @@
 //! The node-wide components that runners and their steps are built from.
 
-use crate::{closures::Closures, db::Db, host::Host, packages::Packages, task::process::Processes, writers::Writers};
+use crate::{
+    closures::Closures,
+    db::Db,
+    host::Host,
+    packages::Packages,
+    task::{oom::OomKills, process::Processes},
+    writers::Writers,
+};
 use floe_images::Images;
 use floe_inputs::values::Values;
 use floe_node::{link::Link, report::Reporter};
@@ -22,6 +29,7 @@ pub(crate) struct Components {
     /// The data that templates read.
     pub(crate) values: Values,
     pub(crate) processes: Arc<Processes>,
+    pub(crate) oom_kills: OomKills,
     /// The image store, or why it is unavailable.
     pub(crate) images: Result<Images, String>,
     /// The Nix package store, or why it is unavailable.

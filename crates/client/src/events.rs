@@ -68,6 +68,8 @@ pub(crate) enum Event {
         fatal: bool,
     },
     Exited(String, Exit),
+    /// The OOM killer has killed this many processes since the task started.
+    OomKills(String, u64),
     /// The result of the check with this ID.
     CheckCompleted(String, CheckResult),
     /// A request for the latest check results.
@@ -84,9 +86,10 @@ pub(crate) enum Event {
 pub(crate) enum TemplateEvent {
     /// A message for the task's events.
     Message(String),
-    /// A token could not be obtained or renewed.
+    /// A token could not be obtained.
     TokenError(String),
-
+    /// The cause of a condition, or `None` if the task does not have it.
+    Condition(floe_model::condition::Condition, Option<String>),
     /// The rendered output changed while the task is running.
     Changed {
         restart: bool,

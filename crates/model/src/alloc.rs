@@ -233,11 +233,13 @@ pub mod event {
     pub const SKIPPING_SHUTDOWN_DELAY: &str = "Skipping shutdown delay";
     /// floe extension: the allocation's images, packages and artifacts have been fetched to its node.
     pub const FETCHED: &str = "Fetched";
+    /// floe extension: the OOM killer killed one of the task's processes.
+    pub const OUT_OF_MEMORY: &str = "Out Of Memory";
 }
 
 /// Marks a "Restart Signaled" event that deregisters the task's services before the task exits.
 pub const DEREGISTERS_DETAIL: &str = "deregisters";
-/// Marks the "Restart Signaled" events of a restart that takes down all main tasks, and so deregisters the group's services.
+/// Marks the "Restart Signaled" events of a restart that also deregisters the group's services.
 pub const GROUP_RESTART_DETAIL: &str = "group_restart";
 
 impl TaskState {
@@ -245,13 +247,15 @@ impl TaskState {
     pub fn pending_restart(&self) -> Option<&TaskEvent> {
         self.events.iter().rev().take_while(|e| e.event_type != event::STARTED).find(|e| e.event_type == event::RESTART_SIGNALED)
     }
-    /// Appends an event, dropping the oldest beyond [`MAX_TASK_EVENTS`].
+    /// Appends an event, dropping the oldest beyond [`MAX_TASK_EVENTS`]. The events of open conditions stay.
     pub fn push_event(&mut self, event: TaskEvent) {
         self.events.push(event);
         if self.events.len() > MAX_TASK_EVENTS {
             // Until the task has run, only the `Fetched` event tells the servers that the previous allocation may stop.
-            let keeps_first = self.started_at.is_never() && self.events.first().is_some_and(|e| e.event_type == event::FETCHED);
-            self.events.remove(usize::from(keeps_first));
+            let open = crate::condition::Condition::ALL.map(|condition| self.condition_position(condition));
+            let fetched = self.events.iter().position(|e| self.started_at.is_never() && e.event_type == event::FETCHED);
+            let oldest = (0..self.events.len()).find(|position| fetched != Some(*position) && !open.contains(&Some(*position)));
+            self.events.remove(oldest.unwrap_or(0));
         }
     }
 }
@@ -320,11 +324,14 @@ impl Allocation {
     /// Whether the node prefetches this allocation's images, packages and (if `with_artifacts`) artifacts before the previous allocation
     /// stops. False if the previous allocation failed, since there is nothing to keep running.
     pub fn needs_prefetch(&self, with_artifacts: bool) -> bool {
-        let previous = &self.previous_allocation;
-        let failed = self.reschedule_tracker.as_ref().and_then(|t| t.events.last()).is_some_and(|e| e.prev_alloc_id == *previous);
         let group = || self.job.as_deref()?.group(&self.task_group);
         let needs_fetch = |task: &Task| task.needs_fetch() || (with_artifacts && !task.artifacts.is_empty());
-        !previous.is_empty() && !failed && group().is_some_and(|g| g.tasks.iter().any(needs_fetch))
+        self.may_have_running_predecessor() && group().is_some_and(|g| g.tasks.iter().any(needs_fetch))
+    }
+    pub(crate) fn may_have_running_predecessor(&self) -> bool {
+        let previous = &self.previous_allocation;
+        let failed = self.reschedule_tracker.as_ref().and_then(|t| t.events.last()).is_some_and(|e| e.prev_alloc_id == *previous);
+        !previous.is_empty() && !failed
     }
     /// Whether the node has reported that the allocation's directories are set up, including any data kept from the previous allocation.
     pub fn was_prepared(&self) -> bool {

@@ -128,6 +128,13 @@ pub enum Input {
         /// The exit status.
         exit: Exit,
     },
+    /// The OOM killer has killed processes of a running task.
+    OomKills {
+        /// The task.
+        task: String,
+        /// How many since the task started.
+        count: u64,
+    },
     /// A request to restart a task.
     Restart {
         /// The task.
@@ -143,7 +150,7 @@ pub enum Input {
         /// The reason, for the task's events.
         reason: String,
     },
-    /// An operator restarts these tasks. If that leaves no main task running, the group's services are deregistered meanwhile.
+    /// An operator restarts these tasks. If the group's services cannot work without them, those are deregistered meanwhile.
     RestartTasks {
         /// The tasks.
         tasks: Vec<String>,
@@ -169,6 +176,15 @@ pub enum Input {
         signal: String,
         /// The reason, for the task's events.
         reason: String,
+    },
+    /// The current state of a task's condition. Only a change becomes an event.
+    Condition {
+        /// The task.
+        task: String,
+        /// The condition.
+        condition: floe_model::condition::Condition,
+        /// The cause, or `None` if the task does not have the condition.
+        message: Option<String>,
     },
     /// A token of the task could not be obtained or renewed.
     Token {
@@ -450,7 +466,12 @@ impl AllocMachine {
             }
             Input::Prefetched => self.tasks.values_mut().for_each(|task| task.add_event(events::prefetched(now))),
             Input::PrefetchFailed { task, error, is_artifact: true } => self.add_event(&task, events::download_failed(now, &error)),
-            Input::PrefetchFailed { task, error, is_artifact: false } => self.add_event(&task, events::driver_failed(now, &error)),
+            Input::PrefetchFailed { task, error, is_artifact: false } => {
+                self.add_event(&task, events::driver_failed(now, &error));
+                if let Some(tracker) = self.health_tracker.as_mut().filter(|_| error.starts_with(floe_model::secret::UNUSABLE)) {
+                    tracker.observe(HealthState::Failed, now);
+                }
+            }
             Input::PrepareFailed(error) => {
                 for task in self.tasks.values_mut() {
                     task.setup_failed(&error, now);
@@ -469,9 +490,11 @@ impl AllocMachine {
             Input::DownloadFailed { task, error, fatal } => {
                 return self.handle_exit(&task, now, |t| t.start_failed(events::download_failed(now, &error), fatal, now, jitter));
             }
+            Input::OomKills { task, count } => self.tasks.get_mut(&task).into_iter().for_each(|t| t.record_oom_kills(count, now)),
             Input::Exited { task, exit } => return self.handle_exit(&task, now, |t| t.exited(&exit, now, jitter)),
             Input::Restart { task, reason } if self.shutdown.is_none() => {
-                return self.with_task(&task, |t| t.restart(&reason, RestartScope::Task, now));
+                let scope = self.restart_scope(std::slice::from_ref(&task));
+                return self.with_task(&task, |t| t.restart(&reason, scope, now));
             }
             Input::RestartImmediately { task, reason } if self.shutdown.is_none() => {
                 return self.with_task(&task, |t| t.restart(&reason, RestartScope::Process, now));
@@ -489,6 +512,11 @@ impl AllocMachine {
             Input::Pause(name) => self.pause = Some(name),
             Input::Checked { check, result } => return self.handle_check_result(&check, result, now),
             Input::Signaled { task, signal, reason } => self.add_event(&task, events::signaling(now, &signal, &reason)),
+            Input::Condition { task, condition, message } => {
+                if self.tasks.get(&task).is_some_and(|t| t.state().condition(condition) != message.as_deref()) {
+                    self.add_event(&task, events::condition(now, condition, message));
+                }
+            }
             Input::Token { task, message } => self.add_event(&task, events::token(now, &message)),
             Input::Template { task, message } => self.add_event(&task, events::template(now, &message)),
             Input::ScriptSucceeded { task, message } => self.add_event(&task, events::script_succeeded(now, &message)),
@@ -540,7 +568,8 @@ impl AllocMachine {
     fn restart_scope(&self, restarted: &[String]) -> RestartScope {
         let mut serving = self.order.main_tasks(&self.tasks).filter(|(_, task)| task.is_running()).peekable();
         let is_whole_group = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
-        if is_whole_group { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
+        let ends_services = is_whole_group || restarted.iter().any(|name| self.order.backs_group_services(name));
+        if ends_services { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
     }
 
     fn add_event(&mut self, task: &str, event: TaskEvent) {

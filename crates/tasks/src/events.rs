@@ -1,7 +1,11 @@
 //! Task event constructors, one per kind, so that each event is always worded the same way.
 
 use crate::task::Exit;
-use floe_model::{Nanos, TaskEvent, Timestamp, alloc::event};
+use floe_model::{
+    Nanos, TaskEvent, Timestamp,
+    alloc::event,
+    condition::{CLOSES_DETAIL, Condition, OPENS_DETAIL},
+};
 
 /// The start of the driver message of a task that waits for an address of its node. Servers recognize the wait by it.
 pub const WAITING_FOR_ADDRESS: &str = "Waiting for an address";
@@ -84,6 +88,20 @@ pub fn terminated(exit: &Exit) -> TaskEvent {
     e
 }
 
+/// The detail key of the number of kills in an [`out_of_memory`] event.
+pub(crate) const OOM_KILLS_DETAIL: &str = "oom_kills";
+/// The detail key of the time of the [`out_of_memory`] event that this one replaces.
+pub(crate) const PREVIOUS_DETAIL: &str = "previous_time";
+
+/// The OOM killer has killed `count` processes since the task started.
+pub fn out_of_memory(now: Timestamp, count: u64, previous: Option<Timestamp>) -> TaskEvent {
+    let total = if count > 1 { format!(" ({count} since the task started)") } else { String::new() };
+    let mut e = base(event::OUT_OF_MEMORY, now, format!("A process was killed for lack of memory{total}"));
+    e.details.insert(OOM_KILLS_DETAIL.to_owned(), count.to_string());
+    e.details.extend(previous.map(|at| (PREVIOUS_DETAIL.to_owned(), at.0.to_string())));
+    e
+}
+
 /// The task will be restarted.
 pub fn restarting(now: Timestamp, delay: Nanos, reason: &str) -> TaskEvent {
     TaskEvent {
@@ -129,6 +147,19 @@ pub fn signaling(now: Timestamp, signal: &str, reason: &str) -> TaskEvent {
 /// The task's templates are waiting for data, or cannot be kept up to date.
 pub fn template(now: Timestamp, message: &str) -> TaskEvent {
     base(event::TEMPLATE, now, message.to_owned())
+}
+
+/// Opens a condition with this message, or closes it without one.
+pub fn condition(now: Timestamp, condition: Condition, message: Option<String>) -> TaskEvent {
+    let (kind, recovery) = match condition {
+        Condition::MissingKey => (event::TEMPLATE, "The templates have all their keys again"),
+        Condition::StaleTemplate => (event::TEMPLATE, "The templates are up to date again"),
+        Condition::RenewalFailed => (event::TOKEN, "Tokens and leases are renewed again"),
+        Condition::Expired => (event::TOKEN, "The expired tokens and leases were replaced"),
+    };
+    let detail = if message.is_some() { OPENS_DETAIL } else { CLOSES_DETAIL };
+    let details = [(detail.to_owned(), condition.name().to_owned())].into();
+    TaskEvent { details, ..base(kind, now, message.unwrap_or_else(|| recovery.to_owned())) }
 }
 
 /// A token could not be obtained or renewed.

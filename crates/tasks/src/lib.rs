@@ -22,4 +22,4 @@ pub mod task;
 
 pub use alloc::{Action, AllocMachine, Input};
 pub use checks::{Check, CheckResult};
-pub use task::{Exit, Recovered};
+pub use task::{Exit, OomKills, Recovered};

@@ -25,6 +25,7 @@
 //! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group. A waiting task starts when its start
 //! condition is met: its lifecycle hook and its `after` blocks.
 
+mod oom;
 mod recover;
 
 use crate::{
@@ -35,6 +36,7 @@ use floe_model::{
     JobType, Nanos, Task, TaskEvent, TaskState, Timestamp,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
 };
+pub use oom::OomKills;
 pub use recover::Recovered;
 
 /// A task's exit status.
@@ -44,7 +46,7 @@ pub struct Exit {
     pub code: i32,
     /// The signal, or zero.
     pub signal: i32,
-    /// Whether the OOM killer killed it.
+    /// Whether the OOM killer killed any of its processes.
     pub oom_killed: bool,
     /// The exit time.
     pub at: Timestamp,
@@ -55,7 +57,7 @@ pub struct Exit {
 impl Exit {
     /// Whether the task exited by itself with code zero.
     pub fn is_success(&self) -> bool {
-        self.code == 0 && self.signal == 0 && !self.oom_killed && self.error.is_none()
+        self.code == 0 && self.signal == 0 && self.error.is_none()
     }
 }
 
@@ -106,7 +108,7 @@ pub enum RestartScope {
     Process,
     /// The task's services are deregistered, and its shutdown delay passes. The group's services stay registered.
     Task,
-    /// All main tasks restart: the group's services are deregistered, and this shutdown delay passes before the task's own.
+    /// The group's services are deregistered too, and this shutdown delay passes before the task's own.
     Group(Nanos),
 }
 
@@ -263,6 +265,7 @@ impl TaskMachine {
 
     /// Records that the process has exited.
     pub fn exited(&mut self, exit: &Exit, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
+        let exit = &self.attribute_oom_kill(exit);
         match self.phase {
             Phase::Running | Phase::Starting => {
                 self.state.push_event(events::terminated(exit));

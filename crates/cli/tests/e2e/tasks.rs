@@ -332,3 +332,49 @@ fn restrictive_agent_umask_does_not_affect_tasks() {
         }
     });
 }
+
+#[test]
+fn a_killed_child_is_an_event_and_does_not_fail_its_task() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let job = batch("b", "trap 'exit 0' USR1; (x=a; while :; do x=$x$x; done); echo survived; sleep 10000 & wait");
+        let alloc = agent.api().run_one(&job);
+        agent.api().wait_output(&alloc, "t", "survived");
+        agent.api().wait_alloc(&alloc, "reports the kill", |a| events(a, "t").iter().any(|kind| kind == "Out Of Memory"));
+        world.floe(&["alloc", "signal", "-s", "SIGUSR1", &alloc]).ok();
+        assert_eq!(terminated_event(&agent.api().wait_status(&alloc, "complete"))["DisplayMessage"], "Exit Code: 0");
+    });
+}
+
+#[test]
+fn a_restart_leaves_the_new_process_alone() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        // An open connection delays the signal and the kill by 2 s. The new process outlasts both.
+        let script = "if test -e /local/ran; then sleep 3; echo survived; exec sleep 10000; fi; touch /local/ran
+                 busybox httpd -p 8080; sleep 10000 | busybox nc 127.0.0.1 8080 &
+                 until cat /proc/net/tcp* | grep -q ':1F90 [0-9A-F:]* 01'; do sleep 0.05; done; echo ready; wait";
+        let hook = json!({ "Command": "/bin/sh", "Args": ["-c", "touch /local/hook; sleep 10000"], "Timeout": seconds(600),
+                           "RunOnFirstRender": true, "FailOnError": true });
+        let hooked = web("script").script(&format!("until test -e /local/hook; do sleep 0.05; done; {script}"));
+        let jobs = [
+            web("kill").script(script).with_service("kill", &[]).task(|t| t["KillTimeout"] = json!(1_500_000_000)),
+            crate::dynamic_templates::live_template(hooked, "x", "local/conf", |t| {
+                (t["ChangeMode"], t["ChangeScript"]) = (json!("script"), hook);
+            }),
+        ];
+        let allocs = jobs.map(|job| {
+            let alloc = agent.api().run_one(&job);
+            agent.api().wait_output(&alloc, "t", "ready");
+            world.floe(&["alloc", "restart", &alloc]).ok();
+            alloc
+        });
+        let states = allocs.map(|alloc| {
+            eventually("the new process survives or fails", || {
+                let state = agent.api().alloc(&alloc)["TaskStates"]["t"].clone();
+                (state["Failed"] == true || agent.api().logs(&alloc, "t", "stdout").contains("survived")).then_some(state)
+            })
+        });
+        assert_eq!(states.each_ref().map(|state| state["Failed"] == true), [false; 2], "{states:#?}");
+    });
+}

@@ -108,6 +108,7 @@ impl Client {
             services,
             values: Values::default(),
             processes: processes.clone(),
+            oom_kills: Default::default(),
             images,
             packages: Arc::new(packages),
             closures,
@@ -171,6 +172,7 @@ impl Inner {
             node.clone(),
             stop.clone(),
         ));
+        self.spawn(components.oom_kills.clone().monitor());
         self.spawn(components.ledger.clone().monitor());
         self.spawn(self.volume_operations.clone().monitor());
         let sources = (config.cdi_dirs.clone(), self.nvidia.clone());

@@ -18,7 +18,7 @@ impl Runner {
         match event {
             TemplateEvent::Message(message) => self.dispatch(Input::Template { task, message }),
             TemplateEvent::TokenError(message) => self.dispatch(Input::Token { task, message }),
-
+            TemplateEvent::Condition(condition, message) => self.dispatch(Input::Condition { task, condition, message }),
             TemplateEvent::Changed { restart: true, reads_services: true, reason, .. } => {
                 self.dispatch(Input::RestartImmediately { task, reason })
             }
@@ -33,6 +33,8 @@ impl Runner {
                 self.dispatch(Input::ScriptSucceeded { task, message })
             }
             TemplateEvent::ScriptFinished(ScriptOutcome { message, failed: Some(fatal) }) => {
+                // A restart or stop kills the script, which must not fail the task.
+                let fatal = fatal && self.machine.running().any(|name| name == task);
                 self.dispatch(Input::ScriptFailed { task, message, fatal })
             }
         }

@@ -24,7 +24,7 @@ use floe_runtime::TaskProcess;
 use floe_tasks::env::Injected;
 use futures::{
     FutureExt,
-    future::{join_all, pending},
+    future::{join, join_all, pending},
 };
 use std::{path::PathBuf, sync::Arc};
 use tokio::sync::mpsc;
@@ -88,11 +88,12 @@ impl Runner {
         self.tasks.running.insert(task.clone(), process.clone());
         let (alloc, events) = (self.alloc.clone(), self.mailbox.events.clone());
         let supervisors = join_all(self.steps.iter().filter_map(|step| step.supervise(&alloc, &task, &process, &events)));
+        let oom_kills = self.components.oom_kills.clone().watch(task.clone(), process.clone(), events.clone());
         let host = self.components.host.clone();
         tokio::spawn(async move {
             let exit = tokio::select! {
                 exit = process::wait(process) => exit,
-                never = supervisors.then(|_| pending()) => never,
+                never = join(supervisors, oom_kills).then(|_| pending()) => never,
             };
             let exit = exit_cause::add(exit, &alloc, &task, host.paths.alloc(&alloc.id)).await;
             setuid::report_created(&host, &alloc, &task, &events).await;

@@ -245,6 +245,7 @@ impl Runner {
                 self.dispatch(Input::Exited { task, exit });
                 crash::point("stop: the end is told");
             }
+            Event::OomKills(task, count) => self.dispatch(Input::OomKills { task, count }),
             Event::CheckCompleted(check, result) => self.handle_check_result(check, result),
             Event::GetChecks(reply) => drop(reply.send(self.check_results())),
             Event::RestartOrSignal(request, reply) => self.handle_request(request, reply),

@@ -6,6 +6,7 @@ pub(crate) mod credentials;
 pub(crate) mod dirs;
 pub(crate) mod error;
 pub(crate) mod exit_cause;
+pub(crate) mod oom;
 pub(crate) mod permit;
 pub(crate) mod process;
 pub(crate) mod progress;

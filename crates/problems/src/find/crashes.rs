@@ -12,6 +12,7 @@ use floe_model::{
     problem::Severity,
 };
 use floe_state::State;
+use floe_tasks::OomKills;
 
 /// Two failures of one instance within this time are a loop.
 const LOOP_WINDOW: Nanos = Nanos::from_mins(30);
@@ -41,9 +42,12 @@ impl Failure<'_> {
 
     /// Adds the cause, the next step and the reference to the logs.
     pub(super) fn explain(&self, finding: Finding, job: &Job) -> Finding {
+        self.advise(finding.cause(self.describe()), job)
+    }
+
+    fn advise(&self, mut finding: Finding, job: &Job) -> Finding {
         let memory = self.alloc.job.as_deref().and_then(|job| job.group(&self.alloc.task_group)?.task(self.task)?.resources.as_ref());
         let limit = memory.and_then(|resources| resources.memory_max_mb.filter(|max| *max > 0).or(resources.memory_mb)).unwrap_or(0);
-        let mut finding = finding.cause(self.describe());
         (finding.problem.alloc_id, finding.problem.task) = (self.alloc.id.clone(), self.task.to_owned());
         if self.is_oom {
             finding.next(&format!("Raise the task's memory above {limit} MB, or find out why it grew."), job_command("logs", job))
@@ -106,11 +110,11 @@ pub(super) fn history<'a>(state: &'a State, alloc: &'a Allocation) -> Vec<Failur
     all
 }
 
-/// Whether an allocation has failed, restarted or been rescheduled. This is cheap, and false for most allocations.
+/// Whether an allocation has failed, restarted, lost a process or been rescheduled. This is cheap, and false for most allocations.
 fn has_history(alloc: &Allocation) -> bool {
+    let is_affected = |task: &TaskState| task.restarts > 0 || OomKills::of(task).is_some();
     alloc.client_status == AllocClientStatus::Failed
-        || (!alloc.is_terminal()
-            && (alloc.reschedule_tracker.is_some() || alloc.task_states.unpack().values().any(|task| task.restarts > 0)))
+        || (!alloc.is_terminal() && (alloc.reschedule_tracker.is_some() || alloc.task_states.unpack().values().any(is_affected)))
 }
 
 fn is_stable(task: &TaskState, recent: &[Failure<'_>], now: Timestamp) -> bool {
@@ -159,8 +163,11 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Op
     if !state.stored_allocs_of_job(&job.key()).any(|alloc| has_history(alloc)) {
         return None;
     }
-    let allocs = latest_allocs(state, job).into_iter().filter(|alloc| has_history(alloc));
-    let loops: Vec<_> = allocs.filter_map(|alloc| find_loop(state, job, alloc, now)).collect();
+    let allocs: Vec<_> = latest_allocs(state, job).into_iter().filter(|alloc| has_history(alloc)).collect();
+    let loops: Vec<_> = allocs.iter().filter_map(|alloc| find_loop(state, job, alloc, now)).collect();
+    if loops.is_empty() {
+        return allocs.iter().filter(|alloc| !alloc.is_terminal()).find_map(|alloc| killed_children(owner, alloc, now));
+    }
     let Loop { alloc, last, is_repeated, retry_at } = loops.iter().max_by_key(|found| found.last.as_ref().map(|last| last.time))?;
     let (kind, symptom) = match last {
         Some(Failure { is_oom: true, .. }) => {
@@ -180,6 +187,19 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Op
         None => String::new(),
     };
     Some(finding.causes((loops.len() > 1).then(|| format!("This affects {}.", plural(loops.len(), "instance")))).cause(outlook))
+}
+
+/// Finds a task that keeps running while its child processes are killed for lack of memory.
+fn killed_children(owner: &Job, alloc: &Allocation, now: Timestamp) -> Option<Finding> {
+    let is_loop = |kills: &OomKills| {
+        now.since(kills.last) <= LOOP_WINDOW && kills.previous.is_some_and(|previous| kills.last.since(previous) <= LOOP_WINDOW)
+    };
+    let tasks = alloc.task_states.unpack();
+    let (task, kills) = tasks.iter().find_map(|(name, task)| Some((name, OomKills::of(task).filter(is_loop)?)))?;
+    let summary = format!("Job {:?} keeps running out of memory", owner.id);
+    let finding = Finding::new(Object::job(owner), Kind::OutOfMemory, Severity::Warning, &summary)
+        .cause(format!("Task {task:?} still runs on node {}, but its child processes are being killed.", alloc.node_name));
+    Some(Failure { alloc, task, time: kills.last, uptime: None, is_oom: true, message: "" }.advise(finding, owner))
 }
 
 /// Explains an allocation that ended without a task failure of its own.

@@ -1,5 +1,6 @@
 //! Problems and notifications, with state from the real scheduler and time passing.
 
+mod delivery;
 mod volumes;
 
 use crate::support::{World, job, node, service, with_new_env};
@@ -153,6 +154,21 @@ fn a_healthy_job_is_examined_again_only_after_a_change() {
     cluster.report_all("web", None);
     cluster.pass(1);
     assert_eq!(cluster.checks.examined, 3);
+}
+
+#[test]
+fn repeated_kills_of_child_processes_are_a_problem_until_they_stop() {
+    let mut cluster = Cluster::new(1);
+    cluster.submit(&service(1));
+    cluster.report_all("web", None);
+    let (alloc, start) = (cluster.world.find_alloc("web.g[0]"), cluster.world.now);
+    for (count, previous, expected) in [(1, None, vec![]), (2, Some(start), vec!["out-of-memory"])] {
+        let events = vec![events::started(start), events::out_of_memory(cluster.world.now, count, previous)];
+        let task = TaskState { state: TaskPhase::Running, started_at: start, events, ..TaskState::default() };
+        cluster.world.run(Command::UpdateAllocs { updates: vec![update(&alloc, AllocClientStatus::Running, task)] });
+        assert_eq!((cluster.titles(120).len(), cluster.kinds()), (expected.len(), expected));
+    }
+    assert_eq!(cluster.titles(2_400), ["Resolved: Job web keeps running out of memory"]);
 }
 
 #[test]
