@@ -34,7 +34,8 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job) -> Option<Finding> {
     let ends_by_itself = (job.job_type.is_batch() && eval.failed_tg_allocs.values().any(|metric| metric.nodes_exhausted > 0))
         || state.pool_scaling(&job.node_pool).is_some()
         || state.allocs_of_job(&key).any(|alloc| alloc.is_server_terminal() && alloc.holds_resources());
-    Some(blame_node(state, job, unplaced).grace(if ends_by_itself { WAIT_GRACE } else { Nanos::ZERO }))
+    let unplaced = super::pinned::check(state, owner, job, eval).unwrap_or_else(|| blame_node(state, job, unplaced));
+    Some(unplaced.grace(if ends_by_itself { WAIT_GRACE } else { Nanos::ZERO }))
 }
 
 fn unplaced(state: &State, job: &Job, eval: &Evaluation, mut finding: Finding, owner: &Job) -> Option<Finding> {

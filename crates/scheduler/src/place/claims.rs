@@ -106,9 +106,13 @@ impl<'a> Placer<'a> {
         }
         let is_lost = node.is_none_or(|node| node.status.is_unreachable());
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
-        let restore = if is_lost && has_backup { "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`" } else { "" };
+        let keep = match is_lost {
+            true if has_backup => "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`",
+            false if node.is_some_and(|node| !node.is_schedulable()) => "; make the node eligible, or run `floe volume move`",
+            _ => "",
+        };
         format!(
-            "missing {} of claim {claim} (the data is on node {name}{state}{restore}; to start without it, run `floe volume claim delete {claim}`)",
+            "missing {} of claim {claim} (the data is on node {name}{state}{keep}; to start without it, run `floe volume claim delete {claim}`)",
             data.volume
         )
     }

@@ -136,6 +136,30 @@ fn warnings(w: &World, job: &Job) -> Vec<String> {
 }
 
 #[test]
+fn the_problem_of_a_drained_database_does_not_advise_giving_up_its_data() {
+    let problem = |w: &World| {
+        let mut found = floe_problems::find::in_jobs(&w.state, w.now).into_iter().map(|finding| finding.problem);
+        found.find(|problem| problem.kind == "placement-blocked")
+    };
+    let mut w = running(&database());
+    let begin = DrainChange::Begin { node: "n1".into(), deadline: Nanos::from_hours(1), ignore_system_jobs: false, meta: [].into() };
+    w.run(Command::Drain(Box::new(begin)));
+    let allocs = w.live_allocs("web").iter().map(|a| a.id.clone()).collect();
+    w.run(Command::Drain(Box::new(DrainChange::Move { allocs })));
+    assert_eq!(schedule_and_list_nodes(&mut w), "n1");
+    let serving = problem(&w).unwrap();
+    assert_eq!(serving.summary, "Job \"web\" cannot leave node node-1, which has its data");
+    assert_eq!((serving.node_name.as_str(), serving.command.as_str()), ("node-1", "floe node drain -disable node-1"));
+    assert!(serving.next_step.contains("floe volume move") && !format!("{serving:?}").contains("claim delete"), "{serving:?}");
+
+    let mut w = running(&database());
+    assert_eq!(drain(&mut w), "");
+    assert_eq!(problem(&w).unwrap().summary, "Job \"web\" waits for node node-1, which has its data");
+    release_claim(&mut w);
+    assert_eq!((schedule_and_list_nodes(&mut w).as_str(), problem(&w)), ("n2", None));
+}
+
+#[test]
 fn replacement_stays_on_the_data_node_or_waits() {
     for job in [database(), named_volume_job(), Job { job_type: JobType::Batch, ..database() }] {
         assert_eq!(update(&mut running(&job), &job), "n1");
@@ -145,7 +169,11 @@ fn replacement_stays_on_the_data_node_or_waits() {
 
         let mut w = running(&job);
         assert_eq!(drain(&mut w), "");
-        assert!(w.log.contains("(the data is on node node-1, which is draining; to start without it, run `floe volume claim"), "{}", w.log);
+        assert!(
+            w.log.contains("(the data is on node node-1, which is draining; make the node eligible, or run `floe volume move`"),
+            "{}",
+            w.log
+        );
         assert!(w.state.node(&"n1".into()).unwrap().events.iter().any(|event| event.message.contains("cannot move")));
         release_claim(&mut w);
         assert_eq!(schedule_and_list_nodes(&mut w), "n2");
