@@ -4,6 +4,8 @@ use crate::{AllocId, JobId, Namespace, Timestamp};
 
 /// The first cluster version that stores problems, silences and notifications.
 pub const PROBLEMS_SINCE: u32 = 14;
+/// The first cluster version that keeps a notification for some of its recipients.
+pub const PENDING_RECIPIENTS_SINCE: u32 = 15;
 
 string_enum! {
     /// How urgent a problem is. `critical` means that something is down or data is at risk.
@@ -92,6 +94,9 @@ wire! {
         "Omitted" omitted: u64,
         /// How many earlier messages were dropped from the full queue.
         "Dropped" dropped: u64,
+        /// The addresses that lack the message, once others have it. Until then it is empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Pending" pending: Vec<String>,
         "ModifyIndex" modify_index: u64,
     }
 

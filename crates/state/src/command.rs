@@ -351,6 +351,9 @@ impl Command {
             Command::Regions(_) => crate::regions::REGIONS_SINCE,
             Command::RetainAllocs { .. } => crate::retained::RETAINED_ALLOCS,
             Command::Uploads(_) => floe_model::upload::UPLOADS_SINCE,
+            Command::Problems(change) if matches!(**change, crate::problems::ProblemChange::KeepFor { .. }) => {
+                floe_model::problem::PENDING_RECIPIENTS_SINCE
+            }
             Command::Problems(_) => floe_model::problem::PROBLEMS_SINCE,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
             Command::RegisterJob(r) if disconnect::is_needed_by_job(&r.job) => DISCONNECTS,

@@ -27,6 +27,15 @@ pub enum ProblemChange {
     Silence(Silence),
     /// Removes the silences with these IDs.
     Unsilence(Vec<String>),
+    /// Records that a notification has reached some of its recipients.
+    KeepFor {
+        /// The receiver's name.
+        receiver: String,
+        /// The notification's ID.
+        id: String,
+        /// The addresses that still lack it.
+        pending: Vec<String>,
+    },
 }
 
 /// See [`ProblemChange::Update`].

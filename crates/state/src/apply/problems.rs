@@ -18,6 +18,12 @@ impl Writer<'_> {
                     self.remove::<Notification>(&(receiver.clone(), sequence));
                 }
             }
+            ProblemChange::KeepFor { receiver, id, pending } => {
+                let queued = self.state.notifications_for(receiver).find(|queued| queued.id == *id).cloned();
+                if let Some(queued) = queued {
+                    self.put(Notification { pending: pending.clone(), ..Notification::clone(&queued) });
+                }
+            }
             ProblemChange::Silence(silence) => {
                 let id = self.ids.next_uuid();
                 self.put(Silence { id: id.clone(), ..silence.clone() });
