@@ -50,7 +50,7 @@ with subtest("notifications and their secrets arrive without a restart, and Ctrl
     write(admin, "/root/.floe-secrets/test/monitor-url", "http://192.168.1.3:8080/")
     apply()
     for host in (one, two):
-        host.succeed("floe notify test >&2")
+        host.succeed("floe notify test heartbeat >&2")
     t.assertEqual((agent_pids(), silences()), (agents, []))
 
 with subtest("a server is replaced, and the old one leaves last"):

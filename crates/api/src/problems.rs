@@ -24,12 +24,14 @@ wire! {
         /// The server that sent it.
         "Server" server: String,
         "Results" results: Vec<ReceiverResult>,
+        /// Problems that the filters keep from all receivers, and other servers whose receivers differ.
+        "Warnings" warnings: Vec<String>,
     }
 
     /// The result for one receiver.
     pub struct ReceiverResult {
         "Receiver" receiver: String,
-        /// Empty if the receiver confirmed the message.
+        /// Empty if the receiver confirmed the message, and nothing is known to keep the leader's messages from it.
         "Error" error: String,
     }
 }

@@ -20,6 +20,7 @@ mod verify;
 pub use client::Client;
 pub use identity::TlsOptions;
 pub use proxy::Proxies;
+pub use verify::CaFileVerifier;
 
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,

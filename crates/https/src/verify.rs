@@ -15,13 +15,17 @@ use std::sync::Arc;
 /// Standard verification, except that a server certificate listed in the CA file needs no trusted issuer. Its name and validity period are
 /// still checked.
 #[derive(Debug)]
-pub(crate) struct CaFileVerifier {
+pub struct CaFileVerifier {
     standard: Arc<WebPkiServerVerifier>,
     listed: Vec<CertificateDer<'static>>,
 }
 
 impl CaFileVerifier {
-    pub(crate) fn new(listed: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+    /// Trusts the certificates of a CA file.
+    ///
+    /// # Errors
+    /// If there is none, or one is invalid.
+    pub fn new(listed: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         if listed.is_empty() {
             return Err("holds no certificate: give the CA that signed the server's certificate, in PEM".to_owned());
         }
@@ -31,6 +35,18 @@ impl CaFileVerifier {
         }
         let standard = WebPkiServerVerifier::builder_with_provider(roots.into(), crate::provider()).build().map_err(|e| e.to_string())?;
         Ok(Self { standard, listed })
+    }
+
+    /// Verifies the DER chain of a finished handshake with `host`, for a library that accepts no verifier. That library must have checked
+    /// the handshake's signature.
+    ///
+    /// # Errors
+    /// If the server is not trusted.
+    pub fn verify_chain(&self, chain: Vec<Vec<u8>>, host: &str) -> Result<(), String> {
+        let chain: Vec<_> = chain.into_iter().map(CertificateDer::from).collect();
+        let (certificate, intermediates) = chain.split_first().ok_or("the server sent no certificate")?;
+        let name = ServerName::try_from(host).map_err(|e| e.to_string())?;
+        self.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()).map(drop).map_err(|e| e.to_string())
     }
 }
 

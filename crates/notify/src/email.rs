@@ -1,20 +1,28 @@
 //! E-mail, submitted to an SMTP server.
 
-use crate::{SendError, blocking, read_secret};
-use floe_problems::message::Message;
+use crate::{CLOSE_TIMEOUT, Fault, SendError, blocking, read_ca_file, read_secret, within_timeout};
+use floe_https::CaFileVerifier;
+use floe_problems::{message::Message, one_line};
 use lettre::{
-    AsyncSmtpTransport, AsyncTransport, Tokio1Executor,
     message::{
         Mailbox,
         header::{ContentType, HeaderName, HeaderValue},
     },
     transport::smtp::{
-        authentication::Credentials,
-        client::{Certificate, CertificateStore, Tls, TlsParameters},
-        extension::ClientId,
+        self,
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::{AsyncSmtpConnection, CertificateStore, TlsParameters},
+        commands::{Data, Mail, Rcpt},
+        extension::{ClientId, Extension, MailBodyParameter, MailParameter},
+        response::{Response, Severity},
     },
 };
-use std::{path::PathBuf, time::UNIX_EPOCH};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    path::PathBuf,
+    time::UNIX_EPOCH,
+};
 
 /// How the connection to the SMTP server is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,10 +84,95 @@ impl Email {
         Ok(())
     }
 
-    pub(crate) async fn send(&self, message: &Message) -> Result<(), SendError> {
-        let (mail, settings) = (self.compose(message)?, self.clone());
-        let transport = blocking(move || settings.transport()).await?;
-        transport.send(mail).await.map(drop).map_err(|error| format!("SMTP server {}:{}: {error}", self.host, self.port).into())
+    pub(crate) fn recipients(&self) -> Vec<String> {
+        let address = |text: &String| mailbox("to", text).map_or_else(|_| text.clone(), |mailbox| mailbox.email.to_string());
+        Vec::from_iter(self.to.iter().map(address).collect::<BTreeSet<_>>())
+    }
+
+    pub(crate) fn destination(&self) -> Result<String, String> {
+        self.read_files().map(|_| format!("{}:{} {}", self.host, self.port, self.recipients().join(" ")))
+    }
+
+    /// Sends to those of `to` that the server accepts, and adds the others to `refused`. An error applies to all that are not in there.
+    pub(crate) async fn send(&self, message: &Message, to: &[String], refused: &mut BTreeMap<String, SendError>) -> Result<(), SendError> {
+        let mail = self.compose(message)?.formatted();
+        let (mut connection, result) = within_timeout(async {
+            let mut connection = self.connect().await?;
+            let result = self.submit(&mut connection, &mail, to, refused).await;
+            Ok((connection, result))
+        })
+        .await?;
+        // The outcome is known, whether or not the server responds to QUIT.
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.abort()).await;
+        result
+    }
+
+    fn describe(&self, error: impl Display) -> String {
+        one_line(&format!("SMTP server {}:{}: {error}", self.host, self.port))
+    }
+
+    async fn connect(&self) -> Result<AsyncSmtpConnection, String> {
+        let settings = self.clone();
+        let (tls, (verifier, credentials)) = blocking(move || Ok((settings.tls_parameters()?, settings.read_files()?))).await?;
+        let (implicit, starttls) = if self.encryption == Encryption::Implicit { (tls, None) } else { (None, tls) };
+        let fail = |error: smtp::Error| self.describe(error);
+        // Some servers reject the default greeting, which names the loopback address.
+        let greeting = ClientId::Domain(mailbox("from", &self.from)?.email.domain().to_owned());
+        let server = (self.host.clone(), self.port);
+        let mut connection = AsyncSmtpConnection::connect_tokio1(server, None, &greeting, implicit, None).await.map_err(fail)?;
+        if let Some(tls) = starttls {
+            connection.starttls(tls, &greeting).await.map_err(fail)?;
+        }
+        if let Some(verifier) = verifier {
+            verifier.verify_chain(connection.certificate_chain().map_err(fail)?, &self.host).map_err(|error| self.describe(error))?;
+        }
+        if let Some(credentials) = credentials {
+            connection.auth(DEFAULT_MECHANISMS, &credentials).await.map_err(fail)?;
+        }
+        Ok(connection)
+    }
+
+    /// One mail transaction. That of lettre does not report which recipients were refused.
+    async fn submit(
+        &self,
+        connection: &mut AsyncSmtpConnection,
+        mail: &[u8],
+        to: &[String],
+        refused: &mut BTreeMap<String, SendError>,
+    ) -> Result<(), SendError> {
+        // Only an address can have other characters than ASCII, because the rest is encoded.
+        let needs = |extension: Extension| !mail.is_ascii() && connection.server_info().supports_feature(extension);
+        let mut parameters = Vec::from_iter(needs(Extension::SmtpUtfEight).then_some(MailParameter::SmtpUtfEight));
+        parameters.extend(needs(Extension::EightBitMime).then_some(MailParameter::Body(MailBodyParameter::EightBitMime)));
+        let sender = Mail::new(Some(mailbox("from", &self.from)?.email), parameters);
+        connection.command(sender).await.map_err(|error| self.describe(error))?;
+        for address in to {
+            let refusal = |reason: String| SendError::new(Fault::Recipient, self.describe(format!("recipient {address}: {reason}")));
+            let recipient = Rcpt::new(mailbox("to", address)?.email, Vec::new());
+            // This stays if the server stalls or hangs up on the address.
+            refused.insert(address.clone(), refusal("no response".to_owned()));
+            match connection.command(recipient).await {
+                Ok(_) => refused.remove(address),
+                Err(error) if error.status().is_some() => refused.insert(address.clone(), refusal(error.to_string())),
+                Err(error) => return Err(self.describe(error).into()),
+            };
+        }
+        if refused.len() < to.len() {
+            self.check_reply(connection.command(Data).await, Severity::PositiveIntermediate)?;
+            self.check_reply(connection.message(mail).await, Severity::PositiveCompletion)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the reply to DATA, or to the content.
+    fn check_reply(&self, reply: Result<Response, smtp::Error>, expected: Severity) -> Result<(), SendError> {
+        match reply {
+            Ok(reply) if reply.code().severity == expected => Ok(()),
+            Ok(reply) => Err(self.describe(format!("unexpected reply {}", reply.code())).into()),
+            Err(error) if error.is_permanent() => Err(SendError::new(Fault::Message, self.describe(error))),
+            Err(error) if error.is_transient() => Err(SendError::new(Fault::Internal, self.describe(error))),
+            Err(error) => Err(self.describe(error).into()),
+        }
     }
 
     fn compose(&self, message: &Message) -> Result<lettre::Message, String> {
@@ -98,31 +191,21 @@ impl Email {
         mail.body(format!("{}\n", message.text)).map_err(|error| error.to_string())
     }
 
-    fn transport(&self) -> Result<AsyncSmtpTransport<Tokio1Executor>, String> {
-        let tls = match self.encryption {
-            Encryption::StartTls => Tls::Required(self.tls_parameters()?),
-            Encryption::Implicit => Tls::Wrapper(self.tls_parameters()?),
-            Encryption::None => Tls::None,
-        };
-        // Some servers reject the default greeting, which names the loopback address.
-        let greeting = ClientId::Domain(mailbox("from", &self.from)?.email.domain().to_owned());
-        let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host).port(self.port).tls(tls).hello_name(greeting);
-        if let Some(Login { username, password_file }) = &self.login {
-            builder = builder.credentials(Credentials::new(username.clone(), read_secret("password_file", password_file)?));
-        }
-        Ok(builder.build())
+    fn read_files(&self) -> Result<(Option<CaFileVerifier>, Option<Credentials>), String> {
+        let credentials = self.login.as_ref().map(|Login { username, password_file }| {
+            read_secret("password_file", password_file).map(|password| Credentials::new(username.clone(), password))
+        });
+        Ok((self.ca_file.as_deref().map(read_ca_file).transpose()?, credentials.transpose()?))
     }
 
-    fn tls_parameters(&self) -> Result<TlsParameters, String> {
+    fn tls_parameters(&self) -> Result<Option<TlsParameters>, String> {
         let mut tls = TlsParameters::builder(self.host.clone());
-        if let Some(path) = &self.ca_file {
-            let fail = |reason: &dyn std::fmt::Display| format!("ca_file {}: {reason}", path.display());
-            for certificate in floe_https::read_certificates(path).map_err(|error| fail(&error))? {
-                tls = tls.add_root_certificate(Certificate::from_der(certificate.to_vec()).map_err(|error| fail(&error))?);
-            }
-            tls = tls.certificate_store(CertificateStore::None);
+        if self.ca_file.is_some() {
+            // lettre takes no verifier, and its own refuses a server that uses the CA's certificate. It still checks the name and the
+            // handshake's signature, and `connect` verifies the chain before it sends more than EHLO.
+            tls = tls.certificate_store(CertificateStore::None).dangerous_accept_invalid_certs(true);
         }
-        tls.build().map_err(|error| error.to_string())
+        (self.encryption != Encryption::None).then(|| tls.build()).transpose().map_err(|error| error.to_string())
     }
 }
 

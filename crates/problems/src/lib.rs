@@ -12,6 +12,7 @@
 //! | [`Tracker`] | opens and ends problems, without flapping |
 //! | [`Policy`] | groups problems into notifications, and routes them to receivers |
 //! | [`message`] | the text of a notification, and the redaction of variable values |
+//! | [`readiness`] | why problems might not be notified, although a test message arrives |
 //! | [`runs`] | the outcomes of batch jobs |
 #![forbid(unsafe_code)]
 
@@ -20,6 +21,7 @@ mod finding;
 mod incidents;
 pub mod message;
 mod observations;
+pub mod readiness;
 pub mod runs;
 mod text;
 mod tracker;

@@ -99,6 +99,20 @@ impl Message {
         let title = one_line(&format!("[{cluster}] {}", headline(notification, severity)));
         Self { id, cluster: cluster.to_owned(), status, severity, time, title, text: sections.join("\n\n"), problems, omitted }
     }
+
+    /// The forms for a receiver that refuses this message: its title alone, and then a title that names no object.
+    pub fn short_forms(&self) -> [Self; 2] {
+        let omitted = self.omitted + self.problems.len() as u64;
+        let neutral = match (self.status, self.severity) {
+            (NotificationStatus::Resolved, _) => "A problem has ended",
+            (_, Severity::Critical) => "Critical: There is a new problem",
+            (_, Severity::Warning) => "Warning: There is a new problem",
+        };
+        [self.title.clone(), format!("[{}] {neutral}", self.cluster)].map(|title| {
+            let text = "This receiver refused the full message; see floe problems.".to_owned();
+            Self { title, text, problems: Vec::new(), omitted, ..self.clone() }
+        })
+    }
 }
 
 fn summary(problem: &Problem) -> String {

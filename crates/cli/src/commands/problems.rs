@@ -172,5 +172,6 @@ pub(super) async fn notify(client: &ApiClient, NotifyCommand::Test { receiver }:
     let rows: Vec<_> =
         test.results.iter().map(|result| vec![result.receiver.clone(), status(&result.error), result.error.clone()]).collect();
     output::line(columns(&rows));
+    test.warnings.iter().for_each(|warning| output::warning(warning));
     Ok(if test.results.iter().all(|result| result.error.is_empty()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

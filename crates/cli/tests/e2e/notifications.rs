@@ -2,6 +2,7 @@
 
 mod host_health;
 mod receivers;
+mod refusals;
 mod slow;
 
 use crate::{

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::problems::{hostnames, send_test};
 use axum::http::StatusCode;
-use floe_api::problems::{NotificationTest, SilenceRequest};
+use floe_api::problems::SilenceRequest;
 use floe_model::{
     JobKey, Nanos,
     acl::{Area, Capability, Level},
@@ -150,12 +150,12 @@ pub(super) async fn remove_silence(ctx: &Ctx, id: String) -> Result<Reply, Failu
 
 pub(super) async fn test(ctx: &Ctx) -> Result<Reply, Failure> {
     let (server, only) = (ctx.server()?, ctx.query.get("receiver").filter(|name| !name.is_empty()));
-    let (name, results) = (&server.config().name, send_test(server, only).await);
-    if results.is_empty() {
+    let (name, test) = (&server.config().name, send_test(server, &ctx.agent, only).await);
+    if test.results.is_empty() {
         let missing = only.map_or_else(|| "no receivers".to_owned(), |only| format!("no receiver {only:?}"));
         return Err(Failure::bad(format!("server {name} has {missing}; see its notifications block")));
     }
-    Reply::plain(&NotificationTest { server: name.clone(), results })
+    Reply::plain(&test)
 }
 
 pub(super) async fn hostnames(ctx: &Ctx) -> Result<Reply, Failure> {

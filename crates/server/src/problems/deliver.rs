@@ -1,26 +1,24 @@
 //! Delivers each receiver's queue in order, and sends heartbeats.
 //!
-//! A message leaves its queue only after the receiver has confirmed it. If the leader fails in between, the next one sends it again.
+//! A message leaves its queue only after each recipient has confirmed it. If the leader fails in between, the next one sends it again.
 
 use super::{Monitor, NotificationConfig, Receiver, probe};
-use crate::{Server, http::read_items};
-use floe_api::{client::escape, problems::ReceiverResult};
+use crate::http::read_items;
+use floe_api::client::escape;
 use floe_model::{
     Nanos,
-    problem::{Notification, NotificationStatus, ObjectType, Problem},
+    problem::{Notification, NotificationStatus, ObjectType, PENDING_RECIPIENTS_SINCE, Problem},
     service::ingress::certificate_host,
 };
-use floe_notify::{Endpoint, SendError};
+use floe_notify::{Attempt, Endpoint, Outbox, Step};
 use floe_problems::message::{Message, Outputs, Secrets};
 use floe_state::{State, Table, Topic, problems::ProblemChange};
 use futures::future::{join, join_all};
-use std::time::Duration;
-use tokio::time::sleep;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// Minimum and maximum of the exponential backoff after an error.
-const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// The longest `Retry-After` that is honoured.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+/// The pause while the leader cannot commit.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The name under which a failing heartbeat is reported.
 pub const HEARTBEAT: &str = "heartbeat";
 /// Heartbeats stop when the leader has been unable to store problems for this long.
@@ -29,34 +27,13 @@ const MAX_CHECK_AGE: Duration = Duration::from_secs(30);
 const MAX_OUTPUTS: usize = 3;
 const OUTPUT_BYTES: usize = 4_096;
 
-/// Sends a test message to the receivers of this server, and a heartbeat, or only to the one that is named.
-pub(crate) async fn send_test(server: &Server, only: Option<&str>) -> Vec<ReceiverResult> {
-    let config = server.notification_config();
-    let id = uuid::Uuid::new_v4().to_string();
-    let notification = Notification { id, status: NotificationStatus::Test, time: server.now(), ..Notification::default() };
-    let message = Message::new(&notification, config.title_prefix(), &Secrets::unknown(), &None);
-    let is_selected = |name: &str| only.is_none_or(|only| only == name);
-    let result = |name: &str, sent: Result<(), SendError>| ReceiverResult {
-        receiver: name.to_owned(),
-        error: sent.err().map(|error| error.message).unwrap_or_default(),
-    };
-    let receivers: Vec<_> = config.receivers.iter().filter(|receiver| is_selected(&receiver.route.receiver)).collect();
-    let sends = join_all(receivers.iter().map(|receiver| receiver.transport.send(&message)).collect::<Vec<_>>());
-    let ping = async { Some(config.heartbeat.as_ref().filter(|_| is_selected(HEARTBEAT))?.0.ping().await) };
-    let (sent, pinged) = join(sends, ping).await;
-    let state = server.view();
-    let results = receivers.iter().zip(sent).map(|(Receiver { route, .. }, sent)| {
-        let mut result = result(&route.receiver, sent);
-        if let Some(unknown) = route.namespaces.iter().find(|name| result.error.is_empty() && state.namespace(name).is_none()) {
-            result.error = format!("the message was sent, but namespace {:?} does not exist", unknown.as_str());
-        }
-        result
-    });
-    results.chain(pinged.map(|pinged| result(HEARTBEAT, pinged))).collect()
+/// The receiver that a key of [`Outbox::errors`] belongs to.
+fn receiver_of(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(receiver, _)| receiver)
 }
 
 impl NotificationConfig {
-    fn title_prefix(&self) -> &str {
+    pub(super) fn title_prefix(&self) -> &str {
         if self.cluster_name.is_empty() { "floe" } else { &self.cluster_name }
     }
 }
@@ -67,7 +44,7 @@ impl Monitor<'_> {
         let mut configs = self.server.watch_notification_config();
         loop {
             let config = configs.borrow_and_update().clone();
-            let is_configured = |name: &str| config.receivers.iter().any(|receiver| receiver.route.receiver == name);
+            let is_configured = |key: &str| config.receivers.iter().any(|receiver| receiver.route.receiver == receiver_of(key));
             self.shared().receiver_errors.retain(|name, _| is_configured(name) || (name == HEARTBEAT && config.heartbeat.is_some()));
             let queues = join_all(config.receivers.iter().map(|receiver| self.drain_queue(&config, receiver)).collect::<Vec<_>>());
             let heartbeats = async {
@@ -83,45 +60,61 @@ impl Monitor<'_> {
         }
     }
 
-    fn record(&self, name: &str, result: &Result<(), SendError>) {
+    /// Replaces the errors of a receiver.
+    fn record(&self, name: &str, current: BTreeMap<String, String>) {
         let errors = &mut self.shared().receiver_errors;
-        match result {
-            Ok(()) => drop(errors.remove(name)),
-            Err(SendError { message, .. }) if errors.get(name) != Some(message) => {
-                tracing::warn!(receiver = name, error = message, "failed to deliver a notification; retrying");
-                errors.insert(name.to_owned(), message.clone());
-            }
-            Err(_) => {}
+        for (receiver, error) in current.iter().filter(|(key, error)| errors.get(*key) != Some(*error)) {
+            tracing::warn!(receiver, error, "failed to deliver a notification; retrying");
         }
+        errors.retain(|key, _| receiver_of(key) != name);
+        errors.extend(current);
     }
 
     async fn drain_queue(&self, config: &NotificationConfig, receiver: &Receiver) {
         let name = receiver.route.receiver.as_str();
         let mut changes = self.server.consensus().subscribe(vec![Topic::Table(Table::Notifications)]);
-        let mut backoff = Duration::ZERO;
+        let mut outbox = Outbox::new(receiver.transport.recipients());
         loop {
-            let state = self.server.view();
-            let Some(queued) = state.notifications_for(name).next().cloned() else {
-                drop(state);
-                self.record(name, &Ok(()));
-                match changes.changed().await {
-                    Ok(()) => continue,
-                    Err(_) => return,
+            let queue: Vec<_> = self.server.view().notifications_for(name).cloned().collect();
+            match outbox.step(&queue, Instant::now().into_std()) {
+                Step::Send(attempt) => self.send(config, receiver, &mut outbox, &attempt).await,
+                Step::Discard(id) => self.keep_for(name, id, Vec::new()).await,
+                Step::Wait(until) => {
+                    self.record(name, outbox.errors(name));
+                    tokio::select! {
+                        () = sleep_until(until.map_or_else(Instant::now, Instant::from_std)), if until.is_some() => {}
+                        changed = changes.changed() => if changed.is_err() { return },
+                    }
                 }
-            };
-            let message = self.compose(state, config, receiver, &queued).await;
-            let result = receiver.transport.send(&message).await;
-            self.record(name, &result);
-            if let Err(error) = result {
-                backoff = (backoff * 2).clamp(RETRY_BACKOFF.0, RETRY_BACKOFF.1);
-                sleep(backoff.max(error.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER))).await;
-                continue;
             }
-            tracing::info!(receiver = name, "delivered a notification: {}", message.title);
-            backoff = Duration::ZERO;
-            while !self.propose(ProblemChange::Dequeue { receiver: name.to_owned(), id: queued.id.clone() }).await {
-                sleep(RETRY_BACKOFF.0).await;
-            }
+        }
+    }
+
+    async fn send(&self, config: &NotificationConfig, receiver: &Receiver, outbox: &mut Outbox, attempt: &Attempt) {
+        let name = receiver.route.receiver.as_str();
+        let message = self.compose(self.server.view(), config, receiver, &attempt.queued).await;
+        let delivery = receiver.transport.deliver(&message, attempt).await;
+        let pending = outbox.record(attempt, &delivery.failures, Instant::now().into_std());
+        self.record(name, outbox.errors(name));
+        let Some(pending) = pending else { return };
+        match delivery.refusal {
+            Some(error) => tracing::warn!(receiver = name, error, "delivered a notification without its details: {}", message.title),
+            None => tracing::info!(receiver = name, "delivered a notification: {}", message.title),
+        }
+        self.keep_for(name, attempt.queued.id.clone(), pending).await;
+    }
+
+    /// Keeps a message for the `pending` recipients, or removes it if there are none.
+    async fn keep_for(&self, name: &str, id: String, mut pending: Vec<String>) {
+        if !pending.is_empty() && self.server.view().cluster_version() < PENDING_RECIPIENTS_SINCE {
+            tracing::warn!(receiver = name, ?pending, "dropping a notification for some addresses, because not all servers are upgraded");
+            pending.clear();
+        }
+        let receiver = name.to_owned();
+        let change =
+            if pending.is_empty() { ProblemChange::Dequeue { receiver, id } } else { ProblemChange::KeepFor { receiver, id, pending } };
+        while !self.propose(change.clone()).await {
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -185,16 +178,13 @@ impl Monitor<'_> {
         loop {
             let checked_at = self.shared().checked_at;
             if checked_at.is_some_and(|at| at.elapsed() < MAX_CHECK_AGE) && self.server.consensus().linearizable().await.is_ok() {
-                let started = tokio::time::Instant::now();
+                let started = Instant::now();
                 let result = endpoint.ping().await;
-                self.record(HEARTBEAT, &result);
+                self.record(HEARTBEAT, BTreeMap::from_iter(result.clone().err().map(|error| (HEARTBEAT.to_owned(), error.message))));
                 // Retry sooner, so that one lost request neither alarms the monitor nor lasts long enough to be notified.
-                tokio::time::sleep_until(
-                    started + if result.is_ok() { interval.to_std() } else { floe_notify::TIMEOUT.min(interval.to_std()) },
-                )
-                .await;
+                sleep_until(started + if result.is_ok() { interval.to_std() } else { floe_notify::TIMEOUT.min(interval.to_std()) }).await;
             } else {
-                sleep(RETRY_BACKOFF.0).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }

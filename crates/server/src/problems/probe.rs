@@ -1,6 +1,6 @@
 //! Asks each machine for its clock and disks.
 
-use super::Monitor;
+use super::{Monitor, self_test};
 use crate::{
     Server,
     http::{Agent, builds, proxy},
@@ -10,7 +10,7 @@ use floe_api::{
     node::HostStats,
     problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG},
 };
-use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, wire};
+use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, host_network::LISTEN_ERRORS, wire};
 use floe_problems::{Disk, Machine};
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, Limited};
@@ -39,10 +39,14 @@ pub(crate) async fn own_tags(server: &Server, data_dir: Option<String>) -> Strin
     let config = server.notification_config();
     let receivers: Vec<_> = config.receivers.iter().map(|receiver| receiver.route.receiver.as_str()).collect();
     let disk = tokio::task::spawn_blocking(move || disk_tag(&data_dir?)).await.ok().flatten();
+    let owned = config.clone();
+    let settings = tokio::task::spawn_blocking(move || self_test::settings_tag(&owned)).await.ok();
     let tags = [
+        (self_test::SETTINGS_TAG, settings),
         (DISK_TAG, disk),
         (ROOT_KEYS_TAG, Some(server.root_keys().undecryptable().len().to_string())),
         (UPLOADS_TAG, server.uploads().ok().and_then(|uploads| uploads.problem())),
+        (LISTEN_ERRORS, server.federation().port_error()),
         (RECEIVERS_TAG, Some(receivers.join(", "))),
         (HAS_BACKUP_REPOSITORY_TAG, Some(server.backups().repository().is_some().to_string())),
         (CLUSTER_NAME_TAG, Some(config.cluster_name.clone()).filter(|name| !name.is_empty())),

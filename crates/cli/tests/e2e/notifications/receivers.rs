@@ -28,10 +28,14 @@ pub(crate) struct Received {
     pub(crate) was_accepted: bool,
 }
 
+/// Maps a request's path and body to a status line and a body, unless the request is accepted.
+type Responder = fn(&str, &str) -> Option<(&'static str, &'static str)>;
+
 #[derive(Default)]
 struct Shared {
     received: Mutex<Vec<Received>>,
     faults: Mutex<BTreeMap<String, &'static str>>,
+    responder: Mutex<Option<Responder>>,
     is_stopped: AtomicBool,
 }
 
@@ -62,6 +66,10 @@ impl Webhook {
         faults.extend(response.map(|response| (path.to_owned(), response)));
     }
 
+    pub(crate) fn respond_with(&self, responder: Responder) {
+        *self.1.responder.lock().unwrap() = Some(responder);
+    }
+
     pub(crate) fn requests(&self, path: &str) -> Vec<Received> {
         self.1.received.lock().unwrap().iter().filter(|request| request.path == path).cloned().collect()
     }
@@ -87,12 +95,15 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> std::io::Result<Option<TcpSt
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
     let path = head.split(' ').nth(1).unwrap_or_default().to_owned();
-    let fault = shared.faults.lock().unwrap().get(&path).copied();
-    shared.received.lock().unwrap().push(Received { path, head, body: String::from_utf8(body).unwrap(), was_accepted: fault.is_none() });
+    let body = String::from_utf8(body).unwrap();
+    let (status, reply) = shared.responder.lock().unwrap().and_then(|respond| respond(&path, &body)).unzip();
+    let (fault, reply) = (shared.faults.lock().unwrap().get(&path).copied().or(status), reply.unwrap_or_default());
+    shared.received.lock().unwrap().push(Received { path, head, body, was_accepted: fault.is_none() });
     if fault == Some(HANG) {
         return Ok(Some(stream));
     }
-    write!(stream, "HTTP/1.1 {}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n", fault.unwrap_or("200 OK")).map(|()| None)
+    write!(stream, "HTTP/1.1 {}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{reply}", fault.unwrap_or("200 OK"), reply.len())
+        .map(|()| None)
 }
 
 /// Writes a self-signed certificate for `subject_alt_name` that is valid for `days`. Returns its path and that of its key.
@@ -107,7 +118,16 @@ pub(crate) fn certificate(world: &World, name: &str, subject_alt_name: &str, day
     [certificate, key]
 }
 
-/// aiosmtpd, which requires STARTTLS and a password.
+/// Like [`certificate`] for `localhost`, but marked as a CA, as `openssl req -x509` does by default.
+pub(crate) fn self_signed_ca(world: &World) -> [String; 2] {
+    let [certificate, key] = certificate(world, "ca", "DNS:localhost", "1");
+    let request = ["req", "-x509", "-config", "/dev/null", "-subj", "/CN=localhost", "-key", &key, "-out", &certificate];
+    let extensions = ["-addext", "subjectAltName=DNS:localhost", "-addext", "basicConstraints=critical,CA:TRUE"];
+    run(world.program("openssl", &[&request[..], &extensions].concat())).ok();
+    [certificate, key]
+}
+
+/// aiosmtpd, which requires TLS and a password. It refuses the addresses in the world's file `smtp.refused`.
 pub(crate) struct MailServer {
     process: Running,
     certificate: String,
@@ -116,9 +136,13 @@ pub(crate) struct MailServer {
 
 impl MailServer {
     pub(crate) fn start(world: &World) -> Self {
-        let [certificate, key] = certificate(world, "smtp", "DNS:localhost", "1");
+        Self::with_certificate(world, certificate(world, "smtp", "DNS:localhost", "1"))
+    }
+
+    pub(crate) fn with_certificate(world: &World, [certificate, key]: [String; 2]) -> Self {
+        let refused = world.dir().join("smtp.refused").display().to_string();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/notifications/smtp_server.py");
-        let process = Running::start(world.program("/usr/bin/python3", &[script, &certificate, &key]));
+        let process = Running::start(world.program("/usr/bin/python3", &[script, &certificate, &key, &refused]));
         process.wait_for("ready");
         Self { process, certificate, password_file: secret_file(world, "smtp.password", "pass word\n") }
     }
@@ -129,6 +153,10 @@ impl MailServer {
             "host": "localhost", "port": 2587, "ca_file": self.certificate, "username": "floe", "password_file": self.password_file,
             "from": "floe <floe@example.test>", "to": ["ops@example.test"],
         })
+    }
+
+    pub(crate) fn logins(&self) -> usize {
+        self.process.stdout().lines().filter(|line| *line == "login").count()
     }
 
     /// The decoded `Subject` and `Body` of each message.
