@@ -61,7 +61,9 @@ pub struct SessionState {
 impl SessionState {
     /// Called before the task starts: marks static values for re-reading, and the token for checking or replacement.
     pub fn revalidate(&mut self, now: Timestamp) {
-        self.responses.values_mut().filter(|cached| cached.is_static).for_each(|cached| cached.lease.make_due(now));
+        // Earlier releases saved a secret ID without its lifetime.
+        let lacks_expiry = |cached: &CachedResponse| cached.lease.due().is_none() && lease::secret_id_ttl(&cached.response).is_some();
+        self.responses.values_mut().filter(|cached| cached.is_static || lacks_expiry(cached)).for_each(|cached| cached.lease.make_due(now));
         if let Some(token) = &mut self.token
             && (token.lease.is_renewable() || !token.lease.is_maintained() || token.lease.is_expired(now))
         {
@@ -151,15 +153,28 @@ impl Session {
         Ok(())
     }
 
+    /// Revokes the token, if there is one, and with it its leases.
+    pub async fn log_out(&mut self, saved: SessionState) -> Result<(), Failure> {
+        let Some(token) = saved.token else { return Ok(()) };
+        self.api.write(&token.secret, "auth/token/revoke-self", &json!({})).await.map(drop)
+    }
+
     /// Renews the lease of a response, or makes the request again. Returns `None` when there is no such secret.
     pub async fn refresh(&mut self, saved: &mut SessionState, request: &VaultRequest) -> Result<Option<Value>, Failure> {
         let token = saved.token.as_ref().map(|token| token.secret.clone()).unwrap_or_default();
         let (key, now) = (digest(request), clock::now());
         if let Some(cached) = saved.responses.get_mut(&key).filter(|cached| cached.lease.is_renewable()) {
-            let body = json!({ "lease_id": lease_id(&cached.response), "increment": cached.lease.seconds() });
-            match self.api.write(&token, "sys/leases/renew", &body).await {
+            let increment = cached.lease.seconds();
+            let (token, path, body, duration) = match cached.response.pointer("/auth/client_token").and_then(Value::as_str) {
+                Some(issued) => (issued, "auth/token/renew-self", json!({ "increment": increment }), "/auth/lease_duration"),
+                None => {
+                    let body = json!({ "lease_id": lease_id(&cached.response), "increment": increment });
+                    (token.as_str(), "sys/leases/renew", body, "/lease_duration")
+                }
+            };
+            match self.api.write(token, path, &body).await {
                 Ok(renewal) => {
-                    cached.lease = cached.lease.renewed(now, lease::seconds(&renewal, "/lease_duration"), jitter());
+                    cached.lease = cached.lease.renewed(now, lease::seconds(&renewal, duration), jitter());
                     return Ok(Some(cached.response.clone()));
                 }
                 Err(outage @ Failure::Unavailable(_)) => return Err(outage),

@@ -30,6 +30,11 @@ pub(super) fn seconds(response: &Value, pointer: &str) -> i64 {
     response.pointer(pointer).and_then(Value::as_i64).unwrap_or(0).clamp(0, MAX_SECONDS)
 }
 
+/// The lifetime of an AppRole secret ID that expires. It has no lease.
+pub(super) fn secret_id_ttl(response: &Value) -> Option<i64> {
+    response.pointer("/data/secret_id").map(|_| seconds(response, "/data/secret_id_ttl")).filter(|ttl| *ttl > 0)
+}
+
 /// The time after this many thousandths of `seconds`.
 fn after(now: Timestamp, seconds: i64, thousandths: u16) -> Timestamp {
     now.plus(Nanos(seconds * 1_000_000 * i64::from(thousandths)).max(MIN_WAIT))
@@ -64,7 +69,12 @@ impl Lease {
         if let Some(expiration) = response.pointer("/data/expiration").and_then(Value::as_i64).filter(|_| has("/data/certificate")) {
             Lease::granted(now, expiration.saturating_sub(now.0 / 1_000_000_000).max(1), false, jitter)
         } else if has("/auth") {
-            Lease::granted(now, seconds(response, "/auth/lease_duration"), false, jitter)
+            // A renewal would spend one of a token's limited uses.
+            let is_unlimited = response.pointer("/auth/num_uses").is_none_or(|uses| uses == 0);
+            let renewable = is_unlimited && response.pointer("/auth/renewable") == Some(&Value::Bool(true));
+            Lease::granted(now, seconds(response, "/auth/lease_duration"), renewable, jitter)
+        } else if let Some(ttl) = secret_id_ttl(response) {
+            Lease::granted(now, ttl, false, jitter)
         } else if has("/data/ttl") && (has("/data/rotation_period") || has("/data/rotation_schedule")) {
             // A static role's password changes only when its TTL has run out.
             Lease::polled(now, Duration::from_secs(seconds(response, "/data/ttl").unsigned_abs() + 1))
@@ -95,6 +105,11 @@ impl Lease {
     /// Whether it should be renewed now.
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.due.is_some_and(|due| due <= now)
+    }
+
+    /// Whether it is due, and runs out unless it is renewed or replaced.
+    pub fn is_at_risk(&self, now: Timestamp) -> bool {
+        self.is_due(now) && self.expires.is_some()
     }
 
     /// Whether it has run out.
@@ -150,6 +165,10 @@ mod tests {
         assert_eq!(of(write, json!({ "data": { "certificate": "", "expiration": 100 } })), (false, Some(75), Some(100)));
         assert_eq!(of(write, json!({ "auth": { "lease_duration": 100 } })), (false, Some(75), Some(100)));
         assert_eq!(of(read, json!({ "data": { "ttl": 7, "rotation_period": 60 } })), (false, Some(8), None));
+        let token = |uses: u8| of(write, json!({ "auth": { "lease_duration": 100, "renewable": true, "num_uses": uses } }));
+        assert_eq!([token(0), token(5)], [(true, Some(40), Some(100)), (false, Some(75), Some(100))]);
+        let secret_id = |ttl: u8| of(write, json!({ "data": { "secret_id": "a", "secret_id_ttl": ttl } }));
+        assert_eq!([secret_id(100), secret_id(0)], [(false, Some(75), Some(100)), (false, None, None)]);
         assert_eq!(of(read, json!({ "data": {} })), (false, Some(300), None));
         assert_eq!(of(write, json!({ "data": { "ciphertext": "" } })), (false, None, None));
     }
