@@ -16,6 +16,8 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("_range", |args| hook(args, |value| scalar(value).unwrap_or_else(|| value.clone()))),
     ("_float", |args| hook(args, |value| as_float(value).map_or(Value::Nil, float))),
     ("_field", field),
+    ("_key", crate::missing_keys::key),
+    ("_flow", crate::missing_keys::flow),
     ("eq", |args| funcs::eq(&all_plain(args))),
     ("ne", |args| funcs::ne(&all_plain(args))),
     ("lt", |args| funcs::lt(&all_plain(args))),

@@ -56,7 +56,7 @@ fn allowed_path(name: &str, args: &[Value], store: Store) -> Result<String, Func
 }
 
 /// Lists the API paths that a Vault KV v2 path without `data/` could refer to, one for each possible mount point.
-fn kv2_paths(path: &str) -> impl Iterator<Item = String> {
+pub fn kv2_paths(path: &str) -> impl Iterator<Item = String> {
     let splits = path.match_indices('/').map(|(at, _)| path.split_at(at));
     splits.take_while(|(_, rest)| !is_kv2_api_path(rest.trim_start_matches('/'))).map(|(mount, rest)| format!("{mount}/data{rest}"))
 }

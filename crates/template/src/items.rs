@@ -76,6 +76,11 @@ pub(crate) fn zero_value(entries: &Fields) -> Option<Value> {
     first_item(entries).map(|_| item("", "", ""))
 }
 
+/// Whether this is the [`zero_value`].
+pub(crate) fn is_zero(value: &Value) -> bool {
+    matches!(fields_if_marked(value, ITEM).and_then(|item| item.get("Key")), Some(Value::String(key)) if key.is_empty())
+}
+
 /// Evaluates `receiver.name` for a receiver of any type.
 pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
     let found = match receiver {
@@ -83,9 +88,10 @@ pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
         // The receiver was an item, but a function or a condition has already converted it to a string.
         Value::String(_) if name == "Value" => Some(receiver.clone()),
         Value::Object(fields) => fields.get(name).cloned().or_else(|| method(receiver, fields, name)),
-        Value::Map(fields) => {
-            fields.get(name).cloned().or_else(|| method(receiver, fields, name)).or_else(|| zero_value(fields)).or(Some(Value::NoValue))
-        }
+        Value::Map(fields) => fields.get(name).cloned().or_else(|| method(receiver, fields, name)).or_else(|| {
+            crate::missing_keys::record(name);
+            zero_value(fields).or(Some(Value::NoValue))
+        }),
         _ => None,
     };
     found.map_or_else(|| fail(format!("there is no {name:?} in it")), Ok)

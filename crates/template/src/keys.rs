@@ -54,6 +54,11 @@ pub(crate) fn read_tree(prefix: &str) -> (Dependency, BTreeMap<String, Vec<u8>>)
 /// The calls of key functions with a literal path, as the function and the path. This scan misses computed paths and includes branches that
 /// never run, so it is good only for warnings.
 pub fn literal_calls<'s>(source: &'s str, delimiters: &Delimiters) -> Vec<(&'s str, &'s str)> {
+    literal_calls_of(crate::functions::for_store(crate::Store::Consul), source, delimiters)
+}
+
+/// As [`literal_calls`], for any functions.
+pub fn literal_calls_of<'s>(functions: &[&str], source: &'s str, delimiters: &Delimiters) -> Vec<(&'s str, &'s str)> {
     let left = if delimiters.left.is_empty() { "{{" } else { delimiters.left.as_str() };
     let right = if delimiters.right.is_empty() { "}}" } else { delimiters.right.as_str() };
     let mut calls = Vec::new();
@@ -62,7 +67,7 @@ pub fn literal_calls<'s>(source: &'s str, delimiters: &Delimiters) -> Vec<(&'s s
         while let (Some(code), Some(literal)) = (parts.next(), parts.next()) {
             let function = code.trim_end().rsplit([' ', '\t', '\n', '(', '|']).next().unwrap_or_default();
             let path = literal.trim_matches('/');
-            if crate::functions::for_store(crate::Store::Consul).contains(&function) && !path.is_empty() {
+            if functions.contains(&function) && !path.is_empty() {
                 calls.push((function, path));
             }
         }

@@ -18,6 +18,7 @@ mod items;
 mod json;
 pub mod keys;
 mod lookup;
+mod missing_keys;
 mod nested;
 mod nodes;
 mod numbers;
@@ -30,7 +31,7 @@ mod tokens;
 mod values;
 mod vault;
 
-pub use external::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
+pub use external::{MAX_STORE_PATH_BYTES, is_kv2_api_path, kv2_paths};
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
 pub use host::Machine;
 pub use json::{check_json, render_json};
@@ -151,7 +152,10 @@ pub fn render_on(machine: &Machine, source: &str, options: &RenderOptions, value
     let execute = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
     let execute = || nested::scope(source, || parse(source, &options.delimiters).ok().map(|(copy, _)| copy), execute);
     let execute = || host::scope(machine, || scratch::scope(execute));
-    let (result, session) = lookup::with_session(values, options.error_on_missing_key, execute);
+    let ((result, mut missing_keys), session) = lookup::with_session(values, options.error_on_missing_key, || missing_keys::scope(execute));
+    if !session.reads.iter().any(|read| matches!(read, Dependency::Variable(_)) || read.store() == Some(Store::Vault)) {
+        missing_keys.clear();
+    }
     let mut output = None;
     match result {
         Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
@@ -162,7 +166,7 @@ pub fn render_on(machine: &Machine, source: &str, options: &RenderOptions, value
     }
     let text = output.as_deref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let binary = output.filter(|bytes| std::str::from_utf8(bytes).is_err());
-    Ok(Rendered { text, binary, reads: session.reads, missing: session.missing })
+    Ok(Rendered { text, binary, reads: session.reads, missing: session.missing, missing_keys })
 }
 
 /// Formats a render error without leaking variable or file content, which the engine's messages may quote.

@@ -9,8 +9,12 @@
 //! | `$v.a.b` | `(_field "a.b" $v)` | has no methods on maps, and no zero values |
 //! | `scratch.Get` | `_scratchGet` | has no methods that take arguments |
 //! | `else with X` | `else`, `with X`, and one more `end` | does not support `else with` |
+//! | `.a`, each action | piped to `_key`, `_flow` | does not report [missing keys](crate::missing_keys) |
 
-use crate::tokens::{self, Kind, Token, take};
+use crate::{
+    missing_keys::{GUARDS, OUTPUT},
+    tokens::{self, Kind, Token, take},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 const KEYWORDS: [&str; 10] = ["if", "else", "with", "range", "end", "define", "block", "template", "break", "continue"];
@@ -29,12 +33,15 @@ pub(crate) struct Rewritten {
     /// Whether field accesses are rewritten to `_field`. It copies its receiver, so it is used only in templates that call `nomadVar*` or
     /// `splitToMap`, which return maps of items.
     rewrite_fields: bool,
+    /// Whether missing keys are tracked, which is so in templates that may read secrets.
+    tracks_keys: bool,
 }
 
 impl Rewritten {
     pub(crate) fn new(source: &str) -> Result<Self, String> {
         let rewrite_fields = source.contains("nomadVar") || source.contains("splitToMap");
-        let mut out = Self { source: source.to_owned(), rewrite_fields, ..Self::default() };
+        let tracks_keys = source.contains("nomadVar") || source.contains("secret");
+        let mut out = Self { source: source.to_owned(), rewrite_fields, tracks_keys, ..Self::default() };
         let mut rest = source;
         while let Some(start) = rest.find("{{") {
             out.text += take(&mut rest, start);
@@ -70,6 +77,11 @@ impl Rewritten {
         let keywords: Vec<&str> = keywords.iter().map(|token| token.text).collect();
         self.keywords(&keywords);
         self.pipeline(pipeline);
+        // After these keywords, the first token is a template's name.
+        let names = usize::from(matches!(keywords.as_slice(), ["define" | "block" | "template"]));
+        if self.tracks_keys && is_complete(pipeline) && pipeline.len() > names {
+            self.text += &flow(&keywords, pipeline);
+        }
         self.text += match keywords.last().copied() {
             _ if !is_complete(pipeline) => "",
             Some("if" | "with") => " | _test",
@@ -103,6 +115,7 @@ impl Rewritten {
             {
                 self.sockaddr_literals.push(String::from_utf8_lossy(value).into_owned());
             }
+            let is_tracked_index = self.tracks_keys && !is_piped && command.first().is_some_and(|head| head.text == "index");
             let is_logic = command.first().is_some_and(|head| matches!(head.text, "and" | "or"));
             for (index, token) in command.iter().enumerate() {
                 let is_tested = is_logic && (1..operands).contains(&index);
@@ -111,7 +124,17 @@ impl Rewritten {
                 }
                 // Leave a field that is called with arguments unchanged, so that the engine rejects it.
                 let is_called = index == 0 && (is_piped || operands > 1);
+                // `_field` tracks its keys itself.
+                let key = last_field(token).filter(|_| self.tracks_keys && !self.rewrite_fields && !is_called);
+                self.text += if key.is_some() { "(" } else { "" };
                 self.token(token, self.rewrite_fields && !is_called);
+                self.text.extend(key.map(|key| format!(" | _key \"{key}\")")));
+                if let Kind::Literal(key) = &token.kind
+                    && is_tracked_index
+                    && index + 1 == operands
+                {
+                    self.text += &format!(" | _key {}", literal(token.text, key));
+                }
                 self.text += if is_tested { ")" } else { "" };
                 is_piped = token.text == "|";
             }
@@ -141,6 +164,38 @@ impl Rewritten {
         };
         self.text += &text;
     }
+}
+
+/// The last name of a field chain.
+fn last_field<'a>(token: &Token<'a>) -> Option<&'a str> {
+    let chain = match &token.kind {
+        Kind::Group(_, chain) => *chain,
+        Kind::Word if token.text.starts_with(['.', '$']) => token.text,
+        _ => return None,
+    };
+    chain.rsplit_once('.').map(|(_, name)| name).filter(|name| is_name(name))
+}
+
+/// The words of a pipeline, including those in parentheses.
+fn words<'a>(tokens: &[Token<'a>]) -> Vec<&'a str> {
+    let of_token = |token: &Token<'a>| match &token.kind {
+        Kind::Group(inner, _) => words(inner),
+        Kind::Word => vec![token.text],
+        Kind::Separator | Kind::Literal(_) => Vec::new(),
+    };
+    tokens.iter().flat_map(of_token).collect()
+}
+
+/// The call of `_flow` that ends an action.
+fn flow(keywords: &[&str], pipeline: &[Token<'_>]) -> String {
+    let (assigned, value) = pipeline.split_at(pipeline.iter().position(|token| matches!(token.text, ":=" | "=")).unwrap_or(0));
+    let is_variable = |word: &&str| word.strip_prefix('$').is_some_and(is_name);
+    let target = assigned.last().map_or(OUTPUT, |token| Some(token.text).filter(is_variable).unwrap_or_default());
+    let words = words(value);
+    let is_optional = !keywords.is_empty() || words.iter().any(|word| GUARDS.contains(word));
+    let variables = words.iter().filter_map(|word| word.split('.').next()).filter(is_variable);
+    let sources: Vec<&str> = variables.chain(["."]).filter(|_| !is_optional).collect();
+    format!(" | _flow \"{target}\" \"{}\"", sources.join(" "))
 }
 
 fn is_complete(pipeline: &[Token<'_>]) -> bool {

@@ -198,6 +198,8 @@ pub struct Rendered {
     pub reads: BTreeSet<Dependency>,
     /// Dependencies that are not fetched yet, or are absent but required.
     pub missing: BTreeSet<Dependency>,
+    /// The keys that the text uses although they do not exist, if the template reads a variable or a Vault secret.
+    pub missing_keys: BTreeSet<String>,
 }
 
 impl fmt::Debug for Rendered {
