@@ -36,7 +36,7 @@ fn choose(stored: Option<Source>, Situation { cluster_version, has_consul_node, 
     }
 }
 
-fn delimited_templates(task: &Task) -> impl Iterator<Item = (&str, Delimiters)> {
+pub(crate) fn delimited_templates(task: &Task) -> impl Iterator<Item = (&str, Delimiters)> {
     task.templates.iter().map(|t| (t.embedded_tmpl.as_str(), Delimiters { left: t.left_delim.clone(), right: t.right_delim.clone() }))
 }
 
@@ -117,8 +117,8 @@ fn consul_problem(calls: &[(&str, &str)], nodes: &[&Node], names: (&str, &str)) 
     Some(format!("no node lets this job read {denied} from Consul; add it to consul.paths on the clients, where \"/\" allows every key"))
 }
 
-/// Whether a node's `consul.paths` may cover the key. The node has the last word.
-fn covers(paths: &str, key: &str, (namespace, job): (&str, &str)) -> bool {
+/// Whether a node's `consul.paths` or `vault.paths` may cover the key. The node has the last word.
+pub(crate) fn covers(paths: &str, key: &str, (namespace, job): (&str, &str)) -> bool {
     let mut prefixes = paths.split(',').map(|path| path.replace("{{namespace}}", namespace).replace("{{job}}", job));
     prefixes.any(|prefix| prefix == "/" || format!("{key}/").starts_with(&format!("{prefix}/")))
 }

@@ -1,6 +1,6 @@
-//! Fails deployments that miss their progress deadline.
+//! Fails deployments that miss their progress deadline, or whose tasks cannot use a secret.
 
-use floe_model::{Timestamp, deployment::DeploymentStatus};
+use floe_model::{Deployment, JobKey, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 
 /// Nomad's status description for a missed progress deadline.
@@ -21,13 +21,20 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
             // Without a deadline, the first unhealthy allocation fails the deployment.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
             let description = if overdue { NO_PROGRESS } else { UNHEALTHY };
-            (overdue || unhealthy).then(|| Command::UpdateDeployment {
-                id: d.id.clone(),
-                status: DeploymentStatus::Failed,
-                description: description.to_owned(),
-            })
+            let description = secret_failure(view, d).or_else(|| (overdue || unhealthy).then(|| description.to_owned()))?;
+            Some(Command::UpdateDeployment { id: d.id.clone(), status: DeploymentStatus::Failed, description })
         })
         .collect()
+}
+
+/// The status description if a task cannot use a secret. Every replacement would fail alike, so the deadline is not awaited.
+fn secret_failure(view: &State, deployment: &Deployment) -> Option<String> {
+    if deployment.task_groups.values().all(|group| group.unhealthy_allocs == 0) {
+        return None;
+    }
+    let key = JobKey { namespace: deployment.namespace.clone(), id: deployment.job_id.clone() };
+    let mut unhealthy = view.allocs_of_job(&key).filter(|alloc| alloc.deployment_id == deployment.id && alloc.is_unhealthy());
+    unhealthy.find_map(|alloc| alloc.task_states.unpack().values().find_map(|task| Some(format!("{UNHEALTHY}: {}", task.secret_error()?))))
 }
 
 /// Whether the progress deadline still applies to the group. It does not while healthy canaries wait for promotion, which they may do

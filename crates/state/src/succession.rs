@@ -4,7 +4,8 @@
 //! allocation keeps running and serving until the fetch completes, so a slow registry or a mistyped tag causes no outage. Its resources
 //! count as free as soon as the plan is applied.
 //!
-//! There is no timeout here: the replacement's node gives up on its own, which fails the replacement and ends the wait.
+//! There is no timeout here: the replacement's node gives up on its own, which fails the replacement and ends the wait. It does
+//! not give up on a secret that it cannot read.
 
 use crate::{State, drain::is_past_deadline};
 use floe_model::{
@@ -17,6 +18,9 @@ pub const PREFETCH: u32 = 7;
 
 /// The cluster version from which prefetching includes artifacts.
 pub const ARTIFACT_PREFETCH: u32 = 9;
+
+/// The cluster version from which prefetching includes a check of the `secret` blocks.
+pub const SECRET_CHECK: u32 = 15;
 
 /// The maximum number of links to follow in a chain of allocations, each of which was replaced before it ran.
 pub(crate) const MAX_SUCCESSORS: usize = 32;
@@ -68,8 +72,10 @@ impl State {
 
     fn is_fetching(&self, alloc: &Allocation) -> bool {
         let is_pending = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
-        let Some(support) = self.node(&alloc.node_id).and_then(|node| node.attributes.get(PREFETCH_ATTRIBUTE)) else { return false };
+        let attribute = |name: &str| self.node(&alloc.node_id).and_then(|node| node.attributes.get(name));
+        let Some(support) = attribute(PREFETCH_ATTRIBUTE) else { return false };
+        let with_secrets = self.cluster_version() >= SECRET_CHECK && attribute(floe_model::secret::CHECK_ATTRIBUTE).is_some();
         let with_artifacts = self.cluster_version() >= ARTIFACT_PREFETCH && support == PREFETCH_WITH_ARTIFACTS;
-        is_pending && alloc.needs_prefetch(with_artifacts) && !alloc.has_fetched()
+        is_pending && (alloc.needs_prefetch(with_artifacts) || (with_secrets && alloc.needs_secret_check())) && !alloc.has_fetched()
     }
 }

@@ -276,6 +276,11 @@ impl<'a> Monitor<'a> {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
             return Some(Outcome::Failure);
         }
+        if let Some(held) = wanted.iter().find(|a| a.task_states.values().any(|task| task.secret_error().is_some())) {
+            let error = held.task_states.values().find_map(|task| task.secret_error()).unwrap_or_default();
+            self.progress.failed(&format!("allocation {} does not start: {error}", self.id(held.id.as_str())));
+            return Some(Outcome::Failure);
+        }
         for alloc in batch_outcome::last_attempts(wanted.iter().map(|alloc| **alloc)) {
             let is_lost = alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Lost;
             if let Some(reason) = batch_outcome::unfinished_reason(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {

@@ -2,15 +2,17 @@
 //! they learn that prefetching is done ([`floe_model::Allocation::needs_prefetch`]).
 
 use crate::{
+    components::Components,
     events::{Event, send},
     host::Host,
     steps::Steps,
     task::{
+        credentials::wait_for_secrets,
         error::{LaunchError, LaunchFailure},
         spec,
     },
 };
-use floe_model::{Allocation, Nanos, Task};
+use floe_model::{Allocation, Nanos, Task, task::LifecycleHook};
 use std::time::Duration;
 use tokio::{
     sync::mpsc,
@@ -24,18 +26,27 @@ const DEFAULT_DEADLINE: Nanos = Nanos::from_mins(10);
 /// Added to the deadline, so that a failing deployment auto-reverts first and the old allocation is not stopped needlessly.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
 
-/// Fetches the images, packages and artifacts of all tasks, if the allocation prefetches, then sends [`Event::Prefetched`].
+/// If the allocation prefetches, checks its secrets, fetches its images, packages and artifacts, and then sends [`Event::Prefetched`].
 ///
 /// # Errors
 /// If fetching still fails after the deployment's progress deadline.
-pub(super) async fn fetch(host: &Host, steps: &Steps, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
-    let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).filter(|_| alloc.needs_prefetch(true));
+pub(super) async fn fetch(components: &Components, steps: &Steps, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
+    let group = alloc
+        .job
+        .as_deref()
+        .and_then(|job| job.group(&alloc.task_group))
+        .filter(|_| alloc.needs_prefetch(true) || alloc.needs_secret_check());
     let Some(group) = group else { return Ok(()) };
+    // The group can serve without the secrets of a poststop task.
+    let runs_last = |task: &Task| task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.hook == LifecycleHook::Poststop);
+    for task in group.tasks.iter().filter(|task| !task.secrets.is_empty() && !runs_last(task) && alloc.needs_secret_check()) {
+        Box::pin(wait_for_secrets(components, alloc, task, events)).await;
+    }
     let timeout =
         group.update.as_ref().and_then(|update| update.progress_deadline).filter(|d| *d > Nanos::ZERO).unwrap_or(DEFAULT_DEADLINE);
     let deadline = Instant::now() + timeout.to_std() + DEADLINE_MARGIN;
     for task in &group.tasks {
-        while let Err(failure) = fetch_task(host, steps, alloc, task, events).await {
+        while let Err(failure) = fetch_task(&components.host, steps, alloc, task, events).await {
             let (LaunchError { message, .. }, is_artifact) = match failure {
                 LaunchFailure::Download(error) => (error, true),
                 LaunchFailure::Start(error) => (error, false),

@@ -39,7 +39,7 @@ impl Runner {
         self.preparing = Some(Preparing { stopped: stopped.clone(), is_cleanup_due: false });
         tokio::spawn(async move {
             let ready = async {
-                prefetch::fetch(&components.host, &steps, &alloc, &events).await?;
+                prefetch::fetch(&components, &steps, &alloc, &events).await?;
                 for mut finished in blockers {
                     // A closed channel also means that the blocker has finished.
                     let _ = finished.wait_for(|e| *e).await;

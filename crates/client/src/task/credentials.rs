@@ -3,6 +3,7 @@
 //!
 //! They are saved in memory-backed storage, so a restarted task or agent continues with the same tokens and leases.
 
+mod precheck;
 mod renewer;
 mod secret_blocks;
 mod storage;
@@ -20,6 +21,7 @@ use floe_inputs::values::{Subscription, Values};
 use floe_model::{Allocation, Task, task::ChangeMode};
 use floe_node::link::Link;
 use floe_tasks::env::{Injected, TaskEnv};
+pub(crate) use precheck::wait_for_secrets;
 use renewer::{Renewer, Tokens};
 use std::{collections::BTreeSet, sync::Arc};
 use storage::Storage;
@@ -60,7 +62,7 @@ impl Credentials {
         renewer.obtain().await?;
         let vars = renewer.variables();
         let mut credentials = Credentials::start(alloc, renewer, context);
-        let secrets = secret_blocks::resolve(&credentials.task, &env, &mut credentials.secrets, context.events).await?;
+        let secrets = secret_blocks::resolve(alloc, &credentials.task, &env, &mut credentials.secrets, context.events).await?;
         let injected = Injected { vars, secrets };
         storage.save_injected(injected.clone()).await?;
         Ok(Some((credentials, injected)))

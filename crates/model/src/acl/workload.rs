@@ -1,7 +1,7 @@
 //! A task's permissions: the policies attached to the task, plus implicit read access to the task's own variables.
 
 use super::{Permissions, Policy, check_text_length};
-use crate::{Allocation, JobId, Namespace, variable::task_variable_paths};
+use crate::{Allocation, JobId, Namespace, VariableKey, variable::task_variable_paths};
 
 wire! {
     /// Selects the tasks that a policy is attached to. An empty job, group or task selects all.
@@ -59,6 +59,17 @@ impl Workload {
     /// The variable paths that the task may read without a policy.
     pub fn own_variables(&self) -> Vec<String> {
         task_variable_paths(self.job.as_str(), &self.group, &self.task)
+    }
+
+    /// The message for a variable that the task may not read.
+    pub fn denial(&self, key: &VariableKey) -> String {
+        format!(
+            "the task may not read the variable {:?} in namespace {:?}; by default it may read {}: put it there, or attach a policy to the job \
+             (floe acl policy apply -namespace NAME -job ID)",
+            key.path,
+            key.namespace.as_str(),
+            self.own_variables().join(", ")
+        )
     }
 
     /// Whether the policy is attached to this task.

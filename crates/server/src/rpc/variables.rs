@@ -40,13 +40,7 @@ impl<'a> TaskView<'a> {
         if self.allows(key, VariableCapability::Read) {
             return Ok(self.state.variable(key).map(|row| &**row));
         }
-        Err(format!(
-            "the task may not read the variable {:?} in namespace {:?}; by default it may read {}: put it there, or attach a policy to the job \
-             (floe acl policy apply -namespace NAME -job ID)",
-            key.path,
-            key.namespace.as_str(),
-            self.workload.own_variables().join(", ")
-        ))
+        Err(self.workload.denial(key))
     }
 
     /// The variables whose paths start with `prefix` and that the task may read.

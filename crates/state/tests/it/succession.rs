@@ -12,7 +12,7 @@ use floe_state::{
     command::{AllocUpdate, CLUSTER_VERSION},
     drain::DrainChange,
     plan::Stop,
-    succession::{ARTIFACT_PREFETCH, PREFETCH},
+    succession::{ARTIFACT_PREFETCH, PREFETCH, SECRET_CHECK},
 };
 
 const OTHER: &str = "22222222-2222-4222-8222-222222222222";
@@ -138,4 +138,21 @@ fn drain_deadline_ends_the_wait() {
     let id: AllocId = "old".into();
     let may_run = |now| machine.state.may_keep_running(machine.state.alloc(&id).unwrap(), now);
     assert!(is_serving(&machine) && may_run(Timestamp(end.0 - 1)) && !may_run(end));
+}
+
+#[test]
+fn allocation_waits_for_secrets_only_where_supported() {
+    for (version, is_new_node, waits) in [(SECRET_CHECK, true, true), (SECRET_CHECK, false, false), (SECRET_CHECK - 1, true, false)] {
+        let (mut machine, mut job) = serving(version, "exec");
+        let mut host = node(NODE);
+        host.attributes.insert(PREFETCH_ATTRIBUTE.to_owned(), PREFETCH_WITH_ARTIFACTS.to_owned());
+        host.attributes.extend(is_new_node.then(|| (floe_model::secret::CHECK_ATTRIBUTE.to_owned(), "true".to_owned())));
+        machine.run(Command::RegisterNode { node: Box::new(host) });
+        job.task_groups[0].tasks[0].secrets = vec![floe_model::task::Secret::default()];
+        machine.register(job.clone());
+        replace(&mut machine, &job, "old", alloc("new", &job, 0));
+        assert_eq!(is_serving(&machine), waits);
+        report_fetched(&mut machine, "new");
+        assert!(!is_serving(&machine));
+    }
 }

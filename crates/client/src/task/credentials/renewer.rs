@@ -12,7 +12,7 @@ use floe_inputs::{
     values::{Reader, Values, stores::Failure},
     vault::{self, Session, Token, lease::Lease},
 };
-use floe_model::{Allocation, Nanos, StringMap, Task, Timestamp, identity::VAULT_NAME};
+use floe_model::{Allocation, Nanos, StringMap, Task, Timestamp, condition::Condition, identity::VAULT_NAME};
 use floe_node::{
     clock, jitter,
     link::{Link, LinkError},
@@ -58,8 +58,10 @@ pub(super) struct Renewer {
     stored: TokenState,
     /// The tokens as last written to their files, by path.
     written: StringMap,
-    /// Whether the current run of failures has been reported in the task's events.
+    /// Whether the wait for a token has been reported in the task's events.
     has_reported: bool,
+    /// Whether each condition was last reported as open, by name.
+    conditions: BTreeMap<&'static str, bool>,
 }
 
 impl Renewer {
@@ -82,6 +84,7 @@ impl Renewer {
             saved,
             written: StringMap::new(),
             has_reported: false,
+            conditions: BTreeMap::new(),
         })
     }
 
@@ -150,15 +153,18 @@ impl Renewer {
             }
             request_changes.borrow_and_update();
             let requests = self.values.vault_requests(&self.reader);
-            let all_served = self.serve_vault_requests(&requests).await;
+            let (all_served, lease_error) = self.serve_vault_requests(&requests).await;
             let outcome = renewed.and(stored);
-            match &outcome {
-                Ok(()) => self.has_reported = false,
-                Err(reason) => self.report(format!("Failed to renew a token; the task keeps running: {reason}")).await,
-            }
+            let token_error = outcome.as_ref().err().map(|reason| format!("Failed to renew a token; the task keeps running: {reason}"));
+            let error = token_error.or(lease_error);
+            let now = clock::now();
+            let has_expired = error.is_some() && self.leases(&requests).any(|lease| lease.is_due(now) && lease.is_expired(now));
+            self.set_condition(Condition::RenewalFailed, error).await;
+            self.set_condition(Condition::Expired, has_expired.then(|| "A token or lease has expired".to_owned())).await;
             let retry = (outcome.is_err() || !all_served).then(|| clock::now().plus(backoff));
             backoff = if retry.is_some() { next_backoff(backoff) } else { INITIAL_BACKOFF };
-            let wake = self.deadlines(&requests).filter(|due| retry.is_none() || *due > started).chain(retry).min();
+            let wake =
+                self.leases(&requests).filter_map(|lease| lease.due()).filter(|due| retry.is_none() || *due > started).chain(retry).min();
             self.sleep(wake, &mut request_changes, &requests).await;
         }
     }
@@ -182,10 +188,10 @@ impl Renewer {
         }
     }
 
-    fn deadlines(&self, requests: &BTreeMap<VaultRequest, bool>) -> impl Iterator<Item = Timestamp> {
+    fn leases(&self, requests: &BTreeMap<VaultRequest, bool>) -> impl Iterator<Item = Lease> {
         let tokens = self.saved.identities.values().chain(&self.saved.vault.token).map(|token| token.lease);
         let responses = requests.keys().filter_map(|request| Some(self.saved.vault.response(request)?.lease));
-        tokens.chain(responses).filter_map(|lease| lease.due())
+        tokens.chain(responses)
     }
 
     /// Renews the tokens that are due. A server outage does not delay Vault's token, nor the reverse.
@@ -220,10 +226,10 @@ impl Renewer {
     }
 
     /// Sends the Vault requests that are due, and delivers the responses to the templates. Returns whether every request has a current
-    /// response.
-    async fn serve_vault_requests(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> bool {
+    /// response, and the error of a lease that could not be renewed.
+    async fn serve_vault_requests(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> (bool, Option<String>) {
         let found = |response: serde_json::Value| Found::Vault(Arc::new(response));
-        let (mut results, mut outage, mut all_served) = (Vec::new(), None, true);
+        let (mut results, mut outage, mut all_served, mut lease_error) = (Vec::new(), None, true, None);
         for (request, has_response) in requests {
             let cached = self.cached_response(request).map(|cached| (found(cached.response.clone()), cached.lease.is_due(clock::now())));
             let Some(session) = &mut self.session else { break };
@@ -237,6 +243,11 @@ impl Renewer {
                 outage = Some(failure.clone());
                 results.extend(cached.filter(|_| !has_response).map(|(response, _)| (request, Ok(response))));
             }
+            if let Err(failure) = &result
+                && self.saved.vault.response(request).is_some_and(|saved| saved.lease.is_at_risk(clock::now()))
+            {
+                lease_error = Some(format!("Failed to renew secret {}; the task keeps running: {}", request.path, failure.reason()));
+            }
             all_served &= matches!(result, Ok(Found::Vault(_)));
             results.push((request, result));
         }
@@ -244,7 +255,7 @@ impl Renewer {
         // Save before delivering: a new secret may restart the task, which must then get the same secret again.
         all_served &= self.store().await.is_ok();
         results.into_iter().for_each(|(request, result)| self.values.deliver(&self.reader, request, result));
-        all_served
+        (all_served, lease_error)
     }
 
     /// Writes the record and the token files that have changed.
@@ -262,6 +273,17 @@ impl Renewer {
         Ok(())
     }
 
+    /// Reports when a condition opens or closes, but not each new cause.
+    async fn set_condition(&mut self, condition: Condition, message: Option<String>) {
+        if self.conditions.insert(condition.name(), message.is_some()) == Some(message.is_some()) {
+            return;
+        }
+        if let Some(message) = &message {
+            tracing::warn!(alloc = %self.reader.alloc, task = %self.task.name, "{message}");
+        }
+        send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::Condition(condition, message))).await;
+    }
+
     async fn report(&mut self, message: String) {
         if !std::mem::replace(&mut self.has_reported, true) {
             tracing::warn!(alloc = %self.reader.alloc, task = %self.task.name, "{message}");
@@ -274,7 +296,7 @@ fn next_backoff(backoff: Nanos) -> Nanos {
     Nanos(backoff.0 * 2).min(MAX_BACKOFF)
 }
 
-async fn sign(link: &Link, reader: &Reader, name: &str) -> Result<String, Failure> {
+pub(super) async fn sign(link: &Link, reader: &Reader, name: &str) -> Result<String, Failure> {
     link.sign_identity(&reader.alloc, &reader.workload.task, name).await.map_err(|error| match error {
         LinkError::Refused { status: StatusCode::FORBIDDEN, .. } => Failure::Refused(error.to_string()),
         _ => Failure::Unavailable(error.to_string()),

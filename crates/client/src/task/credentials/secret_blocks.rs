@@ -2,17 +2,22 @@
 
 use crate::events::{Event, send};
 use floe_inputs::values::{MissingReason, Subscription};
-use floe_model::{StringMap, Task, task::Secret};
+use floe_model::{
+    Allocation, StringMap, Task,
+    secret::{References, UNUSABLE},
+    task::Secret,
+};
 use floe_tasks::env::TaskEnv;
 use floe_template::{Dependency, Found, VaultRequest};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 
 fn option<'s>(secret: &'s Secret, key: &str) -> Option<&'s str> {
     secret.config.get(key).and_then(Value::as_str).filter(|value| !value.is_empty())
 }
 
-fn dependencies(task: &Task, env: &TaskEnv) -> Result<Vec<Dependency>, String> {
+pub(super) fn dependencies(task: &Task, env: &TaskEnv) -> Result<Vec<Dependency>, String> {
     let dependency = |secret: &Secret| {
         let path = env.substitute(&secret.path);
         if secret.provider == "vault" {
@@ -32,6 +37,7 @@ pub(super) fn keep_leases(task: &Task, env: &TaskEnv, subscription: &mut Subscri
 
 /// Waits until every secret exists, and reports what is missing.
 pub(super) async fn resolve(
+    alloc: &Allocation,
     task: &Task,
     env: &TaskEnv,
     subscription: &mut Subscription,
@@ -40,27 +46,63 @@ pub(super) async fn resolve(
     let (wanted, mut reported) = (dependencies(task, env)?, String::new());
     subscription.set_dependencies(wanted.iter().cloned().collect())?;
     loop {
-        let (found, mut values, mut is_complete, mut missing) = (subscription.current_values(), StringMap::new(), true, Vec::new());
-        for (secret, dependency) in task.secrets.iter().zip(&wanted) {
-            if let Some(found) = found.get(dependency).filter(|found| **found != Found::Absent) {
-                values.extend(items(secret, found)?.into_iter().map(|(key, value)| (format!("secret.{}.{key}", secret.name), value)));
-                continue;
+        let found = subscription.current_values();
+        let progress = evaluate(alloc, task, &wanted, &found, |dependency| subscription.missing_reason(dependency))?;
+        match progress {
+            Progress::Complete(values) => return keep_leases(task, env, subscription).map(|()| values),
+            Progress::Waiting(message) if message.is_empty() || message == reported => {}
+            Progress::Waiting(message) => {
+                reported.clone_from(&message);
+                send(events, Event::DriverMessage(task.name.clone(), message)).await;
             }
-            is_complete = false;
-            match subscription.missing_reason(dependency) {
-                Some(MissingReason::Refused(reason)) => return Err(format!("secret {:?}: {reason}", secret.name)),
-                reason => missing.extend(reason.map(|reason| format!("{dependency} ({reason})"))),
-            }
-        }
-        if is_complete {
-            return keep_leases(task, env, subscription).map(|()| values);
-        }
-        if !missing.is_empty() && missing.join(", ") != reported {
-            reported = missing.join(", ");
-            send(events, Event::DriverMessage(task.name.clone(), format!("Missing: {reported}"))).await;
         }
         subscription.any_update().await;
     }
+}
+
+/// How far a task's secrets are known.
+pub(super) enum Progress {
+    /// The values, by the names of their references.
+    Complete(StringMap),
+    /// What is missing; empty if it was only just requested.
+    Waiting(String),
+}
+
+/// Matches the secrets that were `found` with the task's references. `wanted` has the dependency of each block.
+///
+/// # Errors
+/// If a secret lacks a key, or the task may not read it.
+pub(super) fn evaluate(
+    alloc: &Allocation,
+    task: &Task,
+    wanted: &[Dependency],
+    found: &BTreeMap<Dependency, Found>,
+    missing_reason: impl Fn(&Dependency) -> Option<MissingReason>,
+) -> Result<Progress, String> {
+    let job = alloc.job.as_deref().ok_or("the allocation came without its job")?;
+    let references = References::of(job, job.group(&alloc.task_group).ok_or("the job has no such group any more")?, task);
+    if let Some(error) = references.undeclared(task).filter(|_| !task.secrets.is_empty()) {
+        return Err(error);
+    }
+    let (mut values, mut is_complete, mut missing) = (StringMap::new(), true, Vec::new());
+    for (secret, dependency) in task.secrets.iter().zip(wanted) {
+        if let Some(found) = found.get(dependency).filter(|found| **found != Found::Absent) {
+            let items = items(secret, found)?;
+            if let Some(error) = references.missing(&secret.name, &dependency.to_string(), |key| items.contains_key(key)) {
+                let is_kv2 = secret.provider == "vault" && items.keys().eq(["data", "metadata"]);
+                return Err(if is_kv2 { format!("{error}: a KV v2 secret needs config.engine = \"kv_v2\"") } else { error });
+            }
+            values.extend(items.into_iter().map(|(key, value)| (format!("secret.{}.{key}", secret.name), value)));
+            continue;
+        }
+        is_complete = false;
+        match missing_reason(dependency) {
+            Some(MissingReason::Refused(reason)) => return Err(format!("{UNUSABLE} {:?}: {reason}", secret.name)),
+            reason => missing.extend(reason.map(|reason| format!("{dependency} ({reason})"))),
+        }
+    }
+    let message = if missing.is_empty() { String::new() } else { format!("Missing: {}", missing.join(", ")) };
+    Ok(if is_complete { Progress::Complete(values) } else { Progress::Waiting(message) })
 }
 
 fn items(secret: &Secret, found: &Found) -> Result<StringMap, String> {
@@ -74,5 +116,5 @@ fn items(secret: &Secret, found: &Found) -> Result<StringMap, String> {
             .map(|data| data.iter().map(|(key, value)| (key.clone(), text(value))).collect()),
         _ => None,
     };
-    items.ok_or_else(|| format!("secret {:?}: Vault's response has no {pointer}; check config.engine", secret.name))
+    items.ok_or_else(|| format!("{UNUSABLE} {:?}: Vault's response has no {pointer}; check config.engine", secret.name))
 }

@@ -1,0 +1,167 @@
+//! Checks that tasks may read the secrets that they name, and that variables have the keys which `${secret.NAME.KEY}` uses. Nodes check
+//! again, including what only they can know: computed paths and Vault's contents.
+
+use crate::{
+    keys::{covers, delimited_templates},
+    request::{Cluster, MAX_WARNINGS},
+};
+use floe_model::{
+    Job, Namespace, Task, TaskGroup, Value, Variable, VariableKey,
+    acl::{VariableCapability, Workload},
+    node::store_attribute,
+    secret::{References, VAULT_PATHS_ATTRIBUTE, references_in},
+    task::Secret,
+};
+use floe_template::{Store, keys::literal_calls_of, kv2_paths};
+use std::collections::BTreeSet;
+
+/// Lists a variable's keys; `None` if the server cannot decrypt it.
+type KeyLister<'a> = &'a dyn Fn(&Variable) -> Option<BTreeSet<String>>;
+
+/// What admission can know about variables.
+#[derive(Clone, Copy, Default)]
+pub struct VariableAccess<'a> {
+    /// Whether ACLs limit what tasks read.
+    pub has_acls: bool,
+    /// `None` if the caller may not learn which variables and keys exist.
+    pub keys: Option<KeyLister<'a>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    /// The task cannot start.
+    Fatal(String),
+    Warning(String),
+}
+
+/// Whether the checks depend on variables and policies.
+pub(crate) fn depends_on_state(job: &Job) -> bool {
+    let mut tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    tasks.any(|task| !task.secrets.is_empty() || !variable_names(task).is_empty())
+}
+
+/// Refuses a job that would start a task with a missing key. Returns warnings.
+pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, String> {
+    let (mut errors, mut warnings) = (Vec::new(), Vec::new());
+    for group in &job.task_groups {
+        for task in &group.tasks {
+            let locate = |message: String| format!("group {:?} -> task {:?}: {message}", group.name, task.name);
+            for fault in (TaskCheck { job, group, task, cluster }).faults() {
+                match fault {
+                    Fault::Fatal(message) if !job.stop && group.count() > 0 => errors.push(locate(message)),
+                    Fault::Fatal(message) | Fault::Warning(message) => warnings.push(locate(message)),
+                }
+            }
+        }
+    }
+    let is_refused = !errors.is_empty();
+    let lines: Vec<String> = errors.into_iter().chain(warnings).take(MAX_WARNINGS).collect();
+    if is_refused { Err(lines.join("\n")) } else { Ok(lines) }
+}
+
+/// Everything that is wrong with a canonical job's secrets, as warnings: a plan or a validation may come before the secrets are written.
+pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+    check(job, cluster).unwrap_or_else(|errors| errors.lines().map(str::to_owned).collect())
+}
+
+fn literal_paths<'t>(task: &'t Task, functions: &[&str]) -> BTreeSet<&'t str> {
+    delimited_templates(task).flat_map(|(text, delimiters)| literal_calls_of(functions, text, &delimiters)).map(|(_, path)| path).collect()
+}
+
+fn variable_names(task: &Task) -> BTreeSet<&str> {
+    literal_paths(task, &["nomadVar", "nomadVarExists"])
+}
+
+struct TaskCheck<'a> {
+    job: &'a Job,
+    group: &'a TaskGroup,
+    task: &'a Task,
+    cluster: &'a Cluster<'a>,
+}
+
+impl TaskCheck<'_> {
+    fn faults(&self) -> BTreeSet<Fault> {
+        let (task, references) = (self.task, References::of(self.job, self.group, self.task));
+        let mut faults: BTreeSet<Fault> = task.secrets.iter().filter_map(|secret| self.block_fault(secret, &references)).collect();
+        // Without any secret block, the text may be meant for the task's own program, such as a Spring placeholder.
+        faults.extend(references.undeclared(task).map(|error| match task.secrets.is_empty() {
+            true => Fault::Warning(format!("{error}, so the reference stays as text")),
+            false => Fault::Fatal(error),
+        }));
+        let denials = variable_names(task).into_iter().filter_map(|name| self.denial(&self.key_of(name)));
+        let vault_denials = literal_paths(task, &["secret"]).into_iter().filter_map(|path| self.vault_denial(path));
+        faults.extend(denials.chain(vault_denials).chain(self.service_warning()).map(Fault::Warning));
+        faults
+    }
+
+    fn block_fault(&self, secret: &Secret, references: &References) -> Option<Fault> {
+        if secret.provider == "vault" {
+            return None;
+        }
+        let namespace = secret.config.get("namespace").and_then(Value::as_str).unwrap_or_default();
+        let key = self.key_of(&self.expand(&format!("{}@{namespace}", secret.path))?);
+        if let Some(denial) = self.denial(&key) {
+            return Some(Fault::Warning(denial));
+        }
+        let list_keys = self.cluster.variables.keys?;
+        let Some(variable) = self.cluster.state.variable(&key) else {
+            return Some(Fault::Warning(format!("the variable {key} does not exist; the task waits until floe var put creates it")));
+        };
+        let keys = list_keys(variable)?;
+        references.missing(&secret.name, &format!("variable {}", key.path), |key| keys.contains(key)).map(Fault::Fatal)
+    }
+
+    /// Interpolates a path; `None` if it needs a value that only the node has.
+    fn expand(&self, path: &str) -> Option<String> {
+        let job = self.job;
+        let child_id = format!("{}/{}-ID", job.id, if job.parameterized_job.is_some() { "dispatch" } else { "periodic" });
+        let of_job = match job.is_template() {
+            true => [("JOB_ID", child_id.as_str()), ("JOB_PARENT_ID", job.id.as_str())],
+            false => [("JOB_ID", job.id.as_str()), ("JOB_NAME", job.name.as_str())],
+        };
+        let common =
+            [("NAMESPACE", job.namespace.as_str()), ("GROUP_NAME", self.group.name.as_str()), ("TASK_NAME", self.task.name.as_str())];
+        let known = of_job.into_iter().chain(common).filter(|(name, _)| !self.task.env.contains_key(&format!("NOMAD_{name}")));
+        let path = known.fold(path.to_owned(), |path, (name, value)| path.replace(&format!("${{NOMAD_{name}}}"), value));
+        (!path.contains("${")).then_some(path)
+    }
+
+    /// Splits `PATH` or `PATH@NAMESPACE`.
+    fn key_of(&self, name: &str) -> VariableKey {
+        let name = name.trim_end_matches('@');
+        let (path, namespace) = name.split_once('@').unwrap_or((name, self.job.namespace.as_str()));
+        VariableKey { namespace: Namespace::new(namespace), path: path.trim_matches('/').to_owned() }
+    }
+
+    fn denial(&self, key: &VariableKey) -> Option<String> {
+        let (group, task) = (self.group.name.clone(), self.task.name.clone());
+        let workload = Workload { namespace: self.job.namespace.clone(), job: self.job.id.clone(), group, task };
+        let permissions = self.cluster.variables.has_acls.then(|| self.cluster.state.workload_permissions(&workload))?;
+        (!permissions.allows_variable(key.namespace.as_str(), &key.path, VariableCapability::Read)).then(|| workload.denial(key))
+    }
+
+    /// Checks a path that is read with the node's token. An older node does not report its paths.
+    fn vault_denial(&self, path: &str) -> Option<String> {
+        let (attribute, names) = (store_attribute(Store::Vault.block()), (self.job.namespace.as_str(), self.job.id.as_str()));
+        let allows = |paths: &String| covers(paths, path, names) || kv2_paths(path).any(|path| covers(paths, &path, names));
+        let mut nodes = self.cluster.state.nodes().filter(|node| node.attributes.contains_key(&attribute)).peekable();
+        let is_denied = self.task.vault_login().is_none()
+            && nodes.peek().is_some()
+            && !nodes.any(|node| node.attributes.get(VAULT_PATHS_ATTRIBUTE).is_none_or(allows));
+        is_denied
+            .then(|| format!("no node lets this job read {path:?} from Vault; add it to vault.paths on the clients, or add vault {{}}"))
+    }
+
+    fn service_warning(&self) -> Option<String> {
+        let mut keys = BTreeSet::new();
+        let mut scan = |field: &str| {
+            keys.extend(references_in(field).map(|reference| reference.key));
+            String::new()
+        };
+        for mut service in self.task.services.iter().chain(&self.group.services).filter(|_| !self.task.secrets.is_empty()).cloned() {
+            service.interpolate(&mut scan);
+            service.checks.iter_mut().for_each(|check| check.interpolate(&mut scan));
+        }
+        keys.first().map(|key| format!("services and checks get no secrets, so their reference to the key {key:?} stays as text"))
+    }
+}
