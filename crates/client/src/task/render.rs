@@ -20,6 +20,14 @@ pub(crate) fn script_ran_key(template: &Template) -> String {
     format!("{}\0ran", template.dest_path)
 }
 
+/// The [`RenderRecord`] key that lists the keys which were missing when a template's file was rendered.
+fn missing_keys_key(template: &Template) -> String {
+    format!("{}\0missing", template.dest_path)
+}
+
+/// How many missing keys of one template are named.
+const MAX_NAMED_KEYS: usize = 8;
+
 /// How many files one template may read.
 const MAX_FILES: usize = 64;
 
@@ -103,6 +111,13 @@ impl Renderer {
         indexes.iter().filter_map(|index| self.templates.get(*index))
     }
 
+    /// Describes the keys that the recorded files lack, if any.
+    pub(crate) fn missing_keys(&self, record: &RenderRecord) -> Option<String> {
+        let describe = |t: &Template| Some(format!("{} in {}", record.get(&missing_keys_key(t))?, t.dest_path));
+        let lacking: Vec<String> = self.templates.iter().filter_map(describe).collect();
+        (!lacking.is_empty()).then(|| format!("Rendered without a value for the missing key {}", lacking.join("; ")))
+    }
+
     /// Interpolates a `change_script` with the task's variables.
     pub(crate) fn script(&self, script: &ChangeScript) -> ChangeScript {
         let substitute = |arg: &String| self.env.substitute(arg);
@@ -138,6 +153,10 @@ impl Renderer {
                 RenderMode::Start(_) if !pass.missing.is_empty() => {}
                 RenderMode::Start(_) => return Err(LaunchError { message, fatal }),
             }
+        }
+        if !pass.failures.is_empty() {
+            // A failed rendering does not report what it read. Keep watching everything, since any change may fix it.
+            pass.reads.extend(found.keys().cloned());
         }
         Ok(pass)
     }
@@ -201,8 +220,11 @@ impl Renderer {
                 pass.changed.push(index);
             }
         }
-        if write || before.is_none() {
+        if write || before.is_none() || !is_new {
             pass.record.insert(template.dest_path.clone(), digest);
+            let keys: Vec<String> = rendered.missing_keys.iter().take(MAX_NAMED_KEYS).map(|key| format!("{key:?}")).collect();
+            pass.record.remove(&missing_keys_key(template));
+            pass.record.extend((!keys.is_empty()).then(|| (missing_keys_key(template), keys.join(", "))));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::{
     availability::{address_wait, explain_address_wait},
-    crashes, placement,
+    conditions, crashes, placement,
 };
 use crate::{
     Finding, Kind,
@@ -26,7 +26,7 @@ const START_TIME: Nanos = Nanos::from_mins(5);
 /// Checks a batch job that has no parent.
 pub(super) fn of_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
     if job.status != JobStatus::Dead {
-        return unfinished(state, job, job, now);
+        return [unfinished(state, job, job, now), conditions::check(job, conditions::of_live_tasks(state, job))].concat();
     }
     let finding = Finding::new(Object::job(job), Kind::RunFailed, Severity::Warning, &format!("Job {:?} failed", job.id));
     Vec::from_iter(explain_failure(state, job, finding))
@@ -36,7 +36,8 @@ pub(super) fn of_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
 pub(super) fn of_parent(state: &State, parent: &Job, now: Timestamp) -> Vec<Finding> {
     let object = Object::job(parent);
     let runs = || state.children_of(parent).filter(|child| !child.is_template() && !child.stop && child.create_index > parent.create_index);
-    let failed = match runs().filter(|run| run.status == JobStatus::Dead).max_by_key(|run| run.create_index) {
+    let finished = runs().filter(|run| run.status == JobStatus::Dead).max_by_key(|run| run.create_index);
+    let failed = match finished {
         Some(run) => {
             let finding = Finding::new(object, Kind::RunFailed, severity(parent), &format!("The last run of job {:?} failed", parent.id));
             let start = format!("Run {:?} was launched at {}.", run.id, time(Timestamp(run.submit_time)));
@@ -46,6 +47,9 @@ pub(super) fn of_parent(state: &State, parent: &Job, now: Timestamp) -> Vec<Find
     };
     let active = runs().filter(|run| run.status != JobStatus::Dead).min_by_key(|run| run.create_index).map(|run| &**run);
     let mut found = active.map(|run| unfinished(state, parent, run, now)).unwrap_or_default();
+    let mut open = active.map(|run| conditions::of_live_tasks(state, run)).unwrap_or_default();
+    open.extend(finished.into_iter().flat_map(|run| conditions::of_finished_run(state, run)));
+    found.extend(conditions::check(parent, open));
     found.extend(failed.into_iter().chain(missed(state, parent, active, now)));
     found
 }

@@ -8,6 +8,7 @@ mod slow {
         dynamic_templates::live_template,
         integrations::programs::{isolated, retry, serve, shell},
         job::{Job, service},
+        secret_keys::{job_run, rollout_fails, wait_problems},
         workload_identity::{file, signing_agent},
         world::{World, eventually},
     };
@@ -15,6 +16,8 @@ mod slow {
     use std::sync::Arc;
 
     const POLICY: &str = r#"path "secret/*" { capabilities = ["read", "list"] }
+    path "auth/approle/role/app/secret-id" { capabilities = ["update"] }
+    path "auth/token/create" { capabilities = ["update"] }
     path "pki/issue/web" { capabilities = ["update"] }
     path "nomad/creds/app" { capabilities = ["read"] }"#;
     /// Prints the Vault token and `$PASSWORD` at each start.
@@ -102,6 +105,78 @@ mod slow {
     }
 
     #[test]
+    fn a_secret_id_is_replaced_before_it_expires() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            vault(world, "auth enable approle");
+            vault(world, "write auth/approle/role/app secret_id_ttl=10s");
+            let role = vault(world, "read -field=role_id auth/approle/role/app/role-id");
+            let source = "{{ (secret `auth/approle/role/app/secret-id` ``).Data.secret_id }}";
+            let alloc = agent.api().run_one(&with_template(job("web", json!({})), source, "local/id"));
+            let first = file(&agent, &alloc, "local/id");
+            let new = eventually("the secret ID is replaced", || Some(file(&agent, &alloc, "local/id")).filter(|new| *new != first));
+            let login = json!({ "role_id": role.trim(), "secret_id": new });
+            assert!(shell(world, &format!("curl -fsS -d '{login}' http://127.0.0.1:8200/v1/auth/approle/login")).contains("client_token"));
+        });
+    }
+
+    #[test]
+    fn a_created_token_is_renewed_until_it_is_revoked() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            let source = "{{ (secret `auth/token/create` `ttl=12s`).Auth.ClientToken }}";
+            let alloc = agent.api().run_one(&with_template(job("web", json!({})), source, "local/token"));
+            let token = file(&agent, &alloc, "local/token");
+            (0..2).for_each(|_| wait_renewed(world, &format!("token lookup -format=json {token}")));
+            assert_eq!(file(&agent, &alloc, "local/token"), token);
+            vault(world, &format!("token revoke {token}"));
+            eventually("the token is replaced", || (file(&agent, &alloc, "local/token") != token).then_some(()));
+        });
+    }
+
+    #[test]
+    fn credentials_that_expire_while_vault_is_sealed_are_a_problem() {
+        isolated(|world| {
+            let (server, agent) = start(world, "1h");
+            let api = agent.api();
+            api.run_one(&job("token", json!({ "Role": "short", "ChangeMode": "noop" })));
+            api.run_one(&job("expiring", json!({ "Role": "short", "AllowTokenExpiration": true })));
+            api.run_one(&with_template(job("lease", json!({})), "{{ (secret `auth/token/create` `ttl=5s`).Auth.Accessor }}", "local/a"));
+            vault(world, "operator seal");
+            let problems = eventually("both are critical", || {
+                Some(wait_problems(&api, "renewal-failed", &["lease", "token"]))
+                    .filter(|open| open.matches("expired credentials").count() == 2)
+            });
+            assert!(problems.contains("Vault is sealed") && problems.contains("critical") && !problems.contains("hvs."), "{problems}");
+            agent.kill();
+            let output = server.stdout();
+            vault(world, &format!("operator unseal {}", output.lines().find_map(|line| line.strip_prefix("Unseal Key: ")).unwrap()));
+            agent.start();
+            wait_problems(&api, "renewal-failed", &[]);
+            wait_problems(&api, "template-stale", &[]);
+        });
+    }
+
+    #[test]
+    fn a_missing_key_in_vault_leaves_the_old_version_running() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            let api = agent.api();
+            let version = |reference: &str| {
+                let secret = json!([{ "Name": "db", "Provider": "vault", "Path": "secret/data/db", "Config": { "engine": "kv_v2" } }]);
+                let web = job("web", json!({})).network("host").static_port("http", 18_462, 0);
+                web.task(|t| t["Secrets"] = secret).task(|t| t["Env"] = json!({ "PASSWORD": reference }))
+            };
+            let old = api.run_one(&version("${secret.db.password}"));
+            rollout_fails(world, &version("${secret.db.pasword}"), &["is failed", "secret/data/db has no key \"pasword\""]);
+            assert!(wait_problems(&api, "deployment-failed", &["web"]).contains("pasword"));
+            assert_eq!(events(&api.alloc(&old), "t").last().unwrap(), "Started");
+            job_run(world, &version("new-${secret.db.password}")).ok();
+            api.wait_status(&old, "complete");
+        });
+    }
+
+    #[test]
     fn leases_are_renewed_and_certificates_reissued() {
         isolated(|world| {
             let (_server, agent) = start(world, "1h");
@@ -156,8 +231,10 @@ mod slow {
             let first = file(&agent, &expiring, "secrets/vault_token");
             let alloc = api.run_one(&job("noop", json!({ "Role": "short", "ChangeMode": "noop" })));
             let token = file(&agent, &alloc, "secrets/vault_token");
-            let new = eventually("the token is replaced", || Some(file(&agent, &alloc, "secrets/vault_token")).filter(|new| *new != token));
-            vault(world, &format!("token lookup {new}"));
+            eventually("the token is replaced", || Some(file(&agent, &alloc, "secrets/vault_token")).filter(|new| *new != token));
+            // On a busy machine, the token can expire before Vault's CLI has started.
+            let path = agent.data().join(format!("alloc/{alloc}/t/secrets/vault_token"));
+            retry(world, &format!("curl -fsS -H X-Vault-Token:$(cat {}) http://127.0.0.1:8200/v1/auth/token/lookup-self", path.display()));
             assert_eq!(api.logs(&alloc, "t", "stdout").lines().count(), 1);
             assert_eq!(file(&agent, &expiring, "secrets/vault_token"), first);
 

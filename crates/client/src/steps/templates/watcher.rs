@@ -19,6 +19,7 @@ use crate::{
 use floe_inputs::values::{MissingReason, Subscription};
 use floe_model::{
     AllocId, Nanos,
+    condition::Condition,
     task::{ChangeMode, Template},
 };
 use floe_node::{jitter, link::Link};
@@ -92,7 +93,14 @@ impl Watcher {
         if self.record != before {
             self.save().await;
         }
+        self.set_condition(Condition::MissingKey, self.renderer.missing_keys(&pass.record)).await;
         Ok(pass)
+    }
+
+    async fn set_condition(&self, condition: Condition, message: Option<String>) {
+        if !self.renderer.templates.is_empty() {
+            self.notify(TemplateEvent::Condition(condition, message)).await;
+        }
     }
 
     /// Renders from the known data, and repeats while the new dependencies yield more data.
@@ -104,7 +112,7 @@ impl Watcher {
             let pass = pass.await.map_err(|e| format!("render templates: {e}"))??;
             let reads = pass.reads.iter().cloned().collect();
             self.subscription.set_dependencies(reads)?;
-            if mode.is_start() {
+            if mode.is_start() || pass.changed.is_empty() {
                 self.record.clone_from(&pass.record);
             }
             // Stop once a file has changed under a running task: another pass would no longer see that change.
@@ -219,7 +227,25 @@ impl Watcher {
         };
         for (_, words) in warnings.iter().filter(|(subject, _)| !reported.contains_key(*subject)) {
             tracing::warn!(alloc = %self.alloc, task = %self.task, %words, "templates are not up to date");
-            self.notify(TemplateEvent::Message(words.clone())).await;
+            // Without dependencies the watcher ends, and could not close the condition.
+            match self.subscription.has_dependencies() {
+                true => self.set_condition(Condition::StaleTemplate, Some(words.clone())).await,
+                false => self.notify(TemplateEvent::Message(words.clone())).await,
+            }
+        }
+        if reported.keys().any(|subject| !warnings.contains_key(subject))
+            && let Some(remaining) = warnings.values().next_back()
+        {
+            self.set_condition(Condition::StaleTemplate, Some(remaining.clone())).await;
+        }
+        let is_current = warnings.is_empty() && pass.as_ref().is_ok_and(|pass| pass.missing.is_empty() && pass.withheld.is_empty());
+        if is_current || !self.subscription.has_dependencies() {
+            self.set_condition(Condition::StaleTemplate, None).await;
+        }
+        if let Ok(pass) = pass
+            && pass.missing.is_empty()
+        {
+            self.set_condition(Condition::MissingKey, self.renderer.missing_keys(&pass.record)).await;
         }
         *reported = warnings;
     }
@@ -235,7 +261,9 @@ impl Watcher {
             }
         }
         // Use one key for all servers, so that trying another server does not produce a new warning.
-        warnings.extend(self.subscription.server_outage().map(|reason| ("servers".to_owned(), unchanged(reason))));
+        let reads_servers = pass.reads.iter().any(|read| read.store().is_none() && !matches!(read, Dependency::File(_)));
+        warnings
+            .extend(self.subscription.server_outage().filter(|_| reads_servers).map(|reason| ("servers".to_owned(), unchanged(reason))));
         warnings
     }
 
