@@ -15,6 +15,8 @@ pub const HOST_NETWORKS_SINCE: u32 = 13;
 pub const BIND_WILDCARD: &str = "network.bind_wildcard";
 /// Node attribute: why bridge networking does not work, with the fix. One problem per line; absent on a healthy node.
 pub const NETWORK_PROBLEMS: &str = "unique.network.problems";
+/// Node attribute and member tag: why the client or the server cannot open a port, one line for each.
+pub const LISTEN_ERRORS: &str = "unique.network.listen-errors";
 /// Node attribute: a public address on which ports are reachable by default, although the node's agent uses a private network.
 pub const EXPOSED_ADDRESS: &str = "unique.network.exposed-address";
 /// A node attribute that only NixOS hosts have.

@@ -65,7 +65,9 @@ pub(super) async fn open(server: &Server, agent: &Agent) -> Result<Hold, String>
 /// Opens the port, and records this server's address and declared peers in the state.
 async fn announce(server: &Server, agent: &Agent) -> Result<(), String> {
     let federation = server.federation();
-    let address = listen_once(server, agent).await?;
+    let address = listen_once(server, agent).await;
+    *lock(&federation.port_error) = address.as_ref().err().map(|error| format!("Other regions cannot reach this server: {error}"));
+    let address = address?;
     let (config, id) = (server.config(), server.consensus().id());
     // The leader would remove the row of a server that is not a member.
     let Some(member) = server.consensus().members().into_iter().find(|member| member.id == *id) else { return Ok(()) };
@@ -162,6 +164,7 @@ async fn sync_port(server: &Server, agent: &Agent, should_listen: bool) -> Resul
     if should_listen {
         return announce(server, agent).await;
     }
+    *lock(&server.federation().port_error) = None;
     server.federation().port.close().await;
     let id = server.consensus().id().to_string();
     if server.view().federation_servers().any(|stored| stored.endpoint.id == id) {

@@ -105,6 +105,7 @@ pub(crate) struct Federation {
     join_errors: Mutex<BTreeMap<String, String>>,
     remotes: Mutex<Remotes>,
     port: maintenance::Port,
+    port_error: Mutex<Option<String>>,
     unlinked_requests: Semaphore,
 }
 
@@ -118,6 +119,7 @@ impl Federation {
             join_errors: Mutex::default(),
             remotes: Mutex::default(),
             port: maintenance::Port::default(),
+            port_error: Mutex::default(),
             unlinked_requests: Semaphore::new(MAX_UNLINKED_REQUESTS),
         }
     }
@@ -147,6 +149,11 @@ impl Federation {
             ..RegionStatus::default()
         };
         peers.keys().filter(|name| state.region_link(name).is_none()).map(status).collect()
+    }
+
+    /// Why the federation port is closed although it is needed.
+    pub(crate) fn port_error(&self) -> Option<String> {
+        lock(&self.port_error).clone()
     }
 
     /// The connections and the health of a link.

@@ -5,7 +5,7 @@ use crate::commands::problems::headline;
 use floe_model::problem::Problem;
 
 /// The kinds of problem with which the cluster may be working as intended.
-const ADVISORY_KINDS: [&str; 3] = ["nixpkgs-outdated", "raid-rebuilding", "unit-failed"];
+const ADVISORY_KINDS: [&str; 4] = ["listen-failed", "nixpkgs-outdated", "raid-rebuilding", "unit-failed"];
 
 /// The check that looks for the same fault directly, and so also works without a leader.
 fn direct_check(problem: &Problem) -> Option<&'static str> {

@@ -1,6 +1,6 @@
 //! The CLI and problems across regions.
 
-use super::{Region, cut};
+use super::{Region, cut, federation_port};
 use crate::{
     api::text,
     command::{Outcome, Running, run},
@@ -112,5 +112,23 @@ fn members_and_problems_report_a_disagreeing_and_an_unreachable_region() {
         assert_eq!((listed.code, members(&listed.stdout)), (Some(1), vec!["fsn.fsn alive true".into(), "hel.hel failed false".into()]));
         let shown = fsn.floe(&["problems", "-region", "fsn"]).stdout;
         assert!(shown.contains(r#"Region "hel" is unreachable"#) && shown.contains("$ floe -region fsn region list"), "{shown}");
+    });
+}
+
+#[test]
+fn taken_federation_port_is_a_problem_until_it_is_free() {
+    world(|world| {
+        let fsn = Region::start_with(world, "fsn", |agent| agent.server_only().set(|c| c["notifications"] = json!({ "delay": "1s" })));
+        let port = federation_port(&fsn.server);
+        fsn.token();
+        assert!(fsn.server.terminate().success());
+        let other = std::net::TcpListener::bind(("0.0.0.0", port)).unwrap();
+        fsn.server.start();
+        let problem = || fsn.api().get("/v1/problems").as_array()?.iter().find(|problem| problem["Kind"] == "listen-failed").cloned();
+        let cause = eventually("the port is reported", problem)["Cause"].to_string();
+        assert!(cause.contains(&format!(":{port} for federation")), "{cause}");
+        drop(other);
+        eventually("the problem ends", || problem().is_none().then_some(()));
+        std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     });
 }

@@ -277,3 +277,24 @@ fn standbys(world: &crate::world::World) -> Vec<String> {
     let is_standby = |entry: &fs::DirEntry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted));
     fs::read_dir("/proc").unwrap().flatten().filter(is_standby).map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn taken_dns_port_is_a_problem_until_it_is_free() {
+        world(|world| {
+            let other = UdpSocket::bind("0.0.0.0:53").unwrap();
+            let agent = world.agent("n1").set(|c| c["notifications"] = json!({ "delay": "1s" })).start();
+            let problem = || agent.api().get("/v1/problems").as_array()?.iter().find(|problem| problem["Kind"] == "listen-failed").cloned();
+            let cause = eventually("the port is reported", problem)["Cause"].to_string();
+            assert!(cause.contains(GATEWAY), "{cause}");
+            drop(other);
+            eventually("the problem ends", || problem().is_none().then_some(()));
+            assert_eq!(resolve_in_task(&agent, "a", "bridge", "0a000001.addr.floe"), "10.0.0.1");
+            assert!(agent.terminate().success());
+            assert_eq!(lookup(GATEWAY, "0a000001.addr.floe"), Ok(Ipv4Addr::new(10, 0, 0, 1)), "the standby has the socket");
+            agent.start();
+        });
+    }
+}
