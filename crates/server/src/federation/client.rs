@@ -1,12 +1,14 @@
-//! Requests to another region. A request moves on to the next server only if it certainly was not sent.
+//! Requests to another region. A request moves on to the next server only if it certainly was not sent, or if it is a blocking query
+//! that a stopping server ended.
 
 use super::{
     Federation, LinkError, lock,
     protocol::{self, MAX_MESSAGE_BYTES, REFUSED_HEADER, VERSION, VERSION_HEADER},
 };
+use crate::http::proxy::shorten_wait;
 use axum::{
     body::Bytes,
-    http::{HeaderValue, Request, Response},
+    http::{HeaderValue, Method, Request, Response, StatusCode},
 };
 use floe_api::regions::{RegionServer, RegionStatus};
 use floe_model::Timestamp;
@@ -169,7 +171,7 @@ impl Federation {
     async fn send_to_any(
         &self,
         region: &str,
-        head: Request<()>,
+        mut head: Request<()>,
         body: Payload,
         timeout: Duration,
     ) -> Result<Response<Incoming>, LinkError> {
@@ -177,7 +179,8 @@ impl Federation {
         let (remote, mut addresses, started) = (self.remote(&link), self.addresses(&link), Instant::now());
         let channels = self.credentials().and_then(|credentials| remote.channels(&link, credentials)).map_err(|e| unsent(region, e))?;
         remote.health.borrow().sort(&mut addresses, &link);
-        let mut failure = unsent(region, NO_ADDRESS.to_owned());
+        let mut last = Err(unsent(region, NO_ADDRESS.to_owned()));
+        let (uri, is_read) = (head.uri().clone(), head.method() == Method::GET && matches!(body, Payload::Buffered(_)));
         for address in &addresses {
             let down = remote.health.borrow().error.clone();
             if let Some(reason) = down {
@@ -185,12 +188,19 @@ impl Federation {
             }
             let Some(remaining) = timeout.checked_sub(started.elapsed()) else { break };
             match (Target { region, channels: &channels, address }).send(head.clone(), &body, remaining).await {
-                Err(error @ LinkError::Unsent { .. }) => failure = error,
+                Err(error @ LinkError::Unsent { .. }) => last = last.or(Err(error)),
+                Ok(response) if is_read && response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    let Some(Ok(rest)) = shorten_wait(&uri.to_string(), started.elapsed()).map(|uri| uri.parse()) else {
+                        return Ok(response);
+                    };
+                    *head.uri_mut() = rest;
+                    last = Ok(response);
+                }
                 result => return result,
             }
             remote.note_failure(address);
         }
-        Err(failure)
+        last
     }
 }
 

@@ -12,10 +12,12 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, header},
     response::Response,
 };
+use floe_api::{Query, Route};
 use floe_model::{AllocId, Node, NodeId};
 use floe_rpc::{CallError, Channels, Security, StreamedBody};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a peer may take to start its response. It exceeds the longest wait of a blocking query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
@@ -27,6 +29,8 @@ const HOP_BY_HOP: &[header::HeaderName] =
 /// Marks a forwarded request, which the receiver must not forward again.
 pub(super) const FORWARDED: &str = "x-floe-passed-on";
 
+const NO_SERVERS: &str = "this agent has no known servers";
+
 /// A request to another agent.
 struct ForwardedRequest {
     method: Method,
@@ -36,10 +40,10 @@ struct ForwardedRequest {
 }
 
 /// Forwards a request to a server.
-pub(super) async fn to_server(agent: &Agent, request: Request, principal: &Principal, max_body: usize) -> Result<Response, Failure> {
+pub(super) async fn to_server(agent: &Agent, request: Request, principal: &Principal, route: &Route) -> Result<Response, Failure> {
     let (parts, body) = request.into_parts();
     let path_and_query = parts.uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
-    let body = super::read_body(body, max_body).await?;
+    let body = super::read_body(body, route.max_body()).await?;
     let mut headers = parts.headers;
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.remove(AS_NODE);
@@ -50,7 +54,8 @@ pub(super) async fn to_server(agent: &Agent, request: Request, principal: &Princ
         headers.remove(header::AUTHORIZATION);
         headers.extend(as_node_headers());
     }
-    send_to_servers(agent, &ForwardedRequest { method: parts.method, path_and_query, headers, body }).await
+    let forward = ForwardedRequest { method: parts.method, path_and_query, headers, body };
+    if route.spec().options.blocking { read_from_servers(agent, forward).await } else { send_to_servers(agent, &forward).await }
 }
 
 /// Asks a server to validate a token.
@@ -185,7 +190,7 @@ fn from_ctx(ctx: &Ctx, method: Method, path: &str, headers: HeaderMap) -> Forwar
 
 /// Tries the servers in order until one is reachable.
 async fn send_to_servers(agent: &Agent, forward: &ForwardedRequest) -> Result<Response, Failure> {
-    let (mut last_error, mut reason) = ("this agent has no known servers".to_owned(), None);
+    let (mut last_error, mut reason) = (NO_SERVERS.to_owned(), None);
     for server in agent.servers.all() {
         match send(agent.servers.channels(), &server, forward, RESPONSE_TIMEOUT).await {
             Ok(response) => return Ok(response),
@@ -203,6 +208,34 @@ async fn send_to_servers(agent: &Agent, forward: &ForwardedRequest) -> Result<Re
     Err(Failure::text(StatusCode::BAD_GATEWAY, last_error).with_reason(reason))
 }
 
+/// Tries the servers in order until one serves a read of the state. Unlike a write, it is repeated if a server stops or dies during it.
+async fn read_from_servers(agent: &Agent, mut forward: ForwardedRequest) -> Result<Response, Failure> {
+    let mut last = Err(Failure::text(StatusCode::BAD_GATEWAY, NO_SERVERS));
+    for server in agent.servers.all() {
+        let started = Instant::now();
+        last = match send(agent.servers.channels(), &server, &forward, RESPONSE_TIMEOUT).await {
+            Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => return Ok(response),
+            // This does not mark the server as failed, because it may have relayed the response of another region.
+            Ok(response) => Ok(response),
+            Err(error) => {
+                agent.servers.mark_failed(&server);
+                last.map_err(|_| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach server {server}: {error}")))
+            }
+        };
+        forward.path_and_query = shorten_wait(&forward.path_and_query, started.elapsed()).unwrap_or(forward.path_and_query);
+    }
+    last
+}
+
+/// Takes `elapsed` off the wait of a blocking query, so that it ends in time on another server. Returns `None` for other requests.
+pub(crate) fn shorten_wait(path_and_query: &str, elapsed: Duration) -> Option<String> {
+    let (path, query) = path_and_query.split_once('?')?;
+    let wait = Query::parse(query).ok().filter(|query| query.get("index").is_some())?.wait().ok()?.to_std();
+    let others: Vec<_> = query.split('&').filter(|pair| !pair.starts_with("wait=")).collect();
+    // Zero would mean the longest wait.
+    Some(format!("{path}?wait={}ms&{}", wait.saturating_sub(elapsed).as_millis().max(1), others.join("&")))
+}
+
 async fn send(channels: &Channels, address: &str, forward: &ForwardedRequest, timeout: Duration) -> Result<Response, CallError> {
     let mut request = Request::builder().method(forward.method.clone()).uri(channels.uri(address, &forward.path_and_query));
     if let Some(headers) = request.headers_mut() {
@@ -212,4 +245,21 @@ async fn send(channels: &Channels, address: &str, forward: &ForwardedRequest, ti
     let mut response = channels.call(address, request.body(Full::new(forward.body.clone())).map_err(unusable)?, timeout).await?;
     HOP_BY_HOP.iter().for_each(|name| drop(response.headers_mut().remove(name)));
     Ok(response.map(Body::new))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_query_waits_only_for_the_rest_of_its_time() {
+        for (query, expected) in [
+            ("/p?index=7&wait=1m&stale", Some("/p?wait=50000ms&index=7&stale")),
+            ("/p?index=7", Some("/p?wait=290000ms&index=7")),
+            ("/p?index=7&wait=3s", Some("/p?wait=1ms&index=7")),
+            ("/p?stale", None),
+        ] {
+            assert_eq!(shorten_wait(query, Duration::from_secs(10)).as_deref(), expected);
+        }
+    }
 }

@@ -10,7 +10,13 @@ use crate::{
     world::{World, eventually, world},
 };
 use serde_json::{Value, json};
-use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt, sync::Arc};
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    os::unix::fs::PermissionsExt,
+    sync::Arc,
+};
 
 fn start<'w>(world: &'w World, name: &str) -> Region<'w> {
     Region::start_with(world, name, |builder| fast_autopilot(builder.server_only()))
@@ -197,6 +203,19 @@ mod slow {
             wait_voters(&hel.server, &["hel", "hel2", "hel3"]);
             let healthy = || Some(fsn.status_of("hel")?["Servers"].as_array()?.iter().filter(|server| server["Healthy"] == true).count());
             eventually("fsn reaches the new servers", || healthy().filter(|count| *count == 3));
+
+            hel.api()
+                .put("/v1/acl/policy/anonymous", &json!({ "Name": "anonymous", "Rules": r#"namespace "default" { policy = "read" }"# }));
+            let (mut query, mut status) = (TcpStream::connect(fsn.server.http()).unwrap(), [0; 12]);
+            query.write_all(b"GET /v1/jobs?region=hel&stale&index=99999&wait=5s HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+            assert!(forwards(&fsn, "hel"));
+            let stopped = leader(&servers, &hel.server);
+            assert!(stopped.terminate().success());
+            query.read_exact(&mut status).unwrap();
+            assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200", "a blocking query continues on another server");
+            stopped.start();
+            eventually("fsn reaches the restarted server", || healthy().filter(|count| *count == 3));
+
             leader(&servers, &hel.server).kill();
             eventually("another server responds", || forwards(&fsn, "hel").then_some(()));
             eventually("fsn reports the dead server", || healthy().filter(|count| *count == 2));
