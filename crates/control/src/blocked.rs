@@ -5,9 +5,13 @@
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, NodeId};
 use floe_state::Plan;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-/// Maximum number of tracked evaluations. Further ones are dropped and counted, but stay blocked in the state.
+/// Maximum number of tracked evaluations. Beyond it, those of the lowest priority are dropped and counted. They stay blocked in the state,
+/// and the leader tracks them again when [`Blocked::take_dropped`] tells it to.
 pub const MAX_BLOCKED: usize = 100_000;
 
 /// Blocked evaluations by job (and node, for system jobs).
@@ -15,6 +19,7 @@ pub const MAX_BLOCKED: usize = 100_000;
 pub struct Blocked {
     evals: BTreeMap<EvalId, Arc<Evaluation>>,
     by_job: BTreeMap<(JobKey, NodeId), EvalId>,
+    by_priority: BTreeSet<(i64, EvalId)>,
     /// The index of the last capacity change, so that a change during scheduling is not missed.
     last_change: u64,
     /// The number of evaluations dropped because of [`MAX_BLOCKED`].
@@ -31,21 +36,35 @@ impl Blocked {
         if eval.snapshot_index < self.last_change {
             return Some(eval);
         }
-        if self.evals.len() >= MAX_BLOCKED && !self.evals.contains_key(&eval.id) {
-            self.dropped += 1;
-            return None;
-        }
         let key = (eval.job_key(), eval.node_id.clone());
-        if let Some(older) = self.by_job.insert(key, eval.id.clone()) {
-            self.evals.remove(&older);
+        if let Some(older) = self.by_job.get(&key).cloned() {
+            self.untrack(&older);
         }
+        if self.evals.len() >= MAX_BLOCKED {
+            self.dropped += 1;
+            let (_, lowest) = self.by_priority.first().filter(|(priority, _)| *priority < eval.priority).cloned()?;
+            self.untrack(&lowest);
+        }
+        self.by_job.insert(key, eval.id.clone());
+        self.by_priority.insert((eval.priority, eval.id.clone()));
         self.evals.insert(eval.id.clone(), eval);
         None
+    }
+
+    /// Whether evaluations were dropped, and there is capacity for them again. If so, it resets their count.
+    pub fn take_dropped(&mut self) -> bool {
+        self.evals.len() <= MAX_BLOCKED / 2 && std::mem::take(&mut self.dropped) > 0
+    }
+
+    /// Whether the evaluation is tracked.
+    pub fn contains(&self, id: &EvalId) -> bool {
+        self.evals.contains_key(id)
     }
 
     /// Stops tracking an evaluation that ended without being unblocked.
     pub fn untrack(&mut self, id: &EvalId) {
         if let Some(eval) = self.evals.remove(id) {
+            self.by_priority.remove(&(eval.priority, id.clone()));
             self.by_job.remove(&(eval.job_key(), eval.node_id.clone()));
         }
     }
@@ -118,6 +137,19 @@ mod tests {
         assert_eq!(b.capacity_freed(6, |eval| eval.id == "b"), [eval("b", "y", 5)]);
         assert_eq!(b.capacity_changed(6), [eval("a", "x", 5)]);
         assert!(b.capacity_changed(7).is_empty() && b.is_empty());
+    }
+
+    #[test]
+    fn overflow_drops_the_lowest_priority_until_there_is_capacity() {
+        let mut b = Blocked::default();
+        let named = [("low".to_owned(), 10)].into_iter().chain((0..MAX_BLOCKED).map(|i| (i.to_string(), 50)));
+        for (id, priority) in named.chain([("urgent".to_owned(), 90), ("late".to_owned(), 50)]) {
+            assert_eq!(b.block(Arc::new(Evaluation { priority, ..(*eval(&id, &id, 1)).clone() })), None);
+        }
+        assert_eq!(["low", "urgent", "late"].map(|id| b.contains(&id.into())), [false, true, false]);
+        assert!(!b.take_dropped());
+        assert_eq!(b.capacity_changed(2).len(), MAX_BLOCKED);
+        assert!(b.take_dropped() && !b.take_dropped() && b.by_priority.is_empty());
     }
 
     #[test]

@@ -28,8 +28,8 @@ pub const DELIVERY_LIMIT: u32 = 3;
 pub const FIRST_NACK_DELAY: Nanos = Nanos::from_secs(1);
 /// Delay before each later redelivery.
 pub const NACK_DELAY: Nanos = Nanos::from_secs(20);
-/// Maximum number of evaluations in the broker. Further ones are dropped and counted. They stay pending in the state, and the leader
-/// enqueues them again when [`Broker::take_dropped`] tells it to.
+/// Maximum number of evaluations in the broker. Beyond it, those that would be delivered last are dropped and counted. They stay in the
+/// state, and the leader enqueues them again when [`Broker::take_dropped`] tells it to.
 pub const MAX_EVALS: usize = 100_000;
 
 /// An evaluation delivered to a worker.
@@ -93,6 +93,8 @@ struct Unacked {
 #[derive(Debug, Default)]
 pub struct Broker {
     tracked: BTreeMap<EvalId, Tracked>,
+    /// The evaluations that were never delivered. Only these may be dropped, because that resets the count of deliveries.
+    undelivered: BTreeSet<Rank>,
     ready: BTreeSet<Rank>,
     pending: BTreeMap<JobKey, BTreeSet<Rank>>,
     waiting: BTreeSet<(Timestamp, EvalId)>,
@@ -132,16 +134,24 @@ impl Broker {
         if self.tracked.contains_key(&eval.id) || eval.is_terminal() {
             return;
         }
+        let rank = Rank::of(&eval);
         if self.tracked.len() >= MAX_EVALS {
             self.dropped += 1;
-            return;
+            let Some(last) = self.undelivered.last().filter(|last| rank < **last).cloned() else { return };
+            self.remove(&last.id);
         }
+        self.undelivered.insert(rank);
         self.tracked.insert(eval.id.clone(), Tracked { eval: eval.clone(), deliveries: 0 });
         if eval.wait_until > now {
             self.waiting.insert((eval.wait_until, eval.id.clone()));
         } else {
             self.admit(&eval);
         }
+    }
+
+    /// Whether the evaluation is in the broker, in any state.
+    pub fn contains(&self, id: &EvalId) -> bool {
+        self.tracked.contains_key(id)
     }
 
     /// Whether evaluations were dropped, and the broker has capacity for them again. If so, it resets their count.
@@ -178,6 +188,7 @@ impl Broker {
     pub fn dequeue(&mut self, types: &[JobType], monotonic: Timestamp) -> Option<Delivery> {
         let rank = self.ready.iter().find(|r| self.tracked.get(&r.id).is_some_and(|h| types.contains(&h.eval.job_type)))?.clone();
         self.ready.remove(&rank);
+        self.undelivered.remove(&rank);
         let tracked = self.tracked.get_mut(&rank.id)?;
         tracked.deliveries += 1;
         self.next_token += 1;
@@ -235,6 +246,7 @@ impl Broker {
         let Some(newest) = newest else { return };
         ranks.remove(&newest);
         for rank in ranks {
+            self.undelivered.remove(&rank);
             if let Some(tracked) = self.tracked.remove(&rank.id) {
                 self.abandoned.push(Abandoned::Superseded { eval: tracked.eval, by: newest.id.clone() });
             }
@@ -249,6 +261,7 @@ impl Broker {
         let Some(tracked) = self.tracked.remove(id) else { return };
         let key = tracked.eval.job_key();
         self.ready.remove(&Rank::of(&tracked.eval));
+        self.undelivered.remove(&Rank::of(&tracked.eval));
         self.waiting.remove(&(tracked.eval.wait_until, id.clone()));
         self.backoff.retain(|(_, r)| r != id);
         if let Some(ranks) = self.pending.get_mut(&key) {
@@ -414,12 +427,16 @@ mod tests {
     }
 
     #[test]
-    fn number_of_evals_is_bounded() {
+    fn full_broker_drops_the_evals_that_would_run_last() {
         let mut b = Broker::default();
         for i in 0..=MAX_EVALS {
-            b.enqueue(eval(&format!("{i}"), &format!("{i}"), 50, 1), at(0));
+            b.enqueue(eval(&format!("{i}"), &format!("{i}"), 50, i as u64), at(0));
         }
         assert_eq!((b.counts().ready, b.dropped), (MAX_EVALS, 1));
+        b.enqueue(eval("urgent", "urgent", 90, u64::MAX), at(0));
+        assert_eq!((b.counts().ready, b.dropped), (MAX_EVALS, 2));
+        assert_eq!([0, 0].map(|now| next(&mut b, now).unwrap().0), ["urgent", "0"]);
+        assert_eq!([2, 1, 0].map(|back| b.contains(&(MAX_EVALS - back).to_string().into())), [true, false, false]);
         assert!(!b.take_dropped());
         (0..MAX_EVALS / 2).for_each(|i| b.remove(&i.to_string().into()));
         assert!(b.take_dropped() && !b.take_dropped());
@@ -466,6 +483,7 @@ mod tests {
                 }
             }
             prop_assert_eq!(enqueued, finished);
+            prop_assert!(b.undelivered.is_empty());
             prop_assert_eq!(b.counts(), BrokerCounts::default());
         }
     }

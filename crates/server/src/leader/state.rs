@@ -197,6 +197,15 @@ impl LeaderState {
         }
     }
 
+    /// Tracks the evaluations that a full queue dropped. One that was unblocked before is still `blocked` in the state.
+    fn track_dropped(&mut self, view: &State, now: Timestamp) {
+        for eval in view.evals().filter(|eval| !eval.is_terminal()) {
+            if !self.broker.contains(&eval.id) && !self.blocked.contains(&eval.id) {
+                self.eval_changed(view, &eval.id, now);
+            }
+        }
+    }
+
     fn track(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
         if broker::should_enqueue(&eval) {
             self.broker.remove_if_rescheduled(&eval);
@@ -304,8 +313,8 @@ impl LeaderState {
         }
         self.check_nodes(view);
         evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
-        if self.broker.take_dropped() {
-            view.evals().filter(|eval| broker::should_enqueue(eval)).for_each(|eval| self.broker.enqueue(eval.clone(), now));
+        if self.broker.take_dropped() || self.blocked.take_dropped() {
+            self.track_dropped(view, now);
         }
         // Requeue evaluations whose dependencies are now met. Pass index 0, because no capacity changed, so evaluations in progress need
         // not be repeated.
@@ -398,6 +407,19 @@ mod tests {
             leader.tick(&view, start.plus(Nanos::from_std(leader.started.elapsed())));
             matches!(proposed.try_recv(), Ok(Command::UpdateNodeStatus { .. }))
         })
+    }
+
+    #[test]
+    fn dropped_evaluations_are_tracked_again_even_if_blocked() {
+        let eval = |id: &str, status| Evaluation { id: id.into(), job_id: id.into(), status, ..Evaluation::default() };
+        let (mut view, evals) = (State::default(), vec![eval("a", EvalStatus::Pending), eval("b", EvalStatus::Blocked)]);
+        view.apply(1, &Entry { stamp: Stamp::default(), command: Command::UpdateEvals { evals } });
+        let (commands, _proposed) = mpsc::channel(16);
+        let mut leader = LeaderState::new(&ServerConfig::default(), commands, HeartbeatInbox::new(Timing::default()), Timestamp(1));
+        assert_eq!(leader.blocked.capacity_changed(2), []);
+        leader.broker.dropped = 2;
+        leader.tick(&view, Timestamp(1));
+        assert_eq!(leader.broker.counts().ready, 2);
     }
 
     #[test]
