@@ -12,7 +12,9 @@ use std::{
 /// How many untracked files a warning names.
 const MAX_NAMED_FILES: usize = 5;
 /// The attributes of `self` that describe the Git checkout, except for `shortRev`.
-const REVISION_KEYS: [&str; 4] = ["rev", "revCount", "dirtyRev", "dirtyShortRev"];
+const REVISION_KEYS: [&str; 5] = ["rev", "revCount", "dirtyRev", "dirtyShortRev", "submodules"];
+/// The settings of `inputs.self`, which `nix flake prefetch` does not read.
+const FETCH_KEYS: [&str; 2] = ["submodules", "lfs"];
 /// Length of `self.shortRev`.
 const SHORT_REVISION_CHARS: usize = 7;
 
@@ -43,17 +45,14 @@ impl LockedFlake {
     }
 
     fn fetch(dir: &Path) -> anyhow::Result<Self> {
-        let query = |subcommand: &str| -> anyhow::Result<Value> {
-            Ok(serde_json::from_str(&nix::run(nix::command(&["flake", subcommand, "--json", "."]).current_dir(dir))?)?)
-        };
-        let string = |value: &Value, pointer: &str| value.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
-        let metadata = query("metadata")?;
+        let mut metadata = query(dir, "metadata", ".")?;
         let (source, nar_hash) = match string(&metadata, "/path").zip(string(&metadata, "/locked/narHash")) {
             Some((source, nar_hash)) if Path::new(&source).exists() => (source, nar_hash),
             // A Nix with lazy trees copies the source only on request.
             _ => {
-                let fetched = query("prefetch")?;
-                string(&fetched, "/storePath").zip(string(&fetched, "/hash")).context("nix flake prefetch reported no store path")?
+                // The first call may have written the lock file, which changes the hash.
+                metadata = query(dir, "metadata", ".")?;
+                prefetch(dir, &metadata)?
             }
         };
         let attributes = metadata.get("locked").and_then(Value::as_object).cloned().unwrap_or_default();
@@ -94,6 +93,30 @@ impl LockedFlake {
         }
         json!({ "reference": reference, "sourceInfo": source_info })
     }
+}
+
+fn query(dir: &Path, subcommand: &str, reference: &str) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&nix::run(nix::command(&["flake", subcommand, "--json", reference]).current_dir(dir))?)?)
+}
+
+fn string(value: &Value, pointer: &str) -> Option<String> {
+    value.pointer(pointer).and_then(Value::as_str).map(str::to_owned)
+}
+
+/// Copies the source that `metadata` describes to the store, and returns its path and hash.
+fn prefetch(dir: &Path, metadata: &Value) -> anyhow::Result<(String, String)> {
+    let enabled = FETCH_KEYS.iter().filter(|key| metadata.pointer(&format!("/locked/{key}")) == Some(&Value::Bool(true)));
+    let parameters: Vec<_> = enabled.map(|key| format!("{key}=1")).collect();
+    let fetched = query(dir, "prefetch", format!(".?{}", parameters.join("&")).trim_end_matches('?'))?;
+    let (source, hash) =
+        string(&fetched, "/storePath").zip(string(&fetched, "/hash")).context("nix flake prefetch reported no store path")?;
+    if let Some(locked) = string(metadata, "/locked/narHash") {
+        ensure!(
+            hash == locked,
+            "Nix locked the flake's source as {locked}, but copied {hash}; if no file changed meanwhile, commit your changes and try again"
+        );
+    }
+    Ok((source, hash))
 }
 
 /// Nix leaves untracked files out of a flake, so a new file would be missing from the deployed version without any error.
