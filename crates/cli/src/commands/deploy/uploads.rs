@@ -88,8 +88,8 @@ async fn attach_in_region(client: &ApiClient, job: &mut Job, store: &Store, tran
     for (task, label, upload) in pending {
         let mut progress = Progress::new();
         let (result, noun) = match upload {
-            Upload::Closure(roots) => (uploader.attach_closure(task, &roots).await, "store paths"),
-            Upload::Image { file, paths } => (uploader.attach_image(task, &file, &paths).await, "image blobs"),
+            Upload::Closure(roots) => (uploader.attach_closure(task, roots).await, "store paths"),
+            Upload::Image { file, paths } => (uploader.attach_image(task, &file, paths).await, "image blobs"),
         };
         if let Some(pushed) = result.context(label.clone())? {
             progress.done(&format!(
@@ -140,11 +140,21 @@ struct TaskUploader<'a> {
 }
 
 impl TaskUploader<'_> {
-    async fn attach_closure(&self, task: &mut Task, roots: &BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
-        let store = self.store.providing(roots)?;
-        let paths = closure::query(&store, roots)?;
+    /// Runs Nix on another thread. A blocked runtime would miss that the agent closed an idle connection, and send the next request on it.
+    async fn with_store<T: Send + 'static>(&self, work: impl FnOnce(Store) -> anyhow::Result<T> + Send + 'static) -> anyhow::Result<T> {
+        let store = self.store.clone();
+        tokio::task::spawn_blocking(move || work(store)).await.context("read the Nix store")?
+    }
+
+    async fn attach_closure(&self, task: &mut Task, roots: BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
         let command = task.config.get("command").and_then(Value::as_str).filter(|file| Path::new(file).starts_with(self.store_dir));
-        let architecture = architecture::of_closure(&store, command, paths.keys(), self.nodes)?;
+        let (command, nodes) = (command.map(str::to_owned), self.nodes.to_vec());
+        let inspected = self.with_store(move |store| {
+            let store = store.providing(&roots)?;
+            let paths = closure::query(&store, &roots)?;
+            Ok((architecture::of_closure(&store, command.as_deref(), paths.keys(), &nodes)?, paths, store))
+        });
+        let (architecture, paths, store) = inspected.await?;
         let closure = ClosureManifest { architecture: architecture.clone(), paths };
         let manifest = serde_json::to_vec(&closure)?;
         task.config.insert(CLOSURE_KEY.to_owned(), upload::digest_of(&manifest).into());
@@ -158,8 +168,8 @@ impl TaskUploader<'_> {
         Ok(Some(upload::push(self.client, Push { kind: UploadKind::Closure, name, tag: None, architecture, manifest, blobs }).await?))
     }
 
-    async fn attach_image(&self, task: &mut Task, file: &str, paths: &BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
-        let image = match self.store.providing(paths)? {
+    async fn attach_image(&self, task: &mut Task, file: &str, paths: BTreeSet<String>) -> anyhow::Result<Option<Pushed>> {
+        let image = match self.with_store(move |store| store.providing(&paths)).await? {
             Store::Local => LocalImage::from_path(Path::new(file), self.nodes).await?,
             Store::Remote(host) => {
                 LocalImage::from_output(host.script(PRINT_IMAGE, [file]), format!("{file} on {}", host.name), self.nodes).await?
