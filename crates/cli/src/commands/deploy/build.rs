@@ -2,6 +2,7 @@
 
 use super::{
     architecture,
+    caches::{self, Caches},
     flake::{self, LockedFlake},
     host::BuildHost,
     nix,
@@ -62,7 +63,12 @@ struct ContextEntry {
 pub(in crate::commands) fn build(global: &Global, request: &BuildRequest<'_>) -> anyhow::Result<String> {
     let system = request.options.system.map_or_else(|| cluster_system(global), |system| Ok(system.to_owned()))?;
     let name = request.file.display();
-    let evaluated = evaluate(request, &system).with_context(|| format!("evaluate {name}"))?;
+    let context = || format!("evaluate {name}");
+    let file = request.file.canonicalize().with_context(context)?;
+    let flake = file.parent().and_then(flake::find);
+    let caches = flake.map(Caches::of).transpose().with_context(context)?.flatten();
+    let caches = caches.as_ref().map(|caches| caches.installable.as_str());
+    let evaluated = evaluate(request, &file, &system, caches).with_context(context)?;
     let derivations = evaluated.context.iter().filter(|(_, entry)| !entry.outputs.is_empty());
     let targets: Vec<String> = derivations.map(|(path, entry)| format!("{path}^{}", entry.outputs.join(","))).collect();
     if targets.is_empty() {
@@ -70,10 +76,11 @@ pub(in crate::commands) fn build(global: &Global, request: &BuildRequest<'_>) ->
     }
     if let Some(host) = request.options.host {
         host.connect()?;
+        flake.map_or(Ok(()), caches::warn_if_build_host_misses_caches)?;
         host.receive(evaluated.context.keys())?;
         host.build(&targets).with_context(|| format!("build {name} for {system} on {}", host.name))?;
     } else {
-        let built = nix::run(nix::command(&["build", "--no-link"]).args(&targets));
+        let built = nix::run(nix::command(&["build", "--no-link"]).args(caches).args(&targets));
         built.map_err(|error| anyhow::anyhow!("build {name} for {system}: {error:#}{}", builder_advice(&system)))?;
     }
     Ok(evaluated.json)
@@ -104,11 +111,11 @@ fn builder_advice(system: &str) -> String {
     )
 }
 
-fn evaluate(request: &BuildRequest<'_>, system: &str) -> anyhow::Result<Evaluated> {
-    let file = request.file.canonicalize()?;
+/// `file` is the canonical path of the request's file. `caches` serves the derivations that it imports.
+fn evaluate(request: &BuildRequest<'_>, file: &Path, system: &str, caches: Option<&str>) -> anyhow::Result<Evaluated> {
     ensure!(file.is_file(), "it is not a file");
     let flake = file.parent().and_then(flake::find).map(LockedFlake::lock).transpose()?;
-    let file = flake.as_ref().map_or_else(|| Ok(file.clone()), |flake| flake.locate(&file))?;
+    let file = flake.as_ref().map_or_else(|| Ok(file.to_owned()), |flake| flake.locate(file))?;
     let file = file.to_str().context("the path is not valid UTF-8")?;
     let arguments = json!({
         "file": file,
@@ -121,7 +128,10 @@ fn evaluate(request: &BuildRequest<'_>, system: &str) -> anyhow::Result<Evaluate
     let directory = tempfile::tempdir().context("create a temporary directory")?;
     let library = write_library(&directory.path().canonicalize()?)?;
     let expression = format!("import ({library}) (builtins.fromJSON {})", nix::quote(&arguments.to_string()));
-    let mut eval = nix::command(&["eval", "--json", "--expr", &expression]);
+    let mut eval = match caches {
+        Some(installable) => nix::command(&["eval", "--json", installable, "--apply", &format!("_: {expression}")]),
+        None => nix::command(&["eval", "--json", "--expr", &expression]),
+    };
     if flake.is_none() {
         // Nothing locks the file or <nixpkgs>.
         eval.arg("--impure");

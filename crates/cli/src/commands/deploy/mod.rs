@@ -2,6 +2,7 @@
 
 mod architecture;
 mod build;
+mod caches;
 mod closure;
 mod flake;
 mod host;
@@ -9,6 +10,7 @@ mod nix;
 mod uploads;
 
 pub(super) use build::{BuildOptions, BuildRequest, build};
+pub(super) use caches::warn_if_build_host_misses_caches;
 pub(super) use closure::Store;
 pub(super) use nix::NotInstalled;
 pub(super) use uploads::{Transfer, attach_uploads};

@@ -180,6 +180,87 @@ fn flake_jobs_get_images_variables_and_the_revision() {
     });
 }
 
+/// A `nix` that reports no store path for a flake, as one with lazy trees. The query stands for `inputs.self.submodules`, which Debian's Nix
+/// lacks.
+const LAZY_NIX: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+case "$*" in
+*"flake metadata"*) nix flake metadata --json '.?submodules=1' | sed 's|"path":"/nix/store/[^"]*",||' ;;
+*"flake prefetch"*) printf %s "$EDIT" >>job.nix; exec nix "$@" ;;
+*) exec nix "$@" ;;
+esac
+"#;
+
+#[test]
+fn lazy_nix_deploys_the_submodules_of_an_edited_tree() {
+    let nix = nix_programs();
+    world(|world| {
+        let server = node(world, "n1", &nix).start();
+        let laptop = Workstation::new(world, &nix);
+        world.file("laptop/bin/nix", LAZY_NIX);
+        let commit = "git add .; git -c user.name=test -c user.email=test@example.com commit -qm test";
+        laptop.sh("floe context add prod ssh://root@n1.example.com; chmod +x ~/bin/nix").ok();
+        laptop.sh(&format!("git init ~/theme; cd ~/theme; touch style; {commit}")).ok();
+        laptop.sh(&format!("git init; git -c protocol.file.allow=always submodule add ~/theme; {commit}")).ok();
+        let job = r#"{ self }: { job.one = {
+          type = "batch";
+          meta.has_style = builtins.toJSON (builtins.pathExists "${self}/theme/style");
+          group.g.task.t = { driver = "raw_exec"; config.command = "/bin/true"; };
+        }; }"#;
+        fs::write(laptop.file("job.nix"), job).unwrap();
+        laptop.sh("PATH=~/bin:$PATH floe deploy -detach").ok();
+        assert_eq!(server.api().get("/v1/job/one")["Meta"]["has_style"], "true");
+        laptop.sh("PATH=~/bin:$PATH EDIT=' ' floe deploy").fails(1, &["Nix locked the flake's source as"]);
+    });
+}
+
+#[test]
+fn flake_caches_are_used_if_nix_trusts_them() {
+    let nix = nix_programs();
+    world(|world| {
+        let _server = node(world, "n1", &nix).start();
+        let laptop = Workstation::new(world, &nix);
+        let (cache, log) = (format!("file://{}/cache?trusted=1", world.dir().display()), world.file("builds", ""));
+        laptop.edit("flake.nix", "outputs =", &format!(r#"nixConfig.extra-substituters = [ "{cache}" ]; outputs ="#));
+        let job = r#"{ pkgs }: let build = name: pkgs.build "${name}-cached" { } "echo ${name} >>@LOG@; printf x >$out"; in {
+          job.one.group.g.task.t = { driver = "nix"; config.command = "${build "built"}"; env.X = builtins.readFile (build "imported"); };
+        }"#;
+        fs::write(laptop.file("job.nix"), job.replace("@LOG@", log.to_str().unwrap())).unwrap();
+        laptop
+            .sh(&format!(
+                "floe context add prod ssh://root@n1.example.com; floe deploy -dry-run; nix copy --to '{cache}' /nix/store/*-cached"
+            ))
+            .ok();
+        let builds = |settings: &str| {
+            fs::write(&log, "").unwrap();
+            // Without a route to the internet, Nix substitutes only if the setting is explicit.
+            let config = format!("NIX_CONFIG=\"$NIX_CONFIG\nsubstitute = true\n{settings}\"");
+            let outcome = laptop.sh(&format!("nix-store --delete /nix/store/*-cached; {config} floe deploy -dry-run"));
+            assert_eq!(outcome.code, Some(0), "{outcome:?}");
+            (fs::read_to_string(&log).unwrap(), outcome.stderr.contains("ignoring untrusted flake configuration"))
+        };
+        assert_eq!(builds("accept-flake-config = true"), (String::new(), false));
+        assert_eq!(builds(""), ("imported\nbuilt\n".to_owned(), true));
+
+        let builder = laptop.start_builder("");
+        let remote = laptop.sh(&format!("NIX_SSHOPTS='-p {}' floe deploy -dry-run -build-host root@{HOST}", builder.port()));
+        assert_contains(&remote.stderr, "a build host ignores the binary caches");
+        remote.ok();
+    });
+}
+
+#[test]
+fn nix_may_take_longer_than_an_idle_connection_lasts() {
+    let nix = nix_programs();
+    world(|world| {
+        let _server = node(world, "n1", &nix).start();
+        let laptop = Workstation::new(world, &nix);
+        world.file("laptop/bin/nix-store", format!("#!/bin/sh\n[ $1 != --query ] || sleep 12\nexec {nix}/nix-store \"$@\"\n"));
+        laptop.sh("floe context add prod ssh://root@n1.example.com; chmod +x ~/bin/nix-store").ok();
+        assert_contains(&laptop.sh("PATH=~/bin:$PATH floe deploy -dry-run").ok(), "create");
+    });
+}
+
 const REMOTE_JOBS: &str = r#"{ pkgs, extra ? "" }:
 let
   job = driver: config: { type = "batch"; group.g.task.t = { inherit driver config; }; };
