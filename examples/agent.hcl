@@ -436,7 +436,7 @@ client {
   #   reserve_ports  = true # false if Caddy runs as a job
   #
   #   trusted_proxies = []
-  #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for wildcard names
+  #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for DNS challenges
   # }
 
   # Container images: docs/guide/images.md.

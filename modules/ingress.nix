@@ -37,7 +37,7 @@ in
         name = "hetzner";
         api_token = "{file./run/credentials/floe-ingress.service/dns-token}";
       };
-      description = "`name` and settings of the Caddy module that answers DNS challenges for wildcard names. They are world-readable, so pass a token through `credentials`.";
+      description = "`name` and settings of the Caddy module that answers DNS challenges, for wildcards and names that the CA cannot reach. They are world-readable, so pass a token through `credentials`.";
     };
     credentials = mkOption {
       type = types.attrsOf (import ./types.nix { inherit lib; }).runtimeFile;

@@ -34,16 +34,15 @@ pub(super) fn app(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let acme = |challenges: Value| json!({ "module": "acme", "ca": acme_directory, "email": email, "trusted_roots_pem_files": roots, "challenges": challenges });
     // Disable the TLS-ALPN challenge, which cannot be forwarded from another node.
     let by_http = acme(json!({ "http": { "alternate_port": http_port }, "tls-alpn": { "disabled": true } }));
+    let by_dns = acme(json!({ "dns": { "provider": dns_provider } }));
+    // Caddy tries issuers in order. HTTP fails for a name that the CA cannot reach, and DNS for one outside the provider's zones.
+    let by_either = if inputs.features.has_dns_provider { json!([by_http, by_dns]) } else { json!([by_http]) };
     let (private, public): (Vec<_>, Vec<_>) = certificates.managed.iter().partition(|host| is_private(host));
     let (wildcards, exact): (Vec<_>, Vec<_>) = public.into_iter().partition(|host| is_wildcard(host) && inputs.features.has_dns_provider);
     // List exact names before wildcards: the first matching policy applies, and a wildcard also matches the names that it covers.
-    let named = [
-        (private, json!({ "module": "internal" })),
-        (exact, by_http.clone()),
-        (wildcards, acme(json!({ "dns": { "provider": dns_provider } }))),
-    ];
+    let named = [(private, json!([{ "module": "internal" }])), (exact, by_either), (wildcards, json!([by_dns]))];
     let named =
-        named.into_iter().filter(|(hosts, _)| !hosts.is_empty()).map(|(hosts, issuer)| json!({ "subjects": hosts, "issuers": [issuer] }));
+        named.into_iter().filter(|(hosts, _)| !hosts.is_empty()).map(|(hosts, issuers)| json!({ "subjects": hosts, "issuers": issuers }));
     // End with a catch-all policy. Otherwise Caddy would add one for its default CAs.
     let mut automation = json!({ "policies": named.chain([json!({ "issuers": [by_http] })]).collect::<Vec<_>>() });
     if let Some(interval) = renew_interval {
@@ -51,4 +50,33 @@ pub(super) fn app(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     }
     let loaded: Vec<_> = certificates.loaded.iter().map(|(chain, key)| json!({ "certificate": chain, "key": key })).collect();
     json!({ "certificates": { "automate": certificates.managed, "load_pem": loaded }, "automation": automation })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::*;
+    use crate::ingress::Routes;
+
+    #[test]
+    fn exact_names_fall_back_to_the_dns_challenge_if_caddy_has_the_provider() {
+        let settings = Settings {
+            http_port: 80,
+            https_port: 443,
+            acme_directory: "https://ca.test".to_owned(),
+            email: String::new(),
+            acme_ca_file: String::new(),
+            renew_interval: None,
+            dns_provider: [("name".to_owned(), "hetzner".to_owned())].into(),
+            trusted_proxies: Vec::new(),
+        };
+        for (host, has_dns_provider, expected) in [("a.test", true, "http dns"), ("a.test", false, "http"), ("*.a.test", true, "dns")] {
+            let (features, resolver) = (Features { is_supported: true, has_dns_provider }, ([127, 0, 0, 1], 53).into());
+            let inputs = Inputs { settings: &settings, features, resolver, storage: "", routes: &Routes::new(), issuer: None };
+            let app = app(&inputs, &Certificates { managed: vec![host.to_owned()], loaded: Vec::new() });
+            let challenge = |issuer: &Value| ["http", "dns"].into_iter().find(|kind| issuer["challenges"][kind].is_object()).unwrap();
+            let challenges: Vec<_> = app["automation"]["policies"][0]["issuers"].as_array().unwrap().iter().map(challenge).collect();
+            assert_eq!(challenges.join(" "), expected, "{host}");
+        }
+    }
 }
