@@ -55,7 +55,7 @@ mod slow {
             ]);
             let root = json!({
                 "Redirects": redirects,
-                "RequestHeaders": { "X-Text": "{env.XDG_DATA_HOME} \\{a\\} \"}", "Cookie": "" },
+                "RequestHeaders": { "X-Text": "{env.XDG_DATA_HOME} \\{a\\} \"}", "Cookie": "", "X_job": "1" },
                 "ResponseHeaders": { "X-Text": "{env.XDG_DATA_HOME}", "X-Powered-By": "" },
             });
             let admin = json!({ "Paths": ["/api/admin"], "Allow": [office.ip()], "BasicAuth": { "{env.USER}": HASH } });
@@ -92,6 +92,13 @@ mod slow {
             let response = node.get("https://shop.internal/", &["-HCookie: a=1"]);
             assert_contains_all(&response, &["x-text: {env.XDG_DATA_HOME}\r", "X-Text: {env.XDG_DATA_HOME} \\{a\\} \"}\n"]);
             assert!(!response.contains("Cookie") && !response.contains("x-powered-by"), "{response}");
+
+            // Whether a client's header may have an underscore depends on Caddy's version. A job's header always may.
+            let response = node.get("https://shop.internal/", &["-HX_client: 1"]);
+            assert_contains_all(&response, &["X_job: 1"]);
+            let version = crate::command::run(world.program("caddy", &["version"])).ok();
+            let version: Vec<u32> = version.split(['v', '.', ' ', '\n']).filter_map(|part| part.parse().ok()).take(3).collect();
+            assert_eq!(response.contains("X_client"), version < vec![2, 11, 4], "{version:?}: {response}");
 
             let (forwarded, forged) =
                 (format!("-HX-Forwarded-For: {}", office.ip()), format!("-HX-Forwarded-For: {}, 192.0.2.1", office.ip()));
