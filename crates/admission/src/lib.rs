@@ -36,5 +36,4 @@ mod uploads;
 pub use pipeline::{admit, needs_current_state, validate, validate_with};
 pub use prefill::{clear_unstated, prefill};
 pub use preserve::{preserve_counts, preserve_resources};
-pub use request::{Cluster, Operation, Rejection, Request, ServerApi};
-pub use secrets::VariableAccess;
+pub use request::{Cluster, Operation, Rejection, Request, ServerApi, VariableAccess};

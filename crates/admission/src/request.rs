@@ -1,7 +1,8 @@
 //! The input and the errors of admission.
 
-use floe_model::{Job, JobKey, Namespace, Timestamp, identity::Issuer, ids::DEFAULT_NAMESPACE};
+use floe_model::{Job, JobKey, Namespace, Timestamp, Variable, identity::Issuer, ids::DEFAULT_NAMESPACE};
 use floe_state::State;
+use std::collections::BTreeSet;
 
 /// Maximum number of warnings that one stage adds about the groups and tasks of a job.
 pub(crate) const MAX_WARNINGS: usize = 100;
@@ -52,7 +53,7 @@ pub struct Cluster<'a> {
     /// Whether the server has a backup repository.
     pub has_backup_repository: bool,
     /// Access to the variables that tasks read.
-    pub variables: crate::VariableAccess<'a>,
+    pub variables: VariableAccess<'a>,
     /// Returns warnings about ingress nodes. Called only for jobs with host names.
     pub ingress_warnings: &'a dyn Fn() -> Vec<String>,
     /// Returns where this server's HTTP API listens.
@@ -68,6 +69,18 @@ pub struct ServerApi {
     pub is_remote: bool,
     /// Whether the service `nomad` lists a loopback address, as on a single machine.
     pub is_listed_on_loopback: bool,
+}
+
+/// Lists a variable's keys; `None` if the server cannot decrypt it.
+type KeyLister<'a> = &'a dyn Fn(&Variable) -> Option<BTreeSet<String>>;
+
+/// What admission can know about variables.
+#[derive(Clone, Copy, Default)]
+pub struct VariableAccess<'a> {
+    /// Whether ACLs limit what tasks read.
+    pub has_acls: bool,
+    /// `None` if the caller may not learn which variables and keys exist.
+    pub keys: Option<KeyLister<'a>>,
 }
 
 impl<'a> Cluster<'a> {

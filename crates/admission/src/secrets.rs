@@ -6,7 +6,7 @@ use crate::{
     request::{Cluster, MAX_WARNINGS},
 };
 use floe_model::{
-    Job, Namespace, Task, TaskGroup, Value, Variable, VariableKey,
+    Job, Namespace, Task, TaskGroup, Value, VariableKey,
     acl::{VariableCapability, Workload},
     node::store_attribute,
     secret::{References, VAULT_PATHS_ATTRIBUTE, references_in},
@@ -14,18 +14,6 @@ use floe_model::{
 };
 use floe_template::{Store, keys::literal_calls_of, kv2_paths};
 use std::collections::BTreeSet;
-
-/// Lists a variable's keys; `None` if the server cannot decrypt it.
-type KeyLister<'a> = &'a dyn Fn(&Variable) -> Option<BTreeSet<String>>;
-
-/// What admission can know about variables.
-#[derive(Clone, Copy, Default)]
-pub struct VariableAccess<'a> {
-    /// Whether ACLs limit what tasks read.
-    pub has_acls: bool,
-    /// `None` if the caller may not learn which variables and keys exist.
-    pub keys: Option<KeyLister<'a>>,
-}
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {

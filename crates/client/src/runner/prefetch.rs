@@ -7,7 +7,7 @@ use crate::{
     host::Host,
     steps::Steps,
     task::{
-        credentials::wait_for_secrets,
+        credentials::{Sources, wait_for_secrets},
         error::{LaunchError, LaunchFailure},
         spec,
     },
@@ -37,16 +37,17 @@ pub(super) async fn fetch(components: &Components, steps: &Steps, alloc: &Alloca
         .and_then(|job| job.group(&alloc.task_group))
         .filter(|_| alloc.needs_prefetch(true) || alloc.needs_secret_check());
     let Some(group) = group else { return Ok(()) };
+    let Components { host, link, values, .. } = components;
     // The group can serve without the secrets of a poststop task.
     let runs_last = |task: &Task| task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.hook == LifecycleHook::Poststop);
     for task in group.tasks.iter().filter(|task| !task.secrets.is_empty() && !runs_last(task) && alloc.needs_secret_check()) {
-        Box::pin(wait_for_secrets(components, alloc, task, events)).await;
+        Box::pin(wait_for_secrets(Sources { host, link, values }, alloc, task, events)).await;
     }
     let timeout =
         group.update.as_ref().and_then(|update| update.progress_deadline).filter(|d| *d > Nanos::ZERO).unwrap_or(DEFAULT_DEADLINE);
     let deadline = Instant::now() + timeout.to_std() + DEADLINE_MARGIN;
     for task in &group.tasks {
-        while let Err(failure) = fetch_task(&components.host, steps, alloc, task, events).await {
+        while let Err(failure) = fetch_task(host, steps, alloc, task, events).await {
             let (LaunchError { message, .. }, is_artifact) = match failure {
                 LaunchFailure::Download(error) => (error, true),
                 LaunchFailure::Start(error) => (error, false),

@@ -2,15 +2,16 @@
 
 use super::{renewer::sign, secret_blocks};
 use crate::{
-    components::Components,
     events::{Event, send},
+    host::Host,
     task::spec,
 };
 use floe_inputs::{
-    values::{MissingReason, Reader},
+    values::{MissingReason, Reader, Values},
     vault::{Session, SessionState},
 };
 use floe_model::{Allocation, Task, identity::VAULT_NAME, task::LifecycleHook};
+use floe_node::link::Link;
 use floe_template::{Dependency, Found, Store};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -19,10 +20,18 @@ use tokio::sync::mpsc;
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
+/// The handles needed to read secrets.
+#[derive(Clone, Copy)]
+pub(crate) struct Sources<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) link: &'a Link,
+    pub(crate) values: &'a Values,
+}
+
 /// Waits until the task's secrets have all the keys that it uses. It never gives up, because that would stop the previous allocation.
-pub(crate) async fn wait_for_secrets(components: &Components, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) {
-    let mut subscription = components.values.subscribe(alloc, &task.name);
-    let wanted = spec::resolve(&components.host, alloc, &task.name).and_then(|resolved| {
+pub(crate) async fn wait_for_secrets(sources: Sources<'_>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) {
+    let mut subscription = sources.values.subscribe(alloc, &task.name);
+    let wanted = spec::resolve(sources.host, alloc, &task.name).and_then(|resolved| {
         let wanted = secret_blocks::dependencies(task, &resolved.env)?;
         subscription.set_dependencies(wanted.iter().filter(|dependency| dependency.store().is_none()).cloned().collect())?;
         Ok(wanted)
@@ -31,7 +40,7 @@ pub(crate) async fn wait_for_secrets(components: &Components, alloc: &Allocation
     let Ok(wanted) = wanted else { return };
     let (mut delay, mut reported) = (INITIAL_DELAY, String::new());
     loop {
-        let from_vault = read_vault(components, alloc, task, &wanted).await;
+        let from_vault = read_vault(sources, alloc, task, &wanted).await;
         let mut found = subscription.current_values();
         found.extend(from_vault.clone().unwrap_or_default());
         let reason = |dependency: &Dependency| match dependency.store() {
@@ -64,19 +73,19 @@ fn may_be_written_first(alloc: &Allocation, task: &Task) -> bool {
 
 /// Reads the Vault secrets with a token of their own. Revoking it afterwards also revokes the dynamic secrets.
 async fn read_vault(
-    components: &Components,
+    sources: Sources<'_>,
     alloc: &Allocation,
     task: &Task,
     wanted: &[Dependency],
 ) -> Result<BTreeMap<Dependency, Found>, MissingReason> {
-    let config = &components.host.config;
+    let config = &sources.host.config;
     let Some(block) = task.vault_login().filter(|_| wanted.iter().any(|dependency| dependency.store().is_some())) else {
         return Ok(BTreeMap::new());
     };
     let settings = config.stores.get(&Store::Vault).ok_or_else(|| MissingReason::Failed("this agent has no vault block".to_owned()))?;
     let (mut session, mut state) = (Session::new(settings, &config.vault_login, block), SessionState::default());
     let read = async {
-        session.log_in(&mut state, &sign(&components.link, &Reader::of(alloc, &task.name), VAULT_NAME).await?).await?;
+        session.log_in(&mut state, &sign(sources.link, &Reader::of(alloc, &task.name), VAULT_NAME).await?).await?;
         let mut found = BTreeMap::new();
         for dependency in wanted {
             let Dependency::Vault(request) = dependency else { continue };
