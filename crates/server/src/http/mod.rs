@@ -82,8 +82,8 @@ mod volume_backups;
 mod volume_reports;
 pub(crate) mod volumes;
 mod waiting;
-mod write_namespace;
 mod workers;
+mod write_namespace;
 
 use crate::{
     reload::Reloads,
