@@ -26,9 +26,13 @@ impl Writer<'_> {
     /// Claims an allocation's volumes on its node, replacing any earlier claims for the same allocation name.
     pub(super) fn claim_data(&mut self, alloc: &Allocation) {
         let Some(node) = self.state.node(&alloc.node_id).cloned() else { return };
-        for volume in volumes_of(alloc) {
+        let volumes = volumes_of(alloc);
+        // Look once for the whole allocation, so that the time does not grow with the square of its volumes.
+        let may_inherit =
+            !volumes.is_empty() && self.state.claims_of_job(&alloc.job_key()).any(|c| self.is_removed_group(alloc, &c.task_group));
+        for volume in volumes {
             match claimable_volume_id(&node, &volume) {
-                Some(id) => self.write_claim(alloc, &node, &volume, id),
+                Some(id) => self.write_claim(alloc, &node, &volume, id, may_inherit),
                 // The directory has vanished since the plan was made, and the claim still says where the data belongs.
                 None if self.supports_marks() && !node.host_volumes.contains_key(&volume.name) => {}
                 None => drop(self.remove::<VolumeClaim>(&key_of(alloc, &volume))),
@@ -36,8 +40,9 @@ impl Writer<'_> {
         }
     }
 
-    fn write_claim(&mut self, alloc: &Allocation, node: &Node, volume: &DataVolume, volume_id: VolumeId) {
-        let old = self.state.volume_claims.get(&key_of(alloc, volume)).cloned().or_else(|| self.take_renamed_claim(alloc, volume));
+    fn write_claim(&mut self, alloc: &Allocation, node: &Node, volume: &DataVolume, volume_id: VolumeId, may_inherit: bool) {
+        let old = self.state.volume_claims.get(&key_of(alloc, volume)).cloned();
+        let old = if old.is_none() && may_inherit { self.take_renamed_claim(alloc, volume) } else { old };
         let (id, create_index) = old.map_or_else(|| (self.ids.next_uuid(), 0), |old| (old.id.clone(), old.create_index));
         self.put_claim(VolumeClaim {
             id,
@@ -121,7 +126,7 @@ impl Writer<'_> {
             for volume in volumes_of(&alloc) {
                 let is_missing = self.state.volume_claims.get(&key_of(&alloc, &volume)).is_none_or(|c| c.node_id.is_empty() && !c.released);
                 if let Some(id) = claimable_volume_id(&node, &volume).filter(|_| is_missing && self.has_latest_data(&alloc)) {
-                    self.write_claim(&alloc, &node, &volume, id);
+                    self.write_claim(&alloc, &node, &volume, id, true);
                 }
             }
         }
