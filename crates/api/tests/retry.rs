@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use floe_api::{ApiClient, ApiError, types::JobRegisterRequest};
+use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -94,4 +95,25 @@ async fn connection_failure_is_not_retried() {
     let start = std::time::Instant::now();
     let error = client.register_job(&JobRegisterRequest::default()).await.unwrap_err();
     assert!(matches!(error, ApiError::Unreachable { .. }) && start.elapsed().as_millis() < 500, "{error}");
+}
+
+#[tokio::test]
+async fn a_connection_is_not_reused_when_the_agent_may_be_closing_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
+    let agent = async {
+        let (mut idle, _) = listener.accept().await.unwrap();
+        read_token(&mut idle).await;
+        idle.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").await.unwrap();
+        let (mut second, _) = listener.accept().await.unwrap();
+        read_token(&mut second).await;
+        respond(second, "200 OK", "{}").await;
+    };
+    let caller = async {
+        client.register_job(&JobRegisterRequest::default()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(5_500)).await;
+        let second = tokio::time::timeout(Duration::from_secs(20), client.register_job(&JobRegisterRequest::default())).await;
+        assert!(matches!(second, Ok(Ok(_))), "{second:?}");
+    };
+    tokio::join!(agent, caller);
 }

@@ -16,6 +16,8 @@ use std::{
 
 /// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// An agent closes a connection after ten idle seconds. A caller whose runtime was blocked, as by a prompt, would not have noticed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The base URL of requests over a Unix socket.
 const SOCKET_URL: &str = "http://localhost";
 
@@ -131,7 +133,7 @@ impl Connector for Connection {
 
 fn build(builder: reqwest::ClientBuilder, tls: Option<ClientConfig>) -> Result<reqwest::Client, String> {
     let builder = builder.connect_timeout(CONNECT_TIMEOUT).no_proxy().tls_backend_preconfigured(tls.map_or_else(empty_tls_config, Ok)?);
-    builder.build().map_err(|e| format!("create an HTTP client: {e}"))
+    builder.pool_idle_timeout(IDLE_TIMEOUT).build().map_err(|e| format!("create an HTTP client: {e}"))
 }
 
 /// The operator token file for `url`, if it is a loopback address.
