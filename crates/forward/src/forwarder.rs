@@ -30,7 +30,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Minimum interval between warnings about lost output.
 const LOSS_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a rejection is reported if no other batch follows. A single one ends before `log-forwarding-failed` is notified.
+/// How long a single rejection is reported if no other batch follows. It ends before `log-forwarding-failed` is notified.
 const REJECTION_REPORT_TIME: Duration = Duration::from_secs(180);
 
 pub(crate) struct Forwarder {
@@ -41,8 +41,15 @@ pub(crate) struct Forwarder {
 
 impl Forwarder {
     pub(crate) fn new(name: String, config: Config, table: LogTable, progress: watch::Sender<Progress>, stop: CancellationToken) -> Self {
-        let watcher =
-            Watcher { name, table: Arc::new(Mutex::new(table)), progress, stop, reported_loss: (0, None), rejection_expiry: None };
+        let watcher = Watcher {
+            name,
+            table: Arc::new(Mutex::new(table)),
+            progress,
+            stop,
+            reported_loss: (0, None),
+            rejection_expiry: None,
+            was_rejected: false,
+        };
         Self { watcher, sink: Sink::new(&config.sink), labels: config.labels }
     }
 
@@ -111,8 +118,10 @@ struct Watcher {
     stop: CancellationToken,
     /// Lost bytes as of the last warning, and the time of that warning.
     reported_loss: (u64, Option<Instant>),
-    /// When the reported problem ends, if it is a rejection. Rejected lines are not retried, so no later success may end it.
+    /// When the reported problem ends, if it is a single rejection. After two in a row, only an accepted batch ends it.
     rejection_expiry: Option<Instant>,
+    /// Whether the last batch was rejected.
+    was_rejected: bool,
 }
 
 impl Watcher {
@@ -147,7 +156,8 @@ impl Watcher {
     /// Commits the in-flight batch and updates the counters.
     async fn commit(&mut self, sent: u64, refused: u64, rejection: Option<String>) {
         self.with_table(LogTable::commit).await;
-        self.rejection_expiry = rejection.is_some().then(|| Instant::now() + REJECTION_REPORT_TIME);
+        self.rejection_expiry = (rejection.is_some() && !self.was_rejected).then(|| Instant::now() + REJECTION_REPORT_TIME);
+        self.was_rejected = rejection.is_some();
         if rejection.is_none() && self.progress.borrow().status.problem.is_some() {
             tracing::info!(forwarder = self.name, "log forwarding resumed");
         }
@@ -185,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_rejection_is_a_problem_until_a_batch_is_accepted_or_it_expires() {
-        let ((url, _requests), fake) = (server(&["400 no metadata", "204 ", "400 too old"]).await, FakeAllocations::new());
+        let ((url, _requests), fake) = (server(&["400 no metadata", "204 ", "400 too old", "400 again"]).await, FakeAllocations::new());
         let http =
             config::Http { url, ca_cert: None, headers: BTreeMap::new(), credentials: None, batch_bytes: 1, batch_wait: Duration::ZERO };
         let config = Config { sink: config::Sink::Loki(http), labels: BTreeMap::new() };
@@ -201,5 +211,7 @@ mod tests {
         *forwarder.watcher.rejection_expiry.as_mut().unwrap() -= REJECTION_REPORT_TIME;
         forwarder.watcher.scan().await;
         assert_eq!(progress.borrow().status.problem, None);
+        forwarder.deliver(&batch()).await;
+        assert!(progress.borrow().status.problem.is_some() && forwarder.watcher.rejection_expiry.is_none(), "the second in a row stays");
     }
 }
