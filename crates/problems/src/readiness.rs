@@ -61,7 +61,7 @@ impl Readiness<'_> {
         if let Some(unknown) = route.namespaces.iter().find(|namespace| self.state.namespace(namespace).is_none()) {
             return Some(format!("namespace {:?} does not exist", unknown.as_str()));
         }
-        self.silence(route).or_else(|| self.backlog(name))
+        self.silence(route).or_else(|| self.backlog(name)).or_else(|| self.address_backlog(name))
     }
 
     fn difference(&self, peer: &Peer, name: &str) -> Option<String> {
@@ -88,6 +88,11 @@ impl Readiness<'_> {
             let count = plural(queue.len(), "message");
             format!("the leader has not delivered {count} since {}{cause}; after a repair, test again in a minute", time(since))
         })
+    }
+
+    fn address_backlog(&self, name: &str) -> Option<String> {
+        let address = self.state.notifications_for(name).find_map(|queued| queued.pending.first())?;
+        Some(format!("the leader still holds earlier messages for {address}; after a repair, test again in ten minutes"))
     }
 
     /// What would keep the messages from the `tested` receivers after a change of leader, or could not be checked.

@@ -34,6 +34,7 @@ fn pending_recipients_are_stored_from_version_15() {
     assert_eq!(Command::Problems(Box::new(change.clone())).since(), 15);
     cluster.change(change);
     assert_eq!(State::decode(&cluster.world.state.encode()).unwrap().notifications().next().unwrap().pending, ["a@b"]);
+    assert!(readiness(&cluster, &[]).obstacle("r").unwrap().contains("holds earlier messages for a@b"));
 }
 
 #[test]
