@@ -46,7 +46,12 @@ impl CaFileVerifier {
         let chain: Vec<_> = chain.into_iter().map(CertificateDer::from).collect();
         let (certificate, intermediates) = chain.split_first().ok_or("the server sent no certificate")?;
         let name = ServerName::try_from(host).map_err(|e| e.to_string())?;
-        self.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()).map(drop).map_err(|e| e.to_string())
+        self.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()).map(drop).map_err(|error| match error {
+            Error::InvalidCertificate(error) if is_chain_error(&error) => {
+                "invalid peer certificate: it is neither in the CA file nor signed by a trusted CA".to_owned()
+            }
+            error => error.to_string(),
+        })
     }
 }
 
