@@ -71,6 +71,7 @@ pub(super) async fn show_all(client: &ApiClient, sources: &[Source], verbose: bo
     let mut has_any_changes = false;
     for source in sources {
         let mut response = request(client, source, sources.len()).await?;
+        source.plan_warnings.get_or_init(|| response.warnings.clone());
         has_any_changes |= has_changes(&response);
         show(client, &source.job, sources.len(), &mut response, verbose).await?;
         output::line("");

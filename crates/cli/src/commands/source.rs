@@ -28,9 +28,17 @@ pub(super) struct Source {
     pub(super) submission: Option<JobSubmission>,
     /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
     pub(super) is_built: bool,
+    /// The warnings that were printed with the job's plan.
+    pub(super) plan_warnings: std::sync::OnceLock<String>,
 }
 
 impl Source {
+    /// The lines of `warnings` that were not printed with the plan.
+    pub(super) fn new_warnings<'a>(&self, warnings: &'a str) -> Vec<&'a str> {
+        let printed: BTreeSet<&str> = self.plan_warnings.get().into_iter().flat_map(|text| text.lines()).collect();
+        warnings.lines().filter(|line| !printed.contains(*line)).collect()
+    }
+
     /// The job as it is sent to the cluster, with references to what Nix built for it. `client` is in the job's namespace.
     pub(super) async fn resolved_job(&self, client: &ApiClient, transfer: Transfer) -> anyhow::Result<Job> {
         let mut job = self.job.clone();
@@ -147,7 +155,10 @@ impl<'a> SourceFile<'a> {
             variable_flags: self.variables.flags.clone(),
             variables: self.variables.files.iter().map(|f| f.text.as_str()).collect::<Vec<_>>().join("\n"),
         });
-        order::dependencies_first(parsed.jobs).into_iter().map(|job| Source { job, submission: submission.clone(), is_built }).collect()
+        order::dependencies_first(parsed.jobs)
+            .into_iter()
+            .map(|job| Source { job, submission: submission.clone(), is_built, plan_warnings: Default::default() })
+            .collect()
     }
 }
 
@@ -178,4 +189,17 @@ fn variables(args: &VariableArgs) -> anyhow::Result<Variables> {
         }
     }
     Ok(variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_of_the_plan_are_not_repeated() {
+        let source = Source { job: Job::default(), submission: None, is_built: false, plan_warnings: Default::default() };
+        assert_eq!(source.new_warnings("a\nb"), ["a", "b"]);
+        source.plan_warnings.get_or_init(|| "a".to_owned());
+        assert_eq!(source.new_warnings("a\nb"), ["b"]);
+    }
 }

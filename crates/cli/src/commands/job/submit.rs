@@ -60,7 +60,7 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
             Some(rest) if sources.len() > 1 => anyhow!("{prefix}{error:#}\nnot submitted: {}", source::list_ids(rest)),
             _ => error,
         })?;
-        response.warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
+        source.new_warnings(&response.warnings).into_iter().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
         if layout::is_nomad() && (args.detach || source.job.is_template()) {
             progress.println("Job registration successful");
         } else if !response.regions.is_empty() {
