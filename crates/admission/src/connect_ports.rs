@@ -7,7 +7,11 @@ use crate::{
 use floe_model::{
     Job, TaskGroup,
     network::NetworkResource,
-    service::{Service, connect::public_labels, routes::services},
+    service::{
+        Service,
+        connect::{public_labels, upstreams},
+        routes::services,
+    },
 };
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +30,28 @@ pub(crate) fn tag_warnings(job: &Job) -> Vec<String> {
              connect closes its port; publish it with hostnames, or move the tags to a service without connect on a port of the network block",
             group.name, service.name
         ))
+    });
+    warnings.take(MAX_WARNINGS).collect()
+}
+
+/// Warns about the other closed services, unless a job in the namespace has them as an upstream. The job must be canonical.
+pub(crate) fn unused_warnings(job: &Job, state: &State) -> Vec<String> {
+    let closed = job.task_groups.iter().flat_map(|group| closed_services(group).into_iter().map(move |service| (group, service)));
+    let mut unused: Vec<_> =
+        closed.filter(|(group, service)| !service.port_label.is_empty() && discovery_tag(group, service).is_none()).collect();
+    if unused.is_empty() {
+        return Vec::new();
+    }
+    let others = state.jobs().filter(|other| other.namespace == job.namespace && other.id != job.id && !other.stop);
+    let groups = others.flat_map(|other| &other.task_groups).chain(&job.task_groups);
+    let used: BTreeSet<&str> = groups.flat_map(upstreams).map(|upstream| upstream.destination_name.as_str()).collect();
+    unused.retain(|(_, service)| !used.contains(service.name.as_str()));
+    let warnings = unused.into_iter().map(|(group, service)| {
+        format!(
+            "group {:?} -> service {:?}: connect closes the port that the catalog lists, and no job has the service as an upstream yet; \
+             declare it as one, or publish it with hostnames",
+            group.name, service.name
+        )
     });
     warnings.take(MAX_WARNINGS).collect()
 }

@@ -5,7 +5,7 @@ use floe_model::{Job, Task, TaskGroup, container::config_strings, service::route
 use floe_state::State;
 use std::{cell::LazyCell, collections::BTreeSet};
 
-/// The warnings for a canonical job. There are none if a node has a real Consul.
+/// The warnings for a canonical job. There are none if it can run beside a real Consul.
 pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
     let has_consul = LazyCell::new(|| mentions::has_consul(job, state));
     let own: BTreeSet<&str> = services(job).map(|service| service.name.as_str()).collect();

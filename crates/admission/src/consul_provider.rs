@@ -12,7 +12,9 @@ pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
     let mut groups = job.task_groups.iter().filter(|group| group_services(group).any(|service| service.provider.is_empty()));
     let Some(group) = groups.next() else { return Vec::new() };
     let is_written_for_floe = claimed_hostnames(job).next().is_some() || job.task_groups.iter().any(is_from_compose);
-    if is_written_for_floe || !mentions::has_consul(job, state) {
+    let mut canonical = job.clone();
+    floe_model::canonical::canonicalize(&mut canonical);
+    if is_written_for_floe || !mentions::has_consul(&canonical, state) {
         return Vec::new();
     }
     let others = Some(groups.count()).filter(|count| *count > 0).map(|count| format!(" and {count} more")).unwrap_or_default();

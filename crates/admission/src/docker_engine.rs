@@ -2,13 +2,14 @@
 //!
 //! These are not errors, because a node may run a daemon beside floe, and a registry may have the image.
 
-use crate::request::MAX_WARNINGS;
+use crate::{agent_api::USE_TASK_API, mentions, request::MAX_WARNINGS};
 use floe_model::{
     Job, Task, TaskGroup, Value,
     bind_mount::is_engine_path,
     container::{blocks, config_strings, image_setting},
 };
 
+const NOMAD_API_PORT: u16 = 4646;
 const BRIDGE_ADDRESS: &str = "172.17.0.1";
 pub(crate) const BRIDGE_ATTRIBUTE: &str = "attr.driver.docker.bridge_ip";
 
@@ -50,6 +51,9 @@ fn bridge_warning(text: &str) -> Option<String> {
     let is_digit = |c: char| c.is_ascii_digit();
     let has_address = text.split(BRIDGE_ADDRESS).skip(1).any(|rest| !rest.starts_with(is_digit));
     let name = has_address.then_some(BRIDGE_ADDRESS).or_else(|| text.contains(BRIDGE_ATTRIBUTE).then_some(BRIDGE_ATTRIBUTE))?;
+    if mentions::addresses(text).any(|address| address == (name, NOMAD_API_PORT)) {
+        return Some(format!("{name} is the address of Docker's bridge, which floe's nodes lack; {USE_TASK_API}"));
+    }
     Some(format!(
         "{name} is the address of Docker's bridge, which floe's nodes lack; remove it as a DNS server, because tasks resolve service \
          names by default, and reach the node at ${{attr.unique.network.ip-address}}"

@@ -3,6 +3,7 @@
 use crate::request::{MAX_WARNINGS, key_of};
 use floe_model::{Job, Node, NodeStatus, Task, TaskGroup, Value, variable::kv::Source};
 use floe_state::State;
+use std::cell::LazyCell;
 
 /// The problems that `find` reports, at most one for each task, with the task's path.
 pub(crate) fn per_task(job: &Job, find: impl Fn(&TaskGroup, &Task) -> Option<String>) -> Vec<String> {
@@ -16,10 +17,11 @@ pub(crate) fn nodes<'a>(job: &'a Job, state: &'a State) -> impl Iterator<Item = 
     state.nodes().map(|node| &**node).filter(|node| node.status != NodeStatus::Down && floe_scheduler::is_in_datacenter_and_pool(job, node))
 }
 
-/// Whether one of the job's nodes has a `consul` block.
+/// Whether the constraints of a canonical job allow one of its nodes that has a `consul` block.
 pub(crate) fn has_consul(job: &Job, state: &State) -> bool {
     let attribute = Source::Consul.attribute();
-    nodes(job, state).any(|node| node.attributes.contains_key(&attribute))
+    let is_allowed = LazyCell::new(|| floe_scheduler::constraint_filter(job));
+    nodes(job, state).any(|node| node.attributes.contains_key(&attribute) && (*is_allowed)(node))
 }
 
 /// Whether a job in this job's namespace has registered the service.
@@ -64,6 +66,13 @@ pub(crate) fn addresses(line: &str) -> impl Iterator<Item = (&str, u16)> {
         let before = if before.ends_with('}') { before.trim_end_matches(['}', '-', ' ', '"', '`']) } else { before };
         Some((before.rsplit(|c| !is_name_char(c)).next()?.trim_end_matches('.'), port))
     })
+}
+
+/// Those of a line's [`addresses`] that follow `http://`.
+pub(crate) fn plain_http_addresses(line: &str) -> impl Iterator<Item = (&str, u16)> {
+    let authorities = line.split("http://").skip(1).filter_map(|rest| rest.split(['/', ',']).next());
+    // A template action may contain spaces.
+    authorities.filter_map(|text| addresses(if text.starts_with("{{") { text } else { text.split(' ').next()? }).next())
 }
 
 /// Splits `[TAG.]NAME.service.DOMAIN` into the name and the domain.

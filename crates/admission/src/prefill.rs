@@ -4,21 +4,27 @@ use crate::{default_disk, group_defaults};
 use floe_model::{
     Job, Namespace, canonical, container_network,
     ids::{DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
+    service::{PROVIDER_NATIVE, routes::services},
 };
+use std::collections::BTreeSet;
 
 /// Starts the list of filled-in fields in `StatusDescription`. Nomad's clients keep that field, unlike a new one, and registration clears it.
 const UNSTATED: &str = "unstated: ";
 const NAMESPACE: &str = "Namespace";
 const NODE_POOL: &str = "NodePool";
+/// Followed by the position of the service in the job.
+const PROVIDER: &str = "Provider ";
 
-/// Fills in defaults, except network modes that registration would choose differently. Nomad's clients expect a namespace and a node pool,
-/// so those are filled in and noted for [`clear_unstated`].
+/// Fills in defaults, except network modes that registration would choose differently. Nomad's clients expect a namespace, a node pool
+/// and service providers, so those are filled in and noted for [`clear_unstated`].
 pub fn prefill(job: &mut Job) {
     canonical::mark_default_disks(job);
     let written = job.clone();
     canonical::canonicalize(job);
     let fields = [written.namespace.is_empty().then_some(NAMESPACE), written.node_pool.is_empty().then_some(NODE_POOL)];
-    let unstated: Vec<&str> = fields.into_iter().flatten().collect();
+    let mut unstated: Vec<String> = fields.into_iter().flatten().map(str::to_owned).collect();
+    let without_provider = services(&written).enumerate().filter(|(_, service)| service.provider.is_empty());
+    unstated.extend(without_provider.map(|(position, _)| format!("{PROVIDER}{position}")));
     if !unstated.is_empty() {
         job.status_description = format!("{UNSTATED}{}", unstated.join(", "));
     }
@@ -31,7 +37,7 @@ pub fn prefill(job: &mut Job) {
     }
 }
 
-/// Empties the namespace and node pool that [`prefill`] filled in, unless the caller has changed them since.
+/// Empties the namespace, node pool and providers that [`prefill`] filled in, unless the caller has changed them since.
 pub fn clear_unstated(job: &mut Job) {
     let Some(fields) = job.status_description.strip_prefix(UNSTATED) else { return };
     if fields.contains(NAMESPACE) && job.namespace == DEFAULT_NAMESPACE {
@@ -39,6 +45,14 @@ pub fn clear_unstated(job: &mut Job) {
     }
     if fields.contains(NODE_POOL) && job.node_pool == DEFAULT_NODE_POOL {
         job.node_pool.clear();
+    }
+    let positions: BTreeSet<usize> = fields.split(", ").filter_map(|field| field.strip_prefix(PROVIDER)?.parse().ok()).collect();
+    let groups = job.task_groups.iter_mut();
+    let all = groups.flat_map(|group| group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services)));
+    for (position, service) in all.enumerate() {
+        if positions.contains(&position) && service.provider == PROVIDER_NATIVE {
+            service.provider.clear();
+        }
     }
     job.status_description.clear();
 }

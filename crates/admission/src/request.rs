@@ -67,6 +67,8 @@ pub struct ServerApi {
     pub port: u16,
     /// Whether it listens on the server's address, besides loopback.
     pub is_remote: bool,
+    /// Whether it accepts plain HTTP from other machines. Clients are assumed to do the same.
+    pub is_plaintext: bool,
     /// Whether the service `nomad` lists a loopback address, as on a single machine.
     pub is_listed_on_loopback: bool,
 }

@@ -3,15 +3,16 @@
 
 use crate::{
     keys::{covers, delimited_templates},
-    request::{Cluster, MAX_WARNINGS},
+    request::{Cluster, MAX_WARNINGS, VariableAccess},
 };
 use floe_model::{
-    Job, Namespace, Task, TaskGroup, Value, VariableKey,
+    AllocClientStatus, Job, Namespace, Task, TaskGroup, Value, VariableKey,
     acl::{VariableCapability, Workload},
     node::store_attribute,
     secret::{References, VAULT_PATHS_ATTRIBUTE, references_in},
     task::Secret,
 };
+use floe_state::State;
 use floe_template::{Store, keys::literal_calls_of, kv2_paths};
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, Str
     for group in &job.task_groups {
         for task in &group.tasks {
             let locate = |message: String| format!("group {:?} -> task {:?}: {message}", group.name, task.name);
-            for fault in (TaskCheck { job, group, task, cluster }).faults() {
+            for fault in (TaskCheck { job, group, task, state: cluster.state, variables: cluster.variables }).faults() {
                 match fault {
                     Fault::Fatal(message) if !job.stop && group.count() > 0 => errors.push(locate(message)),
                     Fault::Fatal(message) | Fault::Warning(message) => warnings.push(locate(message)),
@@ -52,6 +53,35 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     check(job, cluster).unwrap_or_else(|errors| errors.lines().map(str::to_owned).collect())
 }
 
+/// Why `secret` blocks would prevent the next start of a stored job's running tasks, or its next periodic or dispatched run.
+pub fn unusable_secrets(job: &Job, state: &State, variables: VariableAccess<'_>) -> BTreeSet<String> {
+    let mut causes = BTreeSet::new();
+    let mut tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    if job.stop || !job.parent_id.is_empty() || tasks.all(|task| task.secrets.is_empty()) {
+        return causes;
+    }
+    let mut groups: Vec<_> =
+        job.task_groups.iter().filter(|group| job.is_template() && group.count() > 0).map(|group| (job, group)).collect();
+    let (key, mut seen) = (job.key(), BTreeSet::new());
+    for alloc in state.allocs_of_job(&key) {
+        if alloc.client_status == AllocClientStatus::Running && seen.insert((alloc.job_version(), &alloc.task_group)) {
+            groups.extend(alloc.job.as_deref().zip(floe_model::disconnect::group_of(alloc)));
+        }
+    }
+    for (job, group) in groups {
+        for task in group.tasks.iter().filter(|task| !task.secrets.is_empty()) {
+            let (check, references) = (TaskCheck { job, group, task, state, variables }, References::of(job, group, task));
+            let faults = task.secrets.iter().filter_map(|secret| match check.block_fault(secret, &references)? {
+                // The variable of a run or of a lifecycle task may be written just before it starts.
+                Fault::Warning(_) if job.job_type.is_batch() || task.lifecycle.is_some() => None,
+                Fault::Fatal(message) | Fault::Warning(message) => Some(message),
+            });
+            causes.extend(faults.chain(references.undeclared(task)).map(|message| format!("Task {:?}: {message}", task.name)));
+        }
+    }
+    causes
+}
+
 fn literal_paths<'t>(task: &'t Task, functions: &[&str]) -> BTreeSet<&'t str> {
     delimited_templates(task).flat_map(|(text, delimiters)| literal_calls_of(functions, text, &delimiters)).map(|(_, path)| path).collect()
 }
@@ -64,7 +94,8 @@ struct TaskCheck<'a> {
     job: &'a Job,
     group: &'a TaskGroup,
     task: &'a Task,
-    cluster: &'a Cluster<'a>,
+    state: &'a State,
+    variables: VariableAccess<'a>,
 }
 
 impl TaskCheck<'_> {
@@ -91,8 +122,8 @@ impl TaskCheck<'_> {
         if let Some(denial) = self.denial(&key) {
             return Some(Fault::Warning(denial));
         }
-        let list_keys = self.cluster.variables.keys?;
-        let Some(variable) = self.cluster.state.variable(&key) else {
+        let list_keys = self.variables.keys?;
+        let Some(variable) = self.state.variable(&key) else {
             return Some(Fault::Warning(format!("the variable {key} does not exist; the task waits until floe var put creates it")));
         };
         let keys = list_keys(variable)?;
@@ -124,7 +155,7 @@ impl TaskCheck<'_> {
     fn denial(&self, key: &VariableKey) -> Option<String> {
         let (group, task) = (self.group.name.clone(), self.task.name.clone());
         let workload = Workload { namespace: self.job.namespace.clone(), job: self.job.id.clone(), group, task };
-        let permissions = self.cluster.variables.has_acls.then(|| self.cluster.state.workload_permissions(&workload))?;
+        let permissions = self.variables.has_acls.then(|| self.state.workload_permissions(&workload))?;
         (!permissions.allows_variable(key.namespace.as_str(), &key.path, VariableCapability::Read)).then(|| workload.denial(key))
     }
 
@@ -132,7 +163,7 @@ impl TaskCheck<'_> {
     fn vault_denial(&self, path: &str) -> Option<String> {
         let (attribute, names) = (store_attribute(Store::Vault.block()), (self.job.namespace.as_str(), self.job.id.as_str()));
         let allows = |paths: &String| covers(paths, path, names) || kv2_paths(path).any(|path| covers(paths, &path, names));
-        let mut nodes = self.cluster.state.nodes().filter(|node| node.attributes.contains_key(&attribute)).peekable();
+        let mut nodes = self.state.nodes().filter(|node| node.attributes.contains_key(&attribute)).peekable();
         let is_denied = self.task.vault_login().is_none()
             && nodes.peek().is_some()
             && !nodes.any(|node| node.attributes.get(VAULT_PATHS_ATTRIBUTE).is_none_or(allows));

@@ -19,6 +19,7 @@ pub(crate) fn canonicalize_and_check(job: &mut Job, unknown: &[String]) -> Resul
     problems.extend(support::unsupported(job));
     problems.extend(crate::scope::schedule_problem(job));
     problems.extend(crate::backups::schedule_problems(job));
+    problems.extend(crate::mount_targets::problems(job));
     problems.extend(template_problems(job));
     problems.extend(scaling_schedule_problems(job));
     if problems.is_empty() { Ok(warnings) } else { Err(problems) }

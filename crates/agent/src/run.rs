@@ -543,6 +543,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
         authoritative_region: config.authoritative_region.clone(),
         datacenter: config.datacenter.clone(),
         remote_api: config.api.as_ref().map(|api| api.bind),
+        is_remote_api_plaintext: config.api.as_ref().is_some_and(|api| api.tls == ApiTls::Off),
         workers: config.file.server.num_schedulers.map_or(default.workers, usize::from),
         heartbeat: config.heartbeat(),
         gc_thresholds: config.gc_thresholds(),

@@ -62,7 +62,12 @@ pub(crate) fn server_api(server: &Server) -> ServerApi {
     let is_listed_on_loopback = listed.iter().any(IpAddr::is_loopback);
     // Neither loopback nor a host name can be compared with the API's address.
     let is_listed = |bind: IpAddr| bind.is_unspecified() || listed.contains(&bind) || is_listed_on_loopback || listed.len() < peers.len();
-    ServerApi { port: server.config().http_port, is_remote: server.config().remote_api.is_some_and(is_listed), is_listed_on_loopback }
+    ServerApi {
+        port: server.config().http_port,
+        is_remote: server.config().remote_api.is_some_and(is_listed),
+        is_plaintext: server.config().is_remote_api_plaintext,
+        is_listed_on_loopback,
+    }
 }
 
 /// An `http` and an `rpc` instance for each Raft member. The membership records neither the HTTP port, the datacenter nor the health, so a

@@ -53,6 +53,8 @@ pub struct ServerConfig {
     pub http_port: u16,
     /// The address on which the agent serves the HTTP API to other machines, if it does.
     pub remote_api: Option<std::net::IpAddr>,
+    /// Whether the API accepts plain HTTP at `remote_api`.
+    pub is_remote_api_plaintext: bool,
     /// Number of scheduler workers.
     pub workers: usize,
     /// Heartbeat timing, which determines when a silent node is marked down.
@@ -82,6 +84,7 @@ impl Default for ServerConfig {
             datacenter: "dc1".to_owned(),
             http_port: floe_api::HTTP_PORT,
             remote_api: None,
+            is_remote_api_plaintext: false,
             workers: std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get),
             heartbeat: Timing::default(),
             gc_thresholds: Thresholds::default(),

@@ -36,6 +36,14 @@ pub fn is_in_datacenter_and_pool(job: &Job, node: &Node) -> bool {
     covers_datacenter(job, &node.datacenter) && covers_pool(job, pool_of(node))
 }
 
+/// Returns a test of whether a node meets the constraints of a canonical job and of at least one of its groups.
+pub fn constraint_filter(job: &Job) -> impl Fn(&Node) -> bool {
+    let shared: Vec<Condition<'_>> = job.constraints.iter().filter_map(Condition::from_constraint).collect();
+    let groups = job.task_groups.iter().map(|group| group.constraints.iter().chain(group.tasks.iter().flat_map(|task| &task.constraints)));
+    let groups: Vec<Vec<Condition<'_>>> = groups.map(|list| list.filter_map(Condition::from_constraint).collect()).collect();
+    move |node: &Node| shared.iter().all(|c| c.holds(node)) && groups.iter().any(|list| list.iter().all(|c| c.holds(node)))
+}
+
 /// Whether `job` may use nodes of this datacenter.
 pub(crate) fn covers_datacenter(job: &Job, datacenter: &str) -> bool {
     job.datacenters.is_empty() || job.datacenters.iter().any(|pattern| glob(pattern, datacenter))

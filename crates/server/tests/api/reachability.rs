@@ -65,7 +65,14 @@ async fn calls_to_the_api_warn_only_where_it_does_not_listen() {
     for (node, mode, text, expected) in [
         (CLOSED, "bridge", "http://nomad.service.consul:4646/v1/status/leader", "addresses.http on the servers"),
         (CLOSED, "host", "http://nomad.service.consul:4646", ""),
-        (CONSUL, "bridge", "http://nomad.service.consul:4646", ""),
+        (CONSUL, "bridge", "http://nomad.service.consul:4646", "addresses.http on the servers"),
+        (CONSUL, "bridge", "{{ range service `nomad` }}{{ .Address }}:4646{{ end }}", ""),
+        (OPEN, "bridge", "http://${attr.unique.network.ip-address}:4646", "refuses http://"),
+        (OPEN, "bridge", "http://10.0.0.1:4646/v1/jobs", "refuses http://"),
+        (OPEN, "bridge", "http://other.test https://10.0.0.1:4646", ""),
+        (CLOSED, "bridge", "http://node-n1:4646", "at node-n1"),
+        (("floe.dns_address", "172.26.64.1"), "bridge", "http://172.26.64.1:4646", "the bridge's gateway"),
+        (CLOSED, "bridge", "http://172.17.0.1:4646", "lack; use the task API"),
         (OPEN, "bridge", "{{ range service `http.nomad` }}{{ .Address }}:4646{{ end }}", "the loopback address of the service"),
         (OPEN, "bridge", "http://localhost:4646", "api.sock"),
         (CLOSED, "host", "http://localhost:4646", ""),
@@ -100,16 +107,23 @@ async fn users_of_a_closed_connect_port_get_a_warning() {
     let public = || Some(json!({"Name": "public", "PortLabel": "web"}));
     let lookup = "{{ range nomadService `wiki` }}{{ .Address }}:{{ .Port }}{{ end }}";
     for (group, text, expected) in [
-        (group("traefik.enable=true", "web", None), "", "publish it with hostnames"),
-        (group("urlprefix-/wiki", "8080", None), "", "publish it with hostnames"),
-        (group("traefik.enable=false", "web", None), "", ""),
+        (group("traefik.enable=true", "web", None), "", "it has the tag"),
+        (group("urlprefix-/wiki", "8080", None), "", "it has the tag"),
+        (group("traefik.enable=false", "web", None), "", "as an upstream yet"),
         (group("traefik.enable=true", "web", public()), lookup, ""),
-        (group("blue", "web", None), "", ""),
-        (group("blue", "web", None), lookup, "as an upstream"),
-        (group("blue", "web", None), "http://wiki.service.floe:8080", "as an upstream"),
+        (group("blue", "web", None), "", "as an upstream yet"),
+        (group("blue", "web", None), lookup, "it looks up the service"),
+        (group("blue", "web", None), "http://wiki.service.floe:8080", "it looks up the service"),
     ] {
         assert_warning(&world, &with(group, using(text)), expected).await;
     }
+    let mut caller = with(group("blue", "web", None), json!({}));
+    caller["ID"] = json!("caller");
+    let service = &mut caller["TaskGroups"][0]["Services"][0];
+    service["Name"] = json!("caller");
+    service["Connect"]["SidecarService"] = json!({"Proxy": {"Upstreams": [{"DestinationName": "wiki", "LocalBindPort": 9000}]}});
+    world.put("/v1/jobs", &json!({"Job": caller})).await.ok();
+    assert_warning(&world, &with(group("blue", "web", None), json!({})), "").await;
     world.stop().await;
 }
 
@@ -126,6 +140,7 @@ async fn names_and_attributes_without_a_value_get_a_warning() {
         (CLOSED, "{{ env `attr.unique.advertise.address` }}", "api.sock"),
         (CLOSED, "${attr.absent}", "${attr.absent} gets no value"),
         (CLOSED, "${meta.rack}", "client.meta"),
+        (CLOSED, "{{ with secret \"a/b\" }}{{ end }}", "needs a node with Vault"),
         (CLOSED, "${attr.kernel.name} ${HOME} ${meta.a + 1}", ""),
         (CLOSED, "{{ or (env `meta.rack`) `none` }}", ""),
     ] {
@@ -173,6 +188,36 @@ async fn validation_reveals_the_cluster_only_to_submitters() {
         let body = json!({"Job": with(json!({}), using("${meta.rack}"))});
         let response = put("/v1/validate/job", token["SecretID"].as_str().unwrap(), body).await;
         assert_eq!(response["Warnings"] != "", is_warned, "{response}");
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn consul_counts_only_where_the_job_can_run() {
+    let world = World::new().await;
+    set_node(&world, &[CONSUL]).await;
+    world.add_node("n2").await;
+    for (node, text, expected) in
+        [("node-n1", "", "without a provider"), ("node-n2", "", ""), ("node-n2", "a.node.consul", "do not resolve")]
+    {
+        let constraint = json!({"LTarget": "${node.unique.name}", "Operand": "=", "RTarget": node});
+        let group = json!({"Constraints": [constraint], "Services": [{"Name": "db"}]});
+        assert_warning(&world, &with(group, using(text)), expected).await;
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn filled_in_provider_counts_as_unstated() {
+    let world = World::new().await;
+    set_node(&world, &[CONSUL]).await;
+    for (line, is_warned) in [("", true), ("provider = \"nomad\"", false)] {
+        let task = "task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n}";
+        let hcl = format!("job \"j\" {{\n group \"g\" {{\n service {{\n name = \"db\"\n{line}\n}}\n{task}\n}}\n}}");
+        let job = world.put("/v1/jobs/parse", &json!({"JobHCL": hcl, "Canonicalize": true})).await.ok();
+        assert_eq!(job["TaskGroups"][0]["Services"][0]["Provider"], "nomad");
+        let response = world.put("/v1/jobs", &json!({"Job": job})).await.ok();
+        assert_eq!(response["Warnings"].as_str().unwrap().contains("without a provider"), is_warned, "{response}");
     }
     world.stop().await;
 }
