@@ -118,6 +118,8 @@ pub fn not_restarting(now: Timestamp, reason: &str) -> TaskEvent {
 
 /// The reason of a restart that follows a request rather than a failure.
 pub const AS_REQUESTED: &str = "as requested";
+/// The reason of a restart that was requested through the API.
+pub const USER_RESTART: &str = "User requested task to restart";
 
 /// A restart of the task was requested.
 pub fn restart_signaled(now: Timestamp, reason: &str) -> TaskEvent {

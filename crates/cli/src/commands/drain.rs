@@ -140,16 +140,24 @@ fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
 /// Prints allocations as they migrate, until the drain completes or is cancelled.
 async fn watch(client: &ApiClient, id: &NodeId, pinned: &[Allocation]) -> anyhow::Result<ExitCode> {
     let mut migrated = BTreeSet::new();
+    let mut awaited = BTreeSet::new();
     let mut migrating = BTreeSet::new();
     loop {
         // Read the node before its allocations, so that the last migration is printed before the drain's completion.
         let node = client.node(id.as_str()).await?;
         for alloc in client.node_allocations(id.as_str()).await? {
             let is_migrating = alloc.desired_transition.migrate == Some(true);
+            let is_replaced = alloc.is_server_terminal() && !alloc.client_status.is_terminal() && !alloc.next_allocation.is_empty();
             if is_migrating && alloc.client_status.is_terminal() && migrated.insert(alloc.id.clone()) {
-                output::line(format!("{} ({}) has left the node", alloc.name, output::id(alloc.id.as_str(), false)));
+                let states = alloc.task_states.unpack();
+                let never_started = !states.is_empty() && states.values().all(|task| task.started_at.is_never());
+                let outcome = if never_started { "was stopped before it started" } else { "has left the node" };
+                output::line(format!("{} ({}) {outcome}", alloc.name, output::id(alloc.id.as_str(), false)));
             } else if is_migrating && !alloc.is_terminal() && migrating.insert(alloc.id.clone()) {
                 output::line(format!("{} ({}) is marked for migration", alloc.name, output::id(alloc.id.as_str(), false)));
+            } else if !is_migrating && is_replaced && awaited.insert(alloc.id.clone()) {
+                let name = format!("{} ({})", alloc.name, output::id(alloc.id.as_str(), false));
+                output::line(format!("{name} runs until its replacement is ready; see floe job status{REGION} {}", alloc.job_id));
             }
         }
         if !node.drain {

@@ -59,6 +59,8 @@ fn a_missing_key_fails_the_command_and_the_old_version_keeps_running() {
         agent.start();
         let without_deployment = computed("${secret.app.NEW}").set(|j| j["Update"] = json!({ "MaxParallel": 0 }));
         rollout_fails(world, &without_deployment, &["has no key \"NEW\""]);
+        let skipped = world.floe(&["job", "restart", "s"]);
+        assert!(skipped.stderr.contains("waits for its replacement"), "{skipped:#?}");
         assert_eq!(events(&api.alloc(&old), "t").last().unwrap(), "Started");
         api.put("/v1/var/nomad/jobs/s", &json!({ "Items": { "NEW": "two" } }));
         api.wait_status(&old, "complete");
@@ -161,5 +163,28 @@ fn template_faults_are_problems_until_they_are_fixed() {
         api.put("/v1/job/n/periodic/force", &Value::Null);
         wait_problems(&api, "template-", &[]);
         assert_eq!(messages(&api.alloc(&alloc), "Template").len(), 2);
+    });
+}
+
+#[test]
+fn a_removed_key_is_a_problem_and_refuses_restarts() {
+    world(|world| {
+        let agent = signing_agent(world, "n1").start();
+        let api = agent.api();
+        let put = |items: Value| api.put("/v1/var/nomad/jobs", &json!({ "Items": items }));
+        put(json!({ "SECRET_KEY": "one" }));
+        let alloc = api.run_one(&reading(service("s", SCRIPT), "nomad/jobs", "${secret.app.SECRET_KEY}"));
+        api.submit(&reading(nightly(batch("n", "true")), "nomad/jobs", "${secret.app.SECRET_KEY}"));
+        put(json!({ "OTHER": "hunter2" }));
+        let problems = wait_problems(&api, "secret-unusable", &["n", "s"]);
+        assert!(problems.contains("SECRET_KEY") && !problems.contains("hunter2"), "{problems}");
+        world.floe(&["job", "restart", "-yes", "s"]).fails(1, &["has no key \"SECRET_KEY\""]);
+        world.floe(&["alloc", "restart", "-all-tasks", &alloc]).fails(1, &["has no key \"SECRET_KEY\""]);
+        assert_eq!(events(&api.alloc(&alloc), "t").last().unwrap(), "Started");
+
+        put(json!({ "SECRET_KEY": "two" }));
+        wait_problems(&api, "secret-unusable", &[]);
+        world.floe(&["alloc", "restart", &alloc]).ok();
+        api.wait_output(&alloc, "t", "key=two");
     });
 }

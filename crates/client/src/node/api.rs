@@ -4,6 +4,7 @@ use super::{Client, Inner};
 use crate::{
     exec, forward, fs, logs, metadata, metrics,
     registry::{Entry, RunnerHandle},
+    task::credentials::{Sources, check_restart},
     usage,
 };
 use floe_api::{
@@ -57,11 +58,12 @@ impl NodeApi for Client {
 
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {
         let entry = self.inner.registry.get(&request.alloc);
+        let components = self.inner.components.clone();
         Box::pin(async move {
-            match entry {
-                Some(entry) => entry.runner.restart_or_signal(request).await,
-                None => Err(ActError::UnknownAlloc(request.alloc)),
-            }
+            let Some(entry) = entry else { return Err(ActError::UnknownAlloc(request.alloc)) };
+            let sources = Sources { host: &components.host, link: &components.link, values: &components.values };
+            check_restart(sources, &entry, &request).await?;
+            entry.runner.restart_or_signal(request).await
         })
     }
 

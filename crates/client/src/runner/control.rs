@@ -4,11 +4,8 @@ use super::Runner;
 use floe_api::node::{ActError, ActRequest, RESTART_WAIT, TaskAction};
 use floe_node::task_names;
 use floe_runtime::Signal;
-use floe_tasks::Input;
+use floe_tasks::{Input, events::USER_RESTART};
 use tokio::sync::oneshot;
-
-/// The restart reason in the task's events.
-const RESTART_REASON: &str = "User requested task to restart";
 
 impl Runner {
     /// Starts the action without blocking the runner.
@@ -22,14 +19,14 @@ impl Runner {
         match request.action {
             TaskAction::Restart => {
                 self.reply_after_exit(&tasks, reply);
-                self.dispatch(Input::RestartTasks { tasks, reason: RESTART_REASON.to_owned() });
+                self.dispatch(Input::RestartTasks { tasks, reason: USER_RESTART.to_owned() });
             }
             TaskAction::RestartAll if !self.machine.can_restart_all() => {
                 drop(reply.send(Err(ActError::NotRunning("a task is starting or stopping; try again shortly".to_owned()))));
             }
             TaskAction::RestartAll => {
                 self.reply_after_exit(&tasks, reply);
-                self.dispatch(Input::RestartAll(RESTART_REASON.to_owned()));
+                self.dispatch(Input::RestartAll(USER_RESTART.to_owned()));
             }
             TaskAction::Signal(name) => match name.parse::<Signal>() {
                 Ok(signal) if !name.is_empty() => self.send_signal(tasks, signal, reply),

@@ -21,7 +21,7 @@ use floe_inputs::values::{Subscription, Values};
 use floe_model::{Allocation, Task, task::ChangeMode};
 use floe_node::link::Link;
 use floe_tasks::env::{Injected, TaskEnv};
-pub(crate) use precheck::{Sources, wait_for_secrets};
+pub(crate) use precheck::{Sources, check_restart, wait_for_secrets};
 use renewer::{Renewer, Tokens};
 use std::{collections::BTreeSet, sync::Arc};
 use storage::Storage;

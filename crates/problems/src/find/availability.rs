@@ -14,7 +14,7 @@ use floe_model::{
     service::{CheckState, CheckStatus},
 };
 use floe_state::State;
-use floe_tasks::events::WAITING_FOR_ADDRESS;
+use floe_tasks::events::{USER_RESTART, WAITING_FOR_ADDRESS};
 use std::collections::BTreeSet;
 
 /// How long a new version may take to start if its group sets no `healthy_deadline`.
@@ -37,9 +37,23 @@ pub(super) fn failing_check(alloc: &Allocation) -> Option<&CheckState> {
     alloc.checks.values().find(|check| check.status == CheckStatus::Critical)
 }
 
+fn start_time(group: &TaskGroup) -> Nanos {
+    group.update.as_ref().and_then(|update| update.healthy_deadline).unwrap_or(DEFAULT_START_TIME)
+}
+
+/// Whether a user has restarted the allocation, and it has not failed since and still has time to become healthy.
+fn is_restarting(group: &TaskGroup, alloc: &Allocation, now: Timestamp) -> bool {
+    let states = alloc.task_states.unpack();
+    let requests = states.values().flat_map(|task| &task.events).filter(|e| e.restart_reason == USER_RESTART);
+    let Some(since) = requests.map(|e| Timestamp(e.time)).max() else { return false };
+    alloc.client_status != AllocClientStatus::Unknown
+        && now < since.plus(start_time(group))
+        && crashes::failures(alloc).iter().all(|failure| failure.time < since)
+}
+
 /// Whether the allocation belongs to a new job version, has not failed, and still has time to become healthy.
 fn is_starting(state: &State, job: &Job, group: &TaskGroup, alloc: &Allocation, now: Timestamp) -> bool {
-    let limit = group.update.as_ref().and_then(|update| update.healthy_deadline).unwrap_or(DEFAULT_START_TIME);
+    let limit = start_time(group);
     let since = if alloc.deployment_id.is_empty() { job.submit_time } else { job.submit_time.max(alloc.create_time) };
     !alloc.is_terminal()
         && alloc.client_status != AllocClientStatus::Unknown
@@ -76,6 +90,12 @@ impl<'a> GroupHealth<'a> {
 
     fn desired(&self, job: &Job) -> usize {
         if job.job_type.is_system() { self.live.len() } else { self.group.count() as usize }
+    }
+
+    /// Whether requested restarts account for all the instances that do not pass.
+    fn lacks_only_restarting(&self, state: &State, job: &Job, now: Timestamp) -> bool {
+        let failing = self.live.iter().filter(|alloc| !is_running(state, alloc) || failing_check(alloc).is_some());
+        self.passing + failing.filter(|alloc| is_restarting(self.group, alloc, now)).count() >= self.desired(job)
     }
 
     /// The group's services that have no passing instance in any job.
@@ -122,13 +142,18 @@ pub(super) fn check(state: &State, job: &Job, mut lacking: Vec<GroupHealth<'_>>,
     let services: BTreeSet<&str> = lacking.iter().flat_map(|health| health.down_services(state, job)).collect();
     let worst = lacking.iter().min_by_key(|health| (health.down_services(state, job).is_empty(), health.running, health.passing))?;
     let (name, desired) = (&worst.group.name, worst.desired(job));
+    // A restart does not end a problem that is already open.
+    let is_restart = || {
+        object.open_problem(state, Kind::JobDegraded).is_none()
+            && lacking.iter().all(|health| health.lacks_only_restarting(state, job, now))
+    };
     let finding = if let Some(service) = services.first() {
         let summary = format!("Service {service:?} of job {:?} has no passing instance", job.id);
         let others = services.iter().skip(1).map(|other| format!("Service {other:?} has none either."));
         Finding::new(object, Kind::ServiceDown, Severity::Critical, &summary).causes(others.take(2))
     } else if worst.running == 0 {
         Finding::new(object, Kind::JobDown, Severity::Critical, &format!("Group {name:?} of job {:?} is not running", job.id))
-    } else if is_explained || state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {
+    } else if is_explained || is_restart() || state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {
         return None;
     } else {
         let summary = format!("Job {:?} has {} of {desired} healthy instances in group {name:?}", job.id, worst.passing);

@@ -1,8 +1,9 @@
 //! Tasks that run with a missing key, outdated templates, or credentials that cannot be renewed.
 
-use crate::{Finding, Kind, finding::Object};
+use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_model::{AllocClientStatus, Allocation, Job, alloc::TaskPhase, condition::Condition, problem::Severity};
 use floe_state::State;
+use std::collections::BTreeSet;
 
 /// An open condition of one task.
 pub(super) struct Open<'a> {
@@ -58,4 +59,14 @@ fn finding(job: &Job, open: &[Open<'_>]) -> Option<Finding> {
     };
     let finding = Finding::new(Object::job(job), kind, severity, &format!("Job {:?} {symptom}", job.id));
     Some(finding.causes(open.iter().map(|one| &one.cause)).next(next, format!("floe alloc status {}", first.alloc.id.short())))
+}
+
+/// The problem of a job whose secrets would prevent its next start. The server supplies `causes`, because they need decrypted variables.
+pub fn secret_unusable(job: &Job, causes: &BTreeSet<String>) -> Option<Finding> {
+    const NEXT: &str = "Fix the variable or the job. Then restart any task that started without the value.";
+    (!causes.is_empty()).then(|| {
+        let summary = format!("Job {:?} lacks a secret for its next start", job.id);
+        let finding = Finding::new(Object::job(job), Kind::SecretUnusable, Severity::Warning, &summary);
+        finding.causes(causes).next(NEXT, job_command("job status", job))
+    })
 }

@@ -27,7 +27,7 @@ const BATCH_RESTARTS: u64 = 5;
 pub(super) struct Failure<'a> {
     pub(super) alloc: &'a Allocation,
     pub(super) task: &'a str,
-    time: Timestamp,
+    pub(super) time: Timestamp,
     /// How long the task had run; `None` if it did not start.
     uptime: Option<Nanos>,
     pub(super) is_oom: bool,

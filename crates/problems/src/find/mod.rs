@@ -23,6 +23,7 @@ mod volume_data;
 mod volumes;
 
 pub use cluster::no_leader;
+pub use conditions::secret_unusable;
 pub use regions::{LinkedRegion, Regions};
 pub use scaling::ScalingErrors;
 

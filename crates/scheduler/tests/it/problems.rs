@@ -172,6 +172,24 @@ fn repeated_kills_of_child_processes_are_a_problem_until_they_stop() {
 }
 
 #[test]
+fn a_requested_restart_degrades_a_job_only_after_the_healthy_deadline() {
+    let mut cluster = Cluster::with_shop(1, 2);
+    let alloc = cluster.world.find_alloc("web.g[0]");
+    let restart = |cluster: &mut Cluster| {
+        let events = vec![events::restart_signaled(cluster.world.now, events::USER_RESTART)];
+        let task = TaskState { state: TaskPhase::Pending, events, ..TaskState::default() };
+        cluster.world.run(Command::UpdateAllocs { updates: vec![update(&alloc, AllocClientStatus::Running, task)] });
+        cluster.pass(20);
+    };
+    restart(&mut cluster);
+    assert_eq!(cluster.kinds(), NONE);
+    cluster.pass(300);
+    assert_eq!(cluster.kinds(), ["job-degraded"]);
+    restart(&mut cluster);
+    assert_eq!(cluster.kinds(), ["job-degraded"], "another restart does not hide it");
+}
+
+#[test]
 fn a_flapping_service_sends_one_message_and_one_recovery() {
     let mut cluster = Cluster::with_shop(1, 3);
     let page = "HTTP 503 <html><head><style>p {}</style></head><body><h1>database unavailable</h1></body></html>";

@@ -6,6 +6,14 @@ use floe_admission::{Cluster, Operation, Rejection, Request, VariableAccess};
 use floe_model::{Job, Variable, acl::Capability, ids::DEFAULT_NAMESPACE, variable};
 use floe_state::State;
 
+impl crate::Server {
+    /// The names of a variable's items; `None` if this server cannot decrypt it.
+    pub(crate) fn variable_keys(&self, row: &Variable) -> Option<std::collections::BTreeSet<String>> {
+        let plaintext = self.root_keys().get(&row.items.key)?.decrypt(&row.key.context(), &row.items).ok()?;
+        Some(variable::unpack(&plaintext)?.into_keys().collect())
+    }
+}
+
 impl Ctx {
     /// Admits an operation against `state`. Returns warnings.
     pub(super) fn admit(
@@ -44,10 +52,7 @@ impl Ctx {
     fn with_cluster<T>(&self, state: &State, sees_keys: bool, run: impl FnOnce(&Cluster<'_>) -> T) -> Result<T, Failure> {
         let server = self.server()?;
         // A variable that cannot be decrypted is left to the node, which reports the reason.
-        let keys = |row: &Variable| -> Option<std::collections::BTreeSet<String>> {
-            let plaintext = server.root_keys().get(&row.items.key)?.decrypt(&row.key.context(), &row.items).ok()?;
-            Some(variable::unpack(&plaintext)?.into_keys().collect())
-        };
+        let keys = |row: &Variable| server.variable_keys(row);
         let cluster = Cluster {
             state,
             now: server.now(),

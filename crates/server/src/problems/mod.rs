@@ -14,7 +14,8 @@ pub(crate) use revoked::RevokedCallers;
 pub(crate) use self_test::send_test;
 
 use crate::{Server, http::Agent};
-use floe_model::{Nanos, Timestamp, problem::PROBLEMS_SINCE};
+use floe_admission::{VariableAccess, unusable_secrets};
+use floe_model::{Nanos, Timestamp, Variable, problem::PROBLEMS_SINCE};
 use floe_notify::{Endpoint, Transport};
 use floe_problems::{ExpiredClient, Finding, Machine, Observations, Policy, Route, ServerStatus, SnapshotTarget, Tick, Tracker, find};
 use floe_state::{Command, State, Table, problems::ProblemChange};
@@ -33,8 +34,17 @@ const SCAN_PAUSE: (u32, Duration) = (100, Duration::from_secs(15));
 /// The multiple that applies even beyond that maximum.
 const MIN_SCAN_PAUSE: u32 = 10;
 /// The tables that the checks of jobs read.
-const JOB_TABLES: [Table; 7] =
-    [Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Services, Table::Nodes, Table::PeriodicLaunches];
+const JOB_TABLES: [Table; 9] = [
+    Table::Jobs,
+    Table::Allocs,
+    Table::Evals,
+    Table::Deployments,
+    Table::Services,
+    Table::Nodes,
+    Table::PeriodicLaunches,
+    Table::Variables,
+    Table::AclPolicies,
+];
 /// How long messages wait for a receiver that this server is not configured with.
 const UNKNOWN_RECEIVER_TTL: Nanos = Nanos::from_hours(24);
 
@@ -119,10 +129,13 @@ impl JobScan {
         age >= pause && (self.index != Self::index_of(state) || age >= interval)
     }
 
-    async fn run(mut checks: find::JobChecks, state: State, now: Timestamp) -> Option<Self> {
+    async fn run(mut checks: find::JobChecks, state: State, now: Timestamp, server: Server, has_acls: bool) -> Option<Self> {
         let scan = tokio::task::spawn_blocking(move || {
             let started = Instant::now();
-            let found = checks.run(&state, now);
+            let mut found = checks.run(&state, now);
+            let keys = |row: &Variable| server.variable_keys(row);
+            let variables = VariableAccess { has_acls, keys: Some(&keys) };
+            found.extend(state.jobs().filter_map(|job| find::secret_unusable(job, &unusable_secrets(job, &state, variables))));
             Self { checks, found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
         });
         scan.await.inspect_err(|error| tracing::error!(%error, "failed to check the jobs for problems")).ok()
@@ -146,7 +159,8 @@ impl Monitor<'_> {
                 continue;
             }
             if jobs.as_ref().is_none_or(|scan| scan.is_outdated(&state)) {
-                jobs = JobScan::run(jobs.map(|scan| scan.checks).unwrap_or_default(), state.clone(), now).await;
+                let checks = jobs.map(|scan| scan.checks).unwrap_or_default();
+                jobs = JobScan::run(checks, state.clone(), now, self.server.clone(), self.agent.access.is_enabled()).await;
             }
             let Some(jobs) = &jobs else { continue };
             let (hostnames, ca_expiry) = (hostnames.get(self.server, &state).await, ca_expiry.get(self.server, &state));

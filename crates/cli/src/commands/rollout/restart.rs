@@ -67,8 +67,13 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
         let exists = job.task_groups.iter().any(|group| is_selected(&args.group, &group.name) && group.task(name).is_some());
         ensure!(exists, "the selected groups of job {:?} have no task {name:?}", job.id);
     }
-    allocs.retain(|a| a.desired_status == AllocDesiredStatus::Run && a.client_status == AllocClientStatus::Running);
+    allocs.retain(|a| a.client_status == AllocClientStatus::Running);
     allocs.retain(|a| is_selected(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_selected(&args.task, task)));
+    for alloc in allocs.iter().filter(|a| a.desired_status != AllocDesiredStatus::Run) {
+        let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);
+        output::warning(&format!("skipping {name}: it is stopping, or waits for its replacement; see floe job status{REGION} {}", job.id));
+    }
+    allocs.retain(|a| a.desired_status == AllocDesiredStatus::Run);
     // Restart those with a failing check first: the others may be all that still serves.
     allocs.sort_by_cached_key(|a| (a.checks.values().all(|check| check.status == CheckStatus::Passing), a.name.clone()));
     Ok(allocs)

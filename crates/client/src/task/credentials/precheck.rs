@@ -1,13 +1,15 @@
-//! Reads a replacement's `secret` blocks while the previous allocation still runs. It keeps no value and writes no file.
+//! Reads `secret` blocks before a replacement or a restart stops a running task. It keeps no value and writes no file.
 
 use super::{renewer::sign, secret_blocks};
 use crate::{
     events::{Event, send},
     host::Host,
+    registry::Entry,
     task::spec,
 };
+use floe_api::node::{ActError, ActRequest, TaskAction};
 use floe_inputs::{
-    values::{MissingReason, Reader, Values},
+    values::{MissingReason, Reader, Subscription, Values},
     vault::{Session, SessionState},
 };
 use floe_model::{Allocation, Task, identity::VAULT_NAME, task::LifecycleHook};
@@ -19,6 +21,8 @@ use tokio::sync::mpsc;
 /// The delay before Vault is read again. It doubles up to [`MAX_DELAY`].
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
+/// How long a restart waits for Vault, and then for the servers.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The handles needed to read secrets.
 #[derive(Clone, Copy)]
@@ -30,14 +34,7 @@ pub(crate) struct Sources<'a> {
 
 /// Waits until the task's secrets have all the keys that it uses. It never gives up, because that would stop the previous allocation.
 pub(crate) async fn wait_for_secrets(sources: Sources<'_>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) {
-    let mut subscription = sources.values.subscribe(alloc, &task.name);
-    let wanted = spec::resolve(sources.host, alloc, &task.name).and_then(|resolved| {
-        let wanted = secret_blocks::dependencies(task, &resolved.env)?;
-        subscription.set_dependencies(wanted.iter().filter(|dependency| dependency.store().is_none()).cloned().collect())?;
-        Ok(wanted)
-    });
-    // Configuration errors are reported when the task starts.
-    let Ok(wanted) = wanted else { return };
+    let Some((mut subscription, wanted)) = subscribe(sources, alloc, task) else { return };
     let (mut delay, mut reported) = (INITIAL_DELAY, String::new());
     loop {
         let from_vault = read_vault(sources, alloc, task, &wanted).await;
@@ -60,6 +57,58 @@ pub(crate) async fn wait_for_secrets(sources: Sources<'_>, alloc: &Allocation, t
         if tokio::time::timeout(delay, subscription.changed()).await.is_err() {
             delay = (delay * 2).min(MAX_DELAY);
         }
+    }
+}
+
+/// Subscribes to the task's variables, and returns each block's dependency. `None` for a configuration error, which the start reports.
+fn subscribe(sources: Sources<'_>, alloc: &Allocation, task: &Task) -> Option<(Subscription, Vec<Dependency>)> {
+    let mut subscription = sources.values.subscribe(alloc, &task.name);
+    let resolved = spec::resolve(sources.host, alloc, &task.name).ok()?;
+    let wanted = secret_blocks::dependencies(task, &resolved.env).ok()?;
+    subscription.set_dependencies(wanted.iter().filter(|dependency| dependency.store().is_none()).cloned().collect()).ok()?;
+    Some((subscription, wanted))
+}
+
+/// Refuses a restart that would stop a process, if a secret is known to keep one of its tasks from starting again.
+pub(crate) async fn check_restart(sources: Sources<'_>, entry: &Entry, request: &ActRequest) -> Result<(), ActError> {
+    let Some(group) = floe_model::disconnect::group_of(&entry.alloc) else { return Ok(()) };
+    for task in &group.tasks {
+        if task.secrets.is_empty() || request.task.as_ref().is_some_and(|name| *name != task.name) {
+            continue;
+        }
+        let runs_last = task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.hook == LifecycleHook::Poststop);
+        let running = entry.runner.processes().await;
+        let (is_affected, may_be_absent) = match request.action {
+            TaskAction::Restart => (running.contains_key(&task.name), false),
+            TaskAction::RestartAll => (!running.is_empty() && !runs_last, may_be_written_first(&entry.alloc, task)),
+            TaskAction::Signal(_) => return Ok(()),
+        };
+        if is_affected && let Some(error) = start_error(sources, &entry.alloc, task, may_be_absent).await {
+            return Err(ActError::NotRunning(format!("task {:?} would not start again ({error})", task.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Why the task cannot start now. An unreachable source does not count, because the node may still hold the task's values.
+async fn start_error(sources: Sources<'_>, alloc: &Allocation, task: &Task, may_be_absent: bool) -> Option<String> {
+    let (mut subscription, wanted) = subscribe(sources, alloc, task)?;
+    let from_vault = tokio::time::timeout(RESTART_TIMEOUT, Box::pin(read_vault(sources, alloc, task, &wanted))).await;
+    let from_vault = from_vault.ok().and_then(Result::ok).unwrap_or_default();
+    let deadline = tokio::time::Instant::now() + RESTART_TIMEOUT;
+    loop {
+        let mut found = subscription.current_values();
+        found.extend(from_vault.clone());
+        if let Err(error) = secret_blocks::evaluate(alloc, task, &wanted, &found, |dependency| subscription.missing_reason(dependency)) {
+            return Some(error);
+        }
+        if let Some(absent) = wanted.iter().find(|dependency| !may_be_absent && found.get(*dependency) == Some(&Found::Absent)) {
+            return Some(format!("{absent} does not exist"));
+        }
+        if wanted.iter().all(|dependency| dependency.store().is_some() || found.contains_key(dependency)) {
+            return None;
+        }
+        tokio::time::timeout_at(deadline, subscription.any_update()).await.ok()?;
     }
 }
 
