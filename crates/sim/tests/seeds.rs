@@ -75,6 +75,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (30_086, "simulation bug: a message sent before a recovery was attributed to the recovered cluster"),
     (2_397_507_023, "after a restore, a new deployment never counted the allocations of the cancelled one"),
     (1_013_814_479, "a status report that a recovery had lost was never repeated"),
+    (2_922_153_487, "a leader that had been demoted removed itself, and went on changing the membership"),
 ];
 
 fn env_number(name: &str) -> Option<u64> {

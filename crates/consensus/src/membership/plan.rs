@@ -59,6 +59,8 @@ impl Planner {
             Change::Move { .. } => Ok(Plan::UpdateAddress),
             Change::Promote(id) => self.promote(change, id),
             Change::Remove(id) => match self.member(change, id)?.member.is_voter {
+                // A server can win an election while its demotion is uncommitted, and then leads as a learner.
+                false if *id == self.own_id => Ok(Plan::StepDown),
                 false => Ok(Plan::Remove(id.clone())),
                 true => self.remove_voter(change, id),
             },
@@ -221,6 +223,7 @@ mod tests {
     #[test]
     fn removing_the_leader_transfers_leadership_first() {
         assert_eq!(plan("A B C", Change::Remove(id("a"))), Plan::StepDown);
+        assert_eq!(plan("a B C", Change::Remove(id("a"))), Plan::StepDown);
     }
 
     #[test]
