@@ -60,6 +60,8 @@ impl AllocTable {
                     None => std::future::pending().await,
                 }
             };
+            // A server that is added again can receive allocations before its node has registered. They would fail to start.
+            let is_member = *membership.borrow() != Membership::Revoked;
             tokio::select! {
                 () = timer => {}
                 () = stop.cancelled() => return,
@@ -72,7 +74,7 @@ impl AllocTable {
                     let current = *membership.borrow_and_update();
                     self.apply_membership(current).await;
                 }
-                Some(desired) = self.desired_updates.recv() => self.apply(desired).await,
+                Some(desired) = self.desired_updates.recv(), if is_member => self.apply(desired).await,
                 else => return,
             }
         }
