@@ -34,7 +34,8 @@ pub(crate) fn tag_warnings(job: &Job) -> Vec<String> {
     warnings.take(MAX_WARNINGS).collect()
 }
 
-/// Warns about the other closed services, unless a job in the namespace has them as an upstream. The job must be canonical.
+/// Warns about the other closed services, unless a job in the namespace, even a stopped one, has them as an upstream.
+/// The job must be canonical.
 pub(crate) fn unused_warnings(job: &Job, state: &State) -> Vec<String> {
     let closed = job.task_groups.iter().flat_map(|group| closed_services(group).into_iter().map(move |service| (group, service)));
     let mut unused: Vec<_> =
@@ -42,18 +43,19 @@ pub(crate) fn unused_warnings(job: &Job, state: &State) -> Vec<String> {
     if unused.is_empty() {
         return Vec::new();
     }
-    let others = state.jobs().filter(|other| other.namespace == job.namespace && other.id != job.id && !other.stop);
+    let others = state.jobs().filter(|other| other.namespace == job.namespace && other.id != job.id);
     let groups = others.flat_map(|other| &other.task_groups).chain(&job.task_groups);
     let used: BTreeSet<&str> = groups.flat_map(upstreams).map(|upstream| upstream.destination_name.as_str()).collect();
     unused.retain(|(_, service)| !used.contains(service.name.as_str()));
-    let warnings = unused.into_iter().map(|(group, service)| {
-        format!(
-            "group {:?} -> service {:?}: connect closes the port that the catalog lists, and no job has the service as an upstream yet; \
-             declare it as one, or publish it with hostnames",
-            group.name, service.name
-        )
-    });
-    warnings.take(MAX_WARNINGS).collect()
+    unused.into_iter().map(|(group, service)| unused_warning(group, service)).take(MAX_WARNINGS).collect()
+}
+
+pub(crate) fn unused_warning(group: &TaskGroup, service: &Service) -> String {
+    format!(
+        "group {:?} -> service {:?}: connect closes the port that the catalog lists, and no job has the service as an upstream yet; \
+         declare it as one, or publish it with hostnames",
+        group.name, service.name
+    )
 }
 
 /// Warns about tasks that look up a closed service of this job or of a running one. The job must be canonical.

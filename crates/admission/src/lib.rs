@@ -24,6 +24,7 @@ mod mount_targets;
 mod network;
 mod node_features;
 mod node_values;
+mod pending;
 mod pipeline;
 mod prefill;
 mod preserve;
@@ -34,6 +35,7 @@ mod secrets;
 mod spec;
 mod uploads;
 
+pub use pending::Pending;
 pub use pipeline::{admit, needs_current_state, validate, validate_with};
 pub use prefill::{clear_unstated, prefill};
 pub use preserve::{preserve_counts, preserve_resources};

@@ -9,12 +9,12 @@ use floe_model::{
     AllocClientStatus, Job, Namespace, Task, TaskGroup, Value, VariableKey,
     acl::{VariableCapability, Workload},
     node::store_attribute,
-    secret::{References, VAULT_PATHS_ATTRIBUTE, references_in},
+    secret::{References, UNUSABLE, VAULT_PATHS_ATTRIBUTE, references_in},
     task::Secret,
 };
 use floe_state::State;
 use floe_template::{Store, keys::literal_calls_of, kv2_paths};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -34,7 +34,7 @@ pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, Str
     let (mut errors, mut warnings) = (Vec::new(), Vec::new());
     for group in &job.task_groups {
         for task in &group.tasks {
-            let locate = |message: String| format!("group {:?} -> task {:?}: {message}", group.name, task.name);
+            let locate = |message: String| located(group, task, &message);
             for fault in (TaskCheck { job, group, task, state: cluster.state, variables: cluster.variables }).faults() {
                 match fault {
                     Fault::Fatal(message) if !job.stop && group.count() > 0 => errors.push(locate(message)),
@@ -51,6 +51,42 @@ pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, Str
 /// Everything that is wrong with a canonical job's secrets, as warnings: a plan or a validation may come before the secrets are written.
 pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     check(job, cluster).unwrap_or_else(|errors| errors.lines().map(str::to_owned).collect())
+}
+
+/// Derives the result of [`check`] from a server's [`warnings`], as if the server had the `pending` variables.
+pub(crate) fn revise(job: &Job, pending: &BTreeMap<VariableKey, BTreeSet<String>>, warnings: &mut Vec<String>) -> Result<(), String> {
+    let (state, mut errors) = (State::default(), Vec::new());
+    for group in &job.task_groups {
+        for task in group.tasks.iter().filter(|task| !task.secrets.is_empty()) {
+            let check = TaskCheck { job, group, task, state: &state, variables: VariableAccess::default() };
+            let (references, locate) = (References::of(job, group, task), |message: String| located(group, task, &message));
+            for secret in &task.secrets {
+                let Some((key, keys)) = check.variable_of(secret).and_then(|key| pending.get_key_value(&key)) else { continue };
+                let (absent, unusable) = (locate(absence(key)), locate(format!("{UNUSABLE} {:?}:", secret.name)));
+                if !warnings.contains(&locate(check.workload().denial(key))) {
+                    warnings.retain(|warning| *warning != absent && !warning.starts_with(&unusable));
+                    warnings.extend(missing_keys(&references, secret, key, keys).map(locate));
+                }
+            }
+            if !job.stop && group.count() > 0 {
+                let fatal = located(group, task, UNUSABLE);
+                errors.extend(warnings.iter().filter(|warning| warning.starts_with(&fatal)).cloned());
+            }
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+}
+
+fn located(group: &TaskGroup, task: &Task, message: &str) -> String {
+    format!("group {:?} -> task {:?}: {message}", group.name, task.name)
+}
+
+fn absence(key: &VariableKey) -> String {
+    format!("the variable {key} does not exist; the task waits until floe var put creates it")
+}
+
+fn missing_keys(references: &References, secret: &Secret, variable: &VariableKey, keys: &BTreeSet<String>) -> Option<String> {
+    references.missing(&secret.name, &format!("variable {}", variable.path), |key| keys.contains(key))
 }
 
 /// Why `secret` blocks would prevent the next start of a stored job's running tasks, or its next periodic or dispatched run.
@@ -113,21 +149,26 @@ impl TaskCheck<'_> {
         faults
     }
 
-    fn block_fault(&self, secret: &Secret, references: &References) -> Option<Fault> {
+    /// The variable that a block reads; `None` if it reads Vault, or if only the node knows the path.
+    fn variable_of(&self, secret: &Secret) -> Option<VariableKey> {
         if secret.provider == "vault" {
             return None;
         }
         let namespace = secret.config.get("namespace").and_then(Value::as_str).unwrap_or_default();
-        let key = self.key_of(&self.expand(&format!("{}@{namespace}", secret.path))?);
+        Some(self.key_of(&self.expand(&format!("{}@{namespace}", secret.path))?))
+    }
+
+    fn block_fault(&self, secret: &Secret, references: &References) -> Option<Fault> {
+        let key = self.variable_of(secret)?;
         if let Some(denial) = self.denial(&key) {
             return Some(Fault::Warning(denial));
         }
         let list_keys = self.variables.keys?;
         let Some(variable) = self.state.variable(&key) else {
-            return Some(Fault::Warning(format!("the variable {key} does not exist; the task waits until floe var put creates it")));
+            return Some(Fault::Warning(absence(&key)));
         };
         let keys = list_keys(variable)?;
-        references.missing(&secret.name, &format!("variable {}", key.path), |key| keys.contains(key)).map(Fault::Fatal)
+        missing_keys(references, secret, &key, &keys).map(Fault::Fatal)
     }
 
     /// Interpolates a path; `None` if it needs a value that only the node has.
@@ -152,9 +193,13 @@ impl TaskCheck<'_> {
         VariableKey { namespace: Namespace::new(namespace), path: path.trim_matches('/').to_owned() }
     }
 
-    fn denial(&self, key: &VariableKey) -> Option<String> {
+    fn workload(&self) -> Workload {
         let (group, task) = (self.group.name.clone(), self.task.name.clone());
-        let workload = Workload { namespace: self.job.namespace.clone(), job: self.job.id.clone(), group, task };
+        Workload { namespace: self.job.namespace.clone(), job: self.job.id.clone(), group, task }
+    }
+
+    fn denial(&self, key: &VariableKey) -> Option<String> {
+        let workload = self.workload();
         let permissions = self.variables.has_acls.then(|| self.state.workload_permissions(&workload))?;
         (!permissions.allows_variable(key.namespace.as_str(), &key.path, VariableCapability::Read)).then(|| workload.denial(key))
     }

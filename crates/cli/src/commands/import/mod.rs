@@ -5,6 +5,7 @@ mod job;
 
 use crate::{args::import::ImportArgs, output};
 use anyhow::{Context, anyhow, ensure};
+use floe_admission::Pending;
 use floe_api::{
     ApiClient, ApiError,
     client::escape,
@@ -12,6 +13,7 @@ use floe_api::{
 };
 use floe_jobspec::{Format, ParseInput};
 use floe_model::{
+    Job, VariableKey,
     tenancy::{self, NamespaceSpec, NodePool},
     variable, wire,
 };
@@ -51,13 +53,15 @@ struct Import<'a> {
     source: ApiClient,
     target: &'a ApiClient,
     args: &'a ImportArgs,
+    pending: Pending,
 }
 
 /// Exits with 2 if an object could not be copied.
 pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let agent = target.agent_self().await.context("reach floe")?;
     ensure!(agent.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
-    let nomad = args.from.as_deref().map(source_client).transpose()?.map(|source| Import { source, target, args });
+    let mut nomad =
+        args.from.as_deref().map(source_client).transpose()?.map(|source| Import { source, target, args, pending: Pending::default() });
     ensure!(nomad.as_ref().is_none_or(|nomad| nomad.source.address() != target.address()), "-from and -address name the same agent");
     let mut failures = 0;
     for kind in Kind::ALL {
@@ -65,8 +69,12 @@ pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Re
         if let (Kind::Job, Some(address)) = (kind, &args.consul) {
             failures += consul::copy_keys(address, target, args).await?;
         }
-        let Some(import) = &nomad else { continue };
-        for entry in import.list(kind).await? {
+        let Some(import) = &mut nomad else { continue };
+        let entries = import.list(kind).await?;
+        if kind == Kind::Job {
+            import.preview_jobs(&entries).await;
+        }
+        for entry in entries {
             let [noun, _, _, key] = kind.parts();
             let namespace = Some(str_field(&entry, "Namespace")).filter(|namespace| !namespace.is_empty());
             let label =
@@ -121,17 +129,31 @@ impl Import<'_> {
         Ok(entries.into_iter().flatten().filter(|entry| str_field(entry, "ParentID").is_empty() && !is_built_in(entry)).collect())
     }
 
-    /// Copies one object to floe. Returns a description of the outcome.
-    async fn copy(&self, kind: Kind, entry: &Value) -> anyhow::Result<String> {
-        let [_, _, prefix, key] = kind.parts();
-        let name = str_field(entry, key);
-        let name = if kind == Kind::Variable { name.split('/').map(escape).collect::<Vec<_>>().join("/") } else { escape(name) };
-        let (path, query) = (format!("{prefix}{name}"), [("namespace", str_field(entry, "Namespace").to_owned())]);
+    /// Records the jobs that will be copied, because a service may come before its callers. `copy` reports any that cannot be read.
+    async fn preview_jobs(&mut self, entries: &[Value]) {
+        for entry in entries {
+            let Ok(Some(mut job)) = self.read(Kind::Job, entry).await else { continue };
+            job::prepare(&mut job, self.args.start);
+            if let Some(job) = canonical(job) {
+                self.pending.add_job(&job);
+            }
+        }
+    }
+
+    /// Reads one object from Nomad; `None` if floe keeps its own.
+    async fn read(&self, kind: Kind, entry: &Value) -> anyhow::Result<Option<Value>> {
+        let (path, query) = route(kind, entry);
         let exists = self.target.get::<Value>(&path, &query).await.map(|_| true).or_else(false_if_not_found)?;
         if exists && !self.args.overwrite {
-            return Ok("kept, because floe already has it".to_owned());
+            return Ok(None);
         }
-        let mut object: Value = self.source.get(&path, &query).await.context("read it from Nomad")?.value;
+        Ok(Some(self.source.get::<Value>(&path, &query).await.context("read it from Nomad")?.value))
+    }
+
+    /// Copies one object to floe. Returns a description of the outcome.
+    async fn copy(&mut self, kind: Kind, entry: &Value) -> anyhow::Result<String> {
+        let Some(mut object) = self.read(kind, entry).await? else { return Ok("kept, because floe already has it".to_owned()) };
+        let (path, query) = route(kind, entry);
         if kind == Kind::Job {
             return self.copy_job(&path, &query, object).await;
         }
@@ -141,6 +163,10 @@ impl Import<'_> {
         }
         let object = validate(kind, object)?;
         if self.args.dry_run {
+            if let (Kind::Variable, Some(Value::Object(items))) = (kind, object.get("Items")) {
+                let key = VariableKey { namespace: str_field(entry, "Namespace").into(), path: str_field(entry, "Path").to_owned() };
+                self.pending.add_variable(key, items.keys().cloned().collect());
+            }
             return Ok("would be copied".to_owned());
         }
         self.target.put::<Value>(&path, &query, &object).await?;
@@ -158,9 +184,31 @@ impl Import<'_> {
         } else {
             ("copied", self.target.put::<JobRegisterResponse>(path, query, &request).await?.value.warnings)
         };
-        let warnings = differences.iter().map(String::as_str).chain(warnings.lines());
+        let mut warnings: Vec<String> = warnings.lines().map(str::to_owned).collect();
+        if let Some(job) = canonical(job) {
+            self.pending.revise_upstreams(&job, &mut warnings);
+            if self.args.dry_run {
+                self.pending.revise_secrets(&job, &mut warnings).map_err(|error| anyhow!(error))?;
+            }
+        }
+        let warnings = differences.into_iter().chain(warnings);
         Ok(warnings.fold(format!("{verb}, {state}"), |text, warning| format!("{text}\n  warning: {warning}")))
     }
+}
+
+/// The path and query of a listed object, in both clusters.
+fn route(kind: Kind, entry: &Value) -> (String, [(&'static str, String); 1]) {
+    let [_, _, prefix, key] = kind.parts();
+    let name = str_field(entry, key);
+    let name = if kind == Kind::Variable { name.split('/').map(escape).collect::<Vec<_>>().join("/") } else { escape(name) };
+    (format!("{prefix}{name}"), [("namespace", str_field(entry, "Namespace").to_owned())])
+}
+
+/// A prepared job with its defaults; `None` if it is invalid, which the server reports.
+fn canonical(job: Value) -> Option<Job> {
+    let mut job: Job = wire::from_value(job).ok()?.value;
+    floe_admission::clear_unstated(&mut job);
+    floe_admission::validate(&mut job, &[]).is_ok().then_some(job)
 }
 
 fn false_if_not_found(error: ApiError) -> Result<bool, ApiError> {
