@@ -3,11 +3,10 @@
 use crate::mentions;
 use floe_model::{Job, Task, TaskGroup, container::config_strings, service::routes::services};
 use floe_state::State;
-use std::{cell::LazyCell, collections::BTreeSet};
+use std::collections::BTreeSet;
 
-/// The warnings for a canonical job. There are none if it can run beside a real Consul.
+/// The warnings for a canonical job. There are none for a group that always runs beside a real Consul.
 pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
-    let has_consul = LazyCell::new(|| mentions::has_consul(job, state));
     let own: BTreeSet<&str> = services(job).map(|service| service.name.as_str()).collect();
     let other_domain = |(host, _): (&str, u16)| {
         let (service, domain) = mentions::service_and_domain(host).filter(|(_, domain)| !mentions::is_served(domain))?;
@@ -20,7 +19,7 @@ pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
     mentions::per_task(job, |group, task| {
         let problem = mentions::lines(task)
             .find_map(|line| mentions::names(line).find_map(other_kind).or_else(|| mentions::addresses(line).find_map(other_domain)));
-        problem.filter(|_| !has_own_resolver(group, task) && !*has_consul)
+        problem.filter(|_| !has_own_resolver(group, task) && !mentions::always_has_consul(job, group, state))
     })
 }
 

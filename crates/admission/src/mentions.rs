@@ -24,6 +24,14 @@ pub(crate) fn has_consul(job: &Job, state: &State) -> bool {
     nodes(job, state).any(|node| node.attributes.contains_key(&attribute) && (*is_allowed)(node))
 }
 
+/// Whether a group of a canonical job has nodes that its constraints allow, and all of them have a `consul` block.
+pub(crate) fn always_has_consul(job: &Job, group: &TaskGroup, state: &State) -> bool {
+    let alone = Job { constraints: job.constraints.clone(), task_groups: vec![group.clone()], ..Job::default() };
+    let (attribute, is_allowed) = (Source::Consul.attribute(), floe_scheduler::constraint_filter(&alone));
+    let mut allowed = nodes(job, state).filter(|node| is_allowed(node)).peekable();
+    allowed.peek().is_some() && allowed.all(|node| node.attributes.contains_key(&attribute))
+}
+
 /// Whether a job in this job's namespace has registered the service.
 pub(crate) fn is_registered(job: &Job, state: &State, service: &str) -> bool {
     state.service(&key_of(job).namespace, service).next().is_some()

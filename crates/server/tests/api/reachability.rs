@@ -122,8 +122,11 @@ async fn users_of_a_closed_connect_port_get_a_warning() {
     let service = &mut caller["TaskGroups"][0]["Services"][0];
     service["Name"] = json!("caller");
     service["Connect"]["SidecarService"] = json!({"Proxy": {"Upstreams": [{"DestinationName": "wiki", "LocalBindPort": 9000}]}});
-    world.put("/v1/jobs", &json!({"Job": caller})).await.ok();
-    assert_warning(&world, &with(group("blue", "web", None), json!({})), "").await;
+    for is_stopped in [false, true] {
+        caller["Stop"] = json!(is_stopped);
+        world.put("/v1/jobs", &json!({"Job": caller})).await.ok();
+        assert_warning(&world, &with(group("blue", "web", None), json!({})), "").await;
+    }
     world.stop().await;
 }
 
@@ -219,5 +222,19 @@ async fn filled_in_provider_counts_as_unstated() {
         let response = world.put("/v1/jobs", &json!({"Job": job})).await.ok();
         assert_eq!(response["Warnings"].as_str().unwrap().contains("without a provider"), is_warned, "{response}");
     }
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn consul_names_need_consul_on_every_node_of_the_group() {
+    let world = World::new().await;
+    set_node(&world, &[CONSUL]).await;
+    world.add_node("n2").await;
+    assert_warning(&world, &with(json!({}), using("a.node.consul")), "do not resolve").await;
+    let constraint = json!({"LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "node-n1"});
+    let mut pinned = with(json!({"Constraints": [constraint]}), using("a.node.consul"));
+    let other = with(json!({"Name": "anywhere"}), json!({}))["TaskGroups"][0].clone();
+    pinned["TaskGroups"].as_array_mut().unwrap().push(other);
+    assert_warning(&world, &pinned, "").await;
     world.stop().await;
 }
