@@ -1,4 +1,4 @@
-//! Refuses the mounts in a container's `config` that the runtime's `validate_destination` would refuse on every node.
+//! Refuses the mounts in a container's `config` that the runtime's `TaskSpec::validate` would refuse on every node.
 
 use crate::mentions;
 use floe_model::{
@@ -8,6 +8,10 @@ use floe_model::{
 use std::path::Path;
 
 const SHM_DIR: &str = "/dev/shm";
+/// The names in `/dev` of the devices that every container has.
+const STANDARD_DEVICES: &[&str] = &["null", "zero", "full", "random", "urandom", "tty"];
+/// The names in `/dev` of every container's own mounts and symlinks.
+const RESERVED_NAMES: &[&str] = &["pts", "mqueue", "console", "ptmx", "fd", "stdin", "stdout", "stderr", "core", "kcore"];
 
 /// The problems of a canonical job. A group without instances starts nothing, so it has none.
 pub(crate) fn problems(job: &Job) -> Vec<String> {
@@ -18,7 +22,7 @@ pub(crate) fn problems(job: &Job) -> Vec<String> {
         let (_, target) = mounts(task).into_iter().find(|(source, target)| is_refused(task, source, target))?;
         Some(format!(
             "it cannot start with a mount at {target:?}; choose a path other than / and outside /proc, /sys and /dev (/dev/shm itself, \
-             the node's devices, and the node's /sys at the same path are allowed)"
+             the node's devices if they replace none of the container's own, and the node's /sys at the same path are allowed)"
         ))
     })
 }
@@ -37,12 +41,15 @@ fn mounts(task: &Task) -> Vec<(&str, &str)> {
 /// Only the node can judge interpolated paths and its own devices.
 fn is_refused(task: &Task, source: &str, target: &str) -> bool {
     let (from, to, is_source_known) = (Path::new(source), Path::new(target), !source.contains("${"));
+    let is_among = |names: &[&str]| names.iter().any(|name| to.starts_with(Path::new("/dev").join(name)));
     if target.contains("${") {
         false
     } else if to.starts_with(SHM_DIR) {
         to != Path::new(SHM_DIR)
-    } else if to.starts_with("/dev/pts") || to.starts_with("/dev/mqueue") || (to == Path::new("/dev") && !task.is_privileged()) {
+    } else if is_among(RESERVED_NAMES) || (to == Path::new("/dev") && !task.is_privileged()) {
         true
+    } else if is_among(STANDARD_DEVICES) {
+        is_source_known && from != to && (from, to) != (Path::new("/dev/urandom"), Path::new("/dev/random"))
     } else if to.starts_with("/dev") {
         is_source_known && (!from.starts_with("/dev") || from.starts_with(SHM_DIR))
     } else if to.starts_with("/sys") {
@@ -70,10 +77,20 @@ mod tests {
             assert!(is_rejected("volumes", json!(format!("local:{target}:ro"))), "{target}");
             assert!(is_rejected("mount", json!({"type": "tmpfs", "target": target})), "{target}");
         }
-        for text in ["/dev:/dev", "/dev/pts:/dev/pts"] {
+        for text in ["/dev:/dev", "/dev/pts:/dev/pts", "/dev/zero:/dev/null", "/dev/console:/dev/console"] {
             assert!(is_rejected("volumes", json!(text)), "{text}");
         }
-        for text in ["local:/dev/shm/", "/dev/zero:/dev/other", "/sys:/sys:ro", "/proc:/host/proc", "local:/devel", "${meta.a}:/dev/a"] {
+        for text in [
+            "local:/dev/shm/",
+            "/dev/zero:/dev/other",
+            "/sys:/sys:ro",
+            "/proc:/host/proc",
+            "local:/devel",
+            "${meta.a}:/dev/a",
+            "/dev/urandom:/dev/random",
+            "/dev/null:/dev/null",
+            "/dev/ttyUSB0:/dev/tty1",
+        ] {
             assert!(!is_rejected("volumes", json!(text)), "{text}");
         }
     }

@@ -115,7 +115,9 @@ impl DeviceEdits {
             if !below_dev || node.is_reserved() {
                 return Some(format!("node {} must be below /dev and must not conflict with a standard container path", path.display()));
             }
-            if STANDARD_DEVICES.iter().any(|p| path == Path::new(p)) && (path != host || node.numbers.is_some()) {
+            // Jobs mount urandom there so that reads do not block. Since Linux 5.6 the standard node does not block after boot either.
+            let is_same = path == host || (path == Path::new("/dev/random") && host == Path::new("/dev/urandom"));
+            if node.is_standard() && (!is_same || node.numbers.is_some()) {
                 return Some(format!("node {} is a standard container device and cannot be replaced", path.display()));
             }
             let ids = [node.uid, node.gid].into_iter().flatten();
@@ -193,6 +195,7 @@ mod tests {
             assert!(check_node(node(bad)).is_some(), "{bad}");
         }
         assert!(check_node(DeviceNode { host_path: "/dev/zero".into(), ..node("/dev/null") }).is_some());
+        assert_eq!(check_node(DeviceNode { host_path: "/dev/urandom".into(), ..node("/dev/random") }), None);
         assert!(check_node(DeviceNode { uid: Some(ID_RANGE_SIZE), ..node("/dev/x") }).is_some());
         let mount = |to: &str| DeviceMount { source: "/a".into(), destination: to.into(), read_only: true, no_exec: false };
         for (to, good) in [("/usr/bin/x", true), ("/", false), ("/proc/driver", false), ("/dev/x", false)] {
