@@ -108,6 +108,8 @@ impl Email {
     }
 
     fn describe(&self, error: impl Display) -> String {
+        // lettre wraps the error of a TLS handshake twice.
+        let error = error.to_string().replace("Connection error: Connection error:", "Connection error:");
         one_line(&format!("SMTP server {}:{}: {error}", self.host, self.port))
     }
 
@@ -216,9 +218,8 @@ mod tests {
     use floe_model::problem::Notification;
     use floe_problems::message::Secrets;
 
-    #[test]
-    fn a_title_cannot_add_headers() {
-        let email = Email {
+    fn email() -> Email {
+        Email {
             host: "mail.example".to_owned(),
             port: 587,
             encryption: Encryption::StartTls,
@@ -226,9 +227,19 @@ mod tests {
             login: None,
             from: "floe <floe@a.example>".to_owned(),
             to: vec!["ops@a.example".to_owned()],
-        };
+        }
+    }
+
+    #[test]
+    fn a_handshake_error_names_its_kind_once() {
+        let text = email().describe("Connection error: Connection error: invalid peer certificate");
+        assert_eq!(text, "SMTP server mail.example:587: Connection error: invalid peer certificate");
+    }
+
+    #[test]
+    fn a_title_cannot_add_headers() {
         let blank = Message::new(&Notification::default(), "prod", &Secrets::unknown(), &None);
-        let mail = email.compose(&Message { title: "a\r\nBcc: x@b.example =?utf-8?q?b?=".to_owned(), ..blank }).unwrap();
+        let mail = email().compose(&Message { title: "a\r\nBcc: x@b.example =?utf-8?q?b?=".to_owned(), ..blank }).unwrap();
         let text = String::from_utf8(mail.formatted()).unwrap();
         assert!(!text.contains("\nBcc") && !text.contains("=?utf-8?q?"), "{text}");
         assert_eq!(mail.envelope().to().len(), 1);
