@@ -1,6 +1,6 @@
 //! `floe import`, with a second floe agent as the source.
 
-use crate::{files::floe, job::service, workload_identity::signing_agent, world::world};
+use crate::{files::floe, job::service, keyring::kek, world::world};
 use serde_json::json;
 
 #[test]
@@ -32,7 +32,8 @@ fn objects_are_copied_without_starting_jobs_or_replacing_anything() {
 #[test]
 fn jobs_are_checked_against_what_the_import_adds() {
     world(|world| {
-        let (old, new) = (signing_agent(world, "old").server_only().start(), signing_agent(world, "new").server_only().start());
+        let keyring = json!({"file": {"path": kek(world, "a.kek")}});
+        let [old, new] = ["old", "new"].map(|name| world.agent(name).server_only().set(|c| c["keyring"] = keyring.clone()).start());
         let caller = json!({"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}});
         for (name, port, sidecar) in [("db", "5432", json!({})), ("front", "", caller), ("unused", "80", json!({}))] {
             let mut job = service(name, "exec sleep 600").json().clone();
