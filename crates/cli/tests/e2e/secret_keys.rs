@@ -186,5 +186,14 @@ fn a_removed_key_is_a_problem_and_refuses_restarts() {
         wait_problems(&api, "secret-unusable", &[]);
         world.floe(&["alloc", "restart", &alloc]).ok();
         api.wait_output(&alloc, "t", "key=two");
+
+        api.wait_alloc(&alloc, "runs again", |a| {
+            a["ClientStatus"] == "running" && a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running"
+        });
+        put(json!({ "OTHER": "hunter2" }));
+        world.floe(&["job", "restart", "-reschedule", "s"]).fails(1, &["its replacement cannot start", "has no key \"SECRET_KEY\""]);
+        assert_eq!(events(&api.alloc(&alloc), "t").last().unwrap(), "Started");
+        put(json!({ "SECRET_KEY": "three" }));
+        api.wait_status(&alloc, "complete");
     });
 }

@@ -127,6 +127,7 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
         eval = client.evaluation(eval_id.as_str(), eval.index, QUERY_WAIT).await?;
     }
     let unplaced = eval.value.failed_tg_allocs.contains_key(&alloc.task_group);
+    let mut has_warned = false;
     wait_until(client, alloc, |all| {
         let is_replacement = |new: &&AllocationListStub| {
             new.name == alloc.name
@@ -134,6 +135,13 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
                 && (!alloc.job_type.is_system() || new.node_id == alloc.node_id)
         };
         let replacement = all.iter().find(|new| new.previous_allocation == alloc.id || is_replacement(new));
+        if let Some(error) = replacement.and_then(secret_error) {
+            bail!("its replacement cannot start: {error}");
+        }
+        if let Some(reason) = replacement.and_then(secret_wait).filter(|_| !has_warned) {
+            has_warned = true;
+            output::warning(&format!("the replacement of {} is waiting: {reason}", alloc.name));
+        }
         let status = replacement.map(|new| new.client_status);
         ensure!(status.is_some() || !unplaced, "its replacement could not be placed; see floe eval status{REGION} {eval_id}");
         ensure!(!matches!(status, Some(AllocClientStatus::Failed | AllocClientStatus::Lost)), "its replacement failed");
@@ -141,6 +149,17 @@ async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &Resta
         Ok(replacement.filter(|_| has_started).map(|new| new.id.clone()))
     })
     .await
+}
+
+/// The fault of a secret that keeps the allocation from starting.
+fn secret_error(alloc: &AllocationListStub) -> Option<&str> {
+    alloc.task_states.values().find_map(|task| task.secret_error())
+}
+
+/// The node's report of the secrets that a replacement waits for, because they do not exist or Vault does not return them.
+fn secret_wait(alloc: &AllocationListStub) -> Option<&str> {
+    let latest = alloc.task_states.values().filter_map(|task| task.events.last());
+    latest.map(|event| event.driver_error.as_str()).find(|error| error.starts_with("Missing: "))
 }
 
 async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<()> {
@@ -159,7 +178,7 @@ async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<
 async fn wait_until(
     client: &ApiClient,
     alloc: &AllocationListStub,
-    find: impl Fn(&[AllocationListStub]) -> anyhow::Result<Option<AllocId>>,
+    mut find: impl FnMut(&[AllocationListStub]) -> anyhow::Result<Option<AllocId>>,
 ) -> anyhow::Result<AllocId> {
     let mut response = client.job_allocations(alloc.job_id.as_str(), 0, QUERY_WAIT).await?;
     loop {
