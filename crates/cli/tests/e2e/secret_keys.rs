@@ -59,8 +59,7 @@ fn a_missing_key_fails_the_command_and_the_old_version_keeps_running() {
         agent.start();
         let without_deployment = computed("${secret.app.NEW}").set(|j| j["Update"] = json!({ "MaxParallel": 0 }));
         rollout_fails(world, &without_deployment, &["has no key \"NEW\""]);
-        let skipped = world.floe(&["job", "restart", "s"]);
-        assert!(skipped.stderr.contains("waits for its replacement"), "{skipped:#?}");
+        world.floe(&["job", "restart", "s"]).fails(1, &["waits for its replacement", "were not restarted", "has no key \"NEW\""]);
         assert_eq!(events(&api.alloc(&old), "t").last().unwrap(), "Started");
         api.put("/v1/var/nomad/jobs/s", &json!({ "Items": { "NEW": "two" } }));
         api.wait_status(&old, "complete");

@@ -28,7 +28,13 @@ pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::R
     ensure!(pause.is_some() || args.yes || output::is_terminal(), "-batch-wait=ask needs a terminal or -yes");
     let id = resolve::job(client, &args.job).await?;
     let job = client.job(&id).await?;
-    let allocs = select(&job, client.job_allocations(&id, 0, QUERY_WAIT).await?.value, args)?;
+    let all = client.job_allocations(&id, 0, QUERY_WAIT).await?.value;
+    let (allocs, skipped): (Vec<_>, Vec<_>) =
+        select(&job, all.clone(), args)?.into_iter().partition(|a| a.desired_status == AllocDesiredStatus::Run);
+    for alloc in &skipped {
+        let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);
+        output::warning(&format!("skipping {name}: it is stopping, or waits for its replacement; see floe job status{REGION} {}", job.id));
+    }
     let size = batch_size(&args.batch_size, allocs.len())?;
     ensure!(id == args.job || args.yes || confirm(&format!("Restart job {id:?}?"))?, "cancelled");
     let (mut batches, mut failures) = (allocs.chunks(size).peekable(), 0);
@@ -46,7 +52,24 @@ pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::R
     }
     ensure!(failures == 0, "{failures} of {} allocations failed to restart", allocs.len());
     output::line(format!("Allocations restarted: {}", allocs.len()));
+    // Any other skipped allocation ends by itself, so it is no failure.
+    let kept: Vec<_> = skipped.iter().filter_map(|alloc| kept_for_secret(alloc, &all)).collect();
+    if let Some(reason) = kept.first() {
+        bail!(
+            "{} of {} allocations were not restarted, and their replacements cannot start: {reason}",
+            kept.len(),
+            kept.len() + allocs.len()
+        );
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// What the allocation's newest replacement lacks, if a secret holds it back.
+fn kept_for_secret<'a>(alloc: &AllocationListStub, all: &'a [AllocationListStub]) -> Option<&'a str> {
+    let find = |id: &AllocId| all.iter().find(|other| other.id == *id);
+    let replacements = std::iter::successors(find(&alloc.next_allocation), |current| find(&current.next_allocation));
+    let newest = replacements.take(all.len()).last().filter(|newest| newest.desired_status == AllocDesiredStatus::Run)?;
+    secret_error(newest).or_else(|| secret_wait(newest))
 }
 
 fn batch_size(text: &str, total: usize) -> anyhow::Result<usize> {
@@ -69,11 +92,6 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
     }
     allocs.retain(|a| a.client_status == AllocClientStatus::Running);
     allocs.retain(|a| is_selected(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_selected(&args.task, task)));
-    for alloc in allocs.iter().filter(|a| a.desired_status != AllocDesiredStatus::Run) {
-        let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);
-        output::warning(&format!("skipping {name}: it is stopping, or waits for its replacement; see floe job status{REGION} {}", job.id));
-    }
-    allocs.retain(|a| a.desired_status == AllocDesiredStatus::Run);
     // Restart those with a failing check first: the others may be all that still serves.
     allocs.sort_by_cached_key(|a| (a.checks.values().all(|check| check.status == CheckStatus::Passing), a.name.clone()));
     Ok(allocs)
