@@ -121,6 +121,11 @@ impl Session {
         self.api.namespace()
     }
 
+    /// Whether a request to Vault neither succeeds nor fails within `timeout`. It needs no token.
+    pub async fn hangs(&mut self, timeout: Duration) -> bool {
+        tokio::time::timeout(timeout, self.api.call("", "sys/health", "", None)).await.is_err()
+    }
+
     /// Renews the token if that is due. Returns false when the task needs a new one.
     pub async fn renew_token(&mut self, saved: &mut SessionState) -> Result<bool, Failure> {
         let (Some(token), now) = (&mut saved.token, clock::now()) else { return Ok(false) };

@@ -33,7 +33,7 @@ impl Api {
     }
 
     /// The JSON response, or `None` for 404.
-    async fn call(&mut self, token: &str, path: &str, query: &str, body: Option<&Value>) -> Result<Option<Value>, Failure> {
+    pub(super) async fn call(&mut self, token: &str, path: &str, query: &str, body: Option<&Value>) -> Result<Option<Value>, Failure> {
         let service = match self.service.take() {
             Some(service) => service,
             None => connect(Store::Vault, self.settings.clone()).await?,

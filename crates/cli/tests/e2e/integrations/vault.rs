@@ -12,6 +12,7 @@ mod slow {
         workload_identity::{file, signing_agent},
         world::{World, eventually},
     };
+    use nix::sys::signal::Signal;
     use serde_json::{Value, json};
     use std::sync::Arc;
 
@@ -173,6 +174,23 @@ mod slow {
             assert_eq!(events(&api.alloc(&old), "t").last().unwrap(), "Started");
             job_run(world, &version("new-${secret.db.password}")).ok();
             api.wait_status(&old, "complete");
+        });
+    }
+
+    #[test]
+    fn a_restart_is_refused_while_vault_hangs() {
+        isolated(|world| {
+            let (server, agent) = start(world, "1h");
+            let api = agent.api();
+            let alloc = api.run_one(&job("web", json!({})));
+            let restart = || world.floe(&["job", "restart", "-no-health-wait", "web"]);
+            server.signal(Signal::SIGSTOP);
+            let refused = restart();
+            server.signal(Signal::SIGCONT);
+            refused.fails(1, &["waits for Vault"]);
+            assert!(!events(&api.alloc(&alloc), "t").contains(&"Restart Signaled".to_owned()));
+            vault(world, "operator seal");
+            restart().ok();
         });
     }
 

@@ -69,11 +69,11 @@ fn subscribe(sources: Sources<'_>, alloc: &Allocation, task: &Task) -> Option<(S
     Some((subscription, wanted))
 }
 
-/// Refuses a restart that would stop a process, if a secret is known to keep one of its tasks from starting again.
+/// Refuses a restart that would stop a process, if a secret is known to keep one of its tasks from starting again, or Vault hangs.
 pub(crate) async fn check_restart(sources: Sources<'_>, entry: &Entry, request: &ActRequest) -> Result<(), ActError> {
     let Some(group) = floe_model::disconnect::group_of(&entry.alloc) else { return Ok(()) };
     for task in &group.tasks {
-        if task.secrets.is_empty() || request.task.as_ref().is_some_and(|name| *name != task.name) {
+        if (task.secrets.is_empty() && task.vault_login().is_none()) || request.task.as_ref().is_some_and(|name| *name != task.name) {
             continue;
         }
         let runs_last = task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.hook == LifecycleHook::Poststop);
@@ -83,11 +83,26 @@ pub(crate) async fn check_restart(sources: Sources<'_>, entry: &Entry, request: 
             TaskAction::RestartAll => (!running.is_empty() && !runs_last, may_be_written_first(&entry.alloc, task)),
             TaskAction::Signal(_) => return Ok(()),
         };
-        if is_affected && let Some(error) = start_error(sources, &entry.alloc, task, may_be_absent).await {
+        if is_affected && Box::pin(vault_hangs(sources.host, task)).await {
+            let (name, seconds) = (&task.name, RESTART_TIMEOUT.as_secs());
+            return Err(ActError::NotRunning(format!(
+                "task {name:?} would be down while it waits for Vault (no response within {seconds} s)"
+            )));
+        }
+        if is_affected
+            && !task.secrets.is_empty()
+            && let Some(error) = start_error(sources, &entry.alloc, task, may_be_absent).await
+        {
             return Err(ActError::NotRunning(format!("task {:?} would not start again ({error})", task.name)));
         }
     }
     Ok(())
+}
+
+/// Whether the task's start would wait for timeouts. If Vault fails at once, the start uses the saved token and values without delay.
+async fn vault_hangs(host: &Host, task: &Task) -> bool {
+    let (Some(block), Some(settings)) = (task.vault_login(), host.config.stores.get(&Store::Vault)) else { return false };
+    Session::new(settings, &host.config.vault_login, block).hangs(RESTART_TIMEOUT).await
 }
 
 /// Why the task cannot start now. An unreachable source does not count, because the node may still hold the task's values.
