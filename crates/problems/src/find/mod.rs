@@ -45,6 +45,8 @@ pub struct JobChecks {
     healthy: BTreeMap<JobKey, JobSummary>,
     /// How many allocations of service and system jobs the last run examined.
     pub examined: usize,
+    /// Whether a job lacked instances in the last run. That can become a problem at a deadline, without any change to the state.
+    pub lacks_instances: bool,
 }
 
 impl JobChecks {
@@ -76,6 +78,7 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
         is_healthy = crash_loop.is_none() && faults.is_empty() && waits.is_empty() && lacking.is_empty() && !allocs.iter().any(has_failed);
     }
     checks.healthy.extend(summary.filter(|_| is_healthy).map(|summary| (key, summary)));
+    checks.lacks_instances |= !lacking.is_empty();
     let blocked = placement::check(state, job, job).or_else(|| turns::check(job, waits, now));
     let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
     // A planned stop is listed, but is notified only if it outlasts its time.

@@ -181,8 +181,11 @@ fn a_requested_restart_degrades_a_job_only_after_the_healthy_deadline() {
         cluster.world.run(Command::UpdateAllocs { updates: vec![update(&alloc, AllocClientStatus::Running, task)] });
         cluster.pass(20);
     };
+    cluster.pass(1);
+    assert!(!cluster.checks.lacks_instances);
     restart(&mut cluster);
     assert_eq!(cluster.kinds(), NONE);
+    assert!(cluster.checks.lacks_instances, "the leader must check again soon");
     cluster.pass(300);
     assert_eq!(cluster.kinds(), ["job-degraded"]);
     restart(&mut cluster);

@@ -27,7 +27,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 const TICK: Duration = Duration::from_secs(1);
-/// While nothing changes, jobs are checked at the first interval if one has a problem, and at the second otherwise.
+/// While nothing changes, jobs are checked at the first interval if one has a problem or lacks instances, and at the second otherwise.
 const RESCAN_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 /// The pause after checking the jobs, as a multiple of the time that it took, and its maximum.
 const SCAN_PAUSE: (u32, Duration) = (100, Duration::from_secs(15));
@@ -123,7 +123,7 @@ impl JobScan {
     }
 
     fn is_outdated(&self, state: &State) -> bool {
-        let interval = if self.found.is_empty() { RESCAN_INTERVAL.1 } else { RESCAN_INTERVAL.0 };
+        let interval = if self.found.is_empty() && !self.checks.lacks_instances { RESCAN_INTERVAL.1 } else { RESCAN_INTERVAL.0 };
         let age = self.finished.elapsed();
         let pause = (self.duration * SCAN_PAUSE.0).min(SCAN_PAUSE.1).max(self.duration * MIN_SCAN_PAUSE);
         age >= pause && (self.index != Self::index_of(state) || age >= interval)
