@@ -48,6 +48,13 @@ pub struct CachedResponse {
     is_static: bool,
 }
 
+impl CachedResponse {
+    /// Whether it is a dynamic secret, which Vault revokes when its lease ends.
+    pub fn has_lease_id(&self) -> bool {
+        lease_id(&self.response).is_some()
+    }
+}
+
 /// The persisted session state, which outlives the task's process and the agent.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -23,6 +23,7 @@ use floe_node::link::Link;
 use floe_tasks::env::{Injected, TaskEnv};
 pub(crate) use precheck::{Sources, check_restart, wait_for_secrets};
 use renewer::{Renewer, Tokens};
+use secret_blocks::InUse;
 use std::{collections::BTreeSet, sync::Arc};
 use storage::Storage;
 use tokio::sync::{mpsc, watch};
@@ -60,9 +61,11 @@ impl Credentials {
     ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
         let Some((mut renewer, storage, env)) = open(alloc, task, context).await? else { return Ok(None) };
         renewer.obtain().await?;
-        let vars = renewer.variables();
+        let (vars, in_use) = (renewer.variables(), renewer.in_use.clone());
         let mut credentials = Credentials::start(alloc, renewer, context);
         let secrets = secret_blocks::resolve(alloc, &credentials.task, &env, &mut credentials.secrets, context.events).await?;
+        let resolved = InUse::new(&credentials.task, &env, secrets.clone())?;
+        in_use.get_or_init(|| resolved);
         let injected = Injected { vars, secrets };
         storage.save_injected(injected.clone()).await?;
         Ok(Some((credentials, injected)))
@@ -75,9 +78,12 @@ impl Credentials {
         context: Context<'_>,
     ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
         let Some((renewer, storage, env)) = open(alloc, task, context).await? else { return Ok(None) };
+        let injected = storage.load_injected().await?;
+        let resolved = InUse::new(&renewer.task, &env, injected.secrets.clone())?;
+        renewer.in_use.get_or_init(|| resolved);
         let mut credentials = Credentials::start(alloc, renewer, context);
         secret_blocks::keep_leases(&credentials.task, &env, &mut credentials.secrets)?;
-        Ok(Some((credentials, storage.load_injected().await?)))
+        Ok(Some((credentials, injected)))
     }
 
     fn start(alloc: &Allocation, renewer: Renewer, context: Context<'_>) -> Credentials {

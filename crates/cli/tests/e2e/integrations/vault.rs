@@ -195,6 +195,29 @@ mod slow {
     }
 
     #[test]
+    fn a_secret_block_at_its_maximum_ttl_is_a_problem_until_a_restart() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            let api = agent.api();
+            let management = api.put("/v1/acl/token", &json!({ "Name": "vault", "Type": "management" }));
+            vault(world, "secrets enable nomad");
+            vault(world, &format!("write nomad/config/access address=http://{} token={}", agent.http(), management["SecretID"]));
+            vault(world, "write nomad/config/lease ttl=4s max_ttl=6s");
+            vault(world, "write nomad/role/app type=management");
+            let secret = json!([{ "Name": "db", "Provider": "vault", "Path": "nomad/creds/app" }]);
+            let web = job("web", json!({})).task(|t| t["Secrets"] = secret);
+            let alloc = api.run_one(&web.task(|t| t["Env"] = json!({ "PASSWORD": "${secret.db.secret_id}" })));
+            assert!(wait_problems(&api, "renewal-failed", &["web"]).contains("restart the task"));
+
+            // A new login drops the saved short lease, so the next process gets a long one.
+            vault(world, "write nomad/config/lease ttl=1h max_ttl=1h");
+            vault(world, &format!("token revoke {}", file(&agent, &alloc, "secrets/vault_token")));
+            world.floe(&["alloc", "restart", &alloc]).ok();
+            wait_problems(&api, "renewal-failed", &[]);
+        });
+    }
+
+    #[test]
     fn leases_are_renewed_and_certificates_reissued() {
         isolated(|world| {
             let (_server, agent) = start(world, "1h");

@@ -2,6 +2,7 @@
 
 use super::{
     Context,
+    secret_blocks::InUse,
     storage::{Storage, VAULT_TOKEN_FILE},
 };
 use crate::{
@@ -21,7 +22,10 @@ use floe_template::{Found, Store, VaultRequest};
 use futures::future::OptionFuture;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 use tokio::sync::{mpsc, watch};
 
 const RECORD_FILE: &str = "tokens.json";
@@ -47,6 +51,10 @@ pub(super) struct Tokens {
 
 pub(super) struct Renewer {
     pub(super) task: Task,
+    /// Set once the `secret` blocks are resolved.
+    pub(super) in_use: Arc<OnceLock<InUse>>,
+    /// Whether the process was last found to hold a leased secret that has been replaced.
+    has_replaced_secret: bool,
     link: Link,
     values: Values,
     reader: Reader,
@@ -74,6 +82,8 @@ impl Renewer {
         let saved: TokenState = storage.load(RECORD_FILE).await?;
         Ok(Renewer {
             task: task.clone(),
+            in_use: Arc::default(),
+            has_replaced_secret: false,
             link: context.link.clone(),
             values: context.values.clone(),
             reader: Reader::of(alloc, &task.name),
@@ -159,7 +169,7 @@ impl Renewer {
             let error = token_error.or(lease_error);
             let now = clock::now();
             let has_expired = error.is_some() && self.leases(&requests).any(|lease| lease.is_due(now) && lease.is_expired(now));
-            self.set_condition(Condition::RenewalFailed, error).await;
+            self.report_renewal(error).await;
             self.set_condition(Condition::Expired, has_expired.then(|| "A token or lease has expired".to_owned())).await;
             let retry = (outcome.is_err() || !all_served).then(|| clock::now().plus(backoff));
             backoff = if retry.is_some() { next_backoff(backoff) } else { INITIAL_BACKOFF };
@@ -271,6 +281,19 @@ impl Renewer {
             self.written.extend(changed);
         }
         Ok(())
+    }
+
+    /// Reports a failed renewal. A replaced secret comes first, because only a restart helps.
+    async fn report_renewal(&mut self, error: Option<String>) {
+        let replaced = self.in_use.get().and_then(|in_use| in_use.replaced(&self.task, &self.saved.vault));
+        let replaced =
+            replaced.map(|name| format!("The lease of secret {name:?} can no longer be renewed; restart the task to give it a new one"));
+        if replaced.is_some() && !self.has_replaced_secret && self.conditions.get(Condition::RenewalFailed.name()) == Some(&true) {
+            // Close the condition first, or it would keep the message of an outage that is over.
+            self.set_condition(Condition::RenewalFailed, None).await;
+        }
+        self.has_replaced_secret = replaced.is_some();
+        self.set_condition(Condition::RenewalFailed, replaced.or(error)).await;
     }
 
     /// Reports when a condition opens or closes, but not each new cause.

@@ -1,7 +1,10 @@
 //! Resolves a task's `secret` blocks before each start, providing the values for `${secret.NAME.KEY}`.
 
 use crate::events::{Event, send};
-use floe_inputs::values::{MissingReason, Subscription};
+use floe_inputs::{
+    values::{MissingReason, Subscription},
+    vault::SessionState,
+};
 use floe_model::{
     Allocation, StringMap, Task,
     secret::{References, UNUSABLE},
@@ -10,7 +13,7 @@ use floe_model::{
 use floe_tasks::env::TaskEnv;
 use floe_template::{Dependency, Found, VaultRequest};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::mpsc;
 
 fn option<'s>(secret: &'s Secret, key: &str) -> Option<&'s str> {
@@ -57,6 +60,31 @@ pub(super) async fn resolve(
             }
         }
         subscription.any_update().await;
+    }
+}
+
+/// The secrets that a process was started with.
+pub(super) struct InUse {
+    /// The dependency of each block.
+    wanted: Vec<Dependency>,
+    values: StringMap,
+}
+
+impl InUse {
+    pub(super) fn new(task: &Task, env: &TaskEnv, values: StringMap) -> Result<InUse, String> {
+        Ok(InUse { wanted: dependencies(task, env)?, values })
+    }
+
+    /// The name of a block whose leased secret has been replaced since. Nothing renews the one that the process has.
+    pub(super) fn replaced<'t>(&self, task: &'t Task, vault: &SessionState) -> Option<&'t str> {
+        task.secrets.iter().zip(&self.wanted).find_map(|(secret, dependency)| {
+            let Dependency::Vault(request) = dependency else { return None };
+            let cached = vault.response(request).filter(|cached| cached.has_lease_id())?;
+            let current = items(secret, &Found::Vault(Arc::new(cached.response.clone()))).ok()?;
+            let differs =
+                current.iter().any(|(key, new)| self.values.get(&format!("secret.{}.{key}", secret.name)).is_some_and(|old| old != new));
+            differs.then_some(secret.name.as_str())
+        })
     }
 }
 
