@@ -23,6 +23,8 @@ const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 /// How long a restart waits for Vault, and then for the servers.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shorter than the timeout for connecting to Vault, so that an address that drops packets also counts as hanging.
+const HANG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The handles needed to read secrets.
 #[derive(Clone, Copy)]
@@ -84,7 +86,7 @@ pub(crate) async fn check_restart(sources: Sources<'_>, entry: &Entry, request: 
             TaskAction::Signal(_) => return Ok(()),
         };
         if is_affected && Box::pin(vault_hangs(sources.host, task)).await {
-            let (name, seconds) = (&task.name, RESTART_TIMEOUT.as_secs());
+            let (name, seconds) = (&task.name, HANG_TIMEOUT.as_secs());
             return Err(ActError::NotRunning(format!(
                 "task {name:?} would be down while it waits for Vault (no response within {seconds} s)"
             )));
@@ -102,7 +104,7 @@ pub(crate) async fn check_restart(sources: Sources<'_>, entry: &Entry, request: 
 /// Whether the task's start would wait for timeouts. If Vault fails at once, the start uses the saved token and values without delay.
 async fn vault_hangs(host: &Host, task: &Task) -> bool {
     let (Some(block), Some(settings)) = (task.vault_login(), host.config.stores.get(&Store::Vault)) else { return false };
-    Session::new(settings, &host.config.vault_login, block).hangs(RESTART_TIMEOUT).await
+    Session::new(settings, &host.config.vault_login, block).hangs(HANG_TIMEOUT).await
 }
 
 /// Why the task cannot start now. An unreachable source does not count, because the node may still hold the task's values.
