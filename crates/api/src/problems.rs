@@ -24,6 +24,13 @@ wire! {
         /// The server that sent it.
         "Server" server: String,
         "Results" results: Vec<ReceiverResult>,
+    }
+
+    /// A [`NotificationTest`] with its warnings. Both decode the same response.
+    pub struct NotificationTestDetails {
+        /// The server that sent it.
+        "Server" server: String,
+        "Results" results: Vec<ReceiverResult>,
         /// Problems that the filters keep from all receivers, and other servers whose receivers differ.
         "Warnings" warnings: Vec<String>,
     }
@@ -33,5 +40,19 @@ wire! {
         "Receiver" receiver: String,
         /// Empty if the receiver confirmed the message, and nothing is known to keep the leader's messages from it.
         "Error" error: String,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::{Endpoint, endpoint::TestNotifications};
+
+    #[test]
+    fn the_released_type_decodes_a_test_with_warnings() {
+        let (server, results) = ("s1".to_owned(), vec![ReceiverResult::default()]);
+        let sent = NotificationTestDetails { server: server.clone(), results: results.clone(), warnings: vec!["w".to_owned()] };
+        let decoded = serde_json::to_value(sent).and_then(serde_json::from_value::<<TestNotifications as Endpoint>::Response>);
+        assert_eq!(decoded.ok(), Some(NotificationTest { server, results }));
     }
 }

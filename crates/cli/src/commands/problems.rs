@@ -8,8 +8,11 @@ use crate::{
 use anyhow::bail;
 use floe_api::{
     ApiClient, ApiError,
-    problems::SilenceRequest,
-    route::endpoint::{AddSilence, Problems, RemoveSilence, Silences, TestNotifications},
+    problems::{NotificationTestDetails, SilenceRequest},
+    route::{
+        Endpoint, RouteSpec,
+        endpoint::{AddSilence, Problems, RemoveSilence, Silences, TestNotifications},
+    },
 };
 use floe_model::{
     Job,
@@ -165,8 +168,21 @@ fn show_silences(silences: &[Silence]) {
     output::line(if silences.is_empty() { "No silences".to_owned() } else { columns(&rows) });
 }
 
+/// [`TestNotifications`], decoded with the warnings that its released response type lacks.
+struct TestWithWarnings;
+
+impl Endpoint for TestWithWarnings {
+    type Request = ();
+    type Response = NotificationTestDetails;
+    const SPEC: &'static RouteSpec = TestNotifications::SPEC;
+
+    fn path(&self) -> String {
+        TestNotifications.path()
+    }
+}
+
 pub(super) async fn notify(client: &ApiClient, NotifyCommand::Test { receiver }: &NotifyCommand) -> anyhow::Result<ExitCode> {
-    let test = client.call(TestNotifications, &[("receiver", receiver.clone().unwrap_or_default())], &()).await?.value;
+    let test = client.call(TestWithWarnings, &[("receiver", receiver.clone().unwrap_or_default())], &()).await?.value;
     output::line(format!("Sent from server {}:", test.server));
     let status = |error: &str| output::status(if error.is_empty() { "successful" } else { "failed" });
     let rows: Vec<_> =

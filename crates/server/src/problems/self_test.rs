@@ -5,7 +5,7 @@ use crate::{
     Server,
     http::{Agent, builds},
 };
-use floe_api::problems::{NotificationTest, RECEIVERS_TAG, ReceiverResult};
+use floe_api::problems::{NotificationTestDetails, RECEIVERS_TAG, ReceiverResult};
 use floe_model::{
     StringMap,
     problem::{Notification, NotificationStatus},
@@ -47,7 +47,7 @@ fn assume_settings(tags: &StringMap, own: &StringMap) -> Option<StringMap> {
 }
 
 /// Tests the receivers of this server and the heartbeat, or only the one that is named.
-pub(crate) async fn send_test(server: &Server, agent: &Agent, only: Option<&str>) -> NotificationTest {
+pub(crate) async fn send_test(server: &Server, agent: &Agent, only: Option<&str>) -> NotificationTestDetails {
     let (config, status) = (server.notification_config(), server.consensus().status());
     let tags = builds::tags_of(agent, &status.peers, &status.id).await;
     let mut results = send(server, &config, only).await;
@@ -69,7 +69,7 @@ pub(crate) async fn send_test(server: &Server, agent: &Agent, only: Option<&str>
     }
     let mut warnings = readiness.peer_warnings(&results.iter().map(|result| result.receiver.as_str()).collect::<Vec<_>>());
     warnings.extend(readiness.filter_warning().filter(|_| only.is_none()));
-    NotificationTest { server: server.config().name.clone(), results, warnings }
+    NotificationTestDetails { server: server.config().name.clone(), results, warnings }
 }
 
 async fn send(server: &Server, config: &NotificationConfig, only: Option<&str>) -> Vec<ReceiverResult> {

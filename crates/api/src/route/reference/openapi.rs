@@ -78,6 +78,7 @@ pub(super) fn document() -> String {
             operation(spec, request(&mut schemas), response(&mut schemas));
     }
     schemas.add_node_details();
+    schemas.add_notification_test_details();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": "floe", "version": "1", "description": "POST works wherever PUT does."},

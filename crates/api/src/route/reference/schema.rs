@@ -69,6 +69,12 @@ impl Schemas {
         (resources["NodeNetworks"], resources["Processors"]) = (json!({"type": "array", "items": {}}), json!({}));
     }
 
+    /// Adds the extra field of `NotificationTestDetails`.
+    pub(super) fn add_notification_test_details(&mut self) {
+        self.by_name.get_mut("NotificationTest").unwrap()["properties"]["Warnings"] =
+            json!({"default": [], "items": {"type": "string"}, "type": "array"});
+    }
+
     fn of<T: Serialize + DeserializeOwned>(&mut self) -> Value {
         let root = Root {
             shape: |path| T::deserialize(Probe(path)).err().unwrap(),
