@@ -10,6 +10,18 @@ use serde_json::{Value, json};
 #[serde(transparent)]
 pub struct NodeDetails(pub Node);
 
+impl NodeDetails {
+    /// Empties an `HTTPAddr` that would lead a caller to its own machine. Nomad's clients send their token to that address for logs, files
+    /// and exec. If it is empty, they ask the server.
+    #[must_use]
+    pub fn without_local_address(mut self) -> Self {
+        if remote_api_host(&self.0).is_none() {
+            self.0.http_addr.clear();
+        }
+        self
+    }
+}
+
 /// The address at which other machines reach the node, without a port. The API usually listens on loopback or on all addresses, and its
 /// address then does not identify the node.
 pub(super) fn advertised_host(node: &Node) -> String {
@@ -37,10 +49,6 @@ impl Serialize for NodeDetails {
         if let Some(Value::Object(fields)) = value.get_mut("NodeResources") {
             fields.insert("NodeNetworks".to_owned(), networks.collect());
             fields.insert("Processors".to_owned(), json!({"Topology": {"Cores": cores.collect::<Value>()}}));
-        }
-        // Nomad's clients send their token to this address for logs, files and exec. If it is empty, they ask the server.
-        if let Some(address) = value.get_mut("HTTPAddr").filter(|_| remote_api_host(node).is_none()) {
-            *address = json!("");
         }
         // Nodes authenticate with certificates. Nomad always sends this field empty.
         value.as_object_mut().map(|fields| fields.insert("SecretID".to_owned(), json!("")));

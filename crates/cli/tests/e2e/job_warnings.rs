@@ -71,7 +71,8 @@ fn api_on_loopback_is_not_offered_to_other_networks() {
         assert_eq!(output(&agent, &batch("host", lookup)), "127.0.0.1\n");
         let stub = api.get("/v1/nodes")[0].clone();
         assert_eq!(output(&agent, &batch("bridged", lookup).network("bridge")).trim(), text(&stub["Address"]));
-        assert_eq!(api.get(&format!("/v1/node/{}", text(&stub["ID"])))["HTTPAddr"], "");
+        let node = world.floe(&["operator", "api", &format!("/v1/node/{}", text(&stub["ID"]))]).ok();
+        assert!(node.contains(r#""HTTPAddr":"""#), "{node}");
         let job = batch("j", &format!("curl nomad-client.service.consul:{port}"));
         let validated = api.put("/v1/validate/job", &json!({ "Job": job.json() }));
         assert!(text(&validated["Warnings"]).contains("set addresses.http"), "{validated}");

@@ -185,6 +185,8 @@ pub(crate) struct Ctx {
     pub(crate) from_region: Option<String>,
     /// Whether the caller has Go's default `User-Agent`. Only `write_namespace` may depend on it.
     is_go_client: bool,
+    /// Whether the caller has floe-api's `User-Agent`, or none, like its first releases.
+    is_typed_client: bool,
     principal: Principal,
     /// The caller's credentials, kept so that a stream can re-authenticate.
     credentials: RequestCredentials,
@@ -289,6 +291,7 @@ async fn dispatch(agent: Arc<Agent>, mut request: Request, record: &mut audit::R
         forwarded,
         from_region,
         is_go_client,
+        is_typed_client: nulls::is_typed_client(&parts.headers),
         principal,
         capability,
         namespace,

@@ -34,7 +34,10 @@ fn requested<'s>(ctx: &'s Ctx, state: &'s State) -> Result<Rows<'s, Arc<Node>>, 
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
-    ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, NodeDetails((**n).clone())))).await
+    // Released CLIs derive the node's address from `HTTPAddr`, and never connect to it.
+    let for_caller = |node: NodeDetails| if ctx.is_typed_client { node } else { node.without_local_address() };
+    ctx.read(Change::Node(id.clone()), "node", |state| state.node(&id).map(|n| (n.modify_index, for_caller(NodeDetails((**n).clone())))))
+        .await
 }
 
 /// Starts or cancels a drain.

@@ -27,6 +27,11 @@ const EMPTY_VALUES: [&[u8]; 3] = [b":[]", b":{}", b":\"0001-01-01T00:00:00Z\""];
 /// Fields with content of the user's own, whose keys are not field names.
 const FREE_FORM: &[&str] = &["Config", "Env", "Header", "Items", "Meta", "Policy"];
 
+/// Whether the caller may be a release of floe-api.
+pub(super) fn is_typed_client(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_none_or(|agent| agent.is_empty() || agent == TYPED_USER_AGENT)
+}
+
 /// Which empty fields of a response are `null`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Nulls {
@@ -39,11 +44,9 @@ pub(super) enum Nulls {
 impl Nulls {
     pub(super) fn for_request(headers: &HeaderMap, route: &Route) -> Self {
         match headers.get(header::USER_AGENT) {
-            None => Self::None,
-            Some(agent) if agent.is_empty() || agent == TYPED_USER_AGENT => Self::None,
-            Some(_) if route.spec().section.starts_with("Consul") => Self::None,
+            _ if is_typed_client(headers) || route.spec().section.starts_with("Consul") => Self::None,
             Some(agent) if agent.as_bytes().starts_with(b"Go-http-client/") => Self::All,
-            Some(_) => Self::Outcomes,
+            _ => Self::Outcomes,
         }
     }
 

@@ -50,8 +50,16 @@ async fn loopback_api_is_not_advertised() {
     let world = World::new().await;
     set_node(&world, &[]).await;
     world.add_node("n2").await;
-    assert_eq!(world.get("/v1/node/n1").await.ok()["HTTPAddr"], "");
-    assert_eq!(world.get("/v1/node/n2").await.ok()["HTTPAddr"], "10.0.0.1:4646");
+    assert_eq!(world.get("/v1/node/n1").await.ok()["HTTPAddr"], "127.0.0.1:4646", "the first CLIs send no User-Agent");
+    for (caller, node, expected) in [
+        ("floe-api", "n1", "127.0.0.1:4646"),
+        ("Go-http-client/1.1", "n1", ""),
+        ("a-named-tool", "n1", ""),
+        ("Go-http-client/1.1", "n2", "10.0.0.1:4646"),
+    ] {
+        let request = axum::http::Request::get(format!("/v1/node/{node}")).header("user-agent", caller);
+        assert_eq!(world.send(request.body(axum::body::Body::empty()).unwrap()).await.ok()["HTTPAddr"], expected, "{caller}");
+    }
     assert_eq!(world.get("/v1/nodes").await.column("Address"), ["10.0.0.1"; 2]);
     world.stop().await;
 }
