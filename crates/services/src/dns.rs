@@ -15,7 +15,7 @@ pub use standby::{STANDBY_COMMAND, standby_main};
 
 use crate::settings::{DnsSettings, Settings};
 use floe_catalog::Catalog;
-use floe_model::{Allocation, Namespace, Node, container_network::mapped_ports, host_network::LISTEN_ERRORS, ids::DEFAULT_NAMESPACE};
+use floe_model::{Allocation, Namespace, container_network::mapped_ports, ids::DEFAULT_NAMESPACE};
 use floe_network::{DnsRules, Network, Subnet};
 use floe_node::paths::NodePaths;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ use serve::Server;
 use sockets::Sockets;
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
     sync::Arc,
 };
@@ -31,7 +31,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The node attribute with the address that tasks query. It is missing if the server is disabled or could not start.
-const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
+pub(crate) const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
 pub(crate) const PORT: u16 = floe_network::DNS_PORT;
 /// The fallback port, used while a task has port 53. It is privileged, unassigned, and below the source ports of NFS clients.
 const FALLBACK_PORT: u16 = 253;
@@ -62,8 +62,8 @@ type MoveRequest = oneshot::Sender<Result<(), String>>;
 
 /// The allocation runners' handle to the DNS server.
 pub struct Dns {
-    /// The address for tasks' `resolv.conf`, once it is bound.
-    pub address: watch::Receiver<Option<Ipv4Addr>>,
+    /// The address for tasks' `resolv.conf`.
+    pub address: Option<Ipv4Addr>,
     resolver_subnet: Subnet,
     context: watch::Sender<Context>,
     /// `None` if the server is not on port 53, or cannot move off it.
@@ -95,13 +95,12 @@ impl Dns {
 
     /// The resolver for a task on the bridge.
     pub fn for_bridge(&self) -> Option<Resolver> {
-        self.address.borrow().map(|gateway| Resolver { gateway, address: gateway })
+        self.address.map(|gateway| Resolver { gateway, address: gateway })
     }
 
     /// The resolver for a host-network task of this namespace.
     pub fn for_host_network(&self, namespace: &Namespace) -> Result<Option<Resolver>, String> {
-        let gateway = *self.address.borrow();
-        let Some(gateway) = gateway.filter(|_| namespace.as_str() != DEFAULT_NAMESPACE) else { return Ok(self.for_bridge()) };
+        let Some(gateway) = self.address.filter(|_| namespace.as_str() != DEFAULT_NAMESPACE) else { return Ok(self.for_bridge()) };
         let mut assigned = None;
         self.context.send_modify(|context| assigned = context.assign_resolver(self.resolver_subnet, namespace));
         let address = assigned.ok_or("this node has no DNS resolver address left for another namespace; use bridge mode")?;
@@ -139,20 +138,11 @@ fn binds_dns_port(alloc: &Allocation) -> bool {
     ports.any(|port| port.value == i64::from(PORT) && !mapped_ports(group).contains(port.label.as_str()))
 }
 
-/// A reason to change the server's sockets.
-enum Change {
-    Move(MoveRequest),
-    /// These addresses have become free.
-    Bind(Vec<SocketAddr>),
-}
-
 /// A server whose sockets are bound but not served yet.
 pub struct BoundServer {
+    /// One message for each address that could not be bound.
+    pub(crate) errors: Vec<String>,
     sockets: Sockets,
-    port: u16,
-    /// The addresses that could not be bound, each with the error.
-    unbound: BTreeMap<IpAddr, String>,
-    address: watch::Sender<Option<Ipv4Addr>>,
     predecessor: Option<standby::PreviousStandby>,
     context: watch::Receiver<Context>,
     moves: mpsc::Receiver<MoveRequest>,
@@ -182,18 +172,27 @@ pub async fn prepare(
     let port = if subnet.is_some() && live.into_iter().any(binds_dns_port) { FALLBACK_PORT } else { PORT };
     let wanted: Vec<_> = gateway.map(IpAddr::from).into_iter().chain(settings.host_address).map(|ip| sockets::address(ip, port)).collect();
     sockets.retain(&wanted);
-    let address = watch::Sender::new(None);
+    // Never retry: a port that becomes free may belong to a resolver that is only stopped for a while.
+    let mut errors = Vec::new();
+    for address in wanted {
+        if let Err(error) = sockets.bind(address) {
+            tracing::warn!(%address, %error, "failed to start the DNS server, so service names do not resolve here; free the port, or set \
+                client.dns.enabled = false");
+            errors.push(format!("Service names do not resolve: listen on {address} for client.dns: {error}"));
+        }
+    }
+    if let Err(error) = set_rules(network, &sockets, port).await {
+        tracing::warn!(error, "failed to set the nftables rules of the DNS server; retrying");
+    }
+    let address = gateway.filter(|gateway| sockets.addresses().contains(&(*gateway).into()));
     let (datacenter, subnet_ipv6) = (config.datacenter.clone(), config.network.subnet_ipv6);
     let ingress = config.ingress.as_ref().map(|ingress| ingress.directory.clone());
     let context = Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, ingress, namespaces, allocations: BTreeMap::new() };
     let ((context, watched), (move_requests, moves)) = (watch::channel(context), mpsc::channel(1));
     let move_requests = (subnet.is_some() && port == PORT).then_some(move_requests);
-    let dns = Dns { address: address.subscribe(), resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };
-    let (network, exe, unbound) = (network.cloned(), config.exe.clone(), BTreeMap::new());
-    let mut server =
-        BoundServer { sockets, port, unbound, address, predecessor, context: watched, moves, network, dir: paths.catalog(), exe };
-    server.bind(wanted).await;
-    (dns, server)
+    let dns = Dns { address, resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };
+    let (network, exe) = (network.cloned(), config.exe.clone());
+    (dns, BoundServer { errors, sockets, predecessor, context: watched, moves, network, dir: paths.catalog(), exe })
 }
 
 async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> Result<(), String> {
@@ -204,61 +203,16 @@ async fn set_rules(network: Option<&Network>, sockets: &Sockets, port: u16) -> R
 }
 
 impl BoundServer {
-    async fn bind(&mut self, addresses: Vec<SocketAddr>) {
-        for address in addresses {
-            if let Err(error) = self.sockets.bind(address) {
-                tracing::warn!(%address, %error, "failed to start the DNS server, so service names do not resolve here; free the port, or \
-                    set client.dns.enabled = false");
-                self.unbound.insert(address.ip(), format!("Service names do not resolve: listen on {address} for client.dns: {error}"));
-            } else if self.unbound.remove(&address.ip()).is_some() {
-                tracing::info!(%address, "started the DNS server");
-            }
-        }
-        if let Err(error) = set_rules(self.network.as_ref(), &self.sockets, self.port).await {
-            tracing::warn!(error, "failed to set the nftables rules of the DNS server; retrying");
-        }
-    }
-
-    /// Announces the bound address to tasks and ingress, and writes it and the errors into `node`.
-    pub(crate) fn publish(&self, node: &mut Node) {
-        let gateway = self.context.borrow().subnet.map(Subnet::gateway);
-        let address = gateway.filter(|gateway| self.sockets.addresses().contains(&(*gateway).into()));
-        self.address.send_replace(address);
-        node.attributes.extend(address.map(|address| (ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
-        if self.unbound.is_empty() {
-            node.attributes.remove(LISTEN_ERRORS);
-        } else {
-            node.attributes.insert(LISTEN_ERRORS.to_owned(), self.unbound.values().cloned().collect::<Vec<_>>().join("\n"));
-        }
-    }
-
     /// Serves until `stop`, then leaves the sockets to the standby.
-    pub async fn run(mut self, catalog: watch::Receiver<Catalog>, node: watch::Sender<Arc<Node>>, stop: CancellationToken) {
-        let mut server = Server::start(&self.sockets, catalog.clone(), self.context.clone());
+    pub async fn run(mut self, catalog: watch::Receiver<Catalog>, stop: CancellationToken) {
+        let (mut server, mut has_moved) = (Server::start(&self.sockets, catalog.clone(), self.context.clone()), false);
         loop {
             let supervisor = standby::Supervisor::new(&self.sockets, self.dir.clone(), self.exe.clone());
-            let unbound = self.unbound.keys().map(|ip| sockets::address(*ip, self.port)).collect();
-            let moves = &mut self.moves;
-            let change = async move {
-                tokio::select! {
-                    Some(reply) = moves.recv() => Change::Move(reply),
-                    free = sockets::until_free(unbound) => Change::Bind(free),
-                }
-            };
-            let Some(change) = supervisor.run(self.context.clone(), self.predecessor.take(), change, &stop).await else { break };
-            match change {
-                Change::Move(reply) => {
-                    let moved = if self.port == FALLBACK_PORT { Ok(()) } else { self.move_to_fallback_port(&mut server, &catalog).await };
-                    // Ignore a closed channel: the requesting allocation may have been stopped.
-                    drop(reply.send(moved));
-                }
-                Change::Bind(addresses) => {
-                    self.bind(addresses).await;
-                    let previous = std::mem::replace(&mut server, Server::start(&self.sockets, catalog.clone(), self.context.clone()));
-                    previous.stop().await;
-                    node.send_modify(|node| self.publish(Arc::make_mut(node)));
-                }
-            }
+            let Some(reply) = supervisor.run(self.context.clone(), self.predecessor.take(), &mut self.moves, &stop).await else { break };
+            let moved = if has_moved { Ok(()) } else { self.move_to_fallback_port(&mut server, &catalog).await };
+            has_moved = moved.is_ok();
+            // Ignore a closed channel: the requesting allocation may have been stopped.
+            drop(reply.send(moved));
         }
         server.stop().await;
     }
@@ -271,7 +225,7 @@ impl BoundServer {
             return set_rules(self.network.as_ref(), &self.sockets, PORT).await.and(Err(reason));
         }
         std::mem::replace(server, Server::start(&sockets, catalog.clone(), self.context.clone())).stop().await;
-        (self.sockets, self.port) = (sockets, FALLBACK_PORT);
+        self.sockets = sockets;
         tracing::info!("the DNS server moved to port {FALLBACK_PORT} for an allocation; nftables still leads its queries to it");
         Ok(())
     }

@@ -47,7 +47,7 @@ struct Ingress {
     node: watch::Sender<Arc<Node>>,
     catalog: watch::Receiver<Catalog>,
     /// The address of the node's DNS server, if it runs.
-    resolver: watch::Receiver<Option<Ipv4Addr>>,
+    resolver: Option<Ipv4Addr>,
     settings: IngressSettings,
     proxy: Proxy,
     loader: Loader,
@@ -66,7 +66,7 @@ pub(crate) async fn run(
     link: Link,
     node: watch::Sender<Arc<Node>>,
     mut catalog: watch::Receiver<Catalog>,
-    resolver: watch::Receiver<Option<Ipv4Addr>>,
+    resolver: Option<Ipv4Addr>,
 ) {
     let mut ingress = Ingress {
         proxy: Proxy::new(&settings),
@@ -166,7 +166,7 @@ impl Ingress {
     }
 
     async fn configure(&mut self, hosts: &[String]) -> Result<Features, String> {
-        let resolver = self.resolver.borrow().ok_or("ingress needs the node's DNS server, which is not running")?;
+        let resolver = self.resolver.ok_or("ingress needs the node's DNS server, which is not running")?;
         let (features, warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
         self.set_status_attribute(INGRESS_WARNING, summary(&warnings));
         let is_issuer = self.is_issuer();

@@ -8,7 +8,7 @@ use crate::{
     settings::Settings,
 };
 use floe_catalog::Catalog;
-use floe_model::{AllocId, Allocation, Node, service::requirements};
+use floe_model::{AllocId, Allocation, Node, host_network::LISTEN_ERRORS, service::requirements};
 use floe_network::Network;
 use floe_node::{link::Link, paths::NodePaths};
 use std::{net::Ipv4Addr, path::PathBuf, sync::Arc};
@@ -36,7 +36,7 @@ pub struct Background {
     catalog: watch::Sender<Catalog>,
     journal_dir: PathBuf,
     dns_server: dns::BoundServer,
-    dns_address: watch::Receiver<Option<Ipv4Addr>>,
+    dns_address: Option<Ipv4Addr>,
 }
 
 impl Services {
@@ -54,8 +54,11 @@ impl Services {
         settings.ingress.iter().for_each(|ingress| ingress.write_into(node));
         let routes::Restored { catalog, subnet, problem } = routes::restore(&settings, paths, network).await;
         let (dns, dns_server) = dns::prepare(&settings, paths, network, subnet, live).await;
-        let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address.clone());
-        dns_server.publish(node);
+        let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address);
+        node.attributes.extend(dns_address.map(|address| (dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
+        if !dns_server.errors.is_empty() {
+            node.attributes.insert(LISTEN_ERRORS.to_owned(), dns_server.errors.join("\n"));
+        }
         let connect = Arc::new(Connect::new(&settings, link.clone(), catalog.subscribe()));
         let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe() };
         let (link, network, journal_dir) = (link.clone(), network.cloned(), paths.catalog());
@@ -75,7 +78,7 @@ impl Background {
     ) {
         let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, .. } = self;
         let has_ingress = settings.ingress.is_some();
-        tasks.spawn(dns_server.run(catalog.subscribe(), node.clone(), stop.clone()));
+        tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
         if let Some(consul) = settings.consul {
             let registrar = Registrar::new(consul, node.clone(), failures);
             tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));

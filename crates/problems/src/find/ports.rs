@@ -19,5 +19,5 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
 fn failed(agent: Object<'_>, errors: &str) -> Finding {
     Finding::new(agent, Kind::ListenFailed, Severity::Warning, &format!("The agent on {} cannot open a port", agent.name))
         .causes(errors.lines())
-        .next("Free the port on that machine, or change the agent's configuration. The agent opens it within a minute.", "ss -lntup")
+        .next("Free the port on that machine, or change the agent's configuration. For DNS, then restart the agent.", "ss -lntup")
 }

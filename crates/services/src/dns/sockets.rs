@@ -6,29 +6,7 @@ use std::{
     io::{self, Write},
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
     os::{fd::AsFd, unix::net::UnixStream},
-    time::Duration,
 };
-
-/// The time between checks of an address that could not be bound.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How many checks in a row must find it free. Another DNS server that only restarts must get its port back.
-const FREE_CHECKS: u32 = 6;
-
-/// Waits until one of `addresses` has stayed free, and returns those that have. Never returns if there are none.
-pub(super) async fn until_free(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let mut streaks: Vec<_> = addresses.into_iter().map(|address| (address, 0)).collect();
-    while !streaks.is_empty() {
-        tokio::time::sleep(RETRY_INTERVAL).await;
-        for (address, streak) in &mut streaks {
-            *streak = if Sockets::default().bind(*address).is_ok() { *streak + 1 } else { 0 };
-        }
-        let free: Vec<_> = streaks.iter().filter(|(_, streak)| *streak >= FREE_CHECKS).map(|(address, _)| *address).collect();
-        if !free.is_empty() {
-            return free;
-        }
-    }
-    std::future::pending().await
-}
 
 /// The address to bind. Only IPv4 sockets can move off port 53, because the redirect rules are IPv4-only.
 pub(super) fn address(ip: IpAddr, port: u16) -> SocketAddr {

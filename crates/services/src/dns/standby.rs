@@ -5,7 +5,7 @@
 //! | Holds the sockets and sleeps. | The agent kills it, or closes its end of the control socket. |
 //! | Serves from the catalog's journal. | The next agent has taken the sockets and sends [`QUIT`], or no task is left. |
 
-use super::{Context, serve::Server, sockets::Sockets};
+use super::{Context, MoveRequest, serve::Server, sockets::Sockets};
 use crate::journal;
 use std::{
     fs::{self, File},
@@ -18,7 +18,12 @@ use std::{
     process::{ExitCode, Stdio},
     time::Duration,
 };
-use tokio::{io::AsyncReadExt, process::Child, sync::watch, time::Instant};
+use tokio::{
+    io::AsyncReadExt,
+    process::Child,
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The standby runs as `floe dns-standby DIR`.
@@ -73,15 +78,14 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Supervises the standby. Returns `None` after `stop`, at which point the control socket closes and the standby takes over. If a
-    /// `change` of the sockets is due first, kills the standby so that it no longer holds them, and returns the change.
-    pub(super) async fn run<T>(
+    /// request to move the sockets arrives, kills the standby so that it no longer holds them, and returns the request.
+    pub(super) async fn run(
         mut self,
         mut context: watch::Receiver<Context>,
         mut predecessor: Option<PreviousStandby>,
-        change: impl Future<Output = T>,
+        moves: &mut mpsc::Receiver<MoveRequest>,
         stop: &CancellationToken,
-    ) -> Option<T> {
-        tokio::pin!(change);
+    ) -> Option<MoveRequest> {
         loop {
             let (is_last, current) = (stop.is_cancelled(), context.borrow_and_update().clone());
             if let Err(error) = self.reconcile(&current).await {
@@ -98,11 +102,11 @@ impl<'a> Supervisor<'a> {
             tokio::select! {
                 Ok(()) = context.changed() => {}
                 () = stop.cancelled() => {}
-                due = &mut change => {
+                Some(request) = moves.recv() => {
                     if let Err(error) = self.kill_standby().await {
                         tracing::warn!(%error, "failed to stop the DNS standby");
                     }
-                    return Some(due);
+                    return Some(request);
                 }
                 Some(_) = exited => {
                     self.standby = None;

@@ -282,7 +282,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn taken_dns_port_is_a_problem_until_it_is_free() {
+    fn taken_dns_port_is_reported_and_left_to_its_owner() {
         world(|world| {
             let other = UdpSocket::bind("0.0.0.0:53").unwrap();
             let agent = world.agent("n1").set(|c| c["notifications"] = json!({ "delay": "1s" })).start();
@@ -290,11 +290,13 @@ mod slow {
             let cause = eventually("the port is reported", problem)["Cause"].to_string();
             assert!(cause.contains(GATEWAY), "{cause}");
             drop(other);
+            // The other server's downtime.
+            std::thread::sleep(std::time::Duration::from_secs(40));
+            drop(UdpSocket::bind("0.0.0.0:53").expect("the other server can start again"));
+            assert!(agent.terminate().success());
+            agent.start();
             eventually("the problem ends", || problem().is_none().then_some(()));
             assert_eq!(resolve_in_task(&agent, "a", "bridge", "0a000001.addr.floe"), "10.0.0.1");
-            assert!(agent.terminate().success());
-            assert_eq!(lookup(GATEWAY, "0a000001.addr.floe"), Ok(Ipv4Addr::new(10, 0, 0, 1)), "the standby has the socket");
-            agent.start();
         });
     }
 }
