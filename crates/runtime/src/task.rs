@@ -152,7 +152,7 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
     if let Some(shim) = handle.shim.open()? {
         return Ok(Attached::Running(TaskProcess { handle: handle.clone(), shim, cgroup }));
     }
-    let exit = records::read::<ExitStatus>(&handle.dir.join(EXIT_FILE));
+    let exit = read_exit(&handle.dir);
     // Skip the cleanup if the directory was reused, because the cgroup then belongs to the task that runs there now.
     let is_current = TaskHandle::load(&handle.dir).ok().flatten().is_none_or(|current| current.shim == handle.shim);
     if is_current {
@@ -164,6 +164,19 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
         Ok(Some(status)) if is_current => Attached::Exited(status),
         _ => Attached::Lost { reason: lost_reason(handle)? },
     })
+}
+
+/// Reads a task's exit status. An external driver need not report an exit code with an OOM kill, and the task has failed even so. The
+/// agent decides that, because the shim may be of an earlier release.
+pub(crate) fn read_exit(dir: &Path) -> Result<Option<ExitStatus>, SystemError> {
+    let Some(mut status) = records::read::<ExitStatus>(&dir.join(EXIT_FILE))? else { return Ok(None) };
+    if status.oom_killed
+        && status.is_success()
+        && records::read::<TaskSpec>(&dir.join(TASK_FILE))?.is_some_and(|spec| spec.external.is_some())
+    {
+        status.error = Some("OOM Killed".to_owned());
+    }
+    Ok(Some(status))
 }
 
 fn lost_reason(TaskHandle { shim, dir, .. }: &TaskHandle) -> Result<String, SystemError> {
@@ -231,7 +244,7 @@ impl TaskProcess {
 
     /// The task's exit status. `None` while it runs, and permanently if the shim was killed (`reattach` then returns `Lost`).
     pub fn try_exit(&self) -> Option<ExitStatus> {
-        records::read(&self.handle.dir.join(EXIT_FILE)).ok().flatten()
+        read_exit(&self.handle.dir).ok().flatten()
     }
 
     /// Waits for the shim to exit. Returns `false` on timeout.

@@ -131,3 +131,18 @@ fn response_size_is_limited() {
     assert_eq!(driver.fingerprint().unwrap().problem.len(), half);
     assert!(driver.fingerprint().unwrap_err().to_string().contains("more than 262144 bytes"));
 }
+
+#[test]
+fn an_oom_kill_without_an_exit_code_fails_only_an_external_task() {
+    let dir = tempfile::tempdir().unwrap();
+    for (driver, oom_killed, is_success) in [(Driver::External, true, false), (Driver::External, false, true), (Driver::Exec, true, true)] {
+        let dirs = TaskDirs { alloc: "/a".into(), local: "/l".into(), secrets: "/s".into(), tmp: "/t".into() };
+        let mut spec = TaskSpec::new("x.y", driver, "", dirs, LogSpec::new("/logs", "y"));
+        let task = ExternalTask { driver: ExternalDriver { name: "d".to_owned(), socket: dir.path().join("s") }, config: [].into() };
+        spec.external = matches!(spec.driver, Driver::External).then_some(task);
+        records::write(&dir.path().join(records::TASK_FILE), &spec).unwrap();
+        records::write(&dir.path().join(records::EXIT_FILE), &records::ExitStatus { oom_killed, ..Default::default() }).unwrap();
+        let status = crate::task::read_exit(dir.path()).unwrap().unwrap();
+        assert_eq!((status.is_success(), status.oom_killed), (is_success, oom_killed), "{:?}", spec.driver);
+    }
+}

@@ -152,8 +152,6 @@ fn wait_for_exit(plan: &Plan<'_>, signals: &SignalFd) -> ExitStatus {
         });
         match state {
             Ok(TaskState::Exited { exit_code, signal, oom_killed, error }) => {
-                // A driver need not report an exit code with the kill, and the task has failed even so.
-                let error = error.or_else(|| oom_killed.then(|| "OOM Killed".to_owned()));
                 return ExitStatus { exit_code, signal, oom_killed, error, ..ExitStatus::default() };
             }
             Ok(TaskState::Unknown) => {
