@@ -91,6 +91,7 @@ kinds! {
     VolumeOperationStuck = "volume-operation-stuck" in "operation",
     VolumeDataMissing = "volume-data-missing" in "data",
     VolumeDiverged = "volume-diverged" in "data",
+    VolumeReleaseFailed = "volume-release-failed" in "release",
     RepositoryCheckFailed = "repository-check-failed" in "check",
     RepositoryPruneFailed = "repository-prune-failed" in "prune",
     NotificationFailed = "notification-failed" in "notifications",
@@ -125,6 +126,7 @@ impl Kind {
         Self::VolumeOperationStuck,
         Self::VolumeDataMissing,
         Self::VolumeDiverged,
+        Self::VolumeReleaseFailed,
     ];
 }
 

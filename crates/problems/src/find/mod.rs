@@ -7,6 +7,7 @@ mod batch;
 mod cluster;
 mod conditions;
 mod crashes;
+mod csi;
 mod deployments;
 pub mod host;
 mod ingress;
@@ -100,6 +101,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(replication::check(state, observed));
     found.extend(repository::check(state, observed));
     found.extend(scaling::check(state, &observed.scaling));
+    found.extend(csi::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));
     found

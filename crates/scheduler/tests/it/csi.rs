@@ -139,6 +139,35 @@ fn a_claim_waits_until_the_controller_has_detached_the_volume() {
 }
 
 #[test]
+fn a_failing_release_is_a_problem_until_it_succeeds() {
+    let is_reported = |w: &World| {
+        let found = floe_problems::find::in_cluster(&w.state, &floe_problems::Observations::default(), w.now);
+        found.iter().any(|finding| finding.problem.kind == "volume-release-failed")
+    };
+    let mut w = World::default().upgraded();
+    w.add_node(with_plugin(1, "a", 0));
+    register(&mut w, "data", |volume| volume.controller_required = true);
+    w.register(&csi_job(1, "single-node-writer", false));
+    w.process_due_evals();
+    let alloc = w.find_alloc("web.g[0]");
+    assert_eq!(claim(&mut w, &alloc), "done");
+    w.advance_clock(180);
+    assert!(!is_reported(&w), "the volume is in use");
+    w.report_alloc(&alloc, AllocClientStatus::Complete, None);
+    assert!(!is_reported(&w), "the node is unmounting it");
+    w.advance_clock(180);
+    assert!(is_reported(&w));
+    apply_action(&mut w, "data", CsiAction::Release { node: "n1".into(), alloc: alloc.id.clone() });
+    assert!(!is_reported(&w), "the controller is detaching it");
+    let create_index = w.state.csi_volumes().next().unwrap().attachments["n1"].create_index;
+    for error in ["refused", ""] {
+        let (state, context) = (AttachmentState::Detaching, StringMap::new());
+        apply_action(&mut w, "data", CsiAction::Report { node: "n1".into(), create_index, state, context, error: error.to_owned() });
+        assert_eq!(is_reported(&w), !error.is_empty());
+    }
+}
+
+#[test]
 fn detaching_without_a_controller_requires_force() {
     let mut w = with_lost_writer(false);
     for force in [false, true] {
