@@ -4,6 +4,7 @@ use crate::{Finding, Kind, finding::Object};
 use floe_model::{
     AllocId, Nanos, NodeId, NodeStatus, Timestamp,
     csi::{AttachmentState, CsiAttachment, CsiVolume},
+    ids::short,
     problem::{ObjectType, Severity},
 };
 use floe_state::State;
@@ -31,11 +32,11 @@ fn unreleased(state: &State, volume: &CsiVolume, now: Timestamp) -> Option<Findi
 /// Leaves out the plugin's error, because reading it needs a CSI permission.
 fn cause(state: &State, node: &NodeId, attachment: &CsiAttachment, now: Timestamp) -> Option<String> {
     if attachment.state == AttachmentState::Detaching && !attachment.error.is_empty() {
-        return Some(format!("Detaching it from node {} failed; floe volume status has the reason.", node.short()));
+        return Some(format!("Detaching it from node {} failed; floe volume status has the reason.", short(node.as_str())));
     }
     let is_overdue = |id: &AllocId| {
         state.alloc(id).is_none_or(|alloc| alloc.client_status.is_terminal() && now.since(Timestamp(alloc.modify_time)) > UNMOUNT_TIME)
     };
     (state.node(node)?.status == NodeStatus::Ready && attachment.claims.keys().any(is_overdue))
-        .then(|| format!("Node {} has not unmounted it after its allocation ended; see the agent's log.", node.short()))
+        .then(|| format!("Node {} has not unmounted it after its allocation ended; see the agent's log.", short(node.as_str())))
 }
