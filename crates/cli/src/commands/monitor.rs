@@ -162,7 +162,7 @@ impl<'a> Monitor<'a> {
     /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails.
     /// `submit_index` is the Raft index of the submission.
     async fn follow_allocs(&mut self, job: &Job, submit_index: u64, eval: &Evaluation) -> anyhow::Result<Outcome> {
-        let mut index = 0;
+        let (mut index, mut has_ended) = (0, false);
         loop {
             let has_next_batch = self.has_next_batch(job).await?;
             let response = self.client.job_allocations(&self.job, index, QUERY_WAIT).await?;
@@ -187,6 +187,11 @@ impl<'a> Monitor<'a> {
             let deployment = deployment.filter(|d| is_current(d) && !is_earlier(d));
             if deployment.is_none() && self.is_superseded(job).await? {
                 return Ok(Outcome::Failure);
+            }
+            // The allocations were read first, so they may lack the events that ended the deployment.
+            if !has_ended && deployment.as_ref().is_some_and(|d| d.status == DeploymentStatus::Failed) {
+                (index, has_ended) = (0, true);
+                continue;
             }
             match self.final_outcome(&current, deployment.as_ref()) {
                 Some(Outcome::Success) if deployment.is_none() && has_next_batch => {}
