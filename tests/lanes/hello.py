@@ -324,8 +324,7 @@ with subtest("a machine that lost its power runs what policies say, and nothing 
     machine.crash()
     machine.start()
     machine.wait_for_unit("multi-user.target")
-    # Whether a directory this new survives depends on the file system's last commit.
-    machine.succeed(f"rm -rf {DATA}/alloc/{once}", "systemctl start floe.service")
+    machine.succeed("systemctl start floe.service")
     answers()
 
     def runs_again(_last_try):

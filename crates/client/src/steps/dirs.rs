@@ -1,6 +1,6 @@
 //! Creates an allocation's directories. They stay until the allocation is garbage-collected.
 
-use super::step::{Hook, Preparation, Restoration, Step};
+use super::step::{Hook, Preparation, Step};
 use crate::host::Host;
 use floe_model::{AllocId, Allocation};
 use floe_node::{crash, paths::NodePaths, task_names};
@@ -24,23 +24,6 @@ impl Step for Dirs {
             let created = tokio::task::spawn_blocking(move || create_dirs(&host.paths, &alloc, source.as_ref())).await;
             crash::point("start: the folders are made");
             created.map_err(|e| e.to_string())?.map_err(|e| floe_errors::chain(&e))
-        })
-    }
-
-    /// Only sticky disks are synced, so a power cut can lose a new directory and keep the allocation's record.
-    fn restore<'a>(&'a self, restoration: &'a mut Restoration) -> Hook<'a> {
-        Box::pin(async move {
-            let (host, alloc) = (self.host.clone(), restoration.alloc.clone());
-            let created = tokio::task::spawn_blocking(move || {
-                // An empty sticky disk would be taken for the data.
-                let is_lost = !disk::is_sticky(&alloc) && !alloc.is_terminal() && !host.paths.alloc(&alloc.id).root.try_exists()?;
-                is_lost.then(|| create_dirs(&host.paths, &alloc, None)).transpose()
-            });
-            restoration.messages.push(match created.await.map_err(std::io::Error::other).flatten() {
-                Ok(None) => return,
-                Ok(Some(())) => "the allocation directory was missing, and was created again".to_owned(),
-                Err(error) => format!("failed to create the missing allocation directory: {error}"),
-            });
         })
     }
 }
@@ -71,7 +54,8 @@ fn create_dirs(paths: &NodePaths, alloc: &Allocation, data_source: Option<&Alloc
             create(&task_dir.join(dir), mode)?;
         }
     }
-    if disk::is_sticky(alloc) { fs::File::open(root)?.sync_all() } else { Ok(()) }
+    // Otherwise a power cut could keep the allocation's record and lose its directories.
+    fs::File::open(root)?.sync_all()
 }
 
 #[cfg(test)]
