@@ -66,12 +66,14 @@ mod slow {
 
     /// Runs a backup, and waits for the cluster snapshot that follows a volume's first one.
     fn back_up(world: &World, agent: &Agent, volume: &str) {
-        let ended = floe(world, agent, &["volume", "backup", "-json", volume]).json()["EndTime"].clone();
-        let ended: floe_model::Timestamp = serde_json::from_value(ended).unwrap();
-        wait_for_snapshots(agent, "the cluster's snapshot is saved", |status| {
-            let saved = serde_json::from_value::<floe_model::Timestamp>(status["LastSnapshotTime"].clone());
-            saved.is_ok_and(|saved| saved.0 / 1_000_000_000 >= ended.0 / 1_000_000_000)
-        });
+        let before = wait_for_first_snapshot(agent);
+        floe(world, agent, &["volume", "backup", volume]).ok();
+        wait_for_snapshots(agent, "the cluster's snapshot is saved", |status| status["Retained"].as_u64() > Some(before));
+    }
+
+    /// Waits for the snapshot that follows a cluster's first job, and returns the number of snapshots.
+    fn wait_for_first_snapshot(agent: &Agent) -> u64 {
+        agent.api().wait("a snapshot is saved", "/v1/operator/snapshot/status", |all| all[0]["Retained"].as_u64().filter(|n| *n > 0))
     }
 
     /// Starts PostgreSQL from a pushed image, on a dynamic volume, with its password in a variable.
@@ -205,6 +207,7 @@ mod slow {
             let job = writer("db", "files");
             old.api().submit(&job);
             wait_for_start(&old, &job, 1);
+            wait_for_first_snapshot(&old);
             floe(world, &old, &["job", "stop", "-purge", "db"]).ok();
             back_up(world, &old, "files");
             let earlier = snapshot_ids(world, &repository, "floe-cluster").pop().unwrap();
