@@ -76,6 +76,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (2_397_507_023, "after a restore, a new deployment never counted the allocations of the cancelled one"),
     (1_013_814_479, "a status report that a recovery had lost was never repeated"),
     (2_922_153_487, "a leader that had been demoted removed itself, and went on changing the membership"),
+    (3_241_736_726, "a joining server's proposal was refused, and its duplicate was applied"),
 ];
 
 fn env_number(name: &str) -> Option<u64> {

@@ -276,16 +276,18 @@ impl Consensus {
         }
     }
 
+    /// Records a forwarded proposal, and returns whether it has arrived before.
+    pub(crate) fn is_duplicate(&self, proposal: &Proposal) -> bool {
+        let is_first = self.inner.seen_proposals.lock().unwrap_or_else(PoisonError::into_inner).is_new(proposal.id);
+        !is_first && !fault_injection::is_on(Bug::DuplicateProposalApplied)
+    }
+
     /// Handles a forwarded proposal. If this server is not the leader, the sender is responsible for finding the leader.
     pub(crate) async fn handle_proposal(&self, proposal: Proposal) -> Result<ProposeResponse, DecodeError> {
         let command = PreparedCommand::from_bytes(proposal.command)?;
         let deadline = Duration::from_millis(proposal.within_ms);
         let end = deadline_in(deadline);
         let Ok(Ok(_permit)) = timeout_at(end, self.inner.in_flight.acquire()).await else { return Ok(ProposeResponse::Overloaded) };
-        let is_first = self.inner.seen_proposals.lock().unwrap_or_else(PoisonError::into_inner).is_new(proposal.id);
-        if !is_first && !fault_injection::is_on(Bug::DuplicateProposalApplied) {
-            return Ok(ProposeResponse::Unknown);
-        }
         Ok(match self.write_local(&command, end, deadline).await {
             Attempt::Done(Proposed { index, log_index, outcome }) => {
                 ProposeResponse::Done { log_index, answered: ApplyResult { index, outcome } }

@@ -2,7 +2,7 @@
 
 use super::{
     HandleError, Rpc,
-    wire::{Candidacy, ChangeRequest, Chunk, IncomingCall, Proposal, RemovalNotice, Response},
+    wire::{Candidacy, ChangeRequest, Chunk, IncomingCall, Proposal, ProposeResponse, RemovalNotice, Response},
 };
 use crate::{
     Consensus, ServerId, codec, leader_probe, raft_call,
@@ -86,6 +86,10 @@ async fn handle_forwarded(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
     match rpc {
         Rpc::Propose => {
             let call: IncomingCall<Proposal> = decode_and_validate(server, rpc, body).await?;
+            // This precedes every refusal, or one copy could be refused and the other applied.
+            if server.is_duplicate(&call.request) {
+                return encode_response(rpc, Response::Done(ProposeResponse::Unknown));
+            }
             if is_non_member(server, &call.from) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
