@@ -73,7 +73,7 @@ mod slow {
 
     /// Waits for the snapshot that follows a cluster's first job, and returns the number of snapshots.
     fn wait_for_first_snapshot(agent: &Agent) -> u64 {
-        agent.api().wait("a snapshot is saved", "/v1/operator/snapshot/status", |all| all[0]["Retained"].as_u64().filter(|n| *n > 0))
+        eventually("a snapshot is saved", || agent.api().get("/v1/operator/snapshot/status")[0]["Retained"].as_u64().filter(|n| *n > 0))
     }
 
     /// Starts PostgreSQL from a pushed image, on a dynamic volume, with its password in a variable.
