@@ -38,6 +38,8 @@ use tokio::sync::{Semaphore, watch};
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
+    /// The only term in which this handle writes, if it is bound to one.
+    term: Option<u64>,
 }
 
 struct Inner {
@@ -149,7 +151,7 @@ impl Consensus {
             tasks: Mutex::default(),
             _data: config.data.clone(),
         };
-        let consensus = Self { inner: Arc::new(inner) };
+        let consensus = Self { inner: Arc::new(inner), term: None };
         consensus.track_task(executor::spawn(leadership::track(consensus.clone(), sender)));
         consensus.track_task(executor::spawn(leader_probe::watch(consensus.clone())));
         consensus.track_task(executor::spawn(consensus.clone().run_compaction(compaction)));

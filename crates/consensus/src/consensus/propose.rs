@@ -85,6 +85,17 @@ impl SeenProposals {
 }
 
 impl Consensus {
+    /// A handle that proposes commands and membership changes only while this server leads in `term`, and so never forwards them.
+    #[must_use]
+    pub fn for_term(&self, term: u64) -> Self {
+        Self { inner: self.inner.clone(), term: Some(term) }
+    }
+
+    /// Whether this handle may write through `leader`.
+    pub(crate) fn may_write_to(&self, leader: &Leader) -> bool {
+        self.term.is_none_or(|term| matches!(leader, Leader::Local) && self.leadership().borrow().term == term)
+    }
+
     /// Proposes a command with the configured deadline. On success the entry is durable on a quorum and visible in this server's
     /// [`Consensus::view`], whichever server is the leader.
     ///
@@ -110,6 +121,7 @@ impl Consensus {
                 return Err(ProposeError::Stopped { command: name, reason });
             }
             let attempt = match search.leader(self) {
+                leader if !self.may_write_to(&leader) => return Err(ProposeError::NotLeading { command: name }),
                 Leader::Local => self.write_local(&command, search.end(), deadline).await,
                 Leader::Remote(leader) => self.forward_proposal(&leader, &command, &search, deadline).await,
                 Leader::Unknown => Attempt::NotAppended,
@@ -138,6 +150,7 @@ impl Consensus {
         let command = prepared(command, self.view().cluster_version())?;
         let _permit = self.permit(name, deadline).await?;
         let attempt = match self.leader() {
+            leader if !self.may_write_to(&leader) => Attempt::NotAppended,
             Leader::Local => self.write_local(&command, end, deadline).await,
             Leader::Remote(_) | Leader::Unknown => Attempt::NotAppended,
         };

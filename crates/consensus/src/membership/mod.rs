@@ -118,6 +118,7 @@ impl Consensus {
                 return Err(ChangeError::Stopped { change: change.to_string(), reason: reason.to_string() });
             }
             let response = match search.leader(self) {
+                leader if !self.may_write_to(&leader) => ChangeResponse::NotLeader,
                 Leader::Local => self.execute_change(&change, search.end()).await,
                 Leader::Remote(leader) => self.forward_change(&leader, &change, &search).await,
                 Leader::Unknown => ChangeResponse::NotLeader,

@@ -183,3 +183,16 @@ async fn an_interrupted_removal_is_completed_under_the_next_leader() {
     wait_for("three members", || (server.members().len() == 3).then_some(())).await;
     cluster.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handle_for_one_term_writes_nothing_after_it() {
+    let cluster = Cluster::bootstrap(&THREE).await;
+    let leader = cluster.leader().await;
+    let term = cluster.get(&leader).leadership().borrow().term;
+    cluster.get(&leader).for_term(term).propose(register_node("now")).await.unwrap();
+    for handle in [cluster.get(&leader).for_term(term - 1), cluster.get(&cluster.others(&leader)[0]).for_term(term)] {
+        assert!(matches!(handle.propose(register_node("late")).await, Err(ProposeError::NotLeading { .. })));
+        assert!(matches!(handle.propose_as_leader(register_node("late")).await, Err(ProposeError::NotLeading { .. })));
+    }
+    cluster.close().await;
+}
