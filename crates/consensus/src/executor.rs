@@ -143,6 +143,14 @@ pub fn blocking_retryable<T: Send + 'static>(
     async { done.await?.ok_or(TaskError { is_panic: true }) }
 }
 
+/// Runs `future`, and returns `None` if it panics. In a simulation the panic goes on, so that it fails the run.
+pub async fn catch_panic<F: Future>(future: F) -> Option<F::Output> {
+    match futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(future)).await {
+        Err(panic) if simulated_executor().is_some() => std::panic::resume_unwind(panic),
+        result => result.ok(),
+    }
+}
+
 /// A random number that is not part of the replicated state, for example for election timeouts.
 pub(crate) fn random() -> u64 {
     match simulated_executor() {

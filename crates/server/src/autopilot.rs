@@ -1,56 +1,59 @@
-//! The autopilot task. On the leader, it monitors the other servers, promotes caught-up learners to voters, and removes dead servers.
+//! Monitors the other servers, promotes caught-up learners to voters, and removes dead servers.
 
+use crate::{
+    Server,
+    controller::{Controller, Next, Pass},
+};
 use floe_consensus::{Consensus, executor};
-use floe_control::autopilot::{Action, Autopilot, Config, Health, Observation, ServerStats};
+use floe_control::autopilot::{Action, Autopilot, Observation, ServerStats};
 use floe_model::Nanos;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::time::Instant;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A longer gap between two polls means that this server stalled, so missing contact says nothing about its peers.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// Server health as last observed by the leader; `None` on other servers.
-pub(crate) type LatestHealth = watch::Receiver<Option<Health<String>>>;
-
-pub(crate) fn start(consensus: &Consensus, config: Config, stop: &CancellationToken, tasks: &TaskTracker) -> LatestHealth {
-    let (health_tx, latest) = watch::channel(None);
-    drop(executor::spawn(tasks.track_future(run(consensus.clone(), config, health_tx, stop.clone()))));
-    latest
+pub(crate) struct Membership {
+    autopilot: Autopilot<String>,
+    last_pass: Instant,
 }
 
-async fn run(consensus: Consensus, config: Config, health_tx: watch::Sender<Option<Health<String>>>, stop: CancellationToken) {
-    let mut autopilot = Autopilot::new(config.clone());
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        let wait_start = tokio::time::Instant::now();
-        if stop.run_until_cancelled(tick.tick()).await.is_none() {
-            return;
+impl Membership {
+    pub(crate) fn new(server: &Server) -> Self {
+        Self { autopilot: Autopilot::new(server.config().autopilot.clone()), last_pass: Instant::now() }
+    }
+}
+
+impl Controller for Membership {
+    type Context = Server;
+    const NAME: &str = "autopilot";
+    const PERIOD: Duration = Duration::from_secs(1);
+
+    async fn pass(&mut self, server: &Server) -> Pass {
+        if self.last_pass.elapsed() > STALL_THRESHOLD {
+            *self = Self::new(server);
         }
-        if wait_start.elapsed() > STALL_THRESHOLD {
-            autopilot = Autopilot::new(config.clone());
-        }
-        let Some(observation) = observe(&consensus) else {
-            // Not the leader: discard earlier observations, which go stale while another server leads.
-            autopilot = Autopilot::new(config.clone());
-            health_tx.send_replace(None);
-            continue;
+        let (health, action) = self.autopilot.observe(&observe(server.consensus()));
+        server.set_servers_health(Some(health));
+        let result = match action {
+            // A membership change has two steps, so it must outlive a cancelled pass.
+            Some(action) => executor::spawn(execute(server.consensus().clone(), action)).await.map_err(|error| error.to_string())?,
+            None => Ok(Next::Idle),
         };
-        let (health, action) = autopilot.observe(&observation);
-        health_tx.send_replace(Some(health));
-        if let Some(action) = action {
-            execute(&consensus, action).await;
-        }
+        self.last_pass = Instant::now();
+        result
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (Self::PERIOD, Self::PERIOD)
+    }
+
+    async fn end(server: &Server) {
+        server.set_servers_health(None);
     }
 }
 
-/// Returns this server's view of the Raft members, or `None` if it is not the leader.
-fn observe(consensus: &Consensus) -> Option<Observation<String>> {
-    if !consensus.leadership().borrow().is_leader {
-        return None;
-    }
+fn observe(consensus: &Consensus) -> Observation<String> {
     let status = consensus.status();
     let nanos = |d: Duration| Nanos(i64::try_from(d.as_nanos()).unwrap_or(i64::MAX));
     let peers = status.peers.iter().map(|peer| ServerStats {
@@ -62,10 +65,10 @@ fn observe(consensus: &Consensus) -> Option<Observation<String>> {
         matched: peer.matched.map(|at| at.index),
     });
     let servers = peers.collect();
-    Some(Observation { now: consensus.now(), leader: status.id.to_string(), last_index: status.last_log_index.unwrap_or(0), servers })
+    Observation { now: consensus.now(), leader: status.id.to_string(), last_index: status.last_log_index.unwrap_or(0), servers }
 }
 
-async fn execute(consensus: &Consensus, action: Action<String>) {
+async fn execute(consensus: Consensus, action: Action<String>) -> Pass {
     let result = match action.clone() {
         Action::Promote(id) => consensus.promote(id.into()).await,
         Action::Remove(id) => consensus.remove(id.into()).await,
@@ -73,6 +76,7 @@ async fn execute(consensus: &Consensus, action: Action<String>) {
     match (result, action) {
         (Ok(()), Action::Promote(id)) => tracing::info!(server = id, "promoted a server to voter"),
         (Ok(()), Action::Remove(id)) => tracing::info!(server = id, "a dead server was removed from the cluster"),
-        (Err(error), action) => tracing::warn!(?action, %error, "autopilot failed to change the Raft membership; retrying"),
+        (Err(error), _) => return Err(format!("autopilot failed to change the Raft membership: {error}")),
     }
+    Ok(Next::Idle)
 }

@@ -32,6 +32,8 @@ mod autopilot;
 mod autoscaler;
 mod backup;
 mod client_runtime;
+mod controller;
+mod controllers;
 mod csi;
 mod federation;
 pub mod floating_ip;

@@ -1,33 +1,28 @@
-//! The CA rotation task. On the leader, it advances a rotation to the next step as soon as every agent has completed the current one.
+//! Advances a CA rotation to the next step as soon as every agent has completed the current one.
 
-use floe_consensus::Consensus;
+use crate::{
+    Server,
+    controller::{Controller, Next, Pass},
+};
 use floe_control::rotation::pending;
 use floe_state::Command;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-/// How often to check for pending agents.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) struct Rotation;
 
-pub(crate) async fn run(consensus: Consensus, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(tick.tick()).await.is_some() {
-        if consensus.leadership().borrow().is_leader {
-            advance(&consensus).await;
+impl Controller for Rotation {
+    type Context = Server;
+    const NAME: &str = "ca-rotation";
+    const PERIOD: Duration = Duration::from_secs(1);
+
+    async fn pass(&mut self, server: &Server) -> Pass {
+        let (state, members) = (server.view(), server.consensus().members());
+        let is_complete = pending(&state, members.iter().map(|member| member.id.as_str())).is_some_and(|agents| agents.is_empty());
+        if let Some(cas) = state.ca_state().filter(|_| is_complete) {
+            let advanced = server.consensus().propose(Command::AdvanceRotation { round: cas.round }).await;
+            advanced.map_err(|error| format!("failed to advance CA rotation: {error}"))?;
+            tracing::info!(step = ?cas.rotation.as_ref().map(|r| r.step), "completed a CA rotation step");
         }
-    }
-}
-
-async fn advance(consensus: &Consensus) {
-    let state = consensus.view();
-    let members = consensus.members();
-    let Some(cas) = state.ca_state() else { return };
-    if pending(&state, members.iter().map(|member| member.id.as_str())).is_none_or(|agents| !agents.is_empty()) {
-        return;
-    }
-    match consensus.propose(Command::AdvanceRotation { round: cas.round }).await {
-        Ok(_) => tracing::info!(step = ?cas.rotation.as_ref().map(|r| r.step), "completed a CA rotation step"),
-        Err(error) => tracing::warn!(%error, "failed to advance CA rotation; retrying"),
+        Ok(Next::Idle)
     }
 }

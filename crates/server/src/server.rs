@@ -3,9 +3,9 @@
 pub(crate) mod events;
 
 use crate::{
-    autopilot::LatestHealth,
     autoscaler::{self, AutoscalerConfig},
     backup::{SnapshotAgents, SnapshotConfig, SnapshotStatus},
+    controller::{Context, Supervisor},
     federation::{self, Federation, FederationAddress},
     keyring::RootKeys,
     leader::{self, LeaderHandle},
@@ -16,7 +16,7 @@ use crate::{
     volume_operations::{self, Backups},
     worker,
 };
-use floe_consensus::{Consensus, ProposeError, executor};
+use floe_consensus::{Consensus, ProposeError};
 use floe_control::{
     autopilot::{self, Health},
     garbage::Thresholds,
@@ -32,7 +32,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::{Semaphore, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 /// Server configuration.
 #[derive(Clone, Debug)]
@@ -112,6 +112,19 @@ pub enum ServerError {
 #[derive(Clone)]
 pub struct Server {
     inner: Arc<Inner>,
+    consensus: Consensus,
+}
+
+impl Context for Server {
+    fn consensus(&self) -> &Consensus {
+        &self.consensus
+    }
+    fn supervisor(&self) -> &Supervisor {
+        &self.inner.supervisor
+    }
+    fn for_term(&self, term: u64) -> Self {
+        Self { inner: self.inner.clone(), consensus: self.consensus.for_term(term) }
+    }
 }
 
 /// The number and total duration of the writes that went through [`Server::propose`].
@@ -129,12 +142,11 @@ impl WriteStats {
 
 struct Inner {
     config: ServerConfig,
-    consensus: Consensus,
     events: events::EventLog,
     leader: LeaderHandle,
     reports: Reports,
     join_handler: Option<JoinHandler>,
-    health: LatestHealth,
+    health: watch::Sender<Option<Health<String>>>,
     snapshots: SnapshotAgents,
     keks: RwLock<Option<Arc<Keks>>>,
     root_keys: RootKeys,
@@ -151,8 +163,7 @@ struct Inner {
     uploads: OnceLock<Arc<Uploads>>,
     backups: Backups,
     federation: Federation,
-    stop: CancellationToken,
-    tasks: TaskTracker,
+    supervisor: Supervisor,
 }
 
 impl Server {
@@ -160,25 +171,22 @@ impl Server {
     ///
     /// `join_handler` admits other machines. Without one, the server runs without TLS, on loopback.
     pub fn start(config: ServerConfig, consensus: Consensus, join_handler: Option<JoinHandler>) -> Self {
-        let stop = CancellationToken::new();
-        let tasks = TaskTracker::new();
-        let events = events::start(consensus.clone(), stop.clone(), &tasks);
-        let leader = leader::start(&config, &consensus, &stop, &tasks);
-        let reports = reports::start(consensus.clone(), &stop, &tasks);
-        let workers = RwLock::new(worker::Pool::start((config.workers.max(1), JobType::ALL.into()), &consensus, &leader, &stop, &tasks));
-        drop(executor::spawn(tasks.track_future(crate::rotation::run(consensus.clone(), stop.clone()))));
-        let health = crate::autopilot::start(&consensus, config.autopilot.clone(), &stop, &tasks);
+        let supervisor = Supervisor::default();
+        let Supervisor { stop, tasks, .. } = &supervisor;
+        let events = events::start(consensus.clone(), stop.clone(), tasks);
+        let leader = leader::start(&config, &consensus, stop, tasks);
+        let reports = reports::start(consensus.clone(), stop, tasks);
+        let workers = RwLock::new(worker::Pool::start((config.workers.max(1), JobType::ALL.into()), &consensus, &leader, stop, tasks));
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
         let (root_keys, plan_permits) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
         let inner = Inner {
             federation: Federation::new(config.region.clone(), consensus.clone()),
             config,
-            consensus,
             events,
             leader,
             reports,
             join_handler,
-            health,
+            health: watch::Sender::default(),
             snapshots,
             keks,
             root_keys,
@@ -194,18 +202,18 @@ impl Server {
             notifications: watch::Sender::default(),
             uploads: OnceLock::new(),
             backups: Backups::default(),
-            stop,
-            tasks,
+            supervisor,
         };
-        let server = Server { inner: Arc::new(inner) };
-        drop(executor::spawn(server.inner.tasks.track_future(crate::keyring::run(server.clone()))));
+        let server = Server { inner: Arc::new(inner), consensus };
+        crate::controllers::start(&server);
         server.configure_snapshots(server.config().snapshots.clone());
         server
     }
 
     /// Replaces the configuration of scheduled snapshots. `None` disables them.
     pub fn configure_snapshots(&self, config: Option<SnapshotConfig>) {
-        self.inner.snapshots.reconfigure(self, &self.inner.tasks, config);
+        self.inner.snapshots.reconfigure(config);
+        self.supervisor().reloaded.send_replace(());
     }
 
     pub(crate) fn snapshot_agents(&self) -> &SnapshotAgents {
@@ -214,18 +222,18 @@ impl Server {
 
     /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn start_autoscaler(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
-        self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
+        self.supervisor().tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
 
     /// Starts the problem monitor, which acts whenever this server leads. It reaches other machines through `agent`.
     pub fn start_problem_monitor(&self, agent: crate::http::Agent) {
-        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
+        self.supervisor().tasks.spawn(self.supervisor().stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
     }
 
     /// Starts storing the blobs of uploads in `dir`. Tagged images are kept for `retention` after their last use.
     pub fn start_uploads(&self, dir: std::path::PathBuf, peers: crate::peers::Peers, retention: Option<floe_model::Nanos>) {
         let uploads = self.inner.uploads.get_or_init(|| Arc::new(Uploads::new(dir, self.consensus().clone(), peers, retention)));
-        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(uploads::run(uploads.clone())));
+        self.supervisor().tasks.spawn(self.supervisor().stop.clone().run_until_cancelled_owned(uploads::run(uploads.clone())));
     }
 
     pub(crate) fn uploads(&self) -> Result<&Arc<Uploads>, uploads::StoreError> {
@@ -278,17 +286,19 @@ impl Server {
 
     /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
     pub fn start_csi_attacher(&self, agent: crate::http::Agent) {
-        self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
+        self.supervisor().tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
     }
 
     /// Starts running volume backups, restores and moves whenever this server leads. It reaches nodes through `agent`.
     pub fn start_volume_operations(&self, agent: crate::http::Agent) {
-        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(volume_operations::run(self.clone(), agent)));
+        self.supervisor()
+            .tasks
+            .spawn(self.supervisor().stop.clone().run_until_cancelled_owned(volume_operations::run(self.clone(), agent)));
     }
 
     /// Starts the links with other regions, whose requests `agent` serves.
     pub fn start_federation(&self, agent: crate::http::Agent, address: FederationAddress) {
-        let Inner { federation, stop, tasks, .. } = &*self.inner;
+        let Inner { federation, supervisor: Supervisor { stop, tasks, .. }, .. } = &*self.inner;
         federation.configure(&agent.security, address);
         tasks.spawn(federation::maintenance::run(self.clone(), agent));
         tasks.spawn(federation::replication::run(self.clone(), stop.clone()));
@@ -325,11 +335,11 @@ impl Server {
     }
     /// The server's Raft handle.
     pub fn consensus(&self) -> &Consensus {
-        &self.inner.consensus
+        &self.consensus
     }
     /// The newest state that this server has applied.
     pub fn view(&self) -> State {
-        self.inner.consensus.view()
+        self.consensus.view()
     }
     /// This server's wall clock time. It may go backwards.
     pub(crate) fn now(&self) -> Timestamp {
@@ -337,11 +347,11 @@ impl Server {
     }
     /// Whether this server is the leader and has applied everything committed before its term.
     pub(crate) fn is_leader(&self) -> bool {
-        self.inner.consensus.leadership().borrow().is_leader
+        self.consensus.leadership().borrow().is_leader
     }
     /// The RPC addresses of the cluster's servers, as known to this one.
     pub(crate) fn rpc_addresses(&self) -> Vec<String> {
-        self.inner.consensus.members().into_iter().map(|m| m.address.rpc).collect()
+        self.consensus.members().into_iter().map(|m| m.address.rpc).collect()
     }
     pub(crate) fn events(&self) -> &events::EventLog {
         &self.inner.events
@@ -353,6 +363,9 @@ impl Server {
     pub(crate) fn servers_health(&self) -> Option<Health<String>> {
         self.inner.health.borrow().clone()
     }
+    pub(crate) fn set_servers_health(&self, health: Option<Health<String>>) {
+        self.inner.health.send_replace(health);
+    }
     /// The label and status of each snapshot target.
     pub(crate) fn snapshots(&self) -> Vec<(&'static str, SnapshotStatus)> {
         self.inner.snapshots.statuses()
@@ -363,8 +376,8 @@ impl Server {
     }
     /// Waits until this server, as the leader, has polled the servers' health.
     pub(crate) async fn wait_for_servers_health(&self) -> Option<Health<String>> {
-        let mut health = self.inner.health.clone();
-        health.wait_for(Option::is_some).await.ok().and_then(|h| h.clone())
+        let mut health = self.inner.health.subscribe();
+        self.stopping().run_until_cancelled(health.wait_for(Option::is_some)).await?.ok().and_then(|h| h.clone())
     }
     /// This server's decrypted root keys.
     pub(crate) fn root_keys(&self) -> &RootKeys {
@@ -384,10 +397,10 @@ impl Server {
         self.inner.workers.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
     pub(crate) fn replace_workers(&self, count: usize, types: Arc<[JobType]>) {
-        let Inner { consensus, leader, stop, tasks, workers, .. } = &*self.inner;
+        let Inner { leader, supervisor: Supervisor { stop, tasks, .. }, workers, .. } = &*self.inner;
         let mut pool = workers.write().unwrap_or_else(PoisonError::into_inner);
         pool.stop.cancel();
-        *pool = worker::Pool::start((count, types), consensus, leader, stop, tasks);
+        *pool = worker::Pool::start((count, types), &self.consensus, leader, stop, tasks);
     }
     pub(crate) fn join_handler(&self) -> Option<&JoinHandler> {
         self.inner.join_handler.as_ref()
@@ -396,7 +409,7 @@ impl Server {
         &self.inner.reports
     }
     pub(crate) fn stopping(&self) -> &CancellationToken {
-        &self.inner.stop
+        &self.supervisor().stop
     }
 
     /// Proposes a command and waits until it is applied locally.
@@ -405,7 +418,7 @@ impl Server {
     /// If the command was not committed, or the state machine refused it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Outcome), ServerError> {
         let started = Instant::now();
-        let proposed = self.inner.consensus.propose(command).await?;
+        let proposed = self.consensus.propose(command).await?;
         self.inner.writes.lock().unwrap_or_else(PoisonError::into_inner).add(started.elapsed());
         let (index, outcome) = match proposed.outcome {
             Outcome::Repeated { index, outcome } => (index, *outcome),
@@ -435,14 +448,14 @@ impl Server {
     /// Ends the leader's loops and all waits for state changes. The state remains readable. Call it before closing the ports, so that an
     /// unreachable leader does not mark its nodes down.
     pub fn begin_shutdown(&self) {
-        self.inner.stop.cancel();
+        self.supervisor().stop.cancel();
     }
 
     /// Stops the server's tasks, and flushes and closes the Raft log.
     pub async fn stop(&self) {
-        self.inner.stop.cancel();
-        self.inner.tasks.close();
-        self.inner.tasks.wait().await;
-        self.inner.consensus.shutdown().await;
+        self.supervisor().stop.cancel();
+        self.supervisor().tasks.close();
+        self.supervisor().tasks.wait().await;
+        self.consensus.shutdown().await;
     }
 }

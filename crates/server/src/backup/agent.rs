@@ -7,7 +7,10 @@ use super::{
     SaveError, repository, save,
     target::{BackupScope, Target, TargetError},
 };
-use crate::Server;
+use crate::{
+    Server,
+    controller::{Controller, DAY, NEVER, Next, Pass},
+};
 use bytes::Bytes;
 use floe_control::snapshots::{Backup, Schedule};
 use floe_model::{Nanos, Timestamp, volume_operation::VolumeKey};
@@ -18,7 +21,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum time between two listings of the target, so that backups deleted by an operator are noticed.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,6 +43,7 @@ pub struct SnapshotConfig {
 }
 
 /// Where one agent saves.
+#[derive(Clone, Debug, PartialEq)]
 enum Destination {
     Files(Target),
     /// With its location.
@@ -115,6 +118,20 @@ struct SharedStatus {
     status: Arc<Mutex<SnapshotStatus>>,
 }
 
+impl PartialEq for SharedStatus {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.status, &other.status)
+    }
+}
+
+/// One target of one configuration.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Assignment {
+    target: Destination,
+    schedule: Schedule,
+    status: SharedStatus,
+}
+
 impl SharedStatus {
     fn new(label: &'static str) -> Self {
         Self { label, status: Arc::default() }
@@ -155,15 +172,13 @@ pub(crate) struct SnapshotAgents {
 #[derive(Debug, Default)]
 struct Running {
     config: Option<SnapshotConfig>,
-    statuses: Vec<SharedStatus>,
-    /// Stops the running agents.
-    stop: CancellationToken,
+    assignments: Vec<Assignment>,
 }
 
 impl SnapshotAgents {
     /// Returns each target's label and status.
     pub(crate) fn statuses(&self) -> Vec<(&'static str, SnapshotStatus)> {
-        self.lock().statuses.iter().map(SharedStatus::get).collect()
+        self.lock().assignments.iter().map(|assignment| assignment.status.get()).collect()
     }
 
     pub(crate) fn interval(&self) -> Nanos {
@@ -174,19 +189,17 @@ impl SnapshotAgents {
         self.lock().config.as_ref().map(|config| config.schedule.clone())
     }
 
-    /// Restarts the agents with a new configuration. Does nothing if it is unchanged.
-    pub(crate) fn reconfigure(&self, server: &Server, tasks: &TaskTracker, config: Option<SnapshotConfig>) {
+    /// Replaces the configuration. Does nothing if it is unchanged.
+    pub(crate) fn reconfigure(&self, config: Option<SnapshotConfig>) {
         let mut running = self.lock();
         if running.config == config {
             return;
         }
-        running.stop.cancel();
-        *running = Running { stop: server.stopping().child_token(), config: config.clone(), statuses: Vec::new() };
+        *running = Running { config: config.clone(), assignments: Vec::new() };
         let Some(SnapshotConfig { targets, repository, schedule }) = config else { return };
         for target in targets.into_iter().map(Destination::Files).chain(repository.map(Destination::Repository)) {
             let status = SharedStatus::new(target.label());
-            running.statuses.push(status.clone());
-            tasks.spawn(run(server.clone(), target, schedule.clone(), status, running.stop.clone()));
+            running.assignments.push(Assignment { target, schedule: schedule.clone(), status });
         }
     }
 
@@ -195,59 +208,65 @@ impl SnapshotAgents {
     }
 }
 
-/// Runs until `stop` is cancelled. A backup in progress is abandoned; the next one cleans up its partial data.
-async fn run(server: Server, target: Destination, schedule: Schedule, status: SharedStatus, stop: CancellationToken) {
-    stop.run_until_cancelled(Agent { server, target, schedule, status, saved: None }.run()).await;
-}
-
-/// The snapshot agent of one target.
-struct Agent {
+/// The snapshot agent of one target. If a backup is cancelled, the next one cleans up its partial data.
+pub(crate) struct SnapshotAgent {
     server: Server,
     target: Destination,
     schedule: Schedule,
     status: SharedStatus,
     /// The landmarks of the repository's newest snapshot, if this server has seen them in its current term.
     saved: Option<Landmarks>,
+    /// For the repository, the landmarks at the start of the last pass.
+    seen: Option<Landmarks>,
 }
 
-impl Agent {
-    async fn run(mut self) {
-        let mut leadership = self.server.consensus().leadership();
+impl Controller for SnapshotAgent {
+    type Context = Server;
+    const NAME: &str = "snapshots";
+    const PERIOD: Duration = NEVER;
+    const DEADLINE: Duration = DAY;
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, server: &Server) -> Pass {
         let is_repository = matches!(self.target, Destination::Repository(_));
-        let max_delay = if is_repository { MAX_REPOSITORY_POLL_INTERVAL } else { MAX_POLL_INTERVAL };
-        loop {
-            let (is_leader, landmarks) = (leadership.borrow_and_update().is_leader, Landmarks::of(&self.server));
-            let delay = if is_leader { self.step().await } else { Duration::MAX };
-            if !is_leader {
-                self.saved = None;
-                self.status.update(|s| s.last = None);
-            }
-            tokio::select! {
-                changed = leadership.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(delay.min(max_delay)), if is_leader => {}
-                () = landmarks.passed(&self.server), if is_leader && is_repository => {}
-            }
+        self.seen = is_repository.then(|| Landmarks::of(server));
+        let delay = self.save_if_due().await.map_err(|error| {
+            let error = floe_errors::chain(&error);
+            self.status.update(|s| (s.failures, s.error) = (s.failures + 1, error.clone()));
+            format!("failed to save a snapshot to {}: {error}", self.target)
+        })?;
+        self.status.update(|s| s.error.clear());
+        Ok(Next::After(delay.min(if is_repository { MAX_REPOSITORY_POLL_INTERVAL } else { MAX_POLL_INTERVAL })))
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        let pause = RETRY_DELAY.min(self.schedule.interval.to_std());
+        (pause, pause)
+    }
+
+    async fn woken(&mut self, server: &Server) {
+        match &self.seen {
+            Some(landmarks) => landmarks.passed(server).await,
+            None => std::future::pending().await,
         }
     }
 
-    /// Saves a backup if one is due. Returns how long to sleep.
-    async fn step(&mut self) -> Duration {
-        let result = self.try_step().await;
-        let target = &self.target;
-        match result {
-            Ok(delay) => {
-                self.status.update(|s| s.error.clear());
-                delay
-            }
-            Err(error) => {
-                self.status.update(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
-                tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
-                RETRY_DELAY.min(self.schedule.interval.to_std())
-            }
-        }
+    async fn end(server: &Server) {
+        Self::targets(server).iter().for_each(|assignment| assignment.status.update(|s| s.last = None));
+    }
+}
+
+impl SnapshotAgent {
+    pub(crate) fn targets(server: &Server) -> Vec<Assignment> {
+        server.snapshot_agents().lock().assignments.clone()
     }
 
-    async fn try_step(&mut self) -> Result<Duration, AgentError> {
+    pub(crate) fn new(server: &Server, Assignment { target, schedule, status }: Assignment) -> Self {
+        Self { server: server.clone(), target, schedule, status, saved: None, seen: None }
+    }
+
+    /// Returns the time until the next backup.
+    async fn save_if_due(&mut self) -> Result<Duration, AgentError> {
         let cluster = self.server.consensus().cluster().ok_or(SaveError::NoCluster)?.to_string();
         let scope = BackupScope { schedule: self.schedule.clone(), cluster };
         let retained = match (&self.target, self.server.backups().repository()) {

@@ -10,7 +10,7 @@ mod target;
 mod tokens;
 
 pub use agent::SnapshotConfig;
-pub(crate) use agent::{SnapshotAgents, SnapshotStatus};
+pub(crate) use agent::{SnapshotAgent, SnapshotAgents, SnapshotStatus};
 pub(crate) use recover::{RecoverError, recover, status as recovery_status};
 pub(crate) use repository::{check_owner, clusters_in, expired_snapshots};
 pub use restore::{RestoreError, restore, restore_in_chunks};

@@ -1,7 +1,11 @@
 //! Root key maintenance on the leader, as decided by [`floe_control::keyring`].
 
-use super::{NO_KEK, RETRY_INTERVAL};
-use crate::{Server, server::ServerError};
+use super::{NO_KEK, POLL_INTERVAL, RETRY_INTERVAL};
+use crate::{
+    Server,
+    controller::{Controller, Next, Pass, idle_unless},
+    server::ServerError,
+};
 use floe_control::keyring::{LocalKeys, Step, steps, without_signing_key};
 use floe_keyring::{DecryptError, EncryptError, KekError, Keks, RootKey};
 use floe_model::keyring::{KeyId, SigningAlgorithm};
@@ -10,8 +14,7 @@ use floe_state::{
     keyring::{Activation, EncryptedCa, KeyringChange, NewKey, ca_key_context},
     variables::{Reencrypted, VariableChange},
 };
-use std::sync::Arc;
-use tokio::time::Instant;
+use std::{sync::Arc, time::Duration};
 
 /// Approximate size limit of a log entry of re-encrypted variables.
 const BATCH_BYTES: usize = 256 << 10;
@@ -95,46 +98,35 @@ async fn propose(server: &Server, change: KeyringChange) -> Result<u64, KeyringE
     Ok(server.propose(Command::Keyring(Box::new(change))).await?.0)
 }
 
-/// Maintenance state. It is kept across leadership changes, so that the same error is not logged twice.
-#[derive(Debug, Default)]
-pub(super) struct Maintainer {
-    last_error: String,
-    /// The time of the last failure.
-    failed_at: Option<Instant>,
-}
+pub(crate) struct Maintainer;
 
-impl Maintainer {
-    /// Runs the steps that are due. Backs off after a failure, so that key providers are not flooded with wrap requests.
-    pub(super) async fn poll(&mut self, server: &Server) {
+impl Controller for Maintainer {
+    type Context = Server;
+    const NAME: &str = "keyring";
+    const PERIOD: Duration = POLL_INTERVAL;
+
+    async fn pass(&mut self, server: &Server) -> Pass {
         let state = server.view();
         let probe = Command::Keyring(Box::new(KeyringChange::Publish { id: KeyId::default() }));
-        if state.cluster_version() < probe.since() || self.failed_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
-            return;
+        if state.cluster_version() < probe.since() || !server.root_keys().has_attempted(&state) {
+            return Ok(Next::Idle);
         }
         let kek_ids = keks(server).map(|keks| keks.ids()).unwrap_or_default();
         let signers = server.join_handler().map(|handler| handler.signers().all()).unwrap_or_default();
         let ca_certificates: Vec<Vec<u8>> = signers.iter().map(|ca| ca.certificate().to_vec()).collect();
         let decrypted = server.root_keys().ids();
         let local_keys = LocalKeys { keks: &kek_ids, unwrapped: &decrypted, cas: &ca_certificates };
-        let mut message = String::new();
+        let mut errors = Vec::new();
         for step in steps(&state, &local_keys, server.consensus().now(), server.config().keyring) {
-            if let Err(error) = run_step(server, step).await {
-                message = error.to_string();
-                self.record_failure(&message);
-            }
+            errors.extend(run_step(server, step).await.err().map(|error| error.to_string()));
         }
-        if let Err(error) = add_signing_keys(server).await {
-            message = error.to_string();
-            self.record_failure(&message);
-        }
-        self.last_error = message;
+        errors.extend(add_signing_keys(server).await.err().map(|error| error.to_string()));
+        idle_unless(&errors).map_err(|error| format!("root key maintenance failed: {error}"))
     }
 
-    fn record_failure(&mut self, error: &str) {
-        self.failed_at = Some(Instant::now());
-        if error != self.last_error {
-            tracing::warn!(error, "root key maintenance failed; retrying");
-        }
+    /// Long, so that key providers are not flooded with wrap requests.
+    fn backoff(&self) -> (Duration, Duration) {
+        (RETRY_INTERVAL, RETRY_INTERVAL)
     }
 }
 

@@ -1,14 +1,16 @@
-//! This server's decrypted root keys, and the keyring task. On every server the task decrypts keys as they appear in the state. On the
-//! leader it also performs the maintenance that [`floe_control::keyring`] decides on.
+//! This server's decrypted root keys. Every server decrypts keys as they appear in the state, and the leader maintains them.
 //!
 //! A server that cannot decrypt a key continues with everything that does not need it. It reports the problem in its log, its health, a
 //! metric and the key list.
 
 mod maintenance;
 
-pub(crate) use maintenance::{KeyringError, create_root_key};
+pub(crate) use maintenance::{KeyringError, Maintainer, create_root_key};
 
-use crate::Server;
+use crate::{
+    Server,
+    controller::{Controller, Next, Pass},
+};
 use floe_keyring::{Keks, RootKey};
 use floe_model::keyring::KeyId;
 use floe_state::{State, keyring::WrappedKey};
@@ -69,10 +71,13 @@ impl RootKeys {
 
     /// Waits until decryption has been attempted for every key in `state`.
     pub(crate) async fn wait_for_attempts(&self, state: &State) {
-        let is_new = |id: &KeyId| self.read(|cache| !cache.decrypted.contains_key(id) && !cache.failed.contains_key(id));
-        while state.root_keys().any(|key| is_new(&key.id)) {
+        while !self.has_attempted(state) {
             tokio::time::sleep(WAIT_INTERVAL).await;
         }
+    }
+
+    fn has_attempted(&self, state: &State) -> bool {
+        self.read(|cache| state.root_keys().all(|key| cache.decrypted.contains_key(&key.id) || cache.failed.contains_key(&key.id)))
     }
 
     fn read<T>(&self, read: impl FnOnce(&KeyCache) -> T) -> T {
@@ -144,20 +149,16 @@ async fn decrypt(keks: Option<&Keks>, key: &WrappedKey) -> Result<RootKey, Strin
     keks.ok_or_else(no_keks)?.unwrap(&key.id, &key.wraps).await.map_err(|error| error.to_string())
 }
 
-/// Runs until the server stops.
-pub(crate) async fn run(server: Server) {
-    let stop = server.stopping().clone();
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut maintainer = maintenance::Maintainer::default();
-    let poll = async {
-        loop {
-            tick.tick().await;
-            server.root_keys().sync(&server.view(), server.keks().as_deref()).await;
-            if server.is_leader() {
-                maintainer.poll(&server).await;
-            }
-        }
-    };
-    stop.run_until_cancelled(poll).await;
+pub(crate) struct Decrypter;
+
+impl Controller for Decrypter {
+    type Context = Server;
+    const NAME: &str = "key-decryption";
+    const PERIOD: Duration = POLL_INTERVAL;
+    const IS_ON_EVERY_SERVER: bool = true;
+
+    async fn pass(&mut self, server: &Server) -> Pass {
+        server.root_keys().sync(&server.view(), server.keks().as_deref()).await;
+        Ok(Next::Idle)
+    }
 }

@@ -1,5 +1,4 @@
-//! The leader control loop. One task owns the evaluation broker, the blocked evaluations and the heartbeat timers, and outlives leadership
-//! changes.
+//! The leader control loop. It owns the evaluation broker, the blocked evaluations and the heartbeat timers.
 //!
 //! While this server leads, the loop reacts to every applied entry. On losing leadership it drops everything, because the next leader
 //! rebuilds it all from the state. The loop never waits for the Raft log: it queues commands for the proposer task, which proposes them in
@@ -9,17 +8,23 @@ mod heartbeats;
 mod scans;
 mod state;
 
-use crate::{client_runtime, server::ServerConfig};
+pub(crate) use scans::GarbageCollector;
+
+use crate::{
+    Server, client_runtime,
+    controller::{Controller, Next, Pass},
+    server::ServerConfig,
+};
 use floe_api::rpc::{AskTurn, Turn};
-use floe_consensus::{Consensus, EventError, Leadership, executor};
+use floe_consensus::{Consensus, EventError, Events, executor};
 use floe_control::{Delivery, broker::BrokerCounts};
 use floe_model::{EvalId, Evaluation, JobType, NodeId};
 use floe_state::{Command, State};
-use futures::StreamExt;
+use futures::{StreamExt, stream::BoxStream};
 use heartbeats::HeartbeatInbox;
 use state::LeaderState;
-use std::{pin::pin, sync::Arc, time::Duration};
-use tokio::sync::{mpsc, oneshot};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Capacity of the request queue. Callers wait while it is full.
@@ -51,14 +56,20 @@ pub(crate) struct Counts {
 /// Handle for sending requests to the leader control loop.
 #[derive(Clone)]
 pub(crate) struct LeaderHandle {
-    requests: mpsc::Sender<Request>,
+    /// The queue of the latest loop. It is closed while none runs.
+    requests: watch::Sender<mpsc::Sender<Request>>,
+    commands: mpsc::Sender<Command>,
     heartbeats: HeartbeatInbox,
 }
 
 impl LeaderHandle {
+    fn queue(&self) -> mpsc::Sender<Request> {
+        self.requests.borrow().clone()
+    }
+
     async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
         let (reply, reply_rx) = oneshot::channel();
-        self.requests.send(request(reply)).await.ok()?;
+        self.queue().send(request(reply)).await.ok()?;
         reply_rx.await.ok()
     }
 
@@ -67,13 +78,13 @@ impl LeaderHandle {
         self.call(|reply| Request::Dequeue { types, reply }).await
     }
     pub(crate) async fn ack(&self, delivery: &Delivery) {
-        let _ = self.requests.send(Request::Ack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
+        let _ = self.queue().send(Request::Ack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
     }
     pub(crate) async fn reblock(&self, eval: Arc<Evaluation>, token: u64) {
-        let _ = self.requests.send(Request::Reblock { eval, token }).await;
+        let _ = self.queue().send(Request::Reblock { eval, token }).await;
     }
     pub(crate) async fn nack(&self, delivery: &Delivery) {
-        let _ = self.requests.send(Request::Nack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
+        let _ = self.queue().send(Request::Nack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
     }
     /// True while the worker still holds the evaluation, so that its plan may be proposed.
     pub(crate) async fn is_outstanding(&self, delivery: &Delivery) -> bool {
@@ -100,12 +111,10 @@ pub(crate) fn seed() -> (u64, u64) {
 }
 
 pub(crate) fn start(config: &ServerConfig, consensus: &Consensus, stop: &CancellationToken, tasks: &TaskTracker) -> LeaderHandle {
-    let (requests, inbox) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let heartbeats = HeartbeatInbox::new(config.heartbeat);
     let (commands, command_rx) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
     drop(executor::spawn(tasks.track_future(propose_all(consensus.clone(), command_rx, stop.clone()))));
-    drop(executor::spawn(tasks.track_future(run(config.clone(), consensus.clone(), (inbox, heartbeats.clone()), commands, stop.clone()))));
-    LeaderHandle { requests, heartbeats }
+    LeaderHandle { requests: watch::Sender::new(mpsc::channel(1).0), commands, heartbeats }
 }
 
 /// The proposer task. A failed command is only logged: its cause still holds at the next tick, which proposes it again.
@@ -118,79 +127,60 @@ async fn propose_all(consensus: Consensus, mut commands: mpsc::Receiver<Command>
     }
 }
 
-async fn run(
-    config: ServerConfig,
-    consensus: Consensus,
-    (mut inbox, heartbeats): (mpsc::Receiver<Request>, HeartbeatInbox),
-    commands: mpsc::Sender<Command>,
-    stop: CancellationToken,
-) {
-    let mut leadership = consensus.leadership();
-    loop {
-        let is_leader = leadership.borrow_and_update().is_leader;
-        if is_leader {
-            let end = run_as_leader(&config, &consensus, (&mut inbox, &heartbeats), &commands, &mut leadership, &stop).await;
-            if end.is_break() {
-                return;
-            }
-            continue;
-        }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            // Dropping a request tells the caller that this server is not the leader.
-            request = inbox.recv() => if request.is_none() { return },
-        }
+pub(crate) struct ControlLoop {
+    leader: LeaderState,
+    inbox: mpsc::Receiver<Request>,
+    events: Events,
+    tick: tokio::time::Interval,
+    node_scans: BoxStream<'static, scans::NodeScan>,
+}
+
+impl ControlLoop {
+    pub(crate) fn new(server: &Server) -> Self {
+        let (handle, (requests, inbox)) = (server.leader(), mpsc::channel(REQUEST_QUEUE_CAPACITY));
+        handle.requests.send_replace(requests);
+        // Subscribe before taking the view, so that no entry is missed in between.
+        let events = server.consensus().events();
+        let mut leader = LeaderState::new(server.config(), handle.commands.clone(), handle.heartbeats.clone(), server.now());
+        leader.rebuild(&server.view(), server.now());
+        tracing::info!(server = %server.config().name, "cluster leadership acquired");
+        let mut tick = tokio::time::interval(TICK);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        Self { leader, inbox, events, tick, node_scans: scans::nodes(server.consensus().clone()).boxed() }
     }
 }
 
-/// Leads until leadership is lost (`Continue`) or the server stops (`Break`).
-async fn run_as_leader(
-    config: &ServerConfig,
-    consensus: &Consensus,
-    (inbox, heartbeats): (&mut mpsc::Receiver<Request>, &HeartbeatInbox),
-    commands: &mpsc::Sender<Command>,
-    leadership: &mut tokio::sync::watch::Receiver<Leadership>,
-    stop: &CancellationToken,
-) -> std::ops::ControlFlow<()> {
-    // Subscribe before taking the view, so that no entry is missed in between.
-    let mut events = consensus.events();
-    let mut leader = LeaderState::new(config, commands.clone(), heartbeats.clone(), consensus.now());
-    leader.rebuild(&consensus.view(), consensus.now());
-    tracing::info!(server = %config.name, "cluster leadership acquired");
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut gc, mut node_scans) = (pin!(scans::collect_garbage(consensus, config.gc_thresholds)), pin!(scans::nodes(consensus)));
-    loop {
-        // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return std::ops::ControlFlow::Break(()),
-            changed = leadership.changed() => {
-                if changed.is_err() {
-                    return std::ops::ControlFlow::Break(());
-                }
-                if !leadership.borrow_and_update().is_leader {
-                    tracing::info!(server = %config.name, "cluster leadership lost");
-                    return std::ops::ControlFlow::Continue(());
-                }
+impl Controller for ControlLoop {
+    type Context = Server;
+    const NAME: &str = "control-loop";
+    const PERIOD: Duration = TICK;
+    const DEADLINE: Duration = Duration::from_secs(120);
+
+    /// Handles entries and requests until the next tick.
+    async fn pass(&mut self, server: &Server) -> Pass {
+        let Self { leader, inbox, events, tick, node_scans } = self;
+        loop {
+            // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
+            tokio::select! {
+                biased;
+                _ = tick.tick() => break,
+                Some(scan) = node_scans.next() => leader.on_node_scan(&server.view(), scan, server.now()),
+                event = events.next() => match event {
+                    Ok(event) => leader.on_applied(&event.state, &event.effects, server.now()),
+                    Err(EventError::Lagged { .. }) => leader.rebuild(&server.view(), server.now()),
+                    Err(EventError::Closed) => return Ok(Next::Done),
+                },
+                Some(request) = inbox.recv() => leader.handle_request(request, server.now()),
             }
-            _ = tick.tick() => {
-                leader.on_client_lag(client_runtime::lag());
-                leader.tick(&consensus.view(), consensus.now());
-            }
-            () = &mut gc => {}
-            Some(scan) = node_scans.next() => leader.on_node_scan(&consensus.view(), scan, consensus.now()),
-            event = events.next() => match event {
-                Ok(event) => leader.on_applied(&event.state, &event.effects, consensus.now()),
-                Err(EventError::Lagged { .. }) => leader.rebuild(&consensus.view(), consensus.now()),
-                Err(EventError::Closed) => return std::ops::ControlFlow::Break(()),
-            },
-            request = inbox.recv() => match request {
-                Some(request) => leader.handle_request(request, consensus.now()),
-                None => return std::ops::ControlFlow::Break(()),
-            },
+        }
+        leader.on_client_lag(client_runtime::lag());
+        leader.tick(&server.view(), server.now());
+        Ok(Next::Now)
+    }
+
+    async fn end(server: &Server) {
+        if !server.stopping().is_cancelled() {
+            tracing::info!(server = %server.config().name, "cluster leadership lost");
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The leader's periodic work whose cost grows with the number of allocations. It runs on blocking threads, beside the control loop.
 
 use super::TICK;
-use floe_consensus::{Consensus, executor};
-use floe_control::{
-    absence, drain,
-    garbage::{self, Thresholds},
+use crate::{
+    Server,
+    controller::{Controller, HOUR, NEVER, Next, Pass, blocking},
 };
+use floe_consensus::Consensus;
+use floe_control::{absence, drain, garbage};
 use floe_model::{NodeId, NodeStatus};
 use floe_state::{Command, State, drain::DrainChange};
 use futures::Stream;
@@ -16,17 +17,26 @@ use tokio::time::{Instant, sleep};
 const PAUSE_FACTOR: u32 = 3;
 
 /// Collects garbage at intervals. It proposes one command at a time, so that the loop's commands do not queue behind a long round.
-pub(super) async fn collect_garbage(consensus: &Consensus, thresholds: Thresholds) {
-    loop {
-        sleep(thresholds.interval().to_std()).await;
-        let (view, now) = (consensus.view(), consensus.now());
-        let commands = executor::blocking(move || garbage::collect(&view, now, thresholds)).await;
-        for command in commands.inspect_err(|error| tracing::error!(%error, "failed to look for garbage")).unwrap_or_default() {
-            if let Err(error) = consensus.propose_as_leader(command).await {
-                tracing::warn!(%error, "failed to collect garbage");
-                break;
+#[derive(Default)]
+pub(crate) struct GarbageCollector {
+    /// A new leader first waits for one interval.
+    has_waited: bool,
+}
+
+impl Controller for GarbageCollector {
+    type Context = Server;
+    const NAME: &str = "gc";
+    const PERIOD: Duration = NEVER;
+    const DEADLINE: Duration = HOUR;
+
+    async fn pass(&mut self, server: &Server) -> Pass {
+        let (view, now, thresholds) = (server.view(), server.now(), server.config().gc_thresholds);
+        if std::mem::replace(&mut self.has_waited, true) {
+            for command in blocking(move || garbage::collect(&view, now, thresholds)).await {
+                server.consensus().propose(command).await.map_err(|error| format!("failed to collect garbage: {error}"))?;
             }
         }
+        Ok(Next::After(thresholds.interval().to_std()))
     }
 }
 
@@ -38,19 +48,17 @@ pub(super) struct NodeScan {
 }
 
 /// Scans the draining and disconnected nodes, at most once per tick.
-pub(super) fn nodes(consensus: &Consensus) -> impl Stream<Item = NodeScan> {
-    futures::stream::unfold(Duration::ZERO, move |previous| async move {
+pub(super) fn nodes(consensus: Consensus) -> impl Stream<Item = NodeScan> {
+    futures::stream::unfold((consensus, Duration::ZERO), |(consensus, previous)| async move {
         sleep(TICK.max(previous * PAUSE_FACTOR)).await;
         let (view, now, started) = (consensus.view(), consensus.now(), Instant::now());
         if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected) {
-            return Some((NodeScan::default(), Duration::ZERO));
+            return Some((NodeScan::default(), (consensus, Duration::ZERO)));
         }
         let scanned = view.clone();
-        let scan = executor::blocking(move || NodeScan { drains: drain::steps(&view, now), expired: absence::expired(&view, now) }).await;
-        let mut scan =
-            scan.inspect_err(|error| tracing::error!(%error, "failed to scan draining and disconnected nodes")).unwrap_or_default();
+        let mut scan = blocking(move || NodeScan { drains: drain::steps(&view, now), expired: absence::expired(&view, now) }).await;
         drop_outdated(&mut scan.drains, &scanned, &consensus.view());
-        Some((scan, started.elapsed()))
+        Some((scan, (consensus, started.elapsed())))
     })
 }
 
