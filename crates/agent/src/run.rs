@@ -223,8 +223,7 @@ impl Agent {
             None => serve(rpc_listener, router, acceptor),
         });
         self.spawn_maintenance(shared, &peers, &servers);
-        self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
-        self.server.iter().for_each(|server| server.start_volume_operations(agent.clone()));
+        self.server.iter().for_each(|server| server.start_controllers(agent.clone()));
         self.server.iter().for_each(|server| server.start_problem_monitor(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
             server.start_autoscaler(agent.clone(), autoscaler.clone());

@@ -55,6 +55,7 @@ mod serve;
 mod server;
 mod signers;
 mod sso;
+mod term;
 mod uploads;
 mod volume_operations;
 mod worker;

@@ -13,7 +13,7 @@ use crate::{
     reports::{self, Reports},
     rpc::JoinHandler,
     uploads::{self, Uploads},
-    volume_operations::{self, Backups},
+    volume_operations::Backups,
     worker,
 };
 use floe_consensus::{Consensus, ProposeError};
@@ -282,18 +282,6 @@ impl Server {
     /// The reason why this server, as the leader, cannot replicate from the authoritative region.
     pub(crate) fn replication_error(&self) -> std::sync::MutexGuard<'_, Option<String>> {
         self.inner.replication_error.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
-    pub fn start_csi_attacher(&self, agent: crate::http::Agent) {
-        self.supervisor().tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
-    }
-
-    /// Starts running volume backups, restores and moves whenever this server leads. It reaches nodes through `agent`.
-    pub fn start_volume_operations(&self, agent: crate::http::Agent) {
-        self.supervisor()
-            .tasks
-            .spawn(self.supervisor().stop.clone().run_until_cancelled_owned(volume_operations::run(self.clone(), agent)));
     }
 
     /// Starts the links with other regions, whose requests `agent` serves.

@@ -1,49 +1,51 @@
 //! On the leader, calls CSI controllers to attach and detach volumes according to the state. A new leader resumes from the state alone.
 
-use crate::{Server, http::Agent};
+use crate::{
+    Server,
+    controller::{Controller, HOUR, Next, Pass, idle_unless},
+    http::Agent,
+    term::Term,
+};
 use floe_api::rpc::CsiOperation;
 use floe_model::{
     NodeId,
     csi::{AttachmentState, CsiAttachment, CsiKey, CsiVolume},
 };
-use floe_state::{State, Table, Topic, csi::CsiAction};
-use futures::{StreamExt, stream::FuturesUnordered};
-use std::{collections::BTreeSet, time::Duration};
+use floe_state::{State, Table, csi::CsiAction};
+use std::time::Duration;
 
-/// How often the leader looks for volumes of lost allocations.
-const TICK: Duration = Duration::from_secs(2);
-/// The maximum backoff after a failed call.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Reconciles one volume, one call at a time.
+pub(crate) struct Attacher(pub(crate) CsiKey);
 
-pub(crate) async fn run(server: Server, agent: Agent) {
-    let work = async {
-        let mut leadership = server.consensus().leadership();
-        while leadership.wait_for(|now| now.is_leader).await.is_ok() && run_as_leader(&server, &agent).await {}
-    };
-    server.stopping().run_until_cancelled(work).await;
+impl Attacher {
+    pub(crate) fn volumes(term: &Term) -> Vec<CsiKey> {
+        let view = term.server.view();
+        view.csi_volumes().filter(|volume| pending(&view, volume).next().is_some()).map(|volume| volume.key()).collect()
+    }
 }
 
-/// Reconciles each volume that needs it, one call at a time per volume. Returns false when the server stops.
-async fn run_as_leader(server: &Server, agent: &Agent) -> bool {
-    let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::CsiVolumes)]);
-    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    while server.is_leader() {
-        let view = server.view();
-        for key in view.csi_volumes().filter(|volume| pending(&view, volume).next().is_some()).map(|volume| volume.key()) {
-            if busy.insert(key.clone()) {
-                running.push(reconcile(server, agent, key));
-            }
+impl Controller for Attacher {
+    type Context = Term;
+    const NAME: &str = "csi";
+    const PERIOD: Duration = Duration::from_secs(2);
+    const TOPICS: &[Table] = &[Table::CsiVolumes];
+    const DEADLINE: Duration = HOUR;
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (key, view) = (&self.0, server.view());
+        let nodes: Vec<NodeId> =
+            view.csi_volume(key).into_iter().flat_map(|volume| pending(&view, volume)).map(|(node, _)| node.clone()).collect();
+        let (next, mut errors) = (if nodes.is_empty() { Next::Done } else { Next::Now }, Vec::new());
+        for node in nodes {
+            errors.extend(advance(server, agent, key, node).await.err());
         }
-        drop(view);
-        tokio::select! {
-            Some(key) = running.next() => {
-                busy.remove(&key);
-            }
-            changed = changes.changed() => if changed.is_err() { return false },
-            () = tokio::time::sleep(TICK) => {}
-        }
+        idle_unless(&errors).map(|_| next).map_err(|error| format!("failed to attach or detach CSI volume {}: {error}", key.1))
     }
-    true
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (Duration::from_millis(250), Duration::from_secs(30))
+    }
 }
 
 /// The attachments that the leader must act on. A lost allocation without a replacement keeps its volume, because it resumes if its node
@@ -57,31 +59,6 @@ fn pending<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = 
 
 fn is_abandoned(state: &State, node: &NodeId, attachment: &CsiAttachment) -> bool {
     state.can_fence(node, attachment) && !attachment.claims.keys().filter_map(|id| state.alloc(id)).any(|alloc| alloc.is_adoptable())
-}
-
-/// Retries until the volume has no pending attachments.
-async fn reconcile(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
-    let mut backoff = Duration::from_millis(250);
-    loop {
-        let nodes: Vec<NodeId> = {
-            let view = server.view();
-            view.csi_volume(&key).into_iter().flat_map(|volume| pending(&view, volume)).map(|(node, _)| node.clone()).collect()
-        };
-        if nodes.is_empty() {
-            return key;
-        }
-        let mut failed = false;
-        for node in nodes {
-            if let Err(error) = advance(server, agent, &key, node).await {
-                tracing::warn!(volume = key.1, %error, "failed to attach or detach a CSI volume; retrying");
-                failed = true;
-            }
-        }
-        if failed {
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
-        }
-    }
 }
 
 async fn advance(server: &Server, agent: &Agent, key: &CsiKey, node: NodeId) -> Result<(), String> {

@@ -3,7 +3,9 @@
 use super::{Activity, lock, propose, repository, steps};
 use crate::{
     Server, ServerError,
+    controller::{Controller, DAY, NEVER, Next, Pass},
     http::{Agent, volumes},
+    term::Term,
 };
 use floe_api::{
     rpc::{StepBackup, StepCommand, StepStatus, VolumeStep},
@@ -19,59 +21,67 @@ use floe_model::{
     volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeRef},
 };
 use floe_state::{
-    State, Table, Topic,
+    State, Table,
     command::Refusal,
     volume_operations::{Advance, DataChange, DataRefusal, HoldAction},
 };
-use futures::{StreamExt, stream::FuturesUnordered};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::{sync::RwLockReadGuard, time::Instant};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::OwnedRwLockReadGuard, time::Instant};
 
 /// The pause before an action is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The same while an operation keeps tasks stopped or locked, or measures their downtime.
 const SHORT_PAUSE: Duration = Duration::from_millis(25);
 
-/// Returns when the server stops.
-pub(super) async fn run(server: &Server, agent: &Agent) {
-    let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::DataOperations)]);
-    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    loop {
-        for operation in server.view().running_data_operations().filter(|operation| busy.insert(operation.id.clone())) {
-            running.push(Driver { server, agent, access: None }.drive(operation.id.clone()));
-        }
-        tokio::select! {
-            Some(id) = running.next() => {
-                lock(&server.backups().activities).remove(&id);
-                busy.remove(&id);
-            }
-            changed = changes.changed() => if changed.is_err() { return },
-        }
+/// Drives one operation, one action per pass.
+pub(crate) struct Driver {
+    server: Server,
+    agent: Agent,
+    id: String,
+    run: Run,
+    response: Option<Response>,
+    started: Instant,
+    access: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl Controller for Driver {
+    type Context = Term;
+    const NAME: &str = "volume-operations";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::DataOperations];
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        // Use a linearizable read, so that a deposed leader cannot repeat a step that its successor has left behind.
+        let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
+        let Some(op) = state.data_operation(&self.id).filter(|op| op.is_running()) else { return Ok(Next::Done) };
+        let is_sftp = server.backups().repository().is_some_and(|repository| repository.location().starts_with("sftp:"));
+        let facts = Facts::of(&state, op, if is_sftp { MAX_SFTP_CONNECTIONS } else { usize::MAX });
+        let action = self.run.step(op, &facts, self.response.take(), Nanos::from_std(self.started.elapsed()));
+        self.response = self.perform(&state, op, action).await;
+        Ok(Next::Now)
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (PAUSE, PAUSE)
     }
 }
 
-/// Drives one operation.
-struct Driver<'a> {
-    server: &'a Server,
-    agent: &'a Agent,
-    access: Option<RwLockReadGuard<'a, ()>>,
+impl Drop for Driver {
+    fn drop(&mut self) {
+        lock(&self.server.backups().activities).remove(&self.id);
+    }
 }
 
-impl Driver<'_> {
-    async fn drive(mut self, id: String) -> String {
-        let (mut run, mut response, started) = (Run::default(), None, Instant::now());
-        loop {
-            // Use a linearizable read, so that a deposed leader cannot repeat a step that its successor has left behind.
-            let Ok(state) = self.server.consensus().linearizable().await else {
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            };
-            let Some(op) = state.data_operation(&id).filter(|op| op.is_running()) else { return id };
-            let is_sftp = self.server.backups().repository().is_some_and(|repository| repository.location().starts_with("sftp:"));
-            let facts = Facts::of(&state, op, if is_sftp { MAX_SFTP_CONNECTIONS } else { usize::MAX });
-            let action = run.step(op, &facts, response.take(), Nanos::from_std(started.elapsed()));
-            response = self.perform(&state, op, action).await;
-        }
+impl Driver {
+    pub(crate) fn operations(term: &Term) -> Vec<String> {
+        term.server.view().running_data_operations().map(|operation| operation.id.clone()).collect()
+    }
+
+    pub(crate) fn new(term: &Term, id: String) -> Self {
+        let Term { server, agent } = term.clone();
+        Self { server, agent, id, run: Run::default(), response: None, started: Instant::now(), access: None }
     }
 
     async fn perform(&mut self, state: &State, op: &DataOperation, action: Action) -> Option<Response> {
@@ -97,7 +107,7 @@ impl Driver<'_> {
             }
             Action::Call(step) => Some(self.call(state, op, step).await),
             Action::OpenRepository => {
-                let server = self.server;
+                let server = &self.server.clone();
                 tokio::select! {
                     response = self.open(op) => Some(response),
                     () = canceled(server, &op.id) => None,
@@ -106,7 +116,7 @@ impl Driver<'_> {
             Action::CreateTarget => Some(self.create_target(state, op).await),
             Action::DeleteTarget => {
                 let Some(row) = dynamic_row(state, worked_on(op)) else { return Some(Response::Done(Results::default())) };
-                let removed = volumes::remove(self.agent, &row.id, false).await;
+                let removed = volumes::remove(&self.agent, &row.id, false).await;
                 Some(removed.map_or_else(|failure| Response::Unreachable(failure.into_message()), |_| Response::Done(Results::default())))
             }
         }
@@ -123,7 +133,7 @@ impl Driver<'_> {
             self.server.backups().distrust();
         }
         self.report(op, Activity::default());
-        let error = match propose(self.server, DataChange::Advance(advance)).await {
+        let error = match propose(&self.server, DataChange::Advance(advance)).await {
             Ok(_) => {
                 tracing::info!(operation, %volume, %phase, "{} advanced", op.kind);
                 return None;
@@ -145,14 +155,14 @@ impl Driver<'_> {
             self.access = Some(self.server.backups().shared().await);
             self.report(op, Activity::default());
         }
-        let opened = if op.kind == OperationKind::Backup { repository::prepare_for_backup(self.server).await } else { Ok(()) };
+        let opened = if op.kind == OperationKind::Backup { repository::prepare_for_backup(&self.server).await } else { Ok(()) };
         opened.map_or_else(Response::Failed, |()| Response::Done(Results::default()))
     }
 
     async fn call(&self, state: &State, op: &DataOperation, step: Step) -> Response {
         let volume = worked_on(op);
         let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
-        match steps::poll(self.agent, node, &op.id, volume, node_step(self.server, op, step)).await {
+        match steps::poll(&self.agent, node, &op.id, volume, node_step(&self.server, op, step)).await {
             Ok(StepStatus::Running(p)) => {
                 let progress =
                     (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
@@ -175,7 +185,7 @@ impl Driver<'_> {
         let target = worked_on(op);
         // An earlier leader may have begun to create it.
         let id = dynamic_row(state, target).map(|row| row.id.clone()).unwrap_or_default();
-        match volumes::make(self.agent, HostVolume { id, ..specification(state, &op.volume, target) }).await {
+        match volumes::make(&self.agent, HostVolume { id, ..specification(state, &op.volume, target) }).await {
             Ok((_, volume)) => Response::Done(Results { volume: volume.id, ..Results::default() }),
             Err(failure) => Response::Failed(failure.into_message()),
         }

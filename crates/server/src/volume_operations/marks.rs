@@ -1,52 +1,56 @@
 //! Takes the orders for marks to their nodes. An order ends when its node reports it.
 
 use super::steps;
-use crate::{Server, http::Agent};
+use crate::{
+    controller::{Controller, NEVER, Next, Pass},
+    term::Term,
+};
 use floe_api::rpc::VolumeStep;
-use floe_model::volume_mark::{MarkAction, VolumeMark};
-use floe_state::{State, Table, Topic};
-use futures::{StreamExt, stream::FuturesUnordered};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use floe_model::{volume_mark::MarkAction, volume_operation::VolumeKey};
+use floe_state::{State, Table};
+use std::time::Duration;
 
 /// The pause before an order is repeated.
 const PAUSE: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns when the server stops.
-pub(super) async fn run(server: &Server, agent: &Agent) {
-    let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::VolumeMarks)]);
-    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    loop {
-        for row in server.view().volume_marks() {
-            if let Some(order) = row.order.as_ref().filter(|order| busy.insert(order.id.clone())) {
-                running.push(deliver(server, agent, row.clone(), order.id.clone()));
-            }
-        }
-        tokio::select! {
-            Some(id) = running.next() => {
-                busy.remove(&id);
-            }
-            changed = changes.changed() => if changed.is_err() { return },
-        }
+#[derive(Clone, PartialEq)]
+pub(crate) struct Order {
+    id: String,
+    volume: VolumeKey,
+}
+
+impl Order {
+    pub(crate) fn all(term: &Term) -> Vec<Self> {
+        let view = term.server.view();
+        view.volume_marks().filter_map(|row| Some(Self { id: row.order.as_ref()?.id.clone(), volume: row.record.volume.key() })).collect()
     }
 }
 
-async fn deliver(server: &Server, agent: &Agent, row: Arc<VolumeMark>, id: String) -> String {
-    let (volume, key) = (&row.record.volume, row.record.volume.key());
-    let pending = |state: &State| state.volume_mark(&key)?.order.clone().filter(|order| order.id == id);
-    while pending(&server.view()).is_some() {
-        let is_reachable = steps::capable_node(&server.view(), volume, false).is_ok();
+impl Controller for Order {
+    type Context = Term;
+    const NAME: &str = "volume-marks";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::VolumeMarks];
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (key, view) = (&self.volume, server.view());
+        let pending = |state: &State| state.volume_mark(key)?.order.clone().filter(|order| order.id == self.id);
+        let Some(volume) = pending(&view).and(view.volume_mark(key)).map(|row| &row.record.volume) else { return Ok(Next::Done) };
         // A deposed leader must not repeat an order that its successor has replaced.
-        if is_reachable
+        if steps::capable_node(&view, volume, false).is_ok()
             && let Ok(state) = server.consensus().linearizable().await
-            && let Some(order) = pending(&state).filter(|order| order.action != MarkAction::Retire || state.is_superseded(&key))
+            && let Some(order) = pending(&state).filter(|order| order.action != MarkAction::Retire || state.is_superseded(key))
             && let Some(node) = state.node(&volume.node_id)
-            && let Err(error) = steps::run_once(agent, node, volume, VolumeStep::Mark(Box::new(order)), TIMEOUT).await
         {
-            tracing::warn!(%volume, error, "failed to mark a volume; retrying");
-            tokio::time::sleep(PAUSE * 4).await;
+            let marked = steps::run_once(agent, node, volume, VolumeStep::Mark(Box::new(order)), TIMEOUT).await;
+            marked.map_err(|error| format!("failed to mark {volume}: {error}"))?;
         }
-        tokio::time::sleep(PAUSE).await;
+        Ok(Next::After(PAUSE))
     }
-    id
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (PAUSE * 5, PAUSE * 5)
+    }
 }

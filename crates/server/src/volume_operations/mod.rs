@@ -2,14 +2,14 @@
 
 pub(crate) mod catalog;
 pub(crate) mod driver;
-mod marks;
+pub(crate) mod marks;
 pub(crate) mod repository;
 pub(crate) mod schedule;
 pub(crate) mod sets;
-mod sizes;
+pub(crate) mod sizes;
 pub(crate) mod steps;
 
-use crate::{Server, ServerError, http::Agent};
+use crate::{Server, ServerError};
 use floe_api::types::VolumeProgress;
 use floe_control::volumes::schedule::Maintenance;
 use floe_model::backup_policy::VOLUME_BACKUPS_SINCE;
@@ -18,23 +18,19 @@ use floe_restic::Repository;
 use floe_state::{Command, Outcome, volume_operations::DataChange};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use tokio::{
-    sync::{RwLock, RwLockReadGuard},
+    sync::{OwnedRwLockReadGuard, RwLock},
     time::Instant,
 };
-
-/// How often a leader looks whether all servers have been upgraded.
-const UPGRADE_POLL: Duration = Duration::from_secs(1);
 
 /// A server's repository, and what only the leader knows about running work.
 #[derive(Default)]
 pub(crate) struct Backups {
     repository: Mutex<Option<Repository>>,
     /// Maintenance holds it exclusively.
-    access: RwLock<()>,
+    access: Arc<RwLock<()>>,
     /// Held while the repository may be created, so that it is created once.
     initializing: tokio::sync::Mutex<()>,
     /// When the repository was last found ready for backups.
@@ -72,8 +68,8 @@ impl Backups {
     }
 
     /// Keeps maintenance away from the repository until the guard is dropped.
-    pub(crate) async fn shared(&self) -> RwLockReadGuard<'_, ()> {
-        self.access.read().await
+    pub(crate) async fn shared(&self) -> OwnedRwLockReadGuard<()> {
+        self.access.clone().read_owned().await
     }
 
     pub(crate) fn activity(&self, operation: &str) -> Option<Activity> {
@@ -91,32 +87,6 @@ impl Backups {
     /// The maintenance that is running or next.
     pub(crate) fn maintenance(&self) -> Option<Maintenance> {
         lock(&self.queue).front().copied()
-    }
-}
-
-pub(crate) async fn run(server: Server, agent: Agent) {
-    let mut leadership = server.consensus().leadership();
-    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-        let lead = async {
-            while server.view().cluster_version() < VOLUME_BACKUPS_SINCE {
-                tokio::time::sleep(UPGRADE_POLL).await;
-            }
-            tokio::join!(
-                driver::run(&server, &agent),
-                schedule::run(&server),
-                repository::maintain(&server),
-                repository::watch(&server),
-                sizes::run(&server, &agent),
-                marks::run(&server, &agent)
-            )
-        };
-        tokio::select! {
-            _ = lead => return,
-            _ = leadership.wait_for(|now| !now.is_leader) => {}
-        }
-        lock(&server.backups().activities).clear();
-        lock(&server.backups().queue).clear();
-        *lock(&server.backups().comparison) = None;
     }
 }
 

@@ -5,9 +5,16 @@ use super::{
     catalog::{Catalog, not_listed, unreadable},
     lock, propose,
 };
-use crate::Server;
+use crate::{
+    Server,
+    controller::{Controller, DAY, Next, Pass},
+    term::Term,
+};
 use floe_control::volumes::schedule::{DAMAGED, Maintenance, due_maintenance};
-use floe_model::volume_operation::{DataOperation, OperationKind, OperationPhase};
+use floe_model::{
+    Timestamp,
+    volume_operation::{DataOperation, OperationKind, OperationPhase},
+};
 use floe_problems::RepositoryComparison;
 use floe_restic::{ErrorKind, Listing, Repository};
 use floe_state::volume_operations::{DataChange, RepositoryTask};
@@ -96,33 +103,53 @@ fn check_owner(server: &Server, listing: &Listing) -> Result<(), String> {
 }
 
 /// Runs the maintenance that is requested or due, one at a time.
-pub(super) async fn maintain(server: &Server) {
-    let (backups, started) = (server.backups(), server.now());
-    // When to try next to remove a lock, and when to give up. Only this machine can tell that the lock's process has ended.
-    let mut unlock: Option<(Instant, Instant)> = None;
-    loop {
-        tokio::time::sleep(TICK).await;
-        let Some(repository) = backups.repository() else { continue };
-        if let Some((_, end)) = unlock.take_if(|(next, _)| *next <= Instant::now())
+pub(crate) struct Maintainer {
+    started: Timestamp,
+    /// When to try next to remove a lock, and when to give up. Only this machine can tell that the lock's process has ended.
+    unlock: Option<(Instant, Instant)>,
+}
+
+impl Maintainer {
+    pub(crate) fn new(term: &Term) -> Self {
+        Self { started: term.server.now(), unlock: None }
+    }
+}
+
+impl Controller for Maintainer {
+    type Context = Term;
+    const NAME: &str = "repository-maintenance";
+    const PERIOD: Duration = TICK;
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let backups = server.backups();
+        let Some(repository) = backups.repository() else { return Ok(Next::Idle) };
+        if let Some((_, end)) = self.unlock.take_if(|(next, _)| *next <= Instant::now())
             && let Err(error) = repository.unlock().await
         {
             tracing::warn!(%error, "failed to unlock the backup repository after its maintenance");
-            unlock = Some((Instant::now() + UNLOCK_RETRY, end)).filter(|(next, end)| next < end);
+            self.unlock = Some((Instant::now() + UNLOCK_RETRY, end)).filter(|(next, end)| next < end);
         }
         let status = server.view().repository_status().cloned().unwrap_or_default();
-        let Some(work) = backups.maintenance().or_else(|| due_maintenance(&status, started, server.now())) else { continue };
+        let Some(work) = backups.maintenance().or_else(|| due_maintenance(&status, self.started, server.now())) else {
+            return Ok(Next::Idle);
+        };
         backups.request(work);
-        let Some(result) = exclusively(server, perform(server, &repository, work)).await else { continue };
+        let Some(result) = exclusively(server, perform(server, &repository, work)).await else { return Ok(Next::Idle) };
         let task = if work == Maintenance::Prune { RepositoryTask::Prune } else { RepositoryTask::Check };
         let error = result.err().unwrap_or_default();
         if !error.is_empty() {
             tracing::warn!(?task, error, "maintenance of the backup repository failed");
-            unlock = Some((Instant::now(), Instant::now() + LOCK_EXPIRY));
+            self.unlock = Some((Instant::now(), Instant::now() + LOCK_EXPIRY));
         }
-        if let Err(error) = propose(server, DataChange::Repository { task, error }).await {
-            tracing::warn!(?task, %error, "failed to record the maintenance of the backup repository");
-        }
+        let recorded = propose(server, DataChange::Repository { task, error }).await;
         lock(&backups.queue).pop_front();
+        recorded.map(|_| Next::Idle).map_err(|error| format!("failed to record the maintenance of the backup repository: {error}"))
+    }
+
+    async fn end(term: &Term) {
+        lock(&term.server.backups().queue).clear();
     }
 }
 
@@ -173,19 +200,31 @@ async fn perform(server: &Server, repository: &Repository, work: Maintenance) ->
 }
 
 /// Compares the recorded backups with the repository: after each backup, check or change of the `backup` block, and now and then.
-pub(super) async fn watch(server: &Server) {
-    let (mut compared, mut due) = (None, Instant::now());
-    loop {
-        tokio::time::sleep(COMPARE_PAUSE).await;
+#[derive(Default)]
+pub(crate) struct Comparison {
+    /// The repository, and the times of the backups and the check, at the last comparison.
+    compared: Option<(Repository, Vec<Timestamp>, Option<Timestamp>)>,
+    due: Option<Instant>,
+}
+
+impl Controller for Comparison {
+    type Context = Term;
+    const NAME: &str = "repository-comparison";
+    const PERIOD: Duration = COMPARE_PAUSE;
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DELAY: Duration = COMPARE_PAUSE;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
         let Some(repository) = server.backups().repository() else {
-            (compared, *lock(&server.backups().comparison)) = (None, Some(RepositoryComparison::default()));
-            continue;
+            (self.compared, *lock(&server.backups().comparison)) = (None, Some(RepositoryComparison::default()));
+            return Ok(Next::Idle);
         };
         let state = server.view();
         let records: Vec<_> = state.volume_statuses().filter_map(|status| Some(status.last_backup.as_ref()?.end_time)).collect();
         let inputs = Some((repository.clone(), records, state.repository_status().map(|status| status.check_time)));
-        if inputs == compared && Instant::now() < due {
-            continue;
+        if inputs == self.compared && self.due.is_some_and(|due| Instant::now() < due) {
+            return Ok(Next::Idle);
         }
         // A snapshot that a prune removes during the listing would count as unreadable.
         let _no_pruning = server.backups().shared().await;
@@ -202,6 +241,11 @@ pub(super) async fn watch(server: &Server) {
             // The cluster's snapshots fail too, which is reported as a problem.
             Err(error) => tracing::warn!(error, "failed to compare the recorded backups with the repository; retrying"),
         }
-        (compared, due) = (inputs, Instant::now() + interval);
+        (self.compared, self.due) = (inputs, Some(Instant::now() + interval));
+        Ok(Next::Idle)
+    }
+
+    async fn end(term: &Term) {
+        *lock(&term.server.backups().comparison) = None;
     }
 }

@@ -1,7 +1,11 @@
 //! Starts scheduled backups.
 
 use super::{propose, repository, steps};
-use crate::{Server, ServerError};
+use crate::{
+    Server, ServerError,
+    controller::{Controller, Pass, idle_unless},
+    term::Term,
+};
 use floe_control::{cron::Schedule, volumes::schedule::due_backup};
 use floe_model::{
     Timestamp,
@@ -16,17 +20,22 @@ use floe_state::{
 };
 use std::time::Duration;
 
-/// How often the leader looks for backups that are due.
-const TICK: Duration = Duration::from_secs(2);
+pub(crate) struct BackupSchedule;
 
-pub(super) async fn run(server: &Server) {
-    loop {
-        tokio::time::sleep(TICK).await;
+impl Controller for BackupSchedule {
+    type Context = Term;
+    const NAME: &str = "backup-schedule";
+    const PERIOD: Duration = Duration::from_secs(2);
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DELAY: Duration = Self::PERIOD;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let mut errors = Vec::new();
         for (volume, policy, scheduled_for) in due(&server.view(), server.now()) {
-            if let Err(error) = start(server, &volume, &policy, scheduled_for).await {
-                tracing::warn!(%volume, %error, "failed to start a scheduled backup; retrying");
-            }
+            let started = start(server, &volume, &policy, scheduled_for).await;
+            errors.extend(started.err().map(|error| format!("failed to start a scheduled backup of {volume}: {error}")));
         }
+        idle_unless(&errors)
     }
 }
 

@@ -1,7 +1,11 @@
 //! Measures volumes, one at a time, and releases those that still have their data after their node was replaced.
 
 use super::{propose, steps};
-use crate::{Server, http::Agent};
+use crate::{
+    controller::{Controller, DAY, Next, Pass, blocking, idle_unless},
+    http::Agent,
+    term::Term,
+};
 use floe_api::rpc::VolumeStep;
 use floe_model::{
     Nanos,
@@ -24,21 +28,26 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of sizes in one log entry.
 const BATCH: usize = 64;
 
-pub(super) async fn run(server: &Server, agent: &Agent) {
-    tokio::join!(measure_all(server, agent), release_intact(server, agent));
+#[derive(Default)]
+pub(crate) struct Sizes {
+    attempted: BTreeMap<VolumeKey, Instant>,
 }
 
-async fn measure_all(server: &Server, agent: &Agent) {
-    let mut attempted = BTreeMap::<VolumeKey, Instant>::new();
-    let mut scan_time = Duration::ZERO;
-    loop {
-        tokio::time::sleep(TICK.max(scan_time * PAUSE_FACTOR)).await;
+impl Controller for Sizes {
+    type Context = Term;
+    const NAME: &str = "volume-sizes";
+    const PERIOD: Duration = TICK;
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DELAY: Duration = TICK;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let attempted = &mut self.attempted;
         attempted.retain(|_, time| time.elapsed() < INTERVAL.to_std());
         let (state, now) = (server.view(), server.now());
         let (scanned, started) = (state.clone(), Instant::now());
-        let volumes = tokio::task::spawn_blocking(move || scanned.known_volumes()).await;
-        let volumes = volumes.inspect_err(|error| tracing::error!(%error, "failed to list the volumes to measure")).unwrap_or_default();
-        scan_time = started.elapsed();
+        let volumes = blocking(move || scanned.known_volumes()).await;
+        let scan_time = started.elapsed();
         let is_due = |known: &KnownVolume| {
             // A static volume that no job writes may be any directory of the host.
             (known.volume.kind != VolumeKind::Static || !known.owners.is_empty())
@@ -54,20 +63,29 @@ async fn measure_all(server: &Server, agent: &Agent) {
             attempted.insert(volume.key(), Instant::now());
             sizes.extend(measure(agent, &state, &volume).await.map(|(bytes, _)| (volume, bytes)));
         }
-        if !sizes.is_empty()
-            && let Err(error) = propose(server, DataChange::SetSizes(sizes)).await
-        {
-            tracing::warn!(%error, "failed to record the sizes of volumes");
+        if !sizes.is_empty() {
+            propose(server, DataChange::SetSizes(sizes))
+                .await
+                .map_err(|error| format!("failed to record the sizes of volumes: {error}"))?;
         }
+        Ok(Next::After(TICK.max(scan_time * PAUSE_FACTOR)))
     }
 }
 
 /// A node that was reset keeps its disks, so its volumes need no restore. A disk may also be mounted later. Data that never had a
 /// mark is taken to be there if the volume is not empty.
-async fn release_intact(server: &Server, agent: &Agent) {
-    loop {
-        tokio::time::sleep(RELEASE_TICK).await;
-        let state = server.view();
+pub(crate) struct Release;
+
+impl Controller for Release {
+    type Context = Term;
+    const NAME: &str = "volume-release";
+    const PERIOD: Duration = RELEASE_TICK;
+    const SINCE: u32 = super::VOLUME_BACKUPS_SINCE;
+    const DELAY: Duration = RELEASE_TICK;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (state, mut errors) = (server.view(), Vec::new());
         let waiting = state.volume_holds().filter(|hold| hold.reason == HoldReason::AwaitsData);
         let idle: Vec<_> = waiting.filter(|hold| state.operation_on(&hold.volume.key()).is_none()).cloned().collect();
         for hold in idle {
@@ -79,9 +97,10 @@ async fn release_intact(server: &Server, agent: &Agent) {
                 && server.view().operation_on(&hold.volume.key()).is_none()
                 && let Err(error) = propose(server, DataChange::Release(hold.volume.clone())).await
             {
-                tracing::warn!(volume = %hold.volume, %error, "failed to release a volume that has its data");
+                errors.push(format!("failed to release {}, which has its data: {error}", hold.volume));
             }
         }
+        idle_unless(&errors)
     }
 }
 
