@@ -223,14 +223,10 @@ impl Agent {
             None => serve(rpc_listener, router, acceptor),
         });
         self.spawn_maintenance(shared, &peers, &servers);
-        self.server.iter().for_each(|server| server.start_controllers(agent.clone()));
+        self.server
+            .iter()
+            .for_each(|server| server.start_controllers(agent.clone(), config.autoscaler.clone(), config.floating_ip.clone()));
         self.server.iter().for_each(|server| server.start_problem_monitor(agent.clone()));
-        if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
-            server.start_autoscaler(agent.clone(), autoscaler.clone());
-        }
-        if let (Some(server), Some(floating_ip)) = (self.server.clone(), config.floating_ip.clone()) {
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(floe_server::floating_ip::run(server, floating_ip)));
-        }
         if config.client {
             self.start_client(shared, servers, &agent).await?;
         }

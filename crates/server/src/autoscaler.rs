@@ -1,14 +1,16 @@
 //! Runs the scaling policies on the leader: collects the metrics for their checks, and proposes the counts that `control` computes.
 
 mod hcloud;
-mod pools;
+pub(crate) mod pools;
 mod target;
 
 pub use crate::hcloud::HcloudConfig;
 
 use crate::{
     Server,
+    controller::{Controller, HOUR, Next, Pass},
     http::{Agent, proxy},
+    term::Term,
 };
 use bytes::Bytes;
 use floe_api::node::AllocResourceUsage;
@@ -22,7 +24,6 @@ use floe_model::{
     scaling::{Aggregate, Metric, PoolPolicy, Query},
     wire,
 };
-use floe_problems::find::ScalingErrors;
 use floe_state::{Command, State, scaling::ScaleJob};
 use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
@@ -30,7 +31,7 @@ use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How often to check which policies are due.
 const TICK: Duration = Duration::from_secs(1);
@@ -86,43 +87,25 @@ impl PrometheusConfig {
     }
 }
 
-/// Runs until the server stops.
-pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) {
-    let scale = async {
-        let mut leadership = server.consensus().leadership();
-        while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            // Rebuild the Prometheus client on each election win, because its credential and certificate files may have changed.
-            let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
-            let sources = MetricSources { agent: agent.clone(), prometheus };
-            let pools: Vec<_> =
-                config.pools.iter().map(|policy| pools::scale_pool(&server, &sources, policy, config.hcloud.as_ref())).collect();
-            let pools = async {
-                futures::future::join_all(pools).await;
-                std::future::pending::<()>().await;
-            };
-            // All loops stop and restart together. A cancelled call is recovered in the same way as after a leader crash.
-            tokio::select! {
-                () = scale_groups(&server, &sources) => {}
-                () = pools => {}
-                () = leadership_lost(&server) => {}
-            }
-            *server.scaling_errors() = ScalingErrors::default();
-        }
-    };
-    server.stopping().run_until_cancelled(scale).await;
+pub(crate) struct GroupAutoscaler {
+    scaler: Autoscaler,
+    sources: MetricSources,
 }
 
-/// Resolves when this server loses leadership.
-async fn leadership_lost(server: &Server) {
-    let _ = server.consensus().leadership().wait_for(|now| !now.is_leader).await;
+impl GroupAutoscaler {
+    pub(crate) fn new(term: &Term, config: &AutoscalerConfig) -> Self {
+        Self { scaler: Autoscaler::default(), sources: MetricSources::new(term, config) }
+    }
 }
 
-async fn scale_groups(server: &Server, sources: &MetricSources) {
-    let mut scaler = Autoscaler::default();
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while server.is_leader() {
-        tick.tick().await;
+impl Controller for GroupAutoscaler {
+    type Context = Term;
+    const NAME: &str = "autoscaler";
+    const PERIOD: Duration = TICK;
+    const DEADLINE: Duration = HOUR;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let (scaler, sources, started) = (&mut self.scaler, &self.sources, Instant::now());
         let view = server.view();
         let due = scaler.due(&view, server.now());
         let checks = due.into_iter().map(|due| async {
@@ -135,6 +118,11 @@ async fn scale_groups(server: &Server, sources: &MetricSources) {
             apply_decision(server, &due, decision).await;
         }
         server.scaling_errors().jobs = scaler.query_errors();
+        Ok(Next::After(TICK.saturating_sub(started.elapsed())))
+    }
+
+    async fn end(term: &Term) {
+        term.server.scaling_errors().jobs.clear();
     }
 }
 
@@ -170,6 +158,11 @@ struct MetricSources {
 }
 
 impl MetricSources {
+    /// Each term has a new Prometheus client, because its credential and certificate files may have changed.
+    fn new(term: &Term, config: &AutoscalerConfig) -> Self {
+        Self { agent: term.agent.clone(), prometheus: config.prometheus.as_ref().map(PrometheusConfig::service) }
+    }
+
     /// Evaluates a policy's checks and returns the results in the same order.
     async fn run_checks(&self, view: &State, due: &DuePolicy) -> Vec<CheckResult> {
         let needs_usage = due.policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));

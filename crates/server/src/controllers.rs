@@ -1,14 +1,18 @@
 //! The list of controllers.
 
 use crate::{
-    Server, autopilot, backup,
+    Server, autopilot,
+    autoscaler::{self, AutoscalerConfig},
+    backup,
     controller::driver::{each, one},
     csi::attacher::Attacher,
+    floating_ip::{self, FloatingIpConfig},
     http::Agent,
     keyring, leader, rotation,
     term::Term,
     volume_operations as volumes,
 };
+use std::sync::Arc;
 
 /// Starts the controllers that need only the server.
 pub(crate) fn start(server: &Server) {
@@ -23,7 +27,7 @@ pub(crate) fn start(server: &Server) {
 
 impl Server {
     /// Starts the other controllers, once the server is configured. They reach other machines through `agent`.
-    pub fn start_controllers(&self, agent: Agent) {
+    pub fn start_controllers(&self, agent: Agent, scaling: Option<AutoscalerConfig>, floating_ip: Option<FloatingIpConfig>) {
         let term = &Term { server: self.clone(), agent };
         each(term, Attacher::volumes, |_, key| Attacher(key));
         each(term, volumes::driver::Driver::operations, volumes::driver::Driver::new);
@@ -33,5 +37,16 @@ impl Server {
         one(term, |_| volumes::sizes::Release);
         one(term, volumes::repository::Maintainer::new);
         one(term, |_| volumes::repository::Comparison::default());
+        if let Some(config) = scaling.map(Arc::new) {
+            for (policy, config) in config.pools.iter().map(|policy| (policy.clone(), config.clone())) {
+                one(term, move |term| autoscaler::pools::PoolAutoscaler::new(term, &config, &policy));
+            }
+            one(term, move |term| autoscaler::GroupAutoscaler::new(term, &config));
+        }
+        if let Some([probed, checked, assigned]) = floating_ip.map(floating_ip::Shared::new).map(|ip| [ip.clone(), ip.clone(), ip]) {
+            one(term, move |_| floating_ip::Probe(probed.clone()));
+            one(term, move |_| floating_ip::Preflight(checked.clone()));
+            one(term, move |term| floating_ip::Assigner::new(term, &assigned));
+        }
     }
 }

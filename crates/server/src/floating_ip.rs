@@ -2,15 +2,18 @@
 
 mod preflight;
 
+pub(crate) use preflight::Preflight;
+
 use crate::{
     Server,
+    controller::{Controller, Next, Pass},
     hcloud::{Api, HcloudConfig},
     rpc::ingress::proxy_address,
+    term::Term,
 };
 use bytes::Bytes;
 use floe_control::floating_ip::{Decision, Failover, Health, ServerId, impair_unresponsive};
 use floe_model::Node;
-use floe_problems::FloatingIpStatus;
 use floe_state::State;
 use futures::future::join_all;
 use hyper::Method;
@@ -18,6 +21,7 @@ use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -53,18 +57,16 @@ pub struct FloatingIpConfig {
     pub hcloud: HcloudConfig,
 }
 
-/// Runs until the future is dropped or Raft stops.
-pub async fn run(server: Server, config: FloatingIpConfig) {
-    let mut leadership = server.consensus().leadership();
-    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-        let (unresponsive_tx, unresponsive) = watch::channel(BTreeSet::new());
-        tokio::select! {
-            () = run_as_leader(&server, &config, unresponsive) => {}
-            () = probe(&server, &config, unresponsive_tx) => {}
-            () = preflight::run(&server, &config) => {}
-            () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
-        }
-        *server.floating_ip_status() = FloatingIpStatus::default();
+/// What the floating IP's controllers share.
+pub(crate) struct Shared {
+    config: FloatingIpConfig,
+    /// The servers whose proxy fails the probe.
+    unresponsive: watch::Sender<BTreeSet<ServerId>>,
+}
+
+impl Shared {
+    pub(crate) fn new(config: FloatingIpConfig) -> Arc<Self> {
+        Arc::new(Self { config, unresponsive: watch::Sender::default() })
     }
 }
 
@@ -74,16 +76,28 @@ fn ingress_node<'a>(server: &Server, state: &'a State, name: &str) -> Option<&'a
     named.map(|node| &**node).max_by_key(|node| Health::of(node))
 }
 
-/// Keeps `unresponsive` up to date with the servers whose proxy fails the probe.
-async fn probe(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Sender<BTreeSet<ServerId>>) {
-    loop {
+pub(crate) struct Probe(pub(crate) Arc<Shared>);
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        self.0.unresponsive.send_replace(BTreeSet::new());
+    }
+}
+
+impl Controller for Probe {
+    type Context = Term;
+    const NAME: &str = "floating-ip-probe";
+    const PERIOD: Duration = PROBE_INTERVAL;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let Shared { config, unresponsive } = &*self.0;
         let proxies: Vec<_> = {
             let state = server.view();
             config.servers.iter().filter_map(|(name, id)| Some((*id, proxy_address(ingress_node(server, &state, name)?)?))).collect()
         };
         let results = join_all(proxies.into_iter().map(|(id, address)| async move { (!responds(address).await).then_some(id) })).await;
         unresponsive.send_replace(results.into_iter().flatten().collect());
-        sleep(PROBE_INTERVAL).await;
+        Ok(Next::Idle)
     }
 }
 
@@ -97,31 +111,17 @@ async fn responds(address: SocketAddr) -> bool {
     matches!(timeout(PROBE_TIMEOUT, request).await, Ok(Ok(_)))
 }
 
-async fn run_as_leader(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Receiver<BTreeSet<ServerId>>) {
-    let mut assigner = Assigner { server, config, unresponsive, failover: Failover::default(), holder: None, last_known_holder: None };
-    let (mut backoff, mut reported) = (Duration::ZERO, None);
-    loop {
-        let result = assigner.step().await;
-        backoff = if result.is_ok() { Duration::ZERO } else { (backoff * 2).clamp(RETRY_BACKOFF.0, RETRY_BACKOFF.1) };
-        let problem = result.unwrap_or_else(Some);
-        if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
-            tracing::warn!(address = %config.address, problem, "cannot keep the floating IP on a healthy ingress node");
-        }
-        assigner.report(problem.as_deref());
-        reported = problem;
-        sleep(backoff.max(TICK)).await;
-    }
-}
-
 /// Formats the warning that `floe doctor` shows.
 fn warning(config: &FloatingIpConfig, problem: &str) -> String {
     let (problem, fix) = problem.split_once("; ").unwrap_or((problem, "check the floating_ip block of the servers, and Hetzner's status"));
     format!("the leader cannot keep the floating IP {} on a healthy node: {problem}; {fix}", config.address).replace(char::is_control, " ")
 }
 
-struct Assigner<'a> {
-    server: &'a Server,
-    config: &'a FloatingIpConfig,
+pub(crate) struct Assigner {
+    server: Server,
+    config: FloatingIpConfig,
+    /// The last problem that was not an error.
+    logged: Option<String>,
     unresponsive: watch::Receiver<BTreeSet<ServerId>>,
     failover: Failover,
     /// The Hetzner server that last held the address (`None` if unassigned), and the time of that observation.
@@ -130,7 +130,39 @@ struct Assigner<'a> {
     last_known_holder: Option<Option<ServerId>>,
 }
 
-impl Assigner<'_> {
+impl Controller for Assigner {
+    type Context = Term;
+    const NAME: &str = "floating-ip";
+    const PERIOD: Duration = TICK;
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, _: &Term) -> Pass {
+        let result = self.step().await;
+        self.report(result.clone().unwrap_or_else(Some).as_deref());
+        let problem = result.map_err(|error| format!("cannot keep the floating IP on a healthy ingress node: {error}"))?;
+        if let Some(problem) = problem.as_ref().filter(|_| problem != self.logged) {
+            tracing::warn!(address = %self.config.address, problem, "cannot keep the floating IP on a healthy ingress node");
+        }
+        self.logged = problem;
+        Ok(Next::Idle)
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        RETRY_BACKOFF
+    }
+
+    async fn end(term: &Term) {
+        let mut status = term.server.floating_ip_status();
+        (status.error, status.is_down) = (None, false);
+    }
+}
+
+impl Assigner {
+    pub(crate) fn new(term: &Term, shared: &Shared) -> Self {
+        let (server, config, unresponsive) = (term.server.clone(), shared.config.clone(), shared.unresponsive.subscribe());
+        Self { server, config, unresponsive, logged: None, failover: Failover::default(), holder: None, last_known_holder: None }
+    }
+
     /// Returns a persistent problem to report, if there is one.
     async fn step(&mut self) -> Result<Option<String>, String> {
         let known = self.holder.filter(|(_, at)| at.elapsed() < READ_INTERVAL);
@@ -153,11 +185,11 @@ impl Assigner<'_> {
         let is_failing = |holder| self.health(&self.server.view()).iter().any(|(id, health)| *id == holder && *health < Health::Draining);
         let is_down = problem.is_some() && self.last_known_holder.is_some_and(|holder| holder.is_none_or(is_failing));
         let mut status = self.server.floating_ip_status();
-        (status.error, status.is_down) = (problem.map(|problem| warning(self.config, problem)), is_down);
+        (status.error, status.is_down) = (problem.map(|problem| warning(&self.config, problem)), is_down);
     }
 
     fn health(&self, state: &State) -> Vec<(ServerId, Health)> {
-        let health = |name: &str| ingress_node(self.server, state, name).map_or(Health::Down, Health::of);
+        let health = |name: &str| ingress_node(&self.server, state, name).map_or(Health::Down, Health::of);
         let mut servers: Vec<_> = self.config.servers.iter().map(|(name, id)| (*id, health(name))).collect();
         impair_unresponsive(&mut servers, &self.unresponsive.borrow());
         servers
@@ -172,7 +204,7 @@ impl Assigner<'_> {
     async fn reconcile(&mut self) -> Result<Decision, String> {
         self.holder = None;
         let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_TIMEOUT)?;
-        let holder = read_holder(&api, self.config).await?;
+        let holder = read_holder(&api, &self.config).await?;
         self.last_known_holder = Some(holder);
         // A deposed leader fails here, instead of competing with its successor.
         let state = self.server.consensus().linearizable().await.map_err(|error| error.to_string())?;

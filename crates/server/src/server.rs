@@ -3,7 +3,6 @@
 pub(crate) mod events;
 
 use crate::{
-    autoscaler::{self, AutoscalerConfig},
     backup::{SnapshotAgents, SnapshotConfig, SnapshotStatus},
     controller::{Context, Supervisor},
     federation::{self, Federation, FederationAddress},
@@ -218,11 +217,6 @@ impl Server {
 
     pub(crate) fn snapshot_agents(&self) -> &SnapshotAgents {
         &self.inner.snapshots
-    }
-
-    /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
-    pub fn start_autoscaler(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
-        self.supervisor().tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
 
     /// Starts the problem monitor, which acts whenever this server leads. It reaches other machines through `agent`.

@@ -1,10 +1,14 @@
 //! Runs a node pool's scaling policy on the leader. Every machine is recorded in the Raft log before the target is asked to create it.
 
 use super::{
-    HcloudConfig, MetricSources,
+    AutoscalerConfig, MetricSources,
     target::{CreateError, CreateRequest, Target},
 };
-use crate::Server;
+use crate::{
+    Server,
+    controller::{Controller, DAY, Next, Pass, blocking},
+    term::Term,
+};
 use floe_control::autoscaler::{
     CheckResult,
     machines::{Listing, Round, Step},
@@ -56,10 +60,10 @@ impl Backoff {
     }
 }
 
-struct Pool<'a> {
-    server: &'a Server,
-    sources: &'a MetricSources,
-    policy: &'a PoolPolicy,
+struct Pool {
+    server: Server,
+    sources: MetricSources,
+    policy: PoolPolicy,
     target: Target,
     scaler: Option<PoolScaler>,
     /// The target's latest server list; `None` after a failed request. No decisions are made without a listing.
@@ -84,60 +88,83 @@ struct Pool<'a> {
     create_error: Option<String>,
 }
 
-/// Runs the pool's policy until the future is dropped, which the caller does when this server loses leadership.
-pub(super) async fn scale_pool(server: &Server, sources: &MetricSources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
-    while server.view().cluster_version() < POOL_SCALING {
-        tokio::time::sleep(TICK).await;
+pub(crate) struct PoolAutoscaler {
+    /// The error is the event that says why the target is unusable.
+    pool: Result<Pool, MachineChange>,
+    /// The indexes of the evaluations, nodes and machines at the last pass.
+    indexes: [u64; 3],
+    /// The modify indexes of the jobs that were blocked then.
+    blocked: Vec<u64>,
+}
+
+impl PoolAutoscaler {
+    pub(crate) fn new(term: &Term, config: &AutoscalerConfig, policy: &PoolPolicy) -> Self {
+        let target = Target::new(policy, config.hcloud.as_ref());
+        let pool = target.map_err(|reason| note(policy, format!("cannot use the target: {reason}"), true)).map(|target| Pool {
+            server: term.server.clone(),
+            sources: MetricSources::new(term, config),
+            policy: policy.clone(),
+            target,
+            scaler: None,
+            listing: None,
+            next_list: Backoff::new(),
+            next_create: Backoff::new(),
+            template: None,
+            query_results: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            actions: BTreeMap::new(),
+            reported: BTreeSet::new(),
+            last_error: String::new(),
+            errors: BTreeSet::new(),
+            create_error: None,
+        });
+        Self { pool, indexes: [0; 3], blocked: Vec::new() }
     }
-    let target = match Target::new(policy, hcloud) {
-        Ok(target) => target,
-        Err(reason) => {
-            let message = format!("cannot use the target: {reason}");
-            server.scaling_errors().pools.insert(policy.pool.clone(), vec![format!("{message}; correct it and restart the server")]);
-            record(server, note(policy, message, true)).await;
-            return;
-        }
-    };
-    let mut pool = Pool {
-        server,
-        sources,
-        policy,
-        target,
-        scaler: None,
-        listing: None,
-        next_list: Backoff::new(),
-        next_create: Backoff::new(),
-        template: None,
-        query_results: BTreeMap::new(),
-        deleted: BTreeSet::new(),
-        actions: BTreeMap::new(),
-        reported: BTreeSet::new(),
-        last_error: String::new(),
-        errors: BTreeSet::new(),
-        create_error: None,
-    };
-    let (mut indexes, mut blocked) = ([0; 3], Vec::new());
-    loop {
+}
+
+impl Controller for PoolAutoscaler {
+    type Context = Term;
+    const NAME: &str = "node-autoscaler";
+    const PERIOD: Duration = TICK;
+    const SINCE: u32 = POOL_SCALING;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let pool = match &mut self.pool {
+            Ok(pool) => pool,
+            Err(event) => {
+                server
+                    .scaling_errors()
+                    .pools
+                    .insert(event.pool.clone(), vec![format!("{}; correct it and restart the server", event.message)]);
+                record(server, event.clone()).await;
+                return Ok(Next::Done);
+            }
+        };
         let is_due = pool.next_list.has_elapsed();
         if is_due {
             pool.refresh().await;
         }
-        let view = server.view();
+        let (view, policy) = (server.view(), &pool.policy);
         let [evals, nodes, machines] = [Table::Evals, Table::Nodes, Table::PoolScaling].map(|table| view.table_index(table));
-        let [old_evals, old_nodes, old_machines] = std::mem::replace(&mut indexes, [evals, nodes, machines]);
+        let [old_evals, old_nodes, old_machines] = std::mem::replace(&mut self.indexes, [evals, nodes, machines]);
         let is_changing = view.pool_scaling(&policy.pool).is_some_and(|row| row.count(&[MachineState::Ready]) < row.machines.len());
         let mut has_changed = machines != old_machines || (is_changing && nodes != old_nodes);
         if evals != old_evals {
             let jobs = capacity::blocked_jobs(&view, &policy.pool);
             let jobs: Vec<u64> = jobs.iter().filter_map(|key| view.job(key)).map(|job| job.job_modify_index).collect();
-            has_changed |= jobs != blocked;
-            blocked = jobs;
+            has_changed |= jobs != self.blocked;
+            self.blocked = jobs;
         }
         if is_due || has_changed {
             pool.run_round(view).await;
             pool.publish_errors();
         }
-        tokio::time::sleep(TICK).await;
+        Ok(Next::Idle)
+    }
+
+    async fn end(term: &Term) {
+        term.server.scaling_errors().pools.clear();
     }
 }
 
@@ -159,13 +186,13 @@ async fn record(server: &Server, mut change: MachineChange) -> bool {
     result.is_ok()
 }
 
-impl Pool<'_> {
+impl Pool {
     fn interval(&self) -> Duration {
         self.policy.policy.interval.to_std()
     }
 
     async fn record_change(&self, machine: &str, action: MachineAction, message: String, error: bool) -> bool {
-        record(self.server, MachineChange { machine: machine.to_owned(), action, ..note(self.policy, message, error) }).await
+        record(&self.server, MachineChange { machine: machine.to_owned(), action, ..note(&self.policy, message, error) }).await
     }
 
     fn publish_errors(&mut self) {
@@ -185,7 +212,7 @@ impl Pool<'_> {
 
     async fn report_target_error(&mut self, message: String) {
         self.errors.insert(message.clone());
-        if message != self.last_error && record(self.server, note(self.policy, message.clone(), true)).await {
+        if message != self.last_error && record(&self.server, note(&self.policy, message.clone(), true)).await {
             self.last_error = message;
         }
     }
@@ -246,9 +273,9 @@ impl Pool<'_> {
         for step in steps {
             match step {
                 _ if !self.server.is_leader() => return,
-                Step::Change(change) => drop(record(self.server, change).await),
+                Step::Change(change) => drop(record(&self.server, change).await),
                 Step::Report { key, message, error } => {
-                    if reported.contains(&key) || record(self.server, note(self.policy, message, error)).await {
+                    if reported.contains(&key) || record(&self.server, note(&self.policy, message, error)).await {
                         self.reported.insert(key);
                     }
                 }
@@ -286,7 +313,7 @@ impl Pool<'_> {
             let steps = scaler.plan(round, &active, &results, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
             (scaler, steps)
         };
-        let (scaler, steps) = tokio::task::spawn_blocking(decide).await.ok()?;
+        let (scaler, steps) = blocking(decide).await;
         self.scaler = Some(scaler);
         Some(steps)
     }
@@ -303,7 +330,7 @@ impl Pool<'_> {
     }
 
     async fn create(&mut self, limit: usize, reason: &str) {
-        let (server, started) = (self.server, self.server.now());
+        let (server, started) = (&self.server.clone(), self.server.now());
         let handler = server.join_handler().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
         let (token, token_hash) = match handler.and_then(|handler| handler.generate_token(&server.view()).map_err(|(_, reason)| reason)) {
             Ok(generated) => generated,

@@ -1,13 +1,18 @@
 //! Checks the server IDs and the token's permission to write before a failover needs them. It never moves the address.
 
-use super::{FloatingIpConfig, REQUEST_TIMEOUT, read_holder};
-use crate::{Server, hcloud::Api};
+use super::{FloatingIpConfig, REQUEST_TIMEOUT, Shared, read_holder};
+use crate::{
+    Server,
+    controller::{Controller, Pass, idle_unless},
+    hcloud::Api,
+    term::Term,
+};
 use bytes::Bytes;
 use floe_model::{NodeStatus, endpoint::node_address};
 use floe_state::State;
 use hyper::Method;
 use serde_json::Value;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// The time between checks that pass.
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -16,25 +21,30 @@ const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::f
 /// The API's error codes for a token that may not write.
 const DENIED: [&str; 3] = ["token_readonly", "forbidden", "unauthorized"];
 
-/// Runs until the future is dropped.
-pub(super) async fn run(server: &Server, config: &FloatingIpConfig) {
-    let (mut backoff, mut previous) = (Duration::ZERO, Ok(Vec::new()));
-    loop {
-        let result = obstacles(server, config).await;
-        match &result {
-            _ if result == previous => {}
-            Ok(found) => {
-                found.iter().for_each(|problem| tracing::warn!(address = %config.address, problem, "the floating IP may not fail over"));
-                let warning = |text: &String| format!("floating IP {}: {text}", config.address).replace(char::is_control, " ");
-                server.floating_ip_status().obstacles = found.iter().map(warning).collect();
-            }
-            // The last result stands. The assigner reports an API that stays unavailable.
-            Err(error) => tracing::warn!(address = %config.address, error, "failed to check whether the floating IP can fail over"),
-        }
-        let has_passed = result.as_ref().is_ok_and(Vec::is_empty);
-        backoff = if has_passed { Duration::ZERO } else { (backoff * 2).clamp(RETRY_BACKOFF.0, RETRY_BACKOFF.1) };
-        previous = result;
-        tokio::time::sleep(if has_passed { INTERVAL } else { backoff }).await;
+pub(crate) struct Preflight(pub(crate) Arc<Shared>);
+
+impl Controller for Preflight {
+    type Context = Term;
+    const NAME: &str = "floating-ip-preflight";
+    const PERIOD: Duration = INTERVAL;
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let config = &self.0.config;
+        // After an error, the last result stands. The assigner reports an API that stays unavailable.
+        let found =
+            obstacles(server, config).await.map_err(|error| format!("failed to check whether the floating IP can fail over: {error}"))?;
+        let warning = |text: &String| format!("floating IP {}: {text}", config.address).replace(char::is_control, " ");
+        server.floating_ip_status().obstacles = found.iter().map(warning).collect();
+        idle_unless(&found).map_err(|problems| format!("the floating IP may not fail over: {problems}"))
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        RETRY_BACKOFF
+    }
+
+    async fn end(term: &Term) {
+        term.server.floating_ip_status().obstacles.clear();
     }
 }
 
