@@ -186,7 +186,7 @@ impl Agent {
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             server.configure_notifications(config.notifications.clone());
             server.configure_backups(config.backup_repository(&self.data_dir));
-            server.start_uploads(self.data_dir.join("uploads"), peers.clone(), config.file.server.upload_gc_threshold);
+            server.configure_uploads(self.data_dir.join("uploads"), peers.clone(), config.file.server.upload_gc_threshold);
             self.server = Some(server.clone());
             if let Some(identity) = &shared.identity {
                 identity.record_initial_servers(&server).await?;
@@ -211,7 +211,7 @@ impl Agent {
             access,
             version: VERSION,
         };
-        self.server.iter().for_each(|server| server.start_federation(agent.clone(), config.federation_address.clone()));
+        self.server.iter().for_each(|server| server.configure_federation(&agent.security, config.federation_address.clone()));
         // Serve RPC before starting the client, which registers immediately.
         let router = match &self.server {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),

@@ -6,11 +6,12 @@ use crate::{
     backup,
     controller::driver::{each, one},
     csi::attacher::Attacher,
+    federation,
     floating_ip::{self, FloatingIpConfig},
     http::Agent,
     keyring, leader, rotation,
     term::Term,
-    volume_operations as volumes,
+    uploads, volume_operations as volumes,
 };
 use std::sync::Arc;
 
@@ -37,6 +38,11 @@ impl Server {
         one(term, |_| volumes::sizes::Release);
         one(term, volumes::repository::Maintainer::new);
         one(term, |_| volumes::repository::Comparison::default());
+        one(term, |_| uploads::Sweeper::default());
+        one(term, |_| uploads::Collector::default());
+        one(term, federation::maintenance::Links::new);
+        one(term, |_| federation::replication::Replication::new());
+        one(term, |_| federation::multiregion::Rollouts::default());
         if let Some(config) = scaling.map(Arc::new) {
             for (policy, config) in config.pools.iter().map(|policy| (policy.clone(), config.clone())) {
                 one(term, move |term| autoscaler::pools::PoolAutoscaler::new(term, &config, &policy));

@@ -5,7 +5,7 @@ pub(crate) mod events;
 use crate::{
     backup::{SnapshotAgents, SnapshotConfig, SnapshotStatus},
     controller::{Context, Supervisor},
-    federation::{self, Federation, FederationAddress},
+    federation::{Federation, FederationAddress},
     keyring::RootKeys,
     leader::{self, LeaderHandle},
     problems::{self, NotificationConfig, RevokedCallers},
@@ -224,10 +224,9 @@ impl Server {
         self.supervisor().tasks.spawn(self.supervisor().stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
     }
 
-    /// Starts storing the blobs of uploads in `dir`. Tagged images are kept for `retention` after their last use.
-    pub fn start_uploads(&self, dir: std::path::PathBuf, peers: crate::peers::Peers, retention: Option<floe_model::Nanos>) {
-        let uploads = self.inner.uploads.get_or_init(|| Arc::new(Uploads::new(dir, self.consensus().clone(), peers, retention)));
-        self.supervisor().tasks.spawn(self.supervisor().stop.clone().run_until_cancelled_owned(uploads::run(uploads.clone())));
+    /// Sets the directory for the blobs of uploads. Tagged images are kept for `retention` after their last use.
+    pub fn configure_uploads(&self, dir: std::path::PathBuf, peers: crate::peers::Peers, retention: Option<floe_model::Nanos>) {
+        self.inner.uploads.get_or_init(|| Arc::new(Uploads::new(dir, self.consensus().clone(), peers, retention)));
     }
 
     pub(crate) fn uploads(&self) -> Result<&Arc<Uploads>, uploads::StoreError> {
@@ -278,13 +277,9 @@ impl Server {
         self.inner.replication_error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the links with other regions, whose requests `agent` serves.
-    pub fn start_federation(&self, agent: crate::http::Agent, address: FederationAddress) {
-        let Inner { federation, supervisor: Supervisor { stop, tasks, .. }, .. } = &*self.inner;
-        federation.configure(&agent.security, address);
-        tasks.spawn(federation::maintenance::run(self.clone(), agent));
-        tasks.spawn(federation::replication::run(self.clone(), stop.clone()));
-        tasks.spawn(federation::multiregion::run(self.clone(), stop.clone()));
+    /// Sets the certificate and the address for links with other regions.
+    pub fn configure_federation(&self, security: &floe_rpc::Security, address: FederationAddress) {
+        self.inner.federation.configure(security, address);
     }
 
     pub(crate) fn federation(&self) -> &Federation {

@@ -1,19 +1,21 @@
 //! Keeps the federation port, this server's address in the state, and the tasks of each link in step with the state and the configuration.
 
-use super::{exchange, join, listener, lock};
+use super::{DeclaredPeer, exchange, join, listener, lock};
 use crate::{
+    controller::{Context, Controller, NEVER, Next, Pass},
     http::Agent,
     serve::{Serving, listen, serve},
     server::Server,
+    term::Term,
 };
 use floe_rpc::Acceptor;
 use floe_state::{
-    State, Table, Topic,
+    State, Table,
     regions::{FederationServer, RegionChange, ServerEndpoint, is_address},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
-    sync::{Mutex, Notify},
+    sync::{Mutex, Notify, watch},
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -104,37 +106,61 @@ async fn listen_once(server: &Server, agent: &Agent) -> Result<String, String> {
     Ok(address)
 }
 
-/// Runs until the server stops.
-pub(crate) async fn run(server: Server, agent: Agent) {
-    server.stopping().run_until_cancelled(maintain(&server, &agent)).await;
-    server.federation().port.close().await;
-    lock(&server.federation().remotes).clear();
+pub(crate) struct Links {
+    peers: watch::Receiver<BTreeMap<String, DeclaredPeer>>,
+    tasks: Tasks,
 }
 
-async fn maintain(server: &Server, agent: &Agent) {
-    let federation = server.federation();
-    let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::RegionLinks), Topic::Table(Table::RegionTokens)]);
-    let (mut peers, mut tasks, mut last_error) = (federation.peers.subscribe(), Tasks::new(), None);
-    loop {
+impl Links {
+    pub(crate) fn new(term: &Term) -> Self {
+        Self { peers: term.server.federation().peers.subscribe(), tasks: Tasks::new() }
+    }
+}
+
+impl Controller for Links {
+    type Context = Term;
+    const NAME: &str = "region-links";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::RegionLinks, Table::RegionTokens];
+    const IS_ON_EVERY_SERVER: bool = true;
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (Self { peers, tasks }, federation) = (self, server.federation());
+        let ended: Vec<_> = tasks.extract_if(.., |_, task| task.is_finished()).collect();
+        for (_, task) in ended {
+            if let Err(Ok(panic)) = task.await.map_err(tokio::task::JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
+            }
+        }
         let state = server.view();
         let declared: Vec<String> = peers.borrow_and_update().keys().cloned().collect();
-        sync_tasks(server, agent, &state, &declared, &mut tasks);
+        sync_tasks(server, agent, &state, &declared, tasks);
         let is_needed = !tasks.is_empty() || state.has_unused_region_token(server.now()) || federation.port.is_held();
         let is_active = is_needed || state.federation_servers().next().is_some();
         let should_listen = is_needed && federation.check_supported(&state).is_ok();
         drop(state);
         let writes = async { sync_port(server, agent, should_listen).await.and(prune(server).await) };
-        let error = timeout(WRITE_TIMEOUT, writes).await.unwrap_or_else(|_| Err("the cluster accepts no writes".to_owned())).err();
-        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-            tracing::warn!(error, "failed to maintain the links with other regions; retrying");
-        }
-        last_error = error;
+        let written = timeout(WRITE_TIMEOUT, writes).await.unwrap_or_else(|_| Err("the cluster accepts no writes".to_owned()));
+        written.map_err(|error| format!("failed to maintain the links with other regions: {error}"))?;
+        Ok(if is_active { Next::Within(INTERVAL) } else { Next::Idle })
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (INTERVAL, INTERVAL)
+    }
+
+    async fn woken(&mut self, term: &Term) {
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL), if is_active => {}
-            _ = peers.changed() => {}
-            () = federation.port.opened.notified() => {}
-            changed = changes.changed() => if changed.is_err() { return },
+            biased;
+            _ = self.peers.changed() => {}
+            () = term.server.federation().port.opened.notified() => {}
         }
+    }
+
+    async fn end(term: &Term) {
+        term.server.federation().port.close().await;
+        lock(&term.server.federation().remotes).clear();
     }
 }
 
@@ -176,9 +202,11 @@ async fn sync_port(server: &Server, agent: &Agent, should_listen: bool) -> Resul
 /// On the leader, removes the addresses of former members, and ends the declared links that no member declares any more. While
 /// configurations differ, a link therefore stays.
 async fn prune(server: &Server) -> Result<(), String> {
-    if !server.is_leader() {
+    let leadership = server.consensus().leadership().borrow().clone();
+    if !leadership.is_leader {
         return Ok(());
     }
+    let server = &server.for_term(leadership.term);
     let (state, members) = (server.view(), server.consensus().members());
     for stored in state.federation_servers().filter(|stored| members.iter().all(|member| member.id.as_str() != stored.endpoint.id)) {
         server.change_regions(RegionChange::RemoveServer { id: stored.endpoint.id.clone() }).await.map_err(|error| error.to_string())?;

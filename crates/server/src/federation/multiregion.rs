@@ -2,17 +2,20 @@
 //! region's deployments. No region changes anything in another.
 
 use super::PeerRegion;
-use crate::Server;
+use crate::{
+    Server,
+    controller::{Controller, NEVER, Next, Pass},
+    term::Term,
+};
 use floe_control::multiregion::{self, Rollout};
 use floe_model::{JobKey, multiregion::Progress};
-use floe_state::{Table, Topic};
+use floe_state::Table;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio_util::sync::CancellationToken;
 
 const PATH: &str = "/federation/rollout";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,26 +43,33 @@ pub(crate) async fn serve(server: &Server, peer: &PeerRegion, body: &[u8]) -> Re
     floe_model::msgpack::to_vec(&answers).map_err(|error| format!("write the rollout progress: {error}"))
 }
 
-pub(crate) async fn run(server: Server, stop: CancellationToken) {
-    stop.run_until_cancelled(async {
-        let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::Deployments)]);
-        let (mut leadership, mut silent) = (server.consensus().leadership(), BTreeSet::new());
-        while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            let rollouts = multiregion::active(&server.view());
-            for batch in rollouts.chunks(MAX_QUERIES) {
-                advance(&server, batch, &mut silent).await;
-            }
-            // A rollout begins with a new deployment, so an idle server has nothing to poll.
-            if rollouts.is_empty() && changes.changed().await.is_err() {
-                return;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    })
-    .await;
+#[derive(Default)]
+pub(crate) struct Rollouts {
+    /// The regions whose failure to respond has been logged.
+    silent: BTreeSet<String>,
+    is_idle: bool,
 }
 
-/// `silent` holds the regions whose failure to respond has been logged.
+impl Controller for Rollouts {
+    type Context = Term;
+    const NAME: &str = "multiregion";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::Deployments];
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        // Deployments can change with every entry, so pause before reading them all.
+        if !std::mem::take(&mut self.is_idle) {
+            let rollouts = multiregion::active(&server.view());
+            for batch in rollouts.chunks(MAX_QUERIES) {
+                advance(server, batch, &mut self.silent).await;
+            }
+            self.is_idle = rollouts.is_empty();
+        }
+        // A rollout begins with a new deployment, so an idle server has nothing to poll.
+        Ok(if self.is_idle { Next::Idle } else { Next::After(POLL_INTERVAL) })
+    }
+}
+
 async fn advance(server: &Server, rollouts: &[Rollout], silent: &mut BTreeSet<String>) {
     let own = server.config().region.as_str();
     let peers: BTreeSet<&str> = rollouts.iter().flat_map(|rollout| rollout.job.regions()).filter(|region| *region != own).collect();

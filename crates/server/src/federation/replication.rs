@@ -6,7 +6,9 @@
 use super::PeerRegion;
 use crate::{
     Server,
+    controller::{Controller, NEVER, Next, Pass},
     sso::redemption::{self, AuthorizationCode, ProviderTokens, RedeemError},
+    term::Term,
 };
 use floe_model::msgpack;
 use floe_state::{
@@ -15,8 +17,7 @@ use floe_state::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep_until, timeout};
 
 const PATH: &str = "/federation/replicate";
 /// How long the authoritative region holds a poll. It also bounds how long a server that lost its quorum can hide changes.
@@ -112,50 +113,54 @@ pub(crate) async fn catch_up(server: &Server, index: u64) {
     }
 }
 
-/// Replicates whenever this server leads.
-pub(crate) async fn run(server: Server, stop: CancellationToken) {
-    let mut leadership = server.consensus().leadership();
-    let terms = async {
-        while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            tokio::select! {
-                () = lead(&server) => {}
-                () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
-            }
-            *server.replication_error() = None;
-        }
-    };
-    stop.run_until_cancelled(terms).await;
+pub(crate) struct Replication {
+    last_success: Instant,
 }
 
-async fn lead(server: &Server) {
-    let mut last_success = Instant::now();
-    loop {
-        let Err(error) = step(server).await else {
-            last_success = Instant::now();
-            if server.replication_error().take().is_some() {
-                tracing::info!("replication from the authoritative region has resumed");
+impl Replication {
+    pub(crate) fn new() -> Self {
+        Self { last_success: Instant::now() }
+    }
+}
+
+impl Controller for Replication {
+    type Context = Term;
+    const NAME: &str = "replication";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::RegionLinks];
+    const HAS_OWN_PROBLEM: bool = true;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        match step(server).await {
+            Ok(next) => {
+                self.last_success = Instant::now();
+                if server.replication_error().take().is_some() {
+                    tracing::info!("replication from the authoritative region has resumed");
+                }
+                Ok(next)
             }
-            continue;
-        };
-        if last_success.elapsed() >= STALL_TIME && server.replication_error().replace(error.clone()).is_none() {
-            tracing::warn!(?error, "failed to replicate from the authoritative region; retrying");
+            Err(_) if self.last_success.elapsed() < STALL_TIME => Ok(Next::After(RETRY_PAUSE)),
+            Err(error) => Err(format!("failed to replicate from the authoritative region: {}", server.replication_error().insert(error))),
         }
-        sleep(RETRY_PAUSE).await;
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (RETRY_PAUSE, RETRY_PAUSE)
+    }
+
+    async fn end(term: &Term) {
+        *term.server.replication_error() = None;
     }
 }
 
 /// Makes one change to the replicas, or waits for a reason to.
-async fn step(server: &Server) -> Result<(), String> {
-    let mut links = server.consensus().subscribe(vec![Topic::Table(Table::RegionLinks)]);
+async fn step(server: &Server) -> Pass {
     let state = server.view();
     if let Some(source) = state.replication_source().filter(|source| Some(source.region.as_str()) != upstream(server)) {
         tracing::warn!(region = ?source.region, "authoritative_region has changed; revoking the tokens and auth methods of the former one");
         return propose(server, ReplicationChange::Stop).await;
     }
-    let Some(region) = upstream(server) else {
-        *server.replication_error() = None;
-        return links.changed().await.map_err(|_| "this server is stopping".to_owned());
-    };
+    let Some(region) = upstream(server) else { return Ok(Next::Idle) };
     if state.region_link(region).is_none() {
         if state.replication_source().is_some() {
             propose(server, ReplicationChange::Stop).await?;
@@ -167,21 +172,20 @@ async fn step(server: &Server) -> Result<(), String> {
     }
     let known = state.replica_manifest();
     if !call::<bool>(server, region, &Request::Poll(known.digest()), POLL_WAIT + RESPONSE_TIMEOUT).await? {
-        return Ok(());
+        return Ok(Next::Now);
     }
     let batch: Batch = call(server, region, &Request::Diff(server.view().replica_manifest()), TRANSFER_TIMEOUT).await?;
     batch.check().map_err(|problem| format!("region {region:?} sent an invalid batch: {problem}"))?;
     if batch.steps.is_empty() {
-        sleep(RETRY_PAUSE).await;
-        return Ok(());
+        return Ok(Next::After(RETRY_PAUSE));
     }
     propose(server, ReplicationChange::Apply { region: region.to_owned(), batch }).await
 }
 
-async fn propose(server: &Server, change: ReplicationChange) -> Result<(), String> {
+async fn propose(server: &Server, change: ReplicationChange) -> Pass {
     let proposed = server.consensus().propose_as_leader(Command::Replication(Box::new(change))).await;
     match proposed.map_err(|error| error.to_string())?.outcome {
         Outcome::Refused(refusal) => Err(refusal.to_string()),
-        _ => Ok(()),
+        _ => Ok(Next::Now),
     }
 }

@@ -6,8 +6,12 @@ use super::{
     files::{blob_name, file_name},
     lock,
 };
+use crate::{
+    controller::{Controller, DAY, Next, Pass, blocking},
+    term::Term,
+};
 use floe_model::upload::Upload;
-use floe_state::{Command, State, Table, Topic, uploads::UploadChange};
+use floe_state::{Command, State, Table, uploads::UploadChange};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -22,28 +26,49 @@ const PENDING_TTL: Duration = Duration::from_secs(3600);
 /// How long a file that no row has listed is kept, so that an interrupted upload can resume and a snapshot can be restored.
 const UNLISTED_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs until the future is dropped or Raft stops.
-pub(crate) async fn run(uploads: Arc<Uploads>) {
-    let (mut changes, mut sweeper) = (uploads.consensus.subscribe(vec![Topic::Table(Table::Uploads)]), Sweeper::default());
-    let maintain = async {
-        loop {
-            if let Err(error) = uploads.maintain(&mut sweeper).await {
-                tracing::warn!(%error, "failed to check the stored uploads");
-            }
-            let interval = if uploads.problem().is_some() { RETRY_INTERVAL } else { INTERVAL };
-            tokio::select! {
-                changed = tokio::time::timeout(interval, changes.changed()) => if let Ok(Err(_)) = changed { return },
-                () = uploads.discarded.notified() => {}
-            }
+impl Controller for Sweeper {
+    type Context = Term;
+    const NAME: &str = "uploads";
+    const PERIOD: Duration = INTERVAL;
+    const TOPICS: &[Table] = &[Table::Uploads];
+    const DEADLINE: Duration = DAY;
+    const IS_ON_EVERY_SERVER: bool = true;
+
+    async fn pass(&mut self, term: &Term) -> Pass {
+        let uploads = term.server.uploads().map_err(|error| error.to_string())?;
+        uploads.maintain(self).await.map_err(|error| format!("failed to check the stored uploads: {error}"))?;
+        Ok(if uploads.problem().is_some() { Next::Within(RETRY_INTERVAL) } else { Next::Idle })
+    }
+
+    async fn woken(&mut self, term: &Term) {
+        match term.server.uploads() {
+            Ok(uploads) => uploads.discarded.notified().await,
+            Err(_) => std::future::pending().await,
         }
-    };
-    let collect = async {
-        loop {
-            tokio::time::sleep(uploads.retention.untagged.to_std().clamp(Duration::from_secs(1), INTERVAL)).await;
-            uploads.collect().await;
+    }
+}
+
+/// Garbage-collects the rows.
+#[derive(Default)]
+pub(crate) struct Collector {
+    /// A new leader first waits for one interval.
+    has_waited: bool,
+}
+
+impl Controller for Collector {
+    type Context = Term;
+    const NAME: &str = "upload-gc";
+    const PERIOD: Duration = INTERVAL;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let (state, now, retention) = (server.view(), server.now(), server.uploads().map_err(|error| error.to_string())?.retention);
+        let is_due = std::mem::replace(&mut self.has_waited, true) && state.uploads().next().is_some();
+        if is_due && blocking(move || !state.upload_collection(now, retention).is_empty()).await {
+            let collected = server.consensus().propose(Command::Uploads(Box::new(UploadChange::Collect(retention)))).await;
+            collected.map_err(|error| format!("failed to garbage-collect uploads: {error}"))?;
         }
-    };
-    tokio::select! { () = maintain => {}, () = collect => {} }
+        Ok(Next::After(retention.untagged.to_std().clamp(Duration::from_secs(1), INTERVAL)))
+    }
 }
 
 pub(super) fn file_names(upload: &Upload) -> impl Iterator<Item = String> {
@@ -52,7 +77,7 @@ pub(super) fn file_names(upload: &Upload) -> impl Iterator<Item = String> {
 
 /// Decides when files are deleted.
 #[derive(Default)]
-struct Sweeper {
+pub(crate) struct Sweeper {
     /// When each file may be deleted, if nothing lists it then.
     deadlines: BTreeMap<String, Instant>,
     /// The index of the last restore. A restore may be undone by the next one, so the rows that it removed do not count as deleted.
@@ -120,19 +145,6 @@ impl Uploads {
             tracing::warn!("failed to copy {problem}");
         }
         *lock(&self.problem) = problem;
-    }
-
-    async fn collect(&self) {
-        let (state, now, retention) = (self.consensus.view(), self.consensus.now(), self.retention);
-        if !self.consensus.leadership().borrow().is_leader || state.uploads().next().is_none() {
-            return;
-        }
-        let has_changes = tokio::task::spawn_blocking(move || !state.upload_collection(now, retention).is_empty());
-        if has_changes.await.unwrap_or(true)
-            && let Err(error) = self.consensus.propose_as_leader(Command::Uploads(Box::new(UploadChange::Collect(retention)))).await
-        {
-            tracing::warn!(%error, "failed to garbage-collect uploads");
-        }
     }
 }
 

@@ -12,7 +12,7 @@ mod copy;
 mod files;
 mod maintenance;
 
-pub(crate) use maintenance::run;
+pub(crate) use maintenance::{Collector, Sweeper};
 
 use crate::peers::Peers;
 use axum::{body::Body, http::StatusCode};
