@@ -226,7 +226,6 @@ impl Agent {
         self.server
             .iter()
             .for_each(|server| server.start_controllers(agent.clone(), config.autoscaler.clone(), config.floating_ip.clone()));
-        self.server.iter().for_each(|server| server.start_problem_monitor(agent.clone()));
         if config.client {
             self.start_client(shared, servers, &agent).await?;
         }

@@ -9,7 +9,7 @@ use crate::{
     federation,
     floating_ip::{self, FloatingIpConfig},
     http::Agent,
-    keyring, leader, rotation,
+    keyring, leader, problems, rotation,
     term::Term,
     uploads, volume_operations as volumes,
 };
@@ -43,6 +43,10 @@ impl Server {
         one(term, federation::maintenance::Links::new);
         one(term, |_| federation::replication::Replication::new());
         one(term, |_| federation::multiregion::Rollouts::default());
+        one(term, |_| problems::Checker::default());
+        one(term, |_| problems::probe::Probe);
+        each(term, problems::deliver::Queue::receivers, problems::deliver::Queue::new);
+        each(term, problems::deliver::Heartbeat::configured, |_, heartbeat| heartbeat);
         if let Some(config) = scaling.map(Arc::new) {
             for (policy, config) in config.pools.iter().map(|policy| (policy.clone(), config.clone())) {
                 one(term, move |term| autoscaler::pools::PoolAutoscaler::new(term, &config, &policy));

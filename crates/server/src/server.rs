@@ -155,6 +155,7 @@ struct Inner {
     providers: crate::sso::provider::Providers,
     floating_ip_status: Mutex<FloatingIpStatus>,
     scaling_errors: Mutex<ScalingErrors>,
+    monitor_status: Mutex<problems::Shared>,
     host_health: Mutex<StringMap>,
     revoked_callers: RevokedCallers,
     replication_error: Mutex<Option<String>>,
@@ -195,6 +196,7 @@ impl Server {
             providers: Default::default(),
             floating_ip_status: Mutex::default(),
             scaling_errors: Mutex::default(),
+            monitor_status: Mutex::default(),
             host_health: Mutex::default(),
             revoked_callers: RevokedCallers::default(),
             replication_error: Mutex::default(),
@@ -219,11 +221,6 @@ impl Server {
         &self.inner.snapshots
     }
 
-    /// Starts the problem monitor, which acts whenever this server leads. It reaches other machines through `agent`.
-    pub fn start_problem_monitor(&self, agent: crate::http::Agent) {
-        self.supervisor().tasks.spawn(self.supervisor().stop.clone().run_until_cancelled_owned(problems::run(self.clone(), agent)));
-    }
-
     /// Sets the directory for the blobs of uploads. Tagged images are kept for `retention` after their last use.
     pub fn configure_uploads(&self, dir: std::path::PathBuf, peers: crate::peers::Peers, retention: Option<floe_model::Nanos>) {
         self.inner.uploads.get_or_init(|| Arc::new(Uploads::new(dir, self.consensus().clone(), peers, retention)));
@@ -237,6 +234,7 @@ impl Server {
     pub fn configure_notifications(&self, config: NotificationConfig) {
         if *self.notification_config() != config {
             self.inner.notifications.send_replace(Arc::new(config));
+            self.supervisor().reloaded.send_replace(());
         }
     }
 
@@ -244,8 +242,8 @@ impl Server {
         self.inner.notifications.borrow().clone()
     }
 
-    pub(crate) fn watch_notification_config(&self) -> watch::Receiver<Arc<NotificationConfig>> {
-        self.inner.notifications.subscribe()
+    pub(crate) fn monitor_status(&self) -> std::sync::MutexGuard<'_, problems::Shared> {
+        self.inner.monitor_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What this server, as the leader, finds wrong with the floating IP.

@@ -3,7 +3,11 @@
 //! A message leaves its queue only after each recipient has confirmed it. If the leader fails in between, the next one sends it again.
 
 use super::{Monitor, NotificationConfig, Receiver, probe};
-use crate::http::read_items;
+use crate::{
+    controller::{Controller, NEVER, Next, Pass},
+    http::read_items,
+    term::Term,
+};
 use floe_api::client::escape;
 use floe_model::{
     Nanos,
@@ -12,10 +16,10 @@ use floe_model::{
 };
 use floe_notify::{Attempt, Endpoint, Outbox, Step};
 use floe_problems::message::{Message, Outputs, Secrets};
-use floe_state::{State, Table, Topic, problems::ProblemChange};
-use futures::future::{join, join_all};
-use std::{collections::BTreeMap, time::Duration};
-use tokio::time::{Instant, sleep, sleep_until};
+use floe_state::{State, Table, problems::ProblemChange};
+use futures::future::join_all;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// The pause while the leader cannot commit.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -33,33 +37,89 @@ fn receiver_of(key: &str) -> &str {
 }
 
 impl NotificationConfig {
+    /// Whether an error with this key belongs to a configured receiver.
+    pub(super) fn has_receiver_of(&self, key: &str) -> bool {
+        self.receivers.iter().any(|receiver| receiver.route.receiver == receiver_of(key)) || (key == HEARTBEAT && self.heartbeat.is_some())
+    }
+
     pub(super) fn title_prefix(&self) -> &str {
         if self.cluster_name.is_empty() { "floe" } else { &self.cluster_name }
     }
 }
 
-impl Monitor<'_> {
-    /// Runs one loop per receiver, and restarts them when the configuration changes.
-    pub(super) async fn deliver(&self) {
-        let mut configs = self.server.watch_notification_config();
-        loop {
-            let config = configs.borrow_and_update().clone();
-            let is_configured = |key: &str| config.receivers.iter().any(|receiver| receiver.route.receiver == receiver_of(key));
-            self.shared().receiver_errors.retain(|name, _| is_configured(name) || (name == HEARTBEAT && config.heartbeat.is_some()));
-            let queues = join_all(config.receivers.iter().map(|receiver| self.drain_queue(&config, receiver)).collect::<Vec<_>>());
-            let heartbeats = async {
-                match &config.heartbeat {
-                    Some((endpoint, interval)) => self.send_heartbeats(endpoint, *interval).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                _ = join(queues, heartbeats) => {}
-                changed = configs.changed() => if changed.is_err() { return },
-            }
-        }
+/// Delivers one receiver's queue. A new configuration replaces it.
+pub(crate) struct Queue {
+    config: Arc<NotificationConfig>,
+    receiver: Receiver,
+    outbox: Outbox,
+}
+
+impl Queue {
+    pub(crate) fn receivers(term: &Term) -> Vec<(Receiver, Arc<NotificationConfig>)> {
+        let config = term.server.notification_config();
+        config.receivers.iter().map(|receiver| (receiver.clone(), config.clone())).collect()
     }
 
+    pub(crate) fn new(_: &Term, (receiver, config): (Receiver, Arc<NotificationConfig>)) -> Self {
+        Self { outbox: Outbox::new(receiver.transport.recipients()), config, receiver }
+    }
+}
+
+impl Controller for Queue {
+    type Context = Term;
+    const NAME: &str = "notifications";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::Notifications];
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (monitor, name, now) = (Monitor { server, agent }, self.receiver.route.receiver.as_str(), Instant::now().into_std());
+        let queue: Vec<_> = server.view().notifications_for(name).cloned().collect();
+        match self.outbox.step(&queue, now) {
+            Step::Send(attempt) => monitor.send(&self.config, &self.receiver, &mut self.outbox, &attempt).await,
+            Step::Discard(id) => monitor.keep_for(name, id, Vec::new()).await,
+            Step::Wait(until) => {
+                monitor.record(name, self.outbox.errors(name));
+                return Ok(until.map_or(Next::Idle, |until| Next::Within(until.saturating_duration_since(now))));
+            }
+        }
+        Ok(Next::Now)
+    }
+
+    async fn end(term: &Term) {
+        term.server.monitor_status().receiver_errors.clear();
+    }
+}
+
+/// A heartbeat means that a leader has a quorum and stores problems.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Heartbeat(Endpoint, Nanos);
+
+impl Heartbeat {
+    pub(crate) fn configured(term: &Term) -> Vec<Self> {
+        Vec::from_iter(term.server.notification_config().heartbeat.clone().map(|(endpoint, interval)| Self(endpoint, interval)))
+    }
+}
+
+impl Controller for Heartbeat {
+    type Context = Term;
+    const NAME: &str = "monitor-heartbeat";
+    const PERIOD: Duration = NEVER;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let checked_at = server.monitor_status().checked_at;
+        if checked_at.is_none_or(|at| at.elapsed() >= MAX_CHECK_AGE) || server.consensus().linearizable().await.is_err() {
+            return Ok(Next::After(RETRY_PAUSE));
+        }
+        let (started, interval) = (Instant::now(), self.1.to_std());
+        let error = self.0.ping().await.err();
+        // Retry sooner, so that one lost request neither alarms the monitor nor lasts long enough to be notified.
+        let pause = if error.is_none() { interval } else { floe_notify::TIMEOUT.min(interval) };
+        Monitor { server, agent }.record(HEARTBEAT, BTreeMap::from_iter(error.map(|error| (HEARTBEAT.to_owned(), error.message))));
+        Ok(Next::After(pause.saturating_sub(started.elapsed())))
+    }
+}
+
+impl Monitor<'_> {
     /// Replaces the errors of a receiver.
     fn record(&self, name: &str, current: BTreeMap<String, String>) {
         let errors = &mut self.shared().receiver_errors;
@@ -68,26 +128,6 @@ impl Monitor<'_> {
         }
         errors.retain(|key, _| receiver_of(key) != name);
         errors.extend(current);
-    }
-
-    async fn drain_queue(&self, config: &NotificationConfig, receiver: &Receiver) {
-        let name = receiver.route.receiver.as_str();
-        let mut changes = self.server.consensus().subscribe(vec![Topic::Table(Table::Notifications)]);
-        let mut outbox = Outbox::new(receiver.transport.recipients());
-        loop {
-            let queue: Vec<_> = self.server.view().notifications_for(name).cloned().collect();
-            match outbox.step(&queue, Instant::now().into_std()) {
-                Step::Send(attempt) => self.send(config, receiver, &mut outbox, &attempt).await,
-                Step::Discard(id) => self.keep_for(name, id, Vec::new()).await,
-                Step::Wait(until) => {
-                    self.record(name, outbox.errors(name));
-                    tokio::select! {
-                        () = sleep_until(until.map_or_else(Instant::now, Instant::from_std)), if until.is_some() => {}
-                        changed = changes.changed() => if changed.is_err() { return },
-                    }
-                }
-            }
-        }
     }
 
     async fn send(&self, config: &NotificationConfig, receiver: &Receiver, outbox: &mut Outbox, attempt: &Attempt) {
@@ -113,7 +153,9 @@ impl Monitor<'_> {
         let receiver = name.to_owned();
         let change =
             if pending.is_empty() { ProblemChange::Dequeue { receiver, id } } else { ProblemChange::KeepFor { receiver, id, pending } };
-        while !self.propose(change.clone()).await {
+        // Retry within the pass: the next one would send the message again.
+        while let Err(error) = self.propose(change.clone()).await {
+            tracing::warn!("{error}");
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -154,7 +196,7 @@ impl Monitor<'_> {
     }
 
     async fn secrets(&self, state: &State) -> Secrets {
-        let is_readable_by_tasks = |row: &&std::sync::Arc<floe_model::Variable>| {
+        let is_readable_by_tasks = |row: &&Arc<floe_model::Variable>| {
             let key = &row.key;
             !key.namespace.is_empty() && certificate_host(&key.path).is_none()
         };
@@ -171,21 +213,5 @@ impl Monitor<'_> {
             tokio::task::coop::consume_budget().await;
         }
         Secrets::new(variables.iter().flat_map(|(namespace, items)| items.values().map(move |value| (namespace, value.as_str()))))
-    }
-
-    /// A heartbeat means that a leader has a quorum and stores problems.
-    async fn send_heartbeats(&self, endpoint: &Endpoint, interval: Nanos) {
-        loop {
-            let checked_at = self.shared().checked_at;
-            if checked_at.is_some_and(|at| at.elapsed() < MAX_CHECK_AGE) && self.server.consensus().linearizable().await.is_ok() {
-                let started = Instant::now();
-                let result = endpoint.ping().await;
-                self.record(HEARTBEAT, BTreeMap::from_iter(result.clone().err().map(|error| (HEARTBEAT.to_owned(), error.message))));
-                // Retry sooner, so that one lost request neither alarms the monitor nor lasts long enough to be notified.
-                sleep_until(started + if result.is_ok() { interval.to_std() } else { floe_notify::TIMEOUT.min(interval.to_std()) }).await;
-            } else {
-                sleep(RETRY_PAUSE).await;
-            }
-        }
     }
 }

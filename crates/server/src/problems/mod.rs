@@ -2,7 +2,7 @@
 //!
 //! Checking, probing, each receiver and the heartbeat run side by side, so that none of them can delay another.
 
-mod deliver;
+pub(crate) mod deliver;
 pub(crate) mod hostnames;
 pub(crate) mod probe;
 mod regions;
@@ -13,7 +13,12 @@ pub use deliver::HEARTBEAT;
 pub(crate) use revoked::RevokedCallers;
 pub(crate) use self_test::send_test;
 
-use crate::{Server, http::Agent};
+use crate::{
+    Server,
+    controller::{Controller, Next, Pass, blocking, idle_unless},
+    http::Agent,
+    term::Term,
+};
 use floe_admission::{VariableAccess, unusable_secrets};
 use floe_model::{Nanos, Timestamp, Variable, problem::PROBLEMS_SINCE};
 use floe_notify::{Endpoint, Transport};
@@ -21,10 +26,10 @@ use floe_problems::{ExpiredClient, Finding, Machine, Observations, Policy, Route
 use floe_state::{Command, State, Table, problems::ProblemChange};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_secs(1);
 /// While nothing changes, jobs are checked at the first interval if one has a problem or lacks instances, and at the second otherwise.
@@ -78,34 +83,19 @@ pub struct Receiver {
     pub includes_output: bool,
 }
 
-/// What the leader's loops report to each other.
+/// What the monitor's controllers report to each other.
 #[derive(Default)]
-struct Shared {
+pub(crate) struct Shared {
     machines: BTreeMap<String, Machine>,
     receiver_errors: BTreeMap<String, String>,
     /// When the stored problems were last up to date.
     checked_at: Option<Instant>,
 }
 
-/// The monitor during one term of leadership.
+/// What a pass of the monitor's controllers works with.
 struct Monitor<'a> {
     server: &'a Server,
     agent: &'a Agent,
-    shared: Mutex<Shared>,
-}
-
-/// Runs until the future is dropped or Raft stops.
-pub(crate) async fn run(server: Server, agent: Agent) {
-    let mut leadership = server.consensus().leadership();
-    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-        let monitor = Monitor { server: &server, agent: &agent, shared: Mutex::default() };
-        tokio::select! {
-            () = monitor.check() => {}
-            () = monitor.probe() => {}
-            () = monitor.deliver() => {}
-            () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
-        }
-    }
 }
 
 /// The latest check of the jobs.
@@ -129,54 +119,78 @@ impl JobScan {
         age >= pause && (self.index != Self::index_of(state) || age >= interval)
     }
 
-    async fn run(mut checks: find::JobChecks, state: State, now: Timestamp, server: Server, has_acls: bool) -> Option<Self> {
-        let scan = tokio::task::spawn_blocking(move || {
+    async fn run(mut checks: find::JobChecks, state: State, now: Timestamp, server: Server, has_acls: bool) -> Self {
+        blocking(move || {
             let started = Instant::now();
             let mut found = checks.run(&state, now);
             let keys = |row: &Variable| server.variable_keys(row);
             let variables = VariableAccess { has_acls, keys: Some(&keys) };
             found.extend(state.jobs().filter_map(|job| find::secret_unusable(job, &unusable_secrets(job, &state, variables))));
             Self { checks, found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
-        });
-        scan.await.inspect_err(|error| tracing::error!(%error, "failed to check the jobs for problems")).ok()
+        })
+        .await
+    }
+}
+
+/// Runs the checks, and stores their result.
+#[derive(Default)]
+pub(crate) struct Checker {
+    tracker: Tracker,
+    jobs: Option<JobScan>,
+    previous: Option<Instant>,
+    hostnames: hostnames::Cache,
+    ca_expiry: CaExpiry,
+}
+
+impl Controller for Checker {
+    type Context = Term;
+    const NAME: &str = "problems";
+    const PERIOD: Duration = TICK;
+    const DELAY: Duration = TICK;
+    const DEADLINE: Duration = Duration::from_secs(120);
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let (monitor, state, now, config) = (Monitor { server, agent }, server.view(), server.now(), server.notification_config());
+        let elapsed = Nanos::from_std(self.previous.replace(Instant::now()).map_or(TICK, |previous| previous.elapsed()));
+        if state.cluster_version() < PROBLEMS_SINCE {
+            monitor.shared().checked_at = Some(Instant::now());
+            return Ok(Next::Idle);
+        }
+        let jobs = match self.jobs.take() {
+            Some(scan) if !scan.is_outdated(&state) => scan,
+            outdated => {
+                let checks = outdated.map(|scan| scan.checks).unwrap_or_default();
+                JobScan::run(checks, state.clone(), now, server.clone(), agent.access.is_enabled()).await
+            }
+        };
+        let (hostnames, ca_expiry) = (self.hostnames.get(server, &state).await, self.ca_expiry.get(server, &state));
+        let observed = Observations { hostnames, ca_expiry, ..monitor.observe(&state) };
+        let found = [self.jobs.insert(jobs).found.clone(), find::in_cluster(&state, &observed, now)].concat();
+        let policy = Policy { delay: config.delay, routes: config.receivers.iter().map(|receiver| receiver.route.clone()).collect() };
+        let update = self.tracker.step(&state, &observed, found, &policy, Tick { now, elapsed }).map(ProblemChange::Update);
+        let mut errors = Vec::new();
+        for change in update.into_iter().chain(expired(&state, &policy, now)) {
+            errors.extend(monitor.propose(change).await.err());
+        }
+        if errors.is_empty() {
+            log_changes(&state, &server.view());
+            monitor.shared().checked_at = Some(Instant::now());
+        }
+        idle_unless(&errors)
+    }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (TICK, TICK)
+    }
+
+    async fn end(term: &Term) {
+        term.server.monitor_status().checked_at = None;
     }
 }
 
 impl Monitor<'_> {
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn check(&self) {
-        let (mut tracker, mut jobs, mut previous) = (Tracker::default(), None::<JobScan>, Instant::now());
-        let (mut hostnames, mut ca_expiry) = (hostnames::Cache::default(), CaExpiry::default());
-        loop {
-            sleep(TICK).await;
-            let (state, now, config) = (self.server.view(), self.server.now(), self.server.notification_config());
-            let elapsed = Nanos::from_std(std::mem::replace(&mut previous, Instant::now()).elapsed());
-            if state.cluster_version() < PROBLEMS_SINCE {
-                self.shared().checked_at = Some(Instant::now());
-                continue;
-            }
-            if jobs.as_ref().is_none_or(|scan| scan.is_outdated(&state)) {
-                let checks = jobs.map(|scan| scan.checks).unwrap_or_default();
-                jobs = JobScan::run(checks, state.clone(), now, self.server.clone(), self.agent.access.is_enabled()).await;
-            }
-            let Some(jobs) = &jobs else { continue };
-            let (hostnames, ca_expiry) = (hostnames.get(self.server, &state).await, ca_expiry.get(self.server, &state));
-            let observed = Observations { hostnames, ca_expiry, ..self.observe(&state) };
-            let found = [jobs.found.clone(), find::in_cluster(&state, &observed, now)].concat();
-            let policy = Policy { delay: config.delay, routes: config.receivers.iter().map(|receiver| receiver.route.clone()).collect() };
-            let update = tracker.step(&state, &observed, found, &policy, Tick { now, elapsed }).map(ProblemChange::Update);
-            let mut is_stored = true;
-            for change in update.into_iter().chain(expired(&state, &policy, now)) {
-                is_stored &= self.propose(change).await;
-            }
-            if is_stored {
-                log_changes(&state, &self.server.view());
-                self.shared().checked_at = Some(Instant::now());
-            }
-        }
+        self.server.monitor_status()
     }
 
     fn observe(&self, state: &State) -> Observations {
@@ -194,7 +208,8 @@ impl Monitor<'_> {
             .filter(|peer| peer.role == floe_pki::Role::Client)
             .map(|peer| (peer.id.to_string(), ExpiredClient { name: peer.name.to_string(), not_after: peer.not_after }))
             .collect();
-        let shared = self.shared();
+        let (config, mut shared) = (self.server.notification_config(), self.shared());
+        shared.receiver_errors.retain(|key, _| config.has_receiver_of(key));
         let mut machines = shared.machines.clone();
         machines.retain(|id, _| state.node(&id.as_str().into()).is_none_or(|node| !node.status.is_unreachable()));
         Observations {
@@ -214,10 +229,9 @@ impl Monitor<'_> {
         }
     }
 
-    /// Returns whether the change was committed. Callers try again later.
-    async fn propose(&self, change: ProblemChange) -> bool {
-        let result = self.server.consensus().propose_as_leader(Command::Problems(Box::new(change))).await;
-        result.inspect_err(|error| tracing::warn!(%error, "failed to store problems or notifications")).is_ok()
+    async fn propose(&self, change: ProblemChange) -> Result<(), String> {
+        let result = self.server.consensus().propose(Command::Problems(Box::new(change))).await;
+        result.map(drop).map_err(|error| format!("failed to store problems or notifications: {error}"))
     }
 }
 

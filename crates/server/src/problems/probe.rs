@@ -3,7 +3,9 @@
 use super::{Monitor, self_test};
 use crate::{
     Server,
+    controller::{Controller, HOUR, Next, Pass},
     http::{Agent, builds, proxy},
+    term::Term,
 };
 use floe_api::{
     CLOCK_TAG,
@@ -15,7 +17,7 @@ use floe_problems::{Disk, Machine};
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, Limited};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// The member tags with a server's data directory and its usage, the number of root keys that it cannot decrypt, and the cluster's name.
 const DISK_TAG: &str = "disk_usage";
@@ -113,17 +115,28 @@ pub(super) async fn read(agent: &Agent, node: &Node, path: &str) -> Result<bytes
     timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(format!("node {} does not respond", node.name)))
 }
 
-impl Monitor<'_> {
-    pub(super) async fn probe(&self) {
-        loop {
-            let nodes: Vec<_> = self.server.view().nodes().filter(|node| node.status == NodeStatus::Ready).cloned().collect();
-            let pause = self.server.notification_config().delay.to_std().clamp(INTERVAL.0, INTERVAL.1);
-            let pause = pause.max(INTERVAL_PER_NODE * u32::try_from(nodes.len()).unwrap_or(u32::MAX));
-            self.probe_once(nodes).await;
-            sleep(pause).await;
-        }
+pub(crate) struct Probe;
+
+impl Controller for Probe {
+    type Context = Term;
+    const NAME: &str = "machine-probes";
+    const PERIOD: Duration = INTERVAL.1;
+    const DEADLINE: Duration = HOUR;
+
+    async fn pass(&mut self, Term { server, agent }: &Term) -> Pass {
+        let nodes: Vec<_> = server.view().nodes().filter(|node| node.status == NodeStatus::Ready).cloned().collect();
+        let pause = server.notification_config().delay.to_std().clamp(INTERVAL.0, INTERVAL.1);
+        let pause = pause.max(INTERVAL_PER_NODE * u32::try_from(nodes.len()).unwrap_or(u32::MAX));
+        Monitor { server, agent }.probe_once(nodes).await;
+        Ok(Next::After(pause))
     }
 
+    async fn end(term: &Term) {
+        term.server.monitor_status().machines.clear();
+    }
+}
+
+impl Monitor<'_> {
     async fn probe_once(&self, nodes: Vec<Arc<Node>>) {
         let (status, before) = (self.server.consensus().status(), self.server.now());
         let tags = builds::tags_of(self.agent, &status.peers, &status.id).await;
