@@ -55,6 +55,7 @@ kinds! {
     NodeDown = "node-down" in "status",
     NodeRevoked = "node-revoked" in "revocation",
     NodeUnhealthy = "node-unhealthy" in "health",
+    ControllerFailed = "controller-failed" in "controllers",
     ListenFailed = "listen-failed" in "ports",
     RebootRequired = "reboot-required" in "reboot",
     RaidDegraded = "raid-degraded" in "raid",

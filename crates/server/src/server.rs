@@ -266,6 +266,11 @@ impl Server {
         self.inner.host_health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// One sentence for each faulty controller.
+    pub(crate) fn controller_faults(&self) -> Vec<String> {
+        self.supervisor().statuses.faults(tokio::time::Instant::now())
+    }
+
     pub(crate) fn revoked_callers(&self) -> &RevokedCallers {
         &self.inner.revoked_callers
     }

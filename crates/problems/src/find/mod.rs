@@ -6,6 +6,7 @@ mod availability;
 mod batch;
 mod cluster;
 mod conditions;
+pub mod controllers;
 mod crashes;
 mod csi;
 mod deployments;
@@ -93,6 +94,7 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
 pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
     let mut found = machines::check(state, observed);
     found.extend(host::check(state, observed, now));
+    found.extend(observed.machines.iter().filter_map(|(id, machine)| controllers::check(id, &machine.name, &machine.tags)));
     found.extend(ports::check(state, observed));
     found.extend(ingress::check(state, observed, now));
     found.extend(cluster::check(observed, now));

@@ -3,6 +3,8 @@
 
 pub(crate) mod driver;
 pub(crate) mod status;
+#[cfg(test)]
+mod tests;
 
 use floe_consensus::{Consensus, executor};
 use floe_state::Table;

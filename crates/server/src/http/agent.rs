@@ -119,10 +119,10 @@ pub(super) fn to_member(info: &MemberInfo<'_>) -> AgentMember {
     }
 }
 
-/// The health message of a healthy server. Undecryptable root keys and clock skew are mentioned, but do not make it unhealthy.
+/// The health message of a healthy server. It mentions faulty controllers, undecryptable root keys and clock skew.
 fn healthy_message(server: &Server, lag: Option<&ClockLag>) -> String {
     let undecryptable = server.root_keys().undecryptable();
-    let mut warnings = Vec::new();
+    let mut warnings = server.controller_faults();
     if let Some((id, reason)) = undecryptable.iter().next() {
         warnings.push(format!("{} root keys cannot be decrypted on this server; the first, {id}: {reason}", undecryptable.len()));
     }

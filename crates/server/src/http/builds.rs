@@ -49,7 +49,7 @@ pub(super) async fn own_tags(agent: &Agent) -> StringMap {
     tags
 }
 
-async fn fetch_tags(channels: &Channels, address: &str) -> Option<StringMap> {
+pub(super) async fn fetch_tags(channels: &Channels, address: &str) -> Option<StringMap> {
     let request = async {
         let response = proxy::read(channels, address, "/v1/agent/self", TIMEOUT).await.ok()?;
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()?.to_bytes();

@@ -6,7 +6,10 @@ use super::{
     page::run_blocking,
     reply::{Failure, Reply},
 };
-use crate::backup::SnapshotStatus;
+use crate::{
+    backup::SnapshotStatus,
+    controller::{Context, status::Status},
+};
 use axum::{
     http::{StatusCode, header},
     response::IntoResponse,
@@ -60,6 +63,7 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
             sample("nomad_nomad_heartbeat_active", "Nodes whose heartbeats this leader tracks", counts.watched_nodes),
         ]);
         samples.extend(server.snapshots().into_iter().flat_map(|(target, status)| snapshot_samples(target, status, server.now())));
+        samples.extend(server.supervisor().statuses.all().into_iter().flat_map(controller_samples));
         let writes = server.writes();
         samples.push(sample(
             "nomad_raft_commitTime_count",
@@ -102,6 +106,17 @@ fn sample<N: TryInto<u64>>(name: &'static str, help: &'static str, value: N) -> 
     let value = value.try_into().unwrap_or(u64::MAX);
     // Values are exact up to 2^53, which is enough for monitoring.
     Sample { name, help, labels: Vec::new(), value: value as f64 }
+}
+
+fn controller_samples((name, status): (&'static str, Status)) -> [Sample; 4] {
+    let is_healthy = status.fault(tokio::time::Instant::now()).is_none();
+    let samples = [
+        sample("floe_controller_healthy", "0 if the controller has panicked, is stuck or keeps failing", u8::from(is_healthy)),
+        sample("floe_controller_passes_total", "Passes since this server started", status.passes),
+        sample("floe_controller_errors_total", "Failed passes since this server started", status.errors),
+        sample("floe_controller_panics_total", "Panics since this server started", status.panics),
+    ];
+    samples.map(|sample| Sample { labels: vec![("controller", name.to_owned())], ..sample })
 }
 
 /// Snapshot agent metrics for one target. Only the leader knows the age of the newest snapshot.

@@ -6,15 +6,15 @@ use super::{
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
-use crate::problems::{hostnames, send_test};
+use crate::problems::{hostnames, probe::faults_tag, send_test};
 use axum::http::StatusCode;
 use floe_api::problems::SilenceRequest;
 use floe_model::{
-    JobKey, Nanos,
+    JobKey, Nanos, Timestamp,
     acl::{Area, Capability, Level},
     problem::{PROBLEMS_SINCE, Problem, Silence},
 };
-use floe_problems::{Kind, Observations, find};
+use floe_problems::{Finding, Kind, Observations, find};
 use floe_state::{Command, Outcome, State, Table, Topic, problems::ProblemChange};
 use std::sync::Arc;
 
@@ -48,7 +48,23 @@ pub(super) fn open_problems(ctx: &Ctx, state: &State) -> Result<Vec<Arc<Problem>
     if server.consensus().leadership().borrow().leader.is_none() {
         problems.push(Arc::new(find::no_leader(server.now().plus(Nanos(-Nanos::from_std(server.consensus().last_contact()).0)))));
     }
-    Ok(problems)
+    let own = find::controllers::check(server.consensus().id().as_str(), &server.config().name, &faults_tag(server));
+    Ok(with_unstored(problems, own, server.now()))
+}
+
+/// Adds a fault of controllers. It is never stored if the faulty one is the one that stores problems.
+fn with_unstored(mut problems: Vec<Arc<Problem>>, found: Option<Finding>, now: Timestamp) -> Vec<Arc<Problem>> {
+    let unstored = found.filter(|found| problems.iter().all(|problem| problem.id != found.problem.id));
+    problems.extend(unstored.map(|found| Arc::new(Problem { start_time: now, ..found.problem })));
+    problems
+}
+
+/// On a follower, asks the leader for the faults of its controllers.
+async fn leader_faults(ctx: &Ctx) -> Option<Finding> {
+    let consensus = ctx.agent.server.as_ref()?.consensus();
+    let leader = consensus.leadership().borrow().leader.clone().filter(|leader| leader.id != *consensus.id())?;
+    let tags = super::builds::fetch_tags(ctx.agent.servers.channels(), &leader.address.rpc).await?;
+    find::controllers::check(leader.id.as_str(), &leader.address.name, &tags)
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -62,7 +78,9 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
             // Every caller may learn that there is no leader, as from `/v1/status/leader`.
             && (problem.kind == Kind::NoLeader.name() || viewer.can_see(Guard::Problem, problem.namespace.as_str(), &problem.id))
     };
-    let rows = |state: &State| Ok(open_problems(ctx, state)?.into_iter().filter(is_selected).collect());
+    let (of_leader, now) = (if job.is_none() { Box::pin(leader_faults(ctx)).await } else { None }, ctx.server()?.now());
+    let rows =
+        |state: &State| Ok(with_unstored(open_problems(ctx, state)?, of_leader.clone(), now).into_iter().filter(is_selected).collect());
     ctx.list(&[Table::Problems], Order::Id, rows, |_, problem| problem.clone()).await
 }
 

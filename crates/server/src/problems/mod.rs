@@ -212,6 +212,11 @@ impl Monitor<'_> {
         shared.receiver_errors.retain(|key, _| config.has_receiver_of(key));
         let mut machines = shared.machines.clone();
         machines.retain(|id, _| state.node(&id.as_str().into()).is_none_or(|node| !node.status.is_unreachable()));
+        // The faulty controller may be the one that probes.
+        for (tag, faults) in probe::faults_tag(self.server) {
+            let unprobed = Machine { name: self.server.config().name.clone(), ..Machine::default() };
+            machines.entry(self.server.consensus().id().to_string()).or_insert(unprobed).tags.insert(tag, faults);
+        }
         Observations {
             servers,
             failure_tolerance: health.as_ref().map_or(0, |health| health.failure_tolerance),

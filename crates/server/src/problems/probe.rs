@@ -13,7 +13,7 @@ use floe_api::{
     problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG},
 };
 use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, host_network::LISTEN_ERRORS, wire};
-use floe_problems::{Disk, Machine};
+use floe_problems::{Disk, Machine, find::controllers::FAULTS_TAG};
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, Limited};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
@@ -53,7 +53,17 @@ pub(crate) async fn own_tags(server: &Server, data_dir: Option<String>) -> Strin
         (HAS_BACKUP_REPOSITORY_TAG, Some(server.backups().repository().is_some().to_string())),
         (CLUSTER_NAME_TAG, Some(config.cluster_name.clone()).filter(|name| !name.is_empty())),
     ];
-    tags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).chain(server.host_health().clone()).collect()
+    tags.into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .chain(server.host_health().clone())
+        .chain(faults_tag(server))
+        .collect()
+}
+
+/// The member tag with this server's faulty controllers, if it has any.
+pub(crate) fn faults_tag(server: &Server) -> StringMap {
+    let faults = server.controller_faults();
+    StringMap::from_iter((!faults.is_empty()).then(|| (FAULTS_TAG.to_owned(), faults.join("\n"))))
 }
 
 /// The percentages of used space and inodes, as `df` computes them.
