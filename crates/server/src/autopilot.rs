@@ -2,7 +2,7 @@
 
 use crate::{
     Server,
-    controller::{Controller, Next, Pass},
+    controller::{Context, Controller, Next, Pass},
 };
 use floe_consensus::{Consensus, executor};
 use floe_control::autopilot::{Action, Autopilot, Observation, ServerStats};
@@ -37,7 +37,10 @@ impl Controller for Membership {
         server.set_servers_health(Some(health));
         let result = match action {
             // A membership change has two steps, so it must outlive a cancelled pass.
-            Some(action) => executor::spawn(execute(server.consensus().clone(), action)).await.map_err(|error| error.to_string())?,
+            Some(action) => {
+                let change = server.supervisor().tasks.track_future(execute(server.consensus().clone(), action));
+                executor::spawn(change).await.map_err(|error| error.to_string())?
+            }
             None => Ok(Next::Idle),
         };
         self.last_pass = Instant::now();

@@ -51,7 +51,7 @@ impl Statuses {
         self.lock().iter().filter_map(|(name, status)| Some(format!("controller {name} {}", status.fault(now)?))).collect()
     }
 
-    pub(super) fn record_panic(&self, name: &'static str) {
+    pub(crate) fn record_panic(&self, name: &'static str) {
         self.update(name, |status| (status.panics, status.last_panic) = (status.panics + 1, Some(Instant::now())));
     }
 

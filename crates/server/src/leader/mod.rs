@@ -69,8 +69,14 @@ impl LeaderHandle {
 
     async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
         let (reply, reply_rx) = oneshot::channel();
-        self.queue().send(request(reply)).await.ok()?;
-        reply_rx.await.ok()
+        let queue = self.queue();
+        queue.send(request(reply)).await.ok()?;
+        // A request that arrives while the loop ends may stay in the closed queue.
+        tokio::select! {
+            biased;
+            reply = reply_rx => reply.ok(),
+            () = queue.closed() => None,
+        }
     }
 
     /// Waits for the next evaluation. Returns `None` if leadership changed; the caller should retry.
@@ -146,7 +152,7 @@ impl ControlLoop {
         tracing::info!(server = %server.config().name, "cluster leadership acquired");
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        Self { leader, inbox, events, tick, node_scans: scans::nodes(server.consensus().clone()).boxed() }
+        Self { leader, inbox, events, tick, node_scans: scans::nodes(server.clone()).boxed() }
     }
 }
 

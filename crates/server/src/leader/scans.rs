@@ -3,9 +3,9 @@
 use super::TICK;
 use crate::{
     Server,
-    controller::{Controller, HOUR, NEVER, Next, Pass, blocking},
+    controller::{Context, Controller, HOUR, NEVER, Next, Pass, blocking},
 };
-use floe_consensus::Consensus;
+use floe_consensus::executor;
 use floe_control::{absence, drain, garbage};
 use floe_model::{NodeId, NodeStatus};
 use floe_state::{Command, State, drain::DrainChange};
@@ -38,6 +38,11 @@ impl Controller for GarbageCollector {
         }
         Ok(Next::After(thresholds.interval().to_std()))
     }
+
+    /// Long, because each pass reads the whole state.
+    fn backoff(&self) -> (Duration, Duration) {
+        (Duration::from_secs(10), Duration::from_secs(300))
+    }
 }
 
 /// What is due on draining and disconnected nodes.
@@ -48,17 +53,19 @@ pub(super) struct NodeScan {
 }
 
 /// Scans the draining and disconnected nodes, at most once per tick.
-pub(super) fn nodes(consensus: Consensus) -> impl Stream<Item = NodeScan> {
-    futures::stream::unfold((consensus, Duration::ZERO), |(consensus, previous)| async move {
+pub(super) fn nodes(server: Server) -> impl Stream<Item = NodeScan> {
+    futures::stream::unfold((server, Duration::ZERO), |(server, previous)| async move {
         sleep(TICK.max(previous * PAUSE_FACTOR)).await;
-        let (view, now, started) = (consensus.view(), consensus.now(), Instant::now());
+        let (view, now, started) = (server.view(), server.now(), Instant::now());
         if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected) {
-            return Some((NodeScan::default(), (consensus, Duration::ZERO)));
+            return Some((NodeScan::default(), (server, Duration::ZERO)));
         }
         let scanned = view.clone();
-        let mut scan = blocking(move || NodeScan { drains: drain::steps(&view, now), expired: absence::expired(&view, now) }).await;
-        drop_outdated(&mut scan.drains, &scanned, &consensus.view());
-        Some((scan, (consensus, started.elapsed())))
+        let scan = executor::blocking(move || NodeScan { drains: drain::steps(&view, now), expired: absence::expired(&view, now) }).await;
+        // A panic must not restart the control loop, which would reset its heartbeat timers after every scan.
+        let mut scan = scan.inspect_err(|_| server.supervisor().statuses.record_panic("node-scan")).unwrap_or_default();
+        drop_outdated(&mut scan.drains, &scanned, &server.view());
+        Some((scan, (server, started.elapsed())))
     })
 }
 
