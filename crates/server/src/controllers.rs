@@ -41,7 +41,7 @@ impl Server {
         one(term, |_| uploads::Sweeper::default());
         one(term, |_| uploads::Collector::default());
         one(term, federation::maintenance::Links::new);
-        one(term, |_| federation::replication::Replication::new());
+        one(term, |_| federation::replication::Replication::default());
         one(term, |_| federation::multiregion::Rollouts::default());
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);

@@ -113,14 +113,10 @@ pub(crate) async fn catch_up(server: &Server, index: u64) {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct Replication {
-    last_success: Instant,
-}
-
-impl Replication {
-    pub(crate) fn new() -> Self {
-        Self { last_success: Instant::now() }
-    }
+    /// The start of the first pass since the last success.
+    trying_since: Option<Instant>,
 }
 
 impl Controller for Replication {
@@ -131,15 +127,16 @@ impl Controller for Replication {
     const HAS_OWN_PROBLEM: bool = true;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let since = *self.trying_since.get_or_insert_with(Instant::now);
         match step(server).await {
             Ok(next) => {
-                self.last_success = Instant::now();
+                self.trying_since = None;
                 if server.replication_error().take().is_some() {
                     tracing::info!("replication from the authoritative region has resumed");
                 }
                 Ok(next)
             }
-            Err(_) if self.last_success.elapsed() < STALL_TIME => Ok(Next::After(RETRY_PAUSE)),
+            Err(_) if since.elapsed() < STALL_TIME => Ok(Next::After(RETRY_PAUSE)),
             Err(error) => Err(format!("failed to replicate from the authoritative region: {}", server.replication_error().insert(error))),
         }
     }

@@ -40,6 +40,10 @@ impl Controller for Sweeper {
         Ok(if uploads.problem().is_some() { Next::Within(RETRY_INTERVAL) } else { Next::Idle })
     }
 
+    fn backoff(&self) -> (Duration, Duration) {
+        (Duration::from_secs(1), RETRY_INTERVAL)
+    }
+
     async fn woken(&mut self, term: &Term) {
         match term.server.uploads() {
             Ok(uploads) => uploads.discarded.notified().await,

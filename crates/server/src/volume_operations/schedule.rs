@@ -37,6 +37,10 @@ impl Controller for BackupSchedule {
         }
         idle_unless(&errors)
     }
+
+    fn backoff(&self) -> (Duration, Duration) {
+        (Self::PERIOD, Self::PERIOD)
+    }
 }
 
 /// The backups to start now, the longest overdue first. Half of the running operations are left for users.
