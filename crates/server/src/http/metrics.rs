@@ -111,7 +111,7 @@ fn sample<N: TryInto<u64>>(name: &'static str, help: &'static str, value: N) -> 
 fn controller_samples((name, status): (&'static str, Status)) -> [Sample; 4] {
     let is_healthy = status.fault(tokio::time::Instant::now()).is_none();
     let samples = [
-        sample("floe_controller_healthy", "0 if the controller has panicked, is stuck or keeps failing", u8::from(is_healthy)),
+        sample("floe_controller_healthy", "0 while the controller causes the problem controller-failed", u8::from(is_healthy)),
         sample("floe_controller_passes_total", "Passes since this server started", status.passes),
         sample("floe_controller_errors_total", "Failed passes since this server started", status.errors),
         sample("floe_controller_panics_total", "Panics since this server started", status.panics),
