@@ -1,3 +1,4 @@
+//! Tests the driver on a real server, with a controller whose passes the test ends.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::*;
