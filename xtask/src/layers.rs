@@ -49,6 +49,8 @@ const LAYERS: &[Layer] = &[
     Layer { name: "problems", kind: Kind::Pure, may_use: &["model", "state", "control", "scheduler", "tasks"] },
     Layer { name: "history", kind: Kind::Pure, may_use: &[] },
     Layer { name: "api", kind: Kind::Contract, may_use: &["model"] },
+    // Every crate that is not pure may use this one.
+    Layer { name: "os", kind: Kind::Io, may_use: &[] },
     Layer { name: "store", kind: Kind::Io, may_use: &["model", "state"] },
     Layer { name: "consensus", kind: Kind::Io, may_use: &["model", "state", "store"] },
     Layer { name: "sim", kind: Kind::Test, may_use: &["model", "state", "store", "consensus", "history", "api", "server"] },
@@ -267,7 +269,7 @@ fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Opti
     let scope = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
     if let Some(short_name) = to.strip_prefix("floe-") {
         // Tests may additionally use any pure crate. A pure crate's tests stay pure, so they run in milliseconds and in the simulation.
-        let allowed = short_name == "errors" || layer.may_use.contains(&short_name);
+        let allowed = short_name == "errors" || (short_name == "os" && layer.kind != Kind::Pure) || layer.may_use.contains(&short_name);
         let pure_test = dependency.kind == DepKind::Dev && kind_of(to) == Some(Kind::Pure);
         return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {scope}use {short_name}", layer.name));
     }
@@ -362,6 +364,7 @@ mod tests {
         for (from, to, kind) in [
             ("floe-server", "floe-runtime", DepKind::Normal),
             ("floe-runtime", "floe-server", DepKind::Normal),
+            ("floe-model", "floe-os", DepKind::Normal),
             ("floe-model", "floe-state", DepKind::Normal),
             ("floe-scheduler", "floe-store", DepKind::Dev),
             ("floe-server", "floe-runtime", DepKind::Dev),

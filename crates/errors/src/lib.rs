@@ -1,7 +1,25 @@
-//! Error formatting shared by all crates.
+//! Error handling shared by all crates.
 #![forbid(unsafe_code)]
 
-use std::{error::Error, iter::successors};
+mod retry;
+
+pub use retry::{Backoff, retry};
+use std::{error::Error, io, iter::successors};
+
+/// For I/O operations whose target may be missing.
+pub trait IfExists<T> {
+    /// Turns a "not found" error into `None`.
+    fn if_exists(self) -> io::Result<Option<T>>;
+}
+
+impl<T> IfExists<T> for io::Result<T> {
+    fn if_exists(self) -> io::Result<Option<T>> {
+        match self {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
 
 /// Formats an error and its causes on one line. A cause is omitted if an outer message already includes it.
 pub fn chain(error: &dyn Error) -> String {
