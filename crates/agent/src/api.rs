@@ -4,10 +4,11 @@ use super::config::{Api, ApiTls};
 use anyhow::Context;
 use floe_rpc::{Acceptor, TlsSelector};
 use floe_server::{Listener, Server, https, listen};
+use parking_lot::Mutex;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// The HTTP API's listeners.
@@ -64,7 +65,7 @@ fn tls_from_files(certificate: PathBuf, key: PathBuf) -> anyhow::Result<TlsSelec
     let config = floe_https::server_config(&certificate, &key).map_err(anyhow::Error::msg).context("tls.cert_file and tls.key_file")?;
     let cached = Mutex::new(([&certificate, &key].map(mtime), Arc::new(config)));
     Ok(Arc::new(move |_, _| {
-        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = cached.lock();
         let mtimes = [&certificate, &key].map(mtime);
         if mtimes != cached.0 {
             cached.0 = mtimes;

@@ -27,7 +27,7 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -201,12 +201,7 @@ impl ShutdownDrain {
             self.put_drain(&NodeDrainRequest { mark_eligible: marker.was_eligible, ..NodeDrainRequest::default() }).await?;
             tracing::info!("this node is eligible again after its machine restarted");
         }
-        match fs::remove_file(&self.marker_path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error).with_context(|| format!("remove {}", self.marker_path.display()))
-            }
-            _ => Ok(()),
-        }
+        floe_os::remove_file(&self.marker_path).with_context(|| format!("remove {}", self.marker_path.display()))
     }
 
     async fn put_drain(&self, request: &NodeDrainRequest) -> anyhow::Result<()> {

@@ -1,10 +1,7 @@
 //! A `tracing` layer that publishes log lines to `/v1/agent/monitor`, at the most verbose level that any subscriber has requested.
 
 use floe_server::monitor::{Line, max_level, publish};
-use std::{
-    fmt::{Debug, Write},
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::fmt::{Debug, Write};
 use tracing::{Event, Metadata, Subscriber, field::Field, level_filters::LevelFilter, subscriber::Interest};
 use tracing_subscriber::{
     Layer,
@@ -44,8 +41,7 @@ impl<S: Subscriber> Layer<S> for Monitor {
             // Writing to a string does not fail.
             let _ = if field.name() == "message" { write!(message, "{value:?}") } else { write!(message, " {field}={value:?}") };
         });
-        let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() * 1_000_000;
-        let (time, metadata) = (floe_model::Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX)), event.metadata());
+        let (time, metadata) = (floe_model::Timestamp(floe_os::unix_nanos() / 1_000_000 * 1_000_000), event.metadata());
         publish(Line { time, level: *metadata.level(), module: metadata.target(), message: message.replace(char::is_control, " ") });
     }
 }

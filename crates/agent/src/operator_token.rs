@@ -3,12 +3,7 @@
 
 use crate::files::write_atomic;
 use anyhow::Context;
-use std::{
-    fs::{self, DirBuilder},
-    io,
-    os::unix::fs::DirBuilderExt,
-    path::Path,
-};
+use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::Path};
 use uuid::Uuid;
 
 /// Generates and writes the token for the agent on `port`. If the file cannot be written, root needs an ACL token like any other user.
@@ -24,12 +19,8 @@ pub(super) fn token(port: u16) -> String {
 /// Removes the token left by an earlier agent that had ACLs enabled.
 pub(super) fn remove(port: u16) {
     let path = floe_api::operator_token_file(port);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::debug!(%error, path = %path.display(), "failed to remove the old \
-            local token")
-        }
-        _ => {}
+    if let Err(error) = floe_os::remove_file(&path) {
+        tracing::debug!(%error, path = %path.display(), "failed to remove the old local token");
     }
 }
 
@@ -39,7 +30,7 @@ fn write(path: &Path, token: &str) -> anyhow::Result<()> {
     if let Some(parent) = dir.parent() {
         DirBuilder::new().recursive(true).mode(0o711).create(parent).with_context(|| format!("make {}", parent.display()))?;
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(|| format!("make {}", dir.display()))?;
+    floe_os::create_private_dir(dir).with_context(|| format!("make {}", dir.display()))?;
     write_atomic(path, token.as_bytes(), true)
 }
 
@@ -47,7 +38,7 @@ fn write(path: &Path, token: &str) -> anyhow::Result<()> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
+    use std::{fs, os::unix::fs::PermissionsExt};
 
     #[test]
     fn token_file_is_private() {

@@ -87,13 +87,13 @@ impl<'a> Reloader<'a> {
         lifecycle.supervisor.reloading();
         let result = self.reload(agent).await.map_err(|error| format!("{error:#}"));
         match &result {
-            Ok(reloaded) => tracing::info!("{}", summary(reloaded)),
+            Ok(reloaded) => tracing::info!("{}", reloaded.summary()),
             Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps its previous configuration"),
         }
         // Notify systemd before the caller, because systemd waits for this message to finish the reload.
         lifecycle.supervisor.reloaded(&match &result {
             Ok(reloaded) if reloaded.need_restart.is_empty() => agent.status(),
-            Ok(reloaded) => format!("{}; {}", agent.status(), summary(reloaded)),
+            Ok(reloaded) => format!("{}; {}", agent.status(), reloaded.summary()),
             Err(error) => format!("{}; its new configuration is rejected: {error}", agent.status()),
         });
         if let Some(request) = request {
@@ -112,18 +112,6 @@ impl<'a> Reloader<'a> {
         self.log_level.set(&config.log_level);
         RELOADABLE.iter().for_each(|option| copy_option(&mut self.current, &options, option));
         Ok(AgentReloaded { changed, need_restart })
-    }
-}
-
-/// Describes the result of a reload for the operator.
-pub fn summary(reloaded: &AgentReloaded) -> String {
-    let changed = match reloaded.changed.as_slice() {
-        [] => "configuration reloaded".to_owned(),
-        options => format!("configuration reloaded: {} changed", options.join(", ")),
-    };
-    match reloaded.need_restart.as_slice() {
-        [] => changed,
-        options => format!("{changed}; a restart is needed for {}", options.join(", ")),
     }
 }
 
@@ -223,7 +211,7 @@ mod tests {
     fn summary_lists_options_that_need_a_restart() {
         let summarize = |changed: &[&str], need_restart: &[&str]| {
             let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect();
-            summary(&AgentReloaded { changed: owned(changed), need_restart: owned(need_restart) })
+            AgentReloaded { changed: owned(changed), need_restart: owned(need_restart) }.summary()
         };
         assert_eq!(summarize(&[], &[]), "configuration reloaded");
         assert_eq!(summarize(&["a", "b"], &["c"]), "configuration reloaded: a, b changed; a restart is needed for c");

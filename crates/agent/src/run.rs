@@ -28,10 +28,11 @@ use floe_server::{
     serve,
 };
 use nix::sys::stat::{Mode as FileMode, umask};
+use parking_lot::RwLock;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -225,7 +226,7 @@ impl Agent {
         self.spawn_maintenance(shared, &peers, &servers);
         self.server
             .iter()
-            .for_each(|server| server.start_controllers(agent.clone(), config.autoscaler.clone(), config.floating_ip.clone()));
+            .for_each(|server| server.start_controllers(Arc::new(agent.clone()), config.autoscaler.clone(), config.floating_ip.clone()));
         if config.client {
             self.start_client(shared, servers, &agent).await?;
         }
@@ -343,8 +344,7 @@ impl Agent {
             client.reload(reloadable_config(config, &self.data_dir));
         }
         self.drain_spec.send_replace(config.drain_on_shutdown());
-        let (mut public_config, updated) =
-            (self.public_config.write().unwrap_or_else(PoisonError::into_inner), build_public_config(config, &self.data_dir));
+        let (mut public_config, updated) = (self.public_config.write(), build_public_config(config, &self.data_dir));
         ["LogLevel", "Client.NodeClass", "Client.Meta"].iter().for_each(|option| reload::copy_option(&mut public_config, &updated, option));
         Ok(())
     }

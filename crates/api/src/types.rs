@@ -509,6 +509,20 @@ wire! {
     }
 }
 
+impl AgentReloaded {
+    /// Describes the result of a reload for the operator.
+    pub fn summary(&self) -> String {
+        let changed = match self.changed.as_slice() {
+            [] => "configuration reloaded".to_owned(),
+            options => format!("configuration reloaded: {} changed", options.join(", ")),
+        };
+        match self.need_restart.as_slice() {
+            [] => changed,
+            options => format!("{changed}; a restart is needed for {}", options.join(", ")),
+        }
+    }
+}
+
 /// The health of an agent's client and server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -32,6 +32,7 @@ mod var;
 mod volume;
 mod volume_data;
 
+pub(crate) use crate::agent::AgentArgs;
 pub(crate) use acl::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs};
 pub(crate) use cluster::{
     ApplyArgs, ClusterAddArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, HostKind, HostRole, InventoryArgs,
@@ -39,7 +40,6 @@ pub(crate) use cluster::{
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, SessionArgs};
-pub(crate) use floe_agent::AgentArgs;
 pub(crate) use fs::AllocFsArgs;
 pub(crate) use job::{
     JobCommand, JobFileArgs, JobInspectArgs, JobPlanArgs, JobReconcileArgs, JobRunArgs, JobStatusArgs, JobStopArgs, JobVersionsArgs,
@@ -270,7 +270,7 @@ pub(crate) enum ConfigCommand {
         paths: Vec<PathBuf>,
     },
     /// Write agent configuration and a join token from the user data of an autoscaled machine
-    UserData(floe_agent::UserDataArgs),
+    UserData(crate::agent::UserDataArgs),
     /// Reload a running agent's configuration, as SIGHUP does, and report what changed
     Reload {
         /// Print JSON

@@ -4,8 +4,8 @@ mod project;
 mod search_path;
 
 use anyhow::Context;
-use floe_agent::files::read_error as io;
-pub(crate) use floe_agent::files::{create_private_dir, has_extension, read_bounded, read_text, write_atomic};
+use floe_files::read_error as io;
+pub(crate) use floe_files::{create_private_dir, has_extension, read_bounded, read_text, write_atomic};
 use floe_jobspec::{Files, FilesError};
 pub(crate) use project::ProjectDir;
 pub(crate) use search_path::SearchPath;

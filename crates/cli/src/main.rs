@@ -6,7 +6,11 @@
 //!
 //! Under the name `nomad` it takes the same commands, and prints the layout that scripts written for Nomad parse.
 #![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "agent"), allow(dead_code, unused_imports, reason = "the full build finds what is unused"))]
 
+#[cfg(not(feature = "agent"))]
+#[path = "no_agent.rs"]
+mod agent;
 mod args;
 mod argv;
 mod commands;
@@ -19,10 +23,12 @@ mod revision;
 mod unsupported;
 
 use clap::{CommandFactory, FromArgMatches};
+#[cfg(feature = "agent")]
 use floe_agent as agent;
 use std::process::ExitCode;
 
 // Injected bugs are only for the simulator. Fail the build if feature unification has enabled them for this binary.
+#[cfg(feature = "agent")]
 const _: () =
     assert!(!floe_consensus::INJECTED_BUGS, "floe must not be built with the feature planted-bugs; build floe-sim by itself: -p floe-sim");
 
@@ -33,28 +39,17 @@ pub(crate) const REVISION: &str = env!("FLOE_REVISION");
 
 fn main() -> ExitCode {
     let mut raw: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    if raw.get(1).is_some_and(|a| a == "shim")
-        && let (Some(dir), 3) = (raw.get(2), raw.len())
-    {
-        return floe_runtime::shim::main(std::path::Path::new(dir));
+    #[cfg(feature = "agent")]
+    match raw.as_slice() {
+        [_, mode, dir] if mode == "shim" => return floe_runtime::shim::main(dir.as_ref()),
+        [_, mode, rest @ ..] if mode == agent::RESTIC_LAUNCH_COMMAND => return agent::launch_restic(rest),
+        [_, mode] if mode == "fetch-artifacts" => return floe_artifacts::main(),
+        [_, mode, rest @ ..] if mode == floe_copy::COMMAND => return floe_copy::main(rest),
+        [_, mode, dir] if mode == floe_client::DNS_STANDBY_COMMAND => return floe_client::dns_standby_main(dir.as_ref()),
+        _ => agent::set_revision(REVISION),
     }
-    if raw.get(1).is_some_and(|a| a == agent::RESTIC_LAUNCH_COMMAND) {
-        return agent::launch_restic(raw.get(2..).unwrap_or_default());
-    }
-    if raw.len() == 2 && raw.get(1).is_some_and(|a| a == "fetch-artifacts") {
-        return floe_artifacts::main();
-    }
-    if raw.get(1).is_some_and(|a| a == floe_copy::COMMAND) {
-        return floe_copy::main(raw.get(2..).unwrap_or_default());
-    }
-    if let [_, command, dir] = raw.as_slice()
-        && command == floe_client::DNS_STANDBY_COMMAND
-    {
-        return floe_client::dns_standby_main(std::path::Path::new(dir));
-    }
-    #[cfg(web_ui)]
+    #[cfg(all(web_ui, feature = "agent"))]
     floe_server::http::install_ui(include_str!("../../../ui/dist/bundle.json"));
-    agent::set_revision(REVISION);
     raw = argv::normalise(raw);
     if let Some(reason) = unsupported::reason(&raw) {
         output::error(&anyhow::anyhow!(reason));

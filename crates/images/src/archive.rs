@@ -9,7 +9,6 @@ use crate::{
     manifest::LayerFormat,
     tarball,
 };
-use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
@@ -96,8 +95,7 @@ fn open_seekable(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationT
         LayerFormat::Plain => return Ok(archive),
         format => Decompressor::new(archive, format),
     };
-    let copy = rustix::fs::open(temp_dir, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
-    let copy = File::from(copy.map_err(|errno| failed(errno.into()))?);
+    let copy = tempfile::tempfile_in(temp_dir).map_err(failed)?;
     let (mut chunk, mut written) = (Vec::new(), 0);
     while written <= MAX_UNPACKED_BYTES {
         if stop.is_cancelled() {

@@ -86,20 +86,12 @@ impl PartialBlob {
 /// Syncs the parent directory of `path`, making its directory entry durable.
 pub(crate) fn sync_parent_dir(path: &Path) -> Result<(), ImageError> {
     let dir = path.parent().unwrap_or(Path::new("/"));
-    File::open(dir).and_then(|f| f.sync_all()).map_err(|e| io_error("write out", dir, e))
+    floe_os::sync(dir).map_err(|e| io_error("write out", dir, e))
 }
 
 /// Writes a small file atomically and durably: readers never see partial content.
 pub(crate) fn write_file(path: &Path, content: &[u8]) -> Result<(), ImageError> {
-    let temporary = path.with_extension("new");
-    let attempt = || -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    attempt().map_err(|e| io_error("write", path, e))?;
-    sync_parent_dir(path)
+    floe_os::write_atomic(path, content, 0o600, floe_os::Durability::SyncFileAndDir).map_err(|e| io_error("write", path, e))
 }
 
 #[cfg(test)]

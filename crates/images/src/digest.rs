@@ -27,7 +27,7 @@ impl Digest {
 
     /// The 64 hex digits, without the algorithm prefix.
     pub fn hex(&self) -> String {
-        self.0.iter().fold(String::with_capacity(64), |text, byte| text + &format!("{byte:02x}"))
+        hex::encode(self.0)
     }
 }
 
@@ -48,18 +48,8 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, BadDigest> {
         let bad = || BadDigest(text.chars().take(100).collect());
-        let hex = text.strip_prefix("sha256:").map(str::as_bytes).filter(|hex| hex.len() == 64).ok_or_else(bad)?;
-        let digit = |b: u8| match b {
-            b'0'..=b'9' => Some(b - b'0'),
-            b'a'..=b'f' => Some(b - b'a' + 10),
-            _ => None,
-        };
-        let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
-            let [high, low] = pair else { return Err(bad()) };
-            *byte = digit(*high).ok_or_else(bad)? << 4 | digit(*low).ok_or_else(bad)?;
-        }
-        Ok(Self(bytes))
+        let digits = text.strip_prefix("sha256:").filter(|digits| !digits.contains(char::is_uppercase)).ok_or_else(bad)?;
+        hex::FromHex::from_hex(digits).map(Self).map_err(|_| bad())
     }
 }
 

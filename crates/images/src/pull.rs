@@ -13,12 +13,13 @@ use crate::{
     store::{PinTarget, Store},
     uploads::Uploads,
 };
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     fmt,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -186,7 +187,7 @@ impl Images {
 
     /// Returns the running pull for `key`, and whether this call started it.
     fn shared_pull(&self, pull: &PullRequest, name: &str, key: &str) -> (Arc<SharedPull>, bool) {
-        let mut pulls = self.inner.pulls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulls = self.inner.pulls.lock();
         pulls.retain(|_, pending| pending.strong_count() > 0);
         let running = pulls.get(key).and_then(Weak::upgrade).filter(|s| s.state.borrow().outcome.is_none());
         if let Some(pending) = running {
@@ -271,7 +272,7 @@ impl Inner {
     /// Acquires the exclusive lock called `name`.
     pub(crate) async fn lock(&self, name: String) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.locks.lock();
             locks.retain(|_, lock| lock.strong_count() > 0);
             match locks.get(&name).and_then(Weak::upgrade) {
                 Some(lock) => lock,

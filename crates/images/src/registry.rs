@@ -18,9 +18,10 @@ use hyper::{
     body::Incoming,
     header::{ACCEPT as ACCEPT_HEADER, AUTHORIZATION, LOCATION, RANGE, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE},
 };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -240,12 +241,8 @@ impl Repository {
                 (false, true) => self.authenticate_anonymously(&address, challenge_of(&response)).await?,
                 (false, false) => return Err(self.private_redirect(&address)),
             };
-            self.authorizations().insert(challenger, authorization);
+            self.authorizations.lock().insert(challenger, authorization);
         }
-    }
-
-    fn authorizations(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
-        self.authorizations.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Repeats a request while the server is busy or unreachable.
@@ -253,19 +250,17 @@ impl Repository {
     where
         F: Future<Output = Result<Response<Incoming>, ImageError>>,
     {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = floe_errors::Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         for attempt in 1..MAX_ATTEMPTS {
             match send().await {
                 Ok(response) if is_busy(response.status()) && !is_quota_exhausted(&response) => {
-                    backoff = backoff.max(retry_after(&response))
+                    backoff.set(backoff.peek().max(retry_after(&response)).min(MAX_BACKOFF))
                 }
                 Err(error) if !error.is_fatal() => {}
                 outcome => return outcome,
             }
             tracing::debug!(image = %self.reference, attempt, "registry request failed; retrying");
-            backoff = backoff.min(MAX_BACKOFF);
-            tokio::time::sleep(backoff).await;
-            backoff *= 2;
+            tokio::time::sleep(backoff.advance()).await;
         }
         send().await
     }
@@ -286,7 +281,7 @@ impl Repository {
     async fn with_registry_message(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
         let body = self.body(response, MAX_ERROR_BYTES).await.unwrap_or_default();
         let Some(mut message) = error_message(&body) else { return error };
-        let sent = self.authorizations().clone();
+        let sent = self.authorizations.lock().clone();
         let credentials = self.endpoint.credentials.iter().flat_map(|c| [basic_auth(c), c.password.clone()]);
         for secret in sent.into_values().chain(credentials).filter(|secret| !secret.is_empty()) {
             message = message.replace(secret.trim_start_matches("Basic ").trim_start_matches("Bearer "), "***");
@@ -298,7 +293,7 @@ impl Repository {
     /// Sends a request and follows redirects. Each origin gets only its own authorization.
     async fn follow_redirects(&self, repo_request: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
         let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, repo_request.path);
-        let mut authorization = self.authorizations().get(&self.endpoint.base).cloned();
+        let mut authorization = self.authorizations.lock().get(&self.endpoint.base).cloned();
         for _ in 0..=MAX_REDIRECTS {
             let uri: Uri =
                 address.parse().map_err(|_| self.invalid_response(format!("it redirects to {address:?}, which is not a valid URL")))?;
@@ -318,7 +313,7 @@ impl Repository {
             let next = self.resolve_redirect(&address, to)?;
             if origin(&next) != origin(&address) {
                 // Another origin must not choose where the endpoint's credentials are used.
-                authorization = self.authorizations().get(origin(&next)).filter(|_| origin(&next) != self.endpoint.base).cloned();
+                authorization = self.authorizations.lock().get(origin(&next)).filter(|_| origin(&next) != self.endpoint.base).cloned();
             }
             address = next;
         }

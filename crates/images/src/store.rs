@@ -17,14 +17,14 @@ use crate::{
     error::ImageError,
     gc::{CachedImage, Retention, select_evictions},
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    sync::{Arc, Weak},
+    time::{Duration, SystemTime},
 };
 
 /// Metadata of a cached image.
@@ -92,33 +92,26 @@ fn io_error(what: &str, path: &Path, source: io::Error) -> ImageError {
 }
 
 pub(crate) fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(floe_os::unix_time().as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Store {
     /// Opens the store, creating it if necessary. Removes unfinished layers left by a previous agent run.
     pub(crate) fn open(dir: &Path) -> Result<Self, ImageError> {
-        let mut builder = fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700);
         for name in ["blobs", "layers", "images", "users"] {
             let path = dir.join(name);
-            builder.create(&path).map_err(|e| io_error("make", &path, e))?;
+            floe_os::create_private_dir(&path).map_err(|e| io_error("make", &path, e))?;
         }
         let records = read_all(&dir.join("images"))?;
         let leases = read_all(&dir.join("users"))?;
         let store = Self { dir: Arc::new(dir.to_owned()), index: Arc::new(Mutex::new(Index { records, leases, pins: BTreeMap::new() })) };
         store.remove_unfinished()?;
-        let mut index = store.lock();
+        let mut index = store.index.lock();
         let complete: Vec<String> =
             index.records.iter().filter(|(_, r)| r.layers.iter().all(|l| store.has_layer(&l.chain))).map(|(k, _)| k.clone()).collect();
         index.records.retain(|key, _| complete.contains(key));
         drop(index);
         Ok(store)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn remove_unfinished(&self) -> Result<(), ImageError> {
@@ -137,7 +130,7 @@ impl Store {
     /// no way to name a pushed layer from another namespace, from a registry or from an archive.
     pub(crate) fn scope(&self, namespace: &str) -> Result<Digest, ImageError> {
         let path = self.dir.join("scope-key");
-        let _index = self.lock();
+        let _index = self.index.lock();
         let key = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut key = vec![0; 32];
@@ -187,12 +180,9 @@ impl Store {
     /// Creates an empty staging directory for a layer. The caller must hold the chain's lock.
     pub(crate) fn stage_layer(&self, chain: &Digest) -> Result<PathBuf, ImageError> {
         let path = self.staging_dir(chain);
-        match fs::remove_dir_all(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error("remove", &path, e)),
-            _ => {}
-        }
+        floe_os::remove_dir_all(&path).map_err(|e| io_error("remove", &path, e))?;
         let layer_root = path.join("fs");
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&layer_root).map_err(|e| io_error("make", &layer_root, e))?;
+        floe_os::create_private_dir(&layer_root).map_err(|e| io_error("make", &layer_root, e))?;
         Ok(layer_root)
     }
 
@@ -215,18 +205,18 @@ impl Store {
 
     /// Protects an object from garbage collection until the pin is dropped.
     pub(crate) fn pin(&self, target: PinTarget) -> Pin {
-        *self.lock().pins.entry(target.clone()).or_default() += 1;
+        *self.index.lock().pins.entry(target.clone()).or_default() += 1;
         Pin { store: self.clone(), target }
     }
 
     /// The record for a cache key.
     pub(crate) fn record(&self, key: &str) -> Option<ImageRecord> {
-        self.lock().records.get(key).cloned()
+        self.index.lock().records.get(key).cloned()
     }
 
     /// Stores the record of an image whose layers are all unpacked.
     pub(crate) fn put_record(&self, key: &str, record: ImageRecord) -> Result<(), ImageError> {
-        let mut index = self.lock();
+        let mut index = self.index.lock();
         self.save(key, &record)?;
         index.records.insert(key.to_owned(), record);
         Ok(())
@@ -245,7 +235,7 @@ impl Store {
 
     /// Leases an image to `holder_id` until it is released. Returns `None` if the caller has cancelled or the image is not cached.
     pub(crate) fn acquire(&self, holder_id: &str, key: &str, caller_alive: &Weak<()>) -> Result<Option<ImageRecord>, ImageError> {
-        let mut index = self.lock();
+        let mut index = self.index.lock();
         // Check for cancellation under the lock, so that a release that follows a cancellation sees any lease written before it.
         if caller_alive.strong_count() == 0 {
             return Ok(None);
@@ -263,7 +253,7 @@ impl Store {
 
     /// Releases the lease of `holder_id`.
     pub(crate) fn release(&self, holder_id: &str) {
-        let mut index = self.lock();
+        let mut index = self.index.lock();
         let Some(lease) = index.leases.remove(holder_id) else { return };
         drop(fs::remove_file(self.lease_file(holder_id)));
         if let Some(record) = index.records.get_mut(&lease.key) {
@@ -276,13 +266,13 @@ impl Store {
 
     /// The IDs of all lease holders.
     pub(crate) fn lease_holders(&self) -> Vec<String> {
-        self.lock().leases.keys().cloned().collect()
+        self.index.lock().leases.keys().cloned().collect()
     }
 
     /// Removes images that have been unused for a while and returns their names.
     pub(crate) fn collect_garbage(&self, retention: Retention) -> Result<Vec<String>, ImageError> {
         let (names, trash) = {
-            let mut index = self.lock();
+            let mut index = self.index.lock();
             let evicted = plan_evictions(&index, now_ms(), retention);
             let mut names = Vec::new();
             for key in evicted {
@@ -323,7 +313,7 @@ impl Store {
 
     fn remove_old_downloads(&self, delay: Duration) -> Result<(), ImageError> {
         let blobs = self.dir.join("blobs");
-        let index = self.lock();
+        let index = self.index.lock();
         for entry in fs::read_dir(&blobs).map_err(|e| io_error("list", &blobs, e))?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let hex = name.trim_end_matches(".part");
@@ -376,7 +366,7 @@ fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<BTreeMap<String, T>, Imag
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut index = self.store.lock();
+        let mut index = self.store.index.lock();
         let remaining = index.pins.get_mut(&self.target).map(|n| {
             *n = n.saturating_sub(1);
             *n

@@ -10,6 +10,7 @@ use floe_control::{
     autopilot::even_voters_warning,
     bootstrap::{PeerStatus, Step, WaitReason, WaitingServer},
 };
+use floe_errors::Backoff;
 use floe_pki::{
     AgentId, BootstrapSecret, Ca, Clock, ClusterId, Credentials, HostSecret, Keypair, Request, Role, Trust, unpinned_client_config,
 };
@@ -32,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// The initial and maximum interval between repeats of the same log message.
-const LOG_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const LOG_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 
 /// The result of waiting.
 pub(super) enum Outcome {
@@ -194,19 +195,19 @@ fn peer_status(
 struct StatusReporter<'a> {
     pending: &'a PendingJoin<'a>,
     last: String,
-    backoff: Duration,
+    backoff: Backoff,
     next: Instant,
 }
 
 impl<'a> StatusReporter<'a> {
     fn new(pending: &'a PendingJoin<'a>) -> Self {
-        Self { pending, last: String::new(), backoff: LOG_BACKOFF.0, next: Instant::now() }
+        Self { pending, last: String::new(), backoff: LOG_BACKOFF, next: Instant::now() }
     }
 
     fn report(&mut self, reasons: &[WaitReason<AgentId>]) {
         let text = describe(reasons);
         if text != self.last {
-            self.backoff = LOG_BACKOFF.0;
+            self.backoff.reset();
             self.pending.report(format!("this server has not joined a cluster yet: {text}"));
         } else if Instant::now() < self.next {
             return;
@@ -218,8 +219,7 @@ impl<'a> StatusReporter<'a> {
             tracing::warn!("{text}");
         }
         self.last = text;
-        self.next = Instant::now() + self.backoff;
-        self.backoff = (self.backoff * 2).min(LOG_BACKOFF.1);
+        self.next = Instant::now() + self.backoff.advance();
     }
 }
 

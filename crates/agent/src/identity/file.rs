@@ -1,14 +1,14 @@
 //! The identity file. Everything is in one file so that updates are atomic.
 
 use anyhow::{Context, bail};
+use floe_errors::IfExists;
 use floe_pki::{Ca, CertificateDer, Clock, Credentials, Keypair, Role, Trust};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{File, OpenOptions},
-    io::Write,
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use zeroize::Zeroizing;
 
@@ -98,11 +98,7 @@ impl IdentityFile {
     /// Reads the file; `None` if it does not exist.
     pub(super) fn load(&self) -> anyhow::Result<Option<Record>> {
         let context = || format!("identity file {}", self.path.display());
-        let metadata = match std::fs::symlink_metadata(&self.path) {
-            Ok(metadata) => metadata,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(context),
-        };
+        let Some(metadata) = std::fs::symlink_metadata(&self.path).if_exists().with_context(context)? else { return Ok(None) };
         if metadata.mode() & 0o077 != 0 {
             bail!("{} is readable by other users: chmod 0600 it, and check whether the key was exposed", context());
         }
@@ -120,19 +116,12 @@ impl IdentityFile {
     pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {
         let context = || format!("write identity file {}", self.path.display());
         let bytes = Zeroizing::new(rmp_serde::to_vec_named(record).with_context(context)?);
-        let temp = self.path.with_extension("new");
-        // A file left by a crash may have different permissions.
-        let _ = std::fs::remove_file(&temp);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp).with_context(context)?;
-        file.write_all(&bytes).and_then(|()| file.sync_all()).with_context(context)?;
-        std::fs::rename(&temp, &self.path).with_context(context)?;
-        let dir = self.path.parent().unwrap_or(Path::new("/"));
-        File::open(dir).and_then(|f| f.sync_all()).with_context(context)
+        floe_os::write_atomic(&self.path, &bytes, 0o600, floe_os::Durability::SyncFileAndDir).with_context(context)
     }
 
     /// Reads, modifies and saves the record.
     pub(super) fn edit(&self, change: impl FnOnce(&mut Record)) -> anyhow::Result<()> {
-        let _guard = self.edit_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.edit_lock.lock();
         let mut record = self.load()?.with_context(|| format!("identity file {} is missing", self.path.display()))?;
         change(&mut record);
         self.save(&record)

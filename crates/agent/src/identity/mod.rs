@@ -42,8 +42,7 @@ pub(super) struct Identity {
 
 /// The current wall-clock time.
 pub(super) fn now() -> Timestamp {
-    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
+    Timestamp(floe_os::unix_nanos())
 }
 
 /// Loads this machine's identity, or creates one. Joining waits until a server is reachable.

@@ -1,6 +1,9 @@
 //! `floe login`.
 
-use crate::{args::auth::LoginArgs, output};
+use crate::{
+    args::auth::LoginArgs,
+    output::{self, View},
+};
 use anyhow::{Context, bail};
 use floe_api::{
     ApiClient, Query,
@@ -22,7 +25,7 @@ const CALLBACK_PATH: &str = "/oidc/callback";
 const TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_HEAD_BYTES: u64 = 64 << 10;
 
-pub(super) async fn command(client: &ApiClient, args: &LoginArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, args: &LoginArgs) -> anyhow::Result<View> {
     let methods = client.call(endpoint::AuthMethods, &[], &()).await?.value;
     let method = match &args.method {
         Some(name) => methods.iter().find(|method| method.name == *name).with_context(|| format!("there is no auth method {name:?}")),
@@ -38,8 +41,7 @@ pub(super) async fn command(client: &ApiClient, args: &LoginArgs) -> anyhow::Res
         (_, Some(_)) => bail!("auth method {auth_method:?} logs in with a browser: omit -login-token"),
         (_, None) => login_with_browser(client, auth_method, &args.oidc_callback_addr).await?,
     };
-    super::acl::show_new(&token, args.output.json)?;
-    Ok(ExitCode::SUCCESS)
+    super::acl::show_new(&token, args.output.json)
 }
 
 async fn login_with_browser(client: &ApiClient, auth_method: String, address: &str) -> anyhow::Result<AclToken> {
@@ -52,8 +54,9 @@ async fn login_with_browser(client: &ApiClient, auth_method: String, address: &s
     let parameters = Query::parse(parameters.context("the server returned an invalid login URL")?.1)?;
     let state = parameters.get("state").context("the login URL has no state")?;
     output::note(&format!("Log in with your browser. If it does not open, visit:\n\n{url}\n"));
+    let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     // Ignore errors: without a desktop, the user opens the URL manually.
-    let _ = Command::new("xdg-open").arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let _ = Command::new(opener).arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let (mut browser, query) =
         tokio::time::timeout(TIMEOUT, wait_for_redirect(&listener, state)).await.context("wait for the browser")??;
     let field = |name: &str| query.get(name).unwrap_or_default().to_owned();

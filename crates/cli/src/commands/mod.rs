@@ -47,6 +47,7 @@ mod tenancy;
 mod ui;
 mod ui_proxy;
 mod unreachable;
+#[cfg(feature = "agent")]
 mod up;
 mod upload;
 mod usage;
@@ -63,7 +64,10 @@ use anyhow::Context;
 use clap::CommandFactory;
 use connect::{EnvVars, client, client_from};
 use floe_api::ApiClient;
-use std::{future::Future, process::ExitCode};
+use std::{
+    future::Future,
+    process::{ExitCode, Termination},
+};
 
 pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 
@@ -72,6 +76,7 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
     match cli.command {
+        #[cfg(feature = "agent")]
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
         Command::Problems(args) => block_on(problems::command(&client(global)?, &args)),
@@ -85,6 +90,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Region(command) => block_on(region::command(&client(global)?, command)),
         Command::Fmt(args) => fmt::command(&args),
         Command::Ui(args) => block_on(ui::command(global, &args)),
+        #[cfg(feature = "agent")]
         Command::Up(args) => up::command(&args),
         Command::Deploy(args) => deploy::command(global, &args),
         Command::Job { command } => run_job(global, command),
@@ -132,16 +138,20 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Doctor(args) => block_on(doctor::command(&client(global)?, &args)),
         Command::Operator { command } => run_operator(global, command),
         Command::System { command: SystemCommand::Gc } => block_on(collect_garbage(&client(global)?)),
+        #[cfg(feature = "agent")]
         Command::Config { command: ConfigCommand::Validate { paths } } => {
             crate::agent::validate(paths)?;
             crate::output::line("The configuration is valid");
             Ok(ExitCode::SUCCESS)
         }
+        #[cfg(feature = "agent")]
         Command::Config { command: ConfigCommand::UserData(args) } => block_on(async {
             crate::output::line(format!("This machine is {}", floe_agent::install_user_data(&args).await?));
             Ok(ExitCode::SUCCESS)
         }),
         Command::Config { command: ConfigCommand::Reload { json } } => block_on(reload(global, json)),
+        #[cfg(not(feature = "agent"))]
+        Command::Agent(_) | Command::Up(_) | Command::Config { .. } => crate::agent::refuse(),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "floe", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)
@@ -196,11 +206,13 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
         OperatorCommand::Autopilot { command: AutopilotCommand::GetConfig(output) } => {
             block_on(inspect::autopilot_config(&client(global)?, output.json))
         }
+        #[cfg(feature = "agent")]
         OperatorCommand::Reset(args) => operator::reset::command(&args),
-        OperatorCommand::Recover(args) if args.from_repository => {
-            block_on(operator::recover::from_repository::command(&client(global)?, &args))
-        }
+        OperatorCommand::Recover(args) if args.from_repository => block_on(operator::from_repository::command(&client(global)?, &args)),
+        #[cfg(feature = "agent")]
         OperatorCommand::Recover(args) => block_on(operator::recover::command(&args)),
+        #[cfg(not(feature = "agent"))]
+        OperatorCommand::Reset(_) | OperatorCommand::Recover(_) => crate::agent::refuse(),
         OperatorCommand::Ca { command: CaCommand::Status { json } } => block_on(ca::status(&client(global)?, json)),
         OperatorCommand::Ca { command: CaCommand::Cert { browser } } => block_on(ca::certificates(&client(global)?, browser)),
         OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => block_on(ca::rotate(&client(global)?, force, cancel)),
@@ -211,9 +223,11 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
         OperatorCommand::Snapshot { command } => match command {
             SnapshotCommand::Save(args) => block_on(operator::snapshot::save(&client(global)?, &args)),
             SnapshotCommand::Restore { file, force } => block_on(operator::snapshot::restore(&client(global)?, &file, force)),
-            SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json),
-            SnapshotCommand::Redact { file, copy, overwrite } => operator::snapshot::redact(&file, &copy, overwrite),
-            SnapshotCommand::Verify { file } => operator::snapshot::verify(&file),
+            SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json).map(Termination::report),
+            SnapshotCommand::Redact { file, copy, overwrite } => {
+                operator::snapshot::redact(&file, &copy, overwrite).map(Termination::report)
+            }
+            SnapshotCommand::Verify { file } => operator::snapshot::verify(&file).map(Termination::report),
         },
     }
 }
@@ -237,14 +251,15 @@ async fn reload(global: &Global, json: bool) -> anyhow::Result<ExitCode> {
     if json {
         crate::output::json(&reloaded)?;
     } else {
-        crate::output::line(crate::agent::reload_summary(&reloaded));
+        crate::output::line(reloaded.summary());
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs an async command on a single-threaded runtime, which is enough for API calls.
-fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
-    block_on_dyn(std::pin::pin!(command))
+/// Runs an async command on a single-threaded runtime, which is enough for API calls, and prints the view that it returns.
+fn block_on(command: impl Future<Output = anyhow::Result<impl Termination>>) -> anyhow::Result<ExitCode> {
+    let command = std::pin::pin!(command);
+    block_on_dyn(std::pin::pin!(async { command.await.map(Termination::report) }))
 }
 
 /// Not generic, so that the runtime's loop is compiled once instead of for each command.

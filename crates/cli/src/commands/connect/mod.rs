@@ -19,9 +19,10 @@ use floe_api::{
     ApiClient,
     client::{Connection, Connector},
 };
+use parking_lot::Mutex;
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// Maximum size of a token file.
@@ -100,7 +101,7 @@ impl Servers {
 }
 
 fn shared_failover(servers: Servers) -> Arc<Failover> {
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = SHARED.lock();
     let existing = shared.take().filter(|failover| failover.servers == servers);
     shared.insert(existing.unwrap_or_else(|| Arc::new(Failover::new(servers)))).clone()
 }
@@ -188,7 +189,7 @@ fn read_token(file: &Path) -> anyhow::Result<String> {
 
 /// Called when a command has failed. If its SSH connection is lost, waits for ssh's message, which a broken stream's error lacks.
 pub(super) async fn report_lost_connection() {
-    let shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let shared = SHARED.lock().clone();
     if let Some(failover) = shared {
         // A background task of the command may still be connecting.
         let _ = tokio::time::timeout(std::time::Duration::from_secs(3), failover.refresh_token()).await;

@@ -3,6 +3,7 @@
 use super::address::SshAddress;
 use crate::output;
 use anyhow::{Context, anyhow, bail, ensure};
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::VecDeque,
     fs::Permissions,
@@ -13,7 +14,7 @@ use std::{
     },
     path::PathBuf,
     process::{Child, Command, Stdio},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
@@ -51,10 +52,6 @@ impl Log {
 
 type SharedLog = Arc<(Mutex<Log>, Condvar)>;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// What `agent.sh` prints.
 struct AgentReport {
     port: u16,
@@ -80,7 +77,7 @@ impl Session {
         let script = format!("{{\nset -- {wants_token} {port}\n{}}}\n", include_str!("agent.sh"));
         let report = session.ask(&script, LOGIN_TIMEOUT).map_err(|error| login_failure(&error))?;
         session.forward(report.port)?;
-        let mut log = lock(&session.log.0);
+        let mut log = session.log.0.lock();
         log.messages.clear();
         log.is_in_use = true;
         drop(log);
@@ -120,7 +117,7 @@ impl Session {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        lock(&self.log.0).has_ended
+        self.log.0.lock().has_ended
     }
 
     /// Reads the operator token again. If the connection is lost, this returns after the loss has been reported.
@@ -131,9 +128,8 @@ impl Session {
     /// Explains why the API does not respond through this connection. `cause` is the HTTP client's view.
     pub(super) fn diagnose(&self, cause: &str) -> String {
         let report = self.ask("\n", POLL_INTERVAL);
-        let (log, changed) = &*self.log;
-        let waited = changed.wait_timeout_while(lock(log), MESSAGE_TIMEOUT, |log| log.messages.is_empty() && !log.has_ended);
-        let log = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let mut log = self.log.0.lock();
+        self.log.1.wait_while_for(&mut log, |log| log.messages.is_empty() && !log.has_ended, MESSAGE_TIMEOUT);
         let cause = log.messages.back().map_or(cause, String::as_str);
         match report {
             _ if log.has_ended => format!("the SSH connection was lost ({}); try again", log.text()),
@@ -147,16 +143,16 @@ impl Session {
 
     /// Sends `input` to the remote shell, and waits for its report.
     fn ask(&self, input: &str, timeout: Duration) -> anyhow::Result<AgentReport> {
-        let (mut remote, deadline, mut line) = (lock(&self.remote), Instant::now() + timeout, Vec::new());
+        let (mut remote, deadline, mut line) = (self.remote.lock(), Instant::now() + timeout, Vec::new());
         // If ssh has exited, the read below finds that out.
         let _ = remote.get_mut().write_all(input.as_bytes());
         while Instant::now() < deadline {
             match remote.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.show_pending_messages(),
                 Ok(0) | Err(_) => {
-                    let (log, changed) = &*self.log;
-                    let waited = changed.wait_timeout_while(lock(log), POLL_INTERVAL, |log| !log.has_ended);
-                    bail!("{}", waited.unwrap_or_else(PoisonError::into_inner).0.text());
+                    let mut log = self.log.0.lock();
+                    self.log.1.wait_while_for(&mut log, |log| !log.has_ended, POLL_INTERVAL);
+                    bail!("{}", log.text());
                 }
                 // Other lines come from the shell's start-up files.
                 Ok(_) => {
@@ -170,7 +166,7 @@ impl Session {
     }
 
     fn show_pending_messages(&self) {
-        let mut log = lock(&self.log.0);
+        let mut log = self.log.0.lock();
         if !log.is_in_use {
             log.messages.drain(..).for_each(|message| output::note(&message));
         }
@@ -179,7 +175,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        lock(&self.log.0).is_in_use = false;
+        self.log.0.lock().is_in_use = false;
         // Waiting closes the supervisor's input first, which ends ssh. Its exit status has no further use.
         let _ = self.supervisor.wait();
     }
@@ -209,14 +205,14 @@ fn collect_log(name: &str, stderr: impl Read, shared: &SharedLog) {
     let (mut reader, mut line) = (BufReader::new(stderr), Vec::new());
     while reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
         let message = String::from_utf8_lossy(&std::mem::take(&mut line)).trim().to_owned();
-        let mut log = lock(&shared.0);
+        let mut log = shared.0.lock();
         log.messages.extend(Some(message).filter(|message| !message.is_empty()));
         if log.messages.len() > MAX_MESSAGES {
             log.messages.pop_front();
         }
         shared.1.notify_all();
     }
-    let mut log = lock(&shared.0);
+    let mut log = shared.0.lock();
     if log.is_in_use {
         output::warning(&format!("lost the SSH connection to {name}: {}", log.text()));
     }

@@ -39,7 +39,7 @@ pub(super) fn nix_system(architecture: &str) -> String {
     format!("{}-linux", ARCHITECTURES.iter().find(|(name, ..)| *name == architecture).map_or(architecture, |(_, cpu, _)| cpu))
 }
 
-pub(super) fn local_nix_system() -> String {
+pub(in crate::commands) fn local_nix_system() -> String {
     format!("{}-{}", consts::ARCH, if consts::OS == "macos" { "darwin" } else { consts::OS })
 }
 

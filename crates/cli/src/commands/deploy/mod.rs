@@ -9,6 +9,7 @@ mod host;
 mod nix;
 mod uploads;
 
+pub(super) use architecture::local_nix_system;
 pub(super) use build::{BuildOptions, BuildRequest, build};
 pub(super) use caches::warn_if_build_host_misses_caches;
 pub(super) use closure::Store;

@@ -27,7 +27,7 @@ impl LocalAgent {
     /// module's default.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
         let is_loopback = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
-        let is_local = is_loopback && !client.address().contains("ssh://");
+        let is_local = cfg!(target_os = "linux") && is_loopback && !client.address().contains("ssh://");
         ensure!(is_local, "the agent is on another machine: run floe doctor there");
         let config = client.clone().in_region(None).agent_self().await.map(|agent| agent.config).unwrap_or_default();
         if let (Some(requested), Some(own)) = (client.region(), config.get("Region").and_then(|region| region.as_str())) {
@@ -45,11 +45,11 @@ pub(super) fn disk(local: &anyhow::Result<LocalAgent>) -> CheckResult {
         (Path::new("/boot"), "run nix-collect-garbage --delete-older-than 7d, then /run/current-system/bin/switch-to-configuration boot"),
     ];
     let check = |(path, fix): (&Path, &str)| {
-        let stat = nix::sys::statvfs::statvfs(path).ok()?;
+        let stat = rustix::fs::statvfs(path).ok()?;
         // Computed like df: space reserved for root counts as neither used nor available.
         let percent = |used: u64, available: u64| used.saturating_mul(100).checked_div(used.saturating_add(available)).unwrap_or(0);
-        let blocks = percent(stat.blocks().saturating_sub(stat.blocks_free()), stat.blocks_available());
-        let inodes = percent(stat.files().saturating_sub(stat.files_free()), stat.files_available());
+        let blocks = percent(stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail);
+        let inodes = percent(stat.f_files.saturating_sub(stat.f_ffree), stat.f_favail);
         let (percent, resource) = if inodes > blocks { (inodes, "inodes") } else { (blocks, "space") };
         (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {resource}", path.display()), fix))
     };
@@ -59,7 +59,7 @@ pub(super) fn disk(local: &anyhow::Result<LocalAgent>) -> CheckResult {
 
 pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<LocalAgent>) -> CheckResult {
     let now = Timestamp(output::now_nanos());
-    let validity = floe_agent::certificate_validity(&borrow_result(local)?.data_dir)?.context("this machine has no certificate")?;
+    let validity = crate::agent::certificate_validity(&borrow_result(local)?.data_dir)?.context("this machine has no certificate")?;
     let mut findings = Vec::from_iter(certificate_finding(validity, now));
     // Skip the CA check on errors: a client may lack permission to read the CA, and an agent with an expired certificate never can.
     if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {

@@ -2,14 +2,13 @@
 //!
 //! On the server with the most recent log, it creates a single-server cluster. On every other survivor, it moves the log aside so that the
 //! server joins that cluster. If no server survives, it rebuilds an initial server from a snapshot ([`from_snapshot`]). None of that touches the
-//! tasks on clients. If those are lost too, see [`from_repository`]. Every mode is a dry run without `-confirm`.
+//! tasks on clients. If those are lost too, see [`super::from_repository`]. Every mode is a dry run without `-confirm`.
 
-pub(in crate::commands) mod from_repository;
 mod from_snapshot;
 
 use crate::{
     args::RecoverArgs,
-    output::{self, columns},
+    output::{self, View, row, table},
 };
 use anyhow::{Context, bail};
 use floe_consensus::{Clock, DataDir, Entropy, LogSummary, Member, OsEntropy, Position, ServerId, SystemClock};
@@ -115,7 +114,7 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, dir: DataDir, recovered: Po
     }
     if server.is_dir() {
         std::fs::rename(&server, &backup).with_context(|| format!("set {} aside", server.display()))?;
-        std::fs::File::open(data_dir).and_then(|f| f.sync_all()).context("set the log aside")?;
+        floe_os::sync(data_dir).context("set the log aside")?;
     }
     // Clear the membership only after the move: a server that has dropped its membership must not find its old log.
     crate::agent::clear_membership(data_dir)?;
@@ -142,10 +141,8 @@ fn show(summary: &LogSummary) {
         summary.term,
         snapshot
     ));
-    let mut rows = vec![["Node", "ID", "Address", "Voter"].map(output::bold).to_vec()];
-    let row = |m: &Member| vec![m.address.name.clone(), m.id.to_string(), m.address.rpc.clone(), m.is_voter.to_string()];
-    rows.extend(summary.members.iter().map(row));
-    output::line(format!("{}\n", columns(&rows)));
+    let members = table(["Node", "ID", "Address", "Voter"], &summary.members, |m| row![m.address.name, m.id, m.address.rpc, m.is_voter]);
+    members.then(View::line("")).print();
 }
 
 /// Finds a member by name or ID.

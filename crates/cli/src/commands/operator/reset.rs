@@ -92,7 +92,7 @@ fn move_into(backup: &Path, path: &Path) -> anyhow::Result<()> {
     let context = || format!("move {} to {}", path.display(), backup.display());
     files::create_private_dir(backup).with_context(context)?;
     fs::rename(path, backup.join(path.file_name().unwrap_or_default())).with_context(context)?;
-    [backup].into_iter().chain(path.parent()).try_for_each(|dir| fs::File::open(dir)?.sync_all()).with_context(context)
+    [backup].into_iter().chain(path.parent()).try_for_each(floe_os::sync).with_context(context)
 }
 
 const VOLUME_WARNING: &str = "The node's allocations will be rescheduled. Those that `floe volume claim list` shows wait until this machine rejoins\n\

@@ -1,11 +1,11 @@
-//! Bounded reads, atomic writes and private directories.
+//! Files that an operator names to the CLI or the agent: bounded reads, private writes and private directories.
+#![forbid(unsafe_code)]
 
 use anyhow::Context;
 use floe_jobspec::FilesError;
 use std::{
     fs,
     io::{Read, Write},
-    os::unix::fs::DirBuilderExt,
     path::Path,
 };
 
@@ -39,12 +39,12 @@ pub fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 pub fn write_atomic(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result<()> {
     let dir = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let context = || format!("write {}", path.display());
-    // Created next to the target so that it can be renamed. It is removed on any failure.
+    // Its name is random, because the directory is the operator's. It is removed on any failure.
     let mut file = tempfile::Builder::new().prefix(".floe-").suffix(".tmp").tempfile_in(dir).with_context(context)?;
     file.write_all(bytes).and_then(|()| file.as_file().sync_all()).with_context(context)?;
     let persisted = if overwrite { file.persist(path) } else { file.persist_noclobber(path) };
     persisted.map_err(|e| e.error).with_context(context)?;
-    fs::File::open(dir).and_then(|f| f.sync_all()).with_context(context)
+    floe_os::sync(dir).with_context(context)
 }
 
 /// Creates a directory that only its owner can enter. An existing directory keeps its mode, which may be deliberate. Missing parents are
@@ -56,10 +56,7 @@ pub fn create_private_dir(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         fs::create_dir_all(parent)?;
     }
-    match fs::DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        result => result,
-    }
+    floe_os::create_private_dir(path)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use crate::{
     args::RecoverArgs,
-    output::{self, columns},
+    output::{self, View, row, table},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
@@ -103,21 +103,18 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
         None => "The state was restored by an earlier run.\n".to_owned(),
     });
     if request.dry_run && plan.snapshot.is_some() && plan.snapshots.len() > 1 {
-        let mut rows = vec![["Snapshot", "Time", "Cluster"].map(output::bold).to_vec()];
         let newest = plan.snapshots.iter().rev().take(LISTED_SNAPSHOTS);
-        rows.extend(newest.map(|s| vec![short(&s.id).to_owned(), output::timestamp(s.time.0), short(&s.cluster_id).to_owned()]));
-        output::line(format!("{}\n", columns(&rows)));
+        let snapshots =
+            table(["Snapshot", "Time", "Cluster"], newest, |s| row![short(&s.id), output::time(s.time.0), short(&s.cluster_id)]);
+        snapshots.then(View::line("")).print();
     }
-    if !plan.volumes.is_empty() {
-        let mut rows = vec![["Namespace", "Volume", "Node", "Backup"].map(output::bold).to_vec()];
-        rows.extend(plan.volumes.iter().map(|lost| {
-            let volume = &lost.volume;
-            let node = format!("{}{}", volume.node_name, if lost.target_node_id.is_empty() { " (missing)" } else { "" });
-            let backup = if lost.snapshot_id.is_empty() { "none".to_owned() } else { output::timestamp(lost.snapshot_time.0) };
-            vec![volume.namespace.to_string(), volume.name.clone(), node, backup]
-        }));
-        output::line(format!("{}\n", columns(&rows)));
-    }
+    let volumes = table(["Namespace", "Volume", "Node", "Backup"], &plan.volumes, |lost| {
+        let volume = &lost.volume;
+        let node = format!("{}{}", volume.node_name, if lost.target_node_id.is_empty() { " (missing)" } else { "" });
+        let backup = if lost.snapshot_id.is_empty() { "none".to_owned() } else { output::timestamp(lost.snapshot_time.0) };
+        row![volume.namespace, volume.name, node, backup]
+    });
+    volumes.then(View::line("")).when(!plan.volumes.is_empty()).print();
     if !plan.nodes.is_empty() {
         let names: Vec<&str> = plan.nodes.iter().map(|node| node.name.as_str()).collect();
         output::line(format!("These nodes become eligible once the volumes are restored: {}\n", names.join(", ")));
