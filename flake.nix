@@ -17,6 +17,16 @@
         "aarch64-linux"
       ];
       forSystems = f: lib.genAttrs systems (system: f nixpkgs.legacyPackages.${system});
+      packageFor =
+        pkgs: arguments:
+        pkgs.callPackage ./nix/package.nix (
+          {
+            craneLib = crane.mkLib pkgs;
+            rustPlatform = null;
+          }
+          // arguments
+        );
+      cliFor = pkgs: packageFor pkgs { withAgent = false; };
       ours = import ./nix/lib { inherit self nixpkgs; };
       # The inventories that come along, each as the configurations of its hosts.
       hostsOf =
@@ -56,26 +66,26 @@
     {
       lib = ours;
 
-      packages = forSystems (
-        pkgs:
-        let
-          floe = pkgs.callPackage ./nix/package.nix {
-            craneLib = crane.mkLib pkgs;
-            rustPlatform = null;
-            tests = self.checks.${pkgs.stdenv.hostPlatform.system};
-          };
-        in
-        {
-          inherit floe;
-          default = floe;
-        }
-      );
+      packages =
+        forSystems (
+          pkgs:
+          let
+            floe = packageFor pkgs { tests = self.checks.${pkgs.stdenv.hostPlatform.system}; };
+          in
+          {
+            inherit floe;
+            floe-cli = cliFor pkgs;
+            default = floe;
+          }
+        )
+        // lib.genAttrs [ "x86_64-darwin" "aarch64-darwin" ] (system: rec {
+          floe-cli = cliFor nixpkgs.legacyPackages.${system};
+          default = floe-cli;
+        });
 
       overlays.default = final: _: {
-        floe = final.callPackage ./nix/package.nix {
-          craneLib = crane.mkLib final;
-          rustPlatform = null;
-        };
+        floe = packageFor final { };
+        floe-cli = cliFor final;
       };
 
       nixosModules = {

@@ -13,6 +13,8 @@
   libseccomp,
   # The flake's checks of this package.
   tests ? { },
+  # Without the agent, which also serves the web UI, this is floe-cli.
+  withAgent ? true,
 }:
 let
   inherit (lib.importTOML ../Cargo.toml) workspace;
@@ -20,7 +22,7 @@ let
   ui = callPackage ./ui.nix { };
 
   common = {
-    pname = "floe";
+    pname = if withAgent then "floe" else "floe-cli";
     inherit (workspace.package) version;
     src = lib.cleanSourceWith {
       name = "source";
@@ -36,11 +38,9 @@ let
     "floe"
     "--bin"
     "floe"
-  ];
-  craneArguments = {
-    env.CARGO_PROFILE = "dist";
-    cargoExtraArgs = "--locked ${toString cargoFlags}";
-  };
+  ]
+  ++ lib.optional (!withAgent) "--no-default-features";
+  craneArguments.cargoExtraArgs = "--locked ${toString cargoFlags}";
 
   dependencies = craneLib.buildDepsOnly (
     common
@@ -73,10 +73,9 @@ let
         arguments
         // {
           cargoLock.lockFile = ../Cargo.lock;
-          buildType = "dist";
           cargoBuildFlags = cargoFlags;
           nativeBuildInputs = arguments.nativeBuildInputs ++ [ pkg-config ];
-          buildInputs = [ libseccomp ];
+          buildInputs = lib.optional withAgent libseccomp;
         }
       );
 in
@@ -84,7 +83,7 @@ build (
   common
   // {
     nativeBuildInputs = [ installShellFiles ];
-    preBuild = ''
+    preBuild = lib.optionalString withAgent ''
       mkdir ui
       cp -r ${ui} ui/dist
     '';
@@ -104,9 +103,16 @@ build (
     doInstallCheck = emulates;
     nativeInstallCheckInputs = [ versionCheckHook ];
 
-    passthru = { inherit tests ui; };
+    passthru = {
+      inherit tests;
+    }
+    // lib.optionalAttrs withAgent { inherit ui; };
     meta = {
-      description = "A NixOS-native cluster appliance: runs services and batch jobs on your own machines";
+      description =
+        if withAgent then
+          "A NixOS-native cluster appliance: runs services and batch jobs on your own machines"
+        else
+          "The floe CLI, without the agent";
       homepage = workspace.package.repository;
       license = [
         lib.licenses.asl20
@@ -115,7 +121,7 @@ build (
       mainProgram = "floe";
       # Yields bin/nomad to Nomad's own package, so that a profile can have both.
       priority = 6;
-      platforms = lib.platforms.linux;
+      platforms = lib.platforms.linux ++ lib.optionals (!withAgent) lib.platforms.darwin;
     };
   }
 )

@@ -21,8 +21,28 @@ jobs:
           persist-credentials: false
       - run: git config --system --add safe.directory "$PWD"
       - run: ./dev dist
+      - run: ./dev dist floe-cli
       - uses: actions/upload-artifact@v6
         with:
           name: floe-${{ runner.arch }}
+          path: target/archives/
+          if-no-files-found: error
+  darwin:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo build --locked --release -p floe --no-default-features
+      - run: tools/package floe-cli target/release/floe target/archives
+      - uses: actions/upload-artifact@v6
+        with:
+          name: floe-cli-darwin-${{ runner.arch }}
           path: target/archives/
           if-no-files-found: error

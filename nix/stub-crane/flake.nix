@@ -14,7 +14,10 @@
             nativeInstallCheckInputs
             passthru
             ;
-        } (arguments.preBuild + arguments.postInstall);
+        } (arguments.preBuild + arguments.postInstall)
+        // {
+          buildPhase = "cargo build ${arguments.cargoExtraArgs}";
+        };
     };
   };
 }

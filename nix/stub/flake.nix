@@ -5,10 +5,7 @@
     _:
     let
       lib = import ./lib;
-      systems = [
-        "x86_64-linux"
-        "aarch64-linux"
-      ];
+      systems = lib.platforms.linux ++ lib.platforms.darwin;
       pkgsFor = system: import ./pkgs.nix { inherit lib pkgsFor system; };
     in
     {

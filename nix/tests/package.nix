@@ -1,7 +1,7 @@
 # The package's arguments and metadata. Each case has what is `found` and what it `is` meant to be.
 { self, pkgs }:
 let
-  inherit (self.packages.${pkgs.stdenv.hostPlatform.system}) floe;
+  inherit (self.packages.${pkgs.stdenv.hostPlatform.system}) floe floe-cli;
   rustPlatform.buildRustPackage =
     arguments: pkgs.rustPlatform.buildRustPackage (arguments // { pname = "overridden"; });
 in
@@ -19,6 +19,26 @@ in
         }).name
       ).name;
     is = "overridden";
+  };
+  only-the-cli-omits-the-agent = {
+    found = map (package: builtins.match ".*--no-default-features.*" package.buildPhase != null) [
+      floe
+      floe-cli
+    ];
+    is = [
+      false
+      true
+    ];
+  };
+  only-the-cli-is-for-darwin = {
+    found = map (package: builtins.elem "aarch64-darwin" package.meta.platforms) [
+      floe
+      self.packages.aarch64-darwin.default
+    ];
+    is = [
+      false
+      true
+    ];
   };
   # 5 is the default, and the lower number wins.
   nomad-wins-in-a-profile = {

@@ -26,7 +26,7 @@ let
     each set (
       name: value:
       [ "flake ${path}.${name}" ]
-      ++ lib.optionals (path != "formatter" && lib.hasSuffix "-linux" name) (
+      ++ lib.optionals (path != "formatter" && nixpkgs.legacyPackages ? ${name}) (
         outputs "${path}.${name}" value
       )
     );

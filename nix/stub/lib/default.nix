@@ -143,6 +143,10 @@ rec {
     asl20 = "Apache-2.0";
     mit = "MIT";
   };
+  platforms.darwin = [
+    "x86_64-darwin"
+    "aarch64-darwin"
+  ];
   platforms.linux = [
     "x86_64-linux"
     "aarch64-linux"

@@ -18,6 +18,11 @@ use std::{
 /// The binary under test.
 pub(crate) const FLOE: &str = env!("CARGO_BIN_EXE_floe");
 
+/// The binary that runs commands. `FLOE_CLI_BUILD` replaces it, but not that of the agents.
+pub(crate) fn cli() -> String {
+    std::env::var("FLOE_CLI_BUILD").unwrap_or_else(|_| FLOE.to_owned())
+}
+
 /// Tags a process as belonging to one test's [`World`], and removes inherited address, token, logging and proxy variables.
 pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG", "FLOE_OUTPUT"] {
@@ -62,7 +67,7 @@ impl Outcome {
 impl World {
     /// Builds a command for the binary under test.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        self.program(FLOE, arguments)
+        self.program(&cli(), arguments)
     }
 
     /// Builds a command for any executable, tagged as part of this world.

@@ -51,7 +51,7 @@ fn push(world: &World, arguments: &[&str]) -> Outcome {
 /// Runs a shell command in the world's directory, with the binary under test as `$FLOE`.
 fn shell(world: &World, script: &str) -> Command {
     let mut command = world.program("sh", &["-ec", script]);
-    command.current_dir(world.dir()).env("FLOE", crate::command::FLOE);
+    command.current_dir(world.dir()).env("FLOE", crate::command::cli());
     command
 }
 
