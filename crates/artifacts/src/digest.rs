@@ -27,7 +27,7 @@ fn hex_digest<D: Digest>(file: &Path) -> std::io::Result<String> {
     let (mut file, mut hash, mut buffer) = (File::open(file)?, D::new(), vec![0; 64 << 10]);
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()),
+            0 => return Ok(hex::encode(hash.finalize())),
             n => hash.update(buffer.get(..n).unwrap_or_default()),
         }
     }

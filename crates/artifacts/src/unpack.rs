@@ -124,10 +124,7 @@ impl Extractor<'_> {
     fn write(&mut self, path: &Path, mode: u32, content: &mut dyn Read) -> Result<u64, String> {
         let describe = |e: io::Error| describe(path, &e);
         // If an archive contains a path twice, the later entry wins.
-        match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(describe(error)),
-            _ => {}
-        }
+        floe_os::remove_file(path).map_err(describe)?;
         let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(describe)?;
         let (mut buffer, before) = (vec![0; 64 << 10], self.bytes);
         loop {

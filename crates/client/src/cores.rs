@@ -4,10 +4,8 @@
 
 use floe_model::AllocId;
 use floe_runtime::TaskProcess;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// An allocation ID and a task name.
 type Key = (AllocId, String);
@@ -43,7 +41,7 @@ impl Cores {
     /// Applies a task's `cpuset_cpus`. Returns the cores to run on, or `None` if the task does not set it.
     pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
         let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         let assigned = (!cpuset.is_empty()).then(|| intersect(&self.shared(&tasks), &cpuset))?;
         let entry = tasks.get_mut(&(alloc.id.clone(), task.to_owned()))?;
         (entry.cpuset, entry.assigned) = (cpuset, None);
@@ -54,13 +52,9 @@ impl Cores {
         Self { all, has_host_reserve, tasks: Mutex::default() }
     }
 
-    fn tasks(&self) -> MutexGuard<'_, BTreeMap<Key, TaskCores>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a task that is about to start, and moves other tasks off its `reserved` cores. Returns the cores to run it on. Blocks.
     pub(crate) fn add(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>) -> Vec<u16> {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         let key = (alloc.clone(), task.to_owned());
         tasks.insert(key.clone(), TaskCores { reserved: reserved.clone(), ..TaskCores::default() });
         if !reserved.is_empty() {
@@ -73,7 +67,7 @@ impl Cores {
 
     /// Records the process of a task that has started. Blocks.
     pub(crate) fn set_process(&self, alloc: &AllocId, task: &str, process: Arc<TaskProcess>) {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         // There is no entry if the task has already exited.
         if let Some(entry) = tasks.get_mut(&(alloc.clone(), task.to_owned())) {
             entry.process = Some(process);
@@ -84,17 +78,19 @@ impl Cores {
     /// Adds a task that a previous agent started.
     pub(crate) fn restore(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>, process: Arc<TaskProcess>) {
         let assigned = Some(reserved.clone()).filter(|reserved| !reserved.is_empty());
-        self.tasks().insert((alloc.clone(), task.to_owned()), TaskCores { reserved, process: Some(process), assigned, cpuset: Vec::new() });
+        self.tasks
+            .lock()
+            .insert((alloc.clone(), task.to_owned()), TaskCores { reserved, process: Some(process), assigned, cpuset: Vec::new() });
     }
 
     /// Removes an exited task. Returns true if that freed reserved cores; the caller should then call [`Cores::rebalance`].
     pub(crate) fn remove(&self, alloc: &AllocId, task: &str) -> bool {
-        self.tasks().remove(&(alloc.clone(), task.to_owned())).is_some_and(|entry| !entry.reserved.is_empty())
+        self.tasks.lock().remove(&(alloc.clone(), task.to_owned())).is_some_and(|entry| !entry.reserved.is_empty())
     }
 
     /// Gives all unreserved cores to the tasks that share cores. Blocks.
     pub(crate) fn rebalance(&self) {
-        self.reassign(&mut self.tasks());
+        self.reassign(&mut self.tasks.lock());
     }
 
     fn reassign(&self, tasks: &mut BTreeMap<Key, TaskCores>) {

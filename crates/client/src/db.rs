@@ -6,11 +6,12 @@ use floe_runtime::TaskHandle;
 use floe_storage::volumes::{DynamicVolume, VolumeStore};
 use floe_store::{LocalError, LocalState};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -97,7 +98,7 @@ struct Database {
 impl Database {
     /// Commits the changes. After a failed write, it commits even an empty batch, to find out whether the disk works again.
     fn write(&mut self, changes: &[&Change]) -> Result<(), DbError> {
-        let mut open = lock(&self.state);
+        let mut open = self.state.lock();
         if changes.is_empty() && open.is_some() {
             return Ok(());
         }
@@ -144,7 +145,7 @@ impl Db {
     pub(crate) async fn statuses(&self, ids: Vec<AllocId>) -> Result<Vec<AllocUpdate>, DbError> {
         let state = self.state.clone();
         let read = move || {
-            let open = lock(&state);
+            let open = state.lock();
             let state = open.as_ref().ok_or_else(|| "the client's state is closed after a failed write".to_owned())?;
             ids.iter().filter_map(|id| state.status(id).transpose()).collect::<Result<_, _>>().map_err(|e| floe_errors::chain(&e))
         };
@@ -160,18 +161,13 @@ impl Db {
     /// call order, and before any later write.
     pub(crate) fn write_deferred(&self, changes: Vec<Change>) {
         {
-            let mut deferred = lock(&self.deferred);
+            let mut deferred = self.deferred.lock();
             changes.into_iter().for_each(|c| deferred.add(c));
         }
         // If the channel is full, a batch is pending anyway and will include them.
         let (reply, _) = oneshot::channel();
         let _ = self.writes.try_send((Vec::new(), reply));
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: each change is a single move, so a panic cannot leave the value half updated.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, deferred: &Mutex<Deferred>) {
@@ -182,11 +178,11 @@ fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, deferred: &Mute
         {
             batch.push(next);
         }
-        let taken = lock(deferred).take();
+        let taken = deferred.lock().take();
         let changes: Vec<&Change> = taken.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
         let result = database.write(&changes);
         if result.is_err() {
-            lock(deferred).requeue(taken);
+            deferred.lock().requeue(taken);
         }
         for (_, reply) in batch {
             // The caller may have stopped waiting.

@@ -13,13 +13,14 @@ use futures::{
     stream::{self, BoxStream},
 };
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
     os::fd::{AsFd, OwnedFd},
     path::PathBuf,
     process::Child,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -49,7 +50,7 @@ struct Slot(Sessions, AllocId);
 
 impl Sessions {
     fn acquire(&self, id: &AllocId) -> Result<Slot, NodeError> {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let count = counts.entry(id.clone()).or_default();
         if *count >= MAX_SESSIONS {
             let message =
@@ -63,7 +64,7 @@ impl Sessions {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut counts = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.0.lock();
         if let Some(count) = counts.get_mut(&self.1) {
             *count -= 1;
             if *count == 0 {
@@ -326,6 +327,6 @@ mod tests {
         slots.pop();
         slots.push(sessions.acquire(&"a".into()).unwrap());
         slots.clear();
-        assert!(sessions.0.lock().unwrap().is_empty());
+        assert!(sessions.0.lock().is_empty());
     }
 }

@@ -19,13 +19,15 @@ use crate::{
     secrets,
 };
 use floe_api::node::NodeError;
+use floe_errors::IfExists;
 use floe_forward::Forwarders;
 use floe_model::AllocId;
 use floe_node::{paths::NodePaths, report::Reporter};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs, io,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicUsize},
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 
@@ -72,7 +74,7 @@ impl Collector {
         let save = move || selected.iter().try_for_each(|id| save_reason(&paths, id, &reason)).map(|()| selected);
         match tokio::task::spawn_blocking(save).await.map_err(io::Error::other).flatten() {
             Ok(saved) => {
-                let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut reasons = self.reasons.lock();
                 saved.iter().for_each(|id| drop(reasons.remove(id)));
             }
             Err(error) => tracing::warn!(%error, "failed to save the reason for a garbage collection"),
@@ -100,7 +102,7 @@ impl Collector {
     fn record_reason(&self, only: Option<&AllocId>, reason: &str) -> Vec<AllocId> {
         let mut selected = self.registry.finished_ids();
         selected.retain(|id| only.is_none_or(|only| only == id) && self.host.paths.alloc(id).root.exists());
-        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reasons = self.reasons.lock();
         reasons.retain(|id, _| self.registry.get(id).is_some());
         reasons.extend(selected.iter().map(|id| (id.clone(), reason.to_owned())));
         selected
@@ -120,7 +122,7 @@ impl Collector {
         if !entry.runner.is_finished() || self.host.paths.alloc(id).root.exists() {
             return None;
         }
-        let recorded = self.reasons.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        let recorded = self.reasons.lock().get(id).cloned();
         let saved = || fs::read_to_string(self.host.paths.gc_reason(id)).ok().filter(|reason| !reason.is_empty());
         Some(match recorded.or_else(saved).or_else(|| is_over_limit(&entry.alloc).then(|| limit::REASON.to_owned())) {
             Some(reason) => format!("the directory of allocation {id} was garbage-collected because {reason}"),
@@ -140,10 +142,7 @@ fn save_reason(paths: &NodePaths, id: &AllocId, reason: &str) -> io::Result<()> 
 
 /// Removes the saved reason of an allocation that the servers have purged.
 pub(crate) fn remove_reason(paths: &NodePaths, id: &AllocId) -> io::Result<()> {
-    match fs::remove_file(paths.gc_reason(id)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    floe_os::remove_file(paths.gc_reason(id))
 }
 
 async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) -> Result<usize, NodeError> {
@@ -192,10 +191,7 @@ pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> io::Result<bool
     secrets::unmount(paths, alloc);
     let root = paths.alloc(alloc).root;
     floe_storage::disk::quota::clear_limit(&root);
-    match fs::remove_dir_all(root) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
-        removed => removed.map(|()| true),
-    }
+    Ok(fs::remove_dir_all(root).if_exists()?.is_some())
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use crate::{
 };
 use floe_api::node::{NodeError, NodeMetadata};
 use floe_model::{Node, StringMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The maximum total size of the dynamic metadata, in bytes. It is limited because every server stores it.
 const MAX_DYNAMIC_BYTES: usize = 64 * 1024;
@@ -25,11 +26,11 @@ impl Metadata {
     }
 
     pub(crate) fn get(&self) -> NodeMetadata {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.lock().clone()
     }
 
     fn change(&self, change: impl FnOnce(&mut NodeMetadata)) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         change(&mut state);
         state.meta = merged(&state.configured, &state.dynamic);
     }

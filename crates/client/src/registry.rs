@@ -8,10 +8,8 @@ use floe_api::node::{ActError, ActRequest, AllocChecks};
 use floe_model::{AllocId, Allocation};
 use floe_node::paths::NodePaths;
 use floe_runtime::TaskProcess;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
-};
+use parking_lot::{RwLock, RwLockReadGuard};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The capacity of a runner's inbox. Senders wait when it is full.
@@ -41,35 +39,35 @@ impl Registry {
         self.read().get(id).cloned().or_else(stub)
     }
     pub(crate) fn archived(&self) -> RwLockReadGuard<'_, BTreeMap<AllocId, Archived>> {
-        self.archived.read().unwrap_or_else(PoisonError::into_inner)
+        self.archived.read()
     }
     /// The allocations that are not archived.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, BTreeMap<AllocId, Entry>> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner)
+        self.entries.read()
     }
     pub(crate) fn insert(&self, entry: Entry) {
-        let mut entries = write(&self.entries);
-        write(&self.archived).remove(&entry.alloc.id);
+        let mut entries = self.entries.write();
+        self.archived.write().remove(&entry.alloc.id);
         entries.insert(entry.alloc.id.clone(), entry);
     }
     pub(crate) fn remove(&self, id: &AllocId) {
-        let mut entries = write(&self.entries);
-        write(&self.archived).remove(id);
+        let mut entries = self.entries.write();
+        self.archived.write().remove(id);
         entries.remove(id);
     }
     /// Replaces an entry with its record. Returns false if the allocation was changed or removed in the meantime.
     pub(crate) fn archive(&self, alloc: &Arc<Allocation>, record: Archived) -> bool {
-        let mut entries = write(&self.entries);
+        let mut entries = self.entries.write();
         let is_current = entries.get(&alloc.id).is_some_and(|entry| Arc::ptr_eq(&entry.alloc, alloc));
         if is_current {
-            write(&self.archived).insert(alloc.id.clone(), record);
+            self.archived.write().insert(alloc.id.clone(), record);
             entries.remove(&alloc.id);
         }
         is_current
     }
     /// Records the removal of these allocations' directories, for those that are archived.
     pub(crate) fn set_dirs(&self, ids: &[AllocId], dir: Dir) {
-        let mut archived = write(&self.archived);
+        let mut archived = self.archived.write();
         for id in ids {
             archived.get_mut(id).into_iter().filter(|record| record.dir == Dir::Present).for_each(|record| record.dir = dir);
         }
@@ -104,10 +102,6 @@ impl Registry {
         let archived = archived.iter().map(|(id, record)| (id.clone(), record.alloc_modify_index));
         entries.iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).chain(archived).collect()
     }
-}
-
-fn write<T>(map: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
-    map.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A handle to a runner.

@@ -34,7 +34,7 @@ pub(crate) async fn save(paths: &NodePaths, link: &Link, membership: Membership)
             (Membership::Presumed, true) => fs::remove_file(&path)?,
             _ => return Ok(()),
         }
-        path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
+        path.parent().map_or(Ok(()), floe_os::sync)
     };
     if let Err(error) = tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten() {
         tracing::error!(%error, "failed to save whether the node is revoked");

@@ -23,7 +23,7 @@ impl ClusterId {
             hasher.update((id.as_str().len() as u64).to_be_bytes());
             hasher.update(id.as_str());
         }
-        Self(hasher.finalize().iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect())
+        Self(hex::encode(hasher.finalize().split_at(ID_BYTES).0))
     }
 
     /// The ID as a string.

@@ -8,10 +8,11 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},
 };
+use parking_lot::Mutex;
 use std::{
     future::Future,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -44,7 +45,7 @@ impl<T: Clone + Send + Sync + 'static> Coalescer<T> {
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         let current = latest.as_ref().and_then(|latest| Some((latest.request.upgrade()?, latest.is_started.load(Ordering::SeqCst))));
         let previous = match current {
             Some((request, false)) => return request,

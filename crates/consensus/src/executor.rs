@@ -11,7 +11,6 @@ use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
 use rand::{SeedableRng, rngs::SmallRng};
 use std::{
     cell::RefCell,
-    fmt,
     future::Future,
     io,
     pin::Pin,
@@ -60,18 +59,11 @@ fn simulated_executor() -> Option<Rc<dyn Executor>> {
 }
 
 /// A task ended without a result: it panicked, or its runtime shut down.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the task {}", if *.is_panic { "panicked" } else { "was cancelled" })]
 pub struct TaskError {
     is_panic: bool,
 }
-
-impl fmt::Display for TaskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_panic { "the task panicked" } else { "the task was cancelled" })
-    }
-}
-
-impl std::error::Error for TaskError {}
 
 impl From<tokio::task::JoinError> for TaskError {
     fn from(error: tokio::task::JoinError) -> Self {

@@ -27,11 +27,12 @@ use floe_store::{
     fault_injection::{self, Bug},
 };
 use futures::{FutureExt, Stream, StreamExt};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -261,7 +262,7 @@ impl Machine {
 
     /// Whether the newest snapshot ends right before this entry.
     fn follows_snapshot(&self, index: u64) -> bool {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         current.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).is_some_and(|last| position(last).index + 1 == index)
     }
 
@@ -356,7 +357,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let state = if fault_injection::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.digest_check.reset();
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, stored));
+        *self.current.lock() = Some((meta, stored));
         let (state, changes) = (self.applied.state.clone(), vec![Change::Everything]);
         let event = Event { index: state.log_index(), effects: floe_state::Effects { changes: changes.clone() }, state: state.clone() };
         self.publisher.publish(state, changes, vec![event]);
@@ -364,7 +365,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.current.lock().clone();
         Ok(current.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
@@ -402,7 +403,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
         let (snapshot, bytes) = saved.map_err(|e| self.stop.fail(&e))?;
         self.compaction.send_modify(|compaction| compaction.saved(id.index, bytes, self.interval));
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         // Keep the current snapshot if a newer one was installed from the leader in the meantime.
         if current.as_ref().is_none_or(|(existing, _)| existing.last_log_id <= meta.last_log_id) {
             *current = Some((meta.clone(), snapshot.clone()));

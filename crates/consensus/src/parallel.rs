@@ -1,11 +1,8 @@
 //! Runs work on several cores, to speed up snapshot decoding.
 
 use floe_state::encode::WorkItem;
-use std::{
-    num::NonZeroUsize,
-    sync::{Mutex, PoisonError},
-    thread,
-};
+use parking_lot::Mutex;
+use std::{num::NonZeroUsize, thread};
 
 /// Thread limit. With more threads the work would be bound by memory rather than CPU.
 const MAX_THREADS: usize = 8;
@@ -16,7 +13,7 @@ pub(crate) fn run_parallel(work: Vec<WorkItem<'_>>) {
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let extra_threads = work.len().min(cores).min(MAX_THREADS).saturating_sub(1);
     let queue = Mutex::new(work.into_iter());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next = || queue.lock().next();
     let worker = || {
         while let Some(item) = next() {
             item();

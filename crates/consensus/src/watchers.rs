@@ -2,9 +2,10 @@
 
 use crate::EventError;
 use floe_state::Topic;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError, Weak},
+    sync::Weak,
 };
 use tokio::sync::watch;
 
@@ -21,15 +22,11 @@ struct Registry {
 impl Watchers {
     /// Wakes the watchers of `topics`; `None` wakes all.
     pub(crate) fn wake(&self, topics: Option<BTreeSet<Topic>>) {
-        let senders = &self.lock().senders;
+        let senders = &self.0.lock().senders;
         let Some(topics) = topics else { return senders.values().for_each(|sender| sender.send_replace(())) };
         for topic in topics {
             senders.range((topic.clone(), 0)..=(topic, u64::MAX)).for_each(|(_, sender)| sender.send_replace(()));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -45,7 +42,7 @@ impl Subscription {
     pub(crate) fn new(watchers: Weak<Watchers>, topics: Vec<Topic>) -> Self {
         let (sender, receiver) = watch::channel(());
         let id = watchers.upgrade().map_or(0, |watchers| {
-            let mut registry = watchers.lock();
+            let mut registry = watchers.0.lock();
             registry.next_id += 1;
             let id = registry.next_id;
             registry.senders.extend(topics.iter().map(|topic| ((topic.clone(), id), sender.clone())));
@@ -74,7 +71,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let Some(watchers) = self.watchers.upgrade() else { return };
-        let mut registry = watchers.lock();
+        let mut registry = watchers.0.lock();
         for topic in self.topics.drain(..) {
             registry.senders.remove(&(topic, self.id));
         }
@@ -102,7 +99,7 @@ mod tests {
         assert_eq!(woken_by(vec![]), [false, false, false, false, true]);
         assert_eq!(woken_by(vec![Change::Everything]), [true; 5]);
         drop(subscriptions);
-        assert!(watchers.lock().senders.is_empty());
+        assert!(watchers.0.lock().senders.is_empty());
     }
 
     #[test]

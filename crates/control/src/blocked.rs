@@ -69,14 +69,6 @@ impl Blocked {
         }
     }
 
-    /// Stops tracking the evaluations of a job that was stopped or registered again.
-    pub fn untrack_job(&mut self, key: &JobKey) {
-        let ids: Vec<EvalId> = self.evals.values().filter(|e| e.job_key() == *key).map(|e| e.id.clone()).collect();
-        for id in ids {
-            self.untrack(&id);
-        }
-    }
-
     /// Records a capacity change at `index`, and returns all evaluations for a retry.
     #[must_use]
     pub fn capacity_changed(&mut self, index: u64) -> Vec<Arc<Evaluation>> {
@@ -166,7 +158,5 @@ mod tests {
         assert_eq!(b.block(eval("a", "x", 1)), None);
         assert_eq!(b.block(eval("b", "x", 2)), None);
         assert_eq!(b.len(), 1);
-        b.untrack_job(&JobKey::new("", "x"));
-        assert!(b.is_empty());
     }
 }

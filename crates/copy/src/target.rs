@@ -5,6 +5,7 @@ use crate::{
     INDEX_FILE, NEW_INDEX_FILE, Totals, failed, is_gone,
     wire::{self, BLOCK_BYTES, Reader, Stamp, Writer},
 };
+use floe_errors::IfExists;
 use nix::{
     fcntl::{FallocateFlags, fallocate},
     sys::{stat::futimens, statvfs::statvfs, time::TimeSpec},
@@ -33,11 +34,8 @@ pub(crate) struct Index {
 impl Index {
     pub(crate) fn open(journal: &Path) -> io::Result<Self> {
         let (old, new) = (journal.join(INDEX_FILE), journal.join(NEW_INDEX_FILE));
-        let mut old = match fs::read(&old) {
-            Ok(bytes) => bytes.as_chunks::<16>().0.to_vec(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(failed("read", &old, &error)),
-        };
+        let bytes = fs::read(&old).if_exists().map_err(|error| failed("read", &old, &error))?;
+        let mut old = bytes.unwrap_or_default().as_chunks::<16>().0.to_vec();
         old.sort_unstable();
         Ok(Self { old, new: BufWriter::new(File::create(&new).map_err(|error| failed("create", &new, &error))?) })
     }

@@ -9,10 +9,12 @@ use crate::{
     table::LogTable,
     timestamp,
 };
+use floe_errors::Backoff;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 use tokio::{
@@ -73,7 +75,7 @@ impl Forwarder {
 
     /// Retries a batch until the sink accepts or permanently rejects it, or the forwarder is stopped.
     async fn deliver(&mut self, batch: &Batch) {
-        let (total, mut backoff) = (line_count(batch), MIN_BACKOFF);
+        let (total, mut backoff) = (line_count(batch), Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
         while !self.watcher.stop.is_cancelled() {
             match self.send(batch).await {
                 None => return,
@@ -85,9 +87,10 @@ impl Forwarder {
                 }
                 Some(SendResult::Unavailable(why)) => self.watcher.report_failure(why),
             }
-            backoff = self.sink.retry_after().map_or(backoff, |requested| requested.max(MIN_BACKOFF));
-            self.watcher.wait(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            if let Some(requested) = self.sink.retry_after() {
+                backoff.set(requested.max(MIN_BACKOFF));
+            }
+            self.watcher.wait(backoff.advance()).await;
         }
     }
 
@@ -179,7 +182,7 @@ impl Watcher {
     async fn with_table<T: Send + 'static>(&self, operation: impl FnOnce(&mut LogTable) -> T + Send + 'static) -> Option<T> {
         let table = self.table.clone();
         // Every scan starts from the current state of the files, so it repairs whatever a panic left incomplete.
-        tokio::task::spawn_blocking(move || operation(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await.ok()
+        tokio::task::spawn_blocking(move || operation(&mut table.lock())).await.ok()
     }
 }
 

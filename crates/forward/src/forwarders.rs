@@ -2,11 +2,12 @@
 
 use crate::{Config, LogSource, forwarder::Forwarder, table::LogTable};
 use floe_model::AllocId;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
@@ -88,15 +89,10 @@ impl Forwarders {
         Self { allocations, checkpoint_dir, running: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        // A panic cannot leave the map inconsistent, so lock poisoning is ignored.
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces the set of forwarders, keyed by name. A forwarder whose configuration changed resumes from its checkpoint.
     pub fn configure(&self, wanted: &BTreeMap<String, Config>) {
         self.remove_stale_checkpoints(wanted);
-        let mut running = self.lock();
+        let mut running = self.running.lock();
         running.retain(|name, forwarder| {
             let keep = wanted.contains_key(name);
             if !keep {
@@ -146,17 +142,17 @@ impl Forwarders {
 
     /// The status of each forwarder.
     pub fn status(&self) -> Vec<Status> {
-        self.lock().values().map(|forwarder| forwarder.progress.borrow().status.clone()).collect()
+        self.running.lock().values().map(|forwarder| forwarder.progress.borrow().status.clone()).collect()
     }
 
     /// Whether every forwarder has sent all logs of a terminal allocation.
     pub fn has_sent(&self, alloc: &AllocId) -> bool {
-        self.lock().values().all(|forwarder| forwarder.progress.borrow().finished.contains(alloc))
+        self.running.lock().values().all(|forwarder| forwarder.progress.borrow().finished.contains(alloc))
     }
 
     /// Waits up to `limit` until every forwarder has sent all logs of the given terminal allocations. Returns `false` on timeout.
     pub async fn wait_until_sent(&self, allocs: &[AllocId], limit: Duration) -> bool {
-        let all: Vec<_> = self.lock().values().map(|forwarder| forwarder.progress.clone()).collect();
+        let all: Vec<_> = self.running.lock().values().map(|forwarder| forwarder.progress.clone()).collect();
         let sent = async {
             for mut progress in all {
                 // A stopped forwarder sends nothing more, so there is nothing to wait for.
@@ -169,7 +165,7 @@ impl Forwarders {
 
     /// Stops all forwarders. In-flight batches get a short grace period.
     pub async fn stop(&self) {
-        let running = std::mem::take(&mut *self.lock());
+        let running = std::mem::take(&mut *self.running.lock());
         running.values().for_each(|forwarder| forwarder.stop.cancel());
         for forwarder in running.into_values() {
             let _ = forwarder.task.await;

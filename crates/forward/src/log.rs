@@ -7,6 +7,7 @@ use crate::{
     log_dir::LogDir,
     timestamp,
 };
+use floe_errors::IfExists;
 use floe_model::{Nanos, Timestamp};
 use nix::libc::{O_CLOEXEC, O_NOFOLLOW, O_NONBLOCK};
 use std::{
@@ -170,11 +171,9 @@ impl Log {
             let (number, offset) = (*number, if *number == self.read.file { self.read.offset } else { 0 });
             // Read no more than the last scan saw: the decision to flush was based on that size.
             let available = usize::try_from(history.size().saturating_sub(offset)).unwrap_or(usize::MAX);
-            let bytes = match read(&self.path(dir, number), offset, available.min(remaining)) {
-                Ok(bytes) => bytes,
+            let Some(bytes) = read(&self.path(dir, number), offset, available.min(remaining)).if_exists()? else {
                 // The file was rotated out; the next scan accounts for the loss.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-                Err(error) => return Err(error),
+                return Ok(Vec::new());
             };
             remaining -= bytes.len();
             framer.push(Position { file: number, offset }, &bytes);

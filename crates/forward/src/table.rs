@@ -8,6 +8,7 @@ use crate::{
     log_dir::LogDir,
 };
 use floe_model::{AllocId, Timestamp};
+use floe_os::Durability;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -207,9 +208,10 @@ impl LogTable {
         if checkpoint == self.checkpoint && self.path.exists() {
             return;
         }
+        let bytes = serde_json::to_vec(&checkpoint).map_err(io::Error::from);
+        // The same stem, so that the removal of stale checkpoints spares it.
         let new = self.path.with_extension("new");
-        let written = serde_json::to_vec(&checkpoint).map_err(io::Error::from).and_then(|bytes| fs::write(&new, bytes));
-        let written = written.and_then(|()| fs::rename(&new, &self.path));
+        let written = bytes.and_then(|bytes| floe_os::write_atomic_via(&new, &self.path, &bytes, 0o666, Durability::Unsynced));
         if let Err(error) = &written
             && !self.save_error_logged
         {

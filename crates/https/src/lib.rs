@@ -4,12 +4,14 @@
 //! | module | holds |
 //! |---|---|
 //! | [`service`] | a token-authenticated service client with buffered responses |
+//! | [`direct`] | one HTTP or gRPC request over an open stream |
 //! | [`probe`] | TLS for health checks |
 //! | [`secret_file`] | reading secret files, such as token files |
 #![forbid(unsafe_code)]
 
 mod client;
 mod connect;
+pub mod direct;
 mod identity;
 pub mod probe;
 mod proxy;
@@ -81,12 +83,7 @@ pub fn client_with_ca_pem(pem: &str, settings: Settings<'_>) -> Result<Client, T
     if pem.is_empty() {
         return client(settings);
     }
-    let certificates =
-        CertificateDer::pem_slice_iter(secret_file::without_bom(pem.as_bytes())).collect::<Result<_, _>>().map_err(|e| e.to_string());
-    let verifier =
-        certificates.and_then(verify::CaFileVerifier::new).map_err(|reason| TrustError::CaFile { path: "(inline)".to_owned(), reason })?;
-    let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
+    let tls = client_config_from_pem(pem.as_bytes()).map_err(|reason| TrustError::CaFile { path: "(inline)".to_owned(), reason })?;
     Client::with_tls_config(tls, settings, &TlsOptions::default())
 }
 

@@ -7,13 +7,15 @@
 pub mod stores;
 mod table;
 
+use floe_errors::Backoff;
 use floe_model::{AllocId, Allocation, acl::Workload};
 use floe_node::link::Link;
 use floe_template::{Dependency, Found, VaultRequest};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use table::Table;
@@ -24,11 +26,11 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const MAX_PER_TASK: usize = 128;
 /// How long the servers or a store may be unreachable before running tasks are notified.
 const OUTAGE_GRACE: Duration = Duration::from_secs(15);
-/// Maximum retry delay after a failure. The backoff starts at an eighth of it.
-const MAX_RETRY: Duration = Duration::from_secs(4);
+/// The delay after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 
 /// The node's cache of template data. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Values {
     table: Arc<Mutex<Table>>,
     /// Incremented when a value changes, or the servers become unreachable or reachable.
@@ -82,12 +84,6 @@ impl fmt::Display for MissingReason {
     }
 }
 
-impl Default for Values {
-    fn default() -> Self {
-        Values { table: Arc::default(), updates: watch::channel(0).0, demand: watch::channel(0).0 }
-    }
-}
-
 impl Values {
     /// Creates a subscription for a task.
     pub fn subscribe(&self, alloc: &Allocation, task: &str) -> Subscription {
@@ -122,7 +118,7 @@ impl Values {
 
     fn lock(&self) -> MutexGuard<'_, Table> {
         // A panic while the lock was held cannot leave the table inconsistent, because each use is a single change.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Keeps the table current with blocking queries to the servers, until `stop`.
@@ -132,7 +128,7 @@ impl Values {
 
     async fn query_loop(self, link: Link) {
         let mut demand = self.demand.subscribe();
-        let mut retry = MAX_RETRY / 8;
+        let mut backoff = BACKOFF;
         let mut failing_since: Option<Instant> = None;
         loop {
             demand.borrow_and_update();
@@ -170,10 +166,9 @@ impl Values {
                 }
             };
             if should_back_off {
-                tokio::time::sleep(retry).await;
-                retry = (retry * 2).min(MAX_RETRY);
+                tokio::time::sleep(backoff.advance()).await;
             } else {
-                retry = MAX_RETRY / 8;
+                backoff.reset();
             }
         }
     }

@@ -94,7 +94,7 @@ impl SessionState {
 
 fn digest(request: &VaultRequest) -> String {
     let text = json!([request.operation as u8, request.path, request.parameters]).to_string();
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(text))
 }
 
 fn lease_id(response: &Value) -> Option<&str> {

@@ -9,9 +9,9 @@
 
 use crate::declared::DeclaredCluster;
 use floe_nixlang::{ErrorKind, EvalError, Files, FilesError, Limits, NixPath, Request};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
-use std::sync::{Mutex, PoisonError};
 
 /// The validation rules, shared with the Nix library.
 pub const RULES: &str = include_str!("../../../nix/lib/inventory.nix");
@@ -100,7 +100,7 @@ pub fn region_files(name: &str, files: &dyn Files) -> Vec<String> {
         return Vec::new();
     }
     drop(evaluate(&format!("map builtins.isAttrs (import {path}).regions"), &files));
-    let mut read = recorder.read.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut read = recorder.read.into_inner();
     read.retain(|file| file != name);
     read.sort();
     read.dedup();
@@ -212,7 +212,7 @@ struct RecordingFiles<'a> {
 
 impl Files for RecordingFiles<'_> {
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).push(path.as_str().to_owned());
+        self.read.lock().push(path.as_str().to_owned());
         self.files.read(path, max_bytes)
     }
 

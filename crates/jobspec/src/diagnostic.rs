@@ -227,10 +227,7 @@ pub(crate) fn quoted(text: &str) -> String {
 }
 
 fn position(text: &str, span: Span) -> Position {
-    let mut start = (span.start as usize).min(text.len());
-    while !text.is_char_boundary(start) {
-        start -= 1;
-    }
+    let start = text.floor_char_boundary((span.start as usize).min(text.len()));
     let (before, after) = text.split_at(start);
     let line_start = before.rfind('\n').map_or(0, |at| at + 1);
     let line_end = after.find('\n').map_or(text.len(), |at| start + at);

@@ -1,7 +1,6 @@
 //! Error types, with actionable messages. No message contains any part of a key or token.
 
 use floe_model::keyring::KeyId;
-use std::fmt;
 
 /// An encryption failure.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +74,8 @@ pub enum KekError {
 }
 
 /// Why one wrapped copy could not be unwrapped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{kek}: {reason}")]
 pub struct UnwrapFailure {
     /// The key-encryption key that wrapped it.
     pub kek: String,
@@ -93,12 +93,6 @@ impl KekError {
             Self::Wrap { transient, .. } => *transient,
             Self::Unwrap { failures, .. } => failures.iter().any(|failure| failure.transient),
         }
-    }
-}
-
-impl fmt::Display for UnwrapFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.kek, self.reason)
     }
 }
 

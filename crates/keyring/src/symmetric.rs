@@ -97,18 +97,12 @@ fn decode(file: &[u8]) -> Option<Key> {
     }
     let text = file.trim_ascii();
     let bytes = Zeroizing::new(match text.len() {
-        64 => hex(text)?,
+        64 => hex::decode(text).ok()?,
         44 => STANDARD.decode(text).or_else(|_| URL_SAFE.decode(text)).ok()?,
         43 => STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text)).ok()?,
         _ => return None,
     });
     bytes.as_slice().try_into().ok().map(Zeroizing::new)
-}
-
-fn hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |c: &u8| char::from(*c).to_digit(16).and_then(|d| u8::try_from(d).ok());
-    let byte = |pair: &[u8]| Some(digit(pair.first()?)? << 4 | digit(pair.last()?)?);
-    text.chunks_exact(2).map(byte).collect()
 }
 
 #[cfg(test)]

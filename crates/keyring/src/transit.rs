@@ -76,7 +76,7 @@ impl TransitKek {
         let namespace = config.namespace.as_deref().unwrap_or_default();
         // A short hash distinguishes Vault instances without writing their addresses to the Raft log.
         let instance = ring::digest::digest(&ring::digest::SHA256, format!("{}\0{namespace}", service.origin()).as_bytes());
-        let instance: String = instance.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let instance: String = hex::encode(instance.as_ref().split_at(4).0);
         Ok(Self { id: format!("{ID_PREFIX}{}/{}@{instance}", config.mount_path, config.key_name), config, service })
     }
 

@@ -94,6 +94,8 @@ pub mod volume_mark;
 pub mod volume_operation;
 pub mod wire;
 
+#[doc(hidden)]
+pub use acl::pattern::matches_glob;
 pub use alloc::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskEvent, TaskState};
 pub use deployment::Deployment;
 pub use eval::{EvalStatus, EvalTrigger, Evaluation};

@@ -301,22 +301,8 @@ pub fn nearest<'a>(key: &str, fields: &[&'a str]) -> Option<&'a str> {
 
 /// Levenshtein distance. Inputs are truncated to 64 characters to bound the cost of malicious input.
 fn edit_distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(64).collect(), b.chars().take(64).collect());
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.iter().enumerate() {
-        let mut previous = i;
-        let mut left = i + 1;
-        for (cb, cell) in b.iter().zip(row.iter_mut().skip(1)) {
-            let next = (previous + usize::from(ca != cb)).min(left + 1).min(*cell + 1);
-            previous = *cell;
-            *cell = next;
-            left = next;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
+    let [a, b] = [a, b].map(|text| text.chars().take(64).collect::<String>());
+    strsim::levenshtein(&a, &b)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use floe_errors::IfExists;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{NSFS_MAGIC, fstatfs};
@@ -46,11 +47,7 @@ pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
 /// halfway through creating it.
 pub(crate) fn open(path: &Path) -> Result<Option<Namespace>, KernelError> {
     let operation = || format!("open the network namespace {}", path.display());
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(KernelError::refused(operation(), e)),
-    };
+    let Some(file) = File::open(path).if_exists().map_err(|e| KernelError::refused(operation(), e))? else { return Ok(None) };
     let kind = fstatfs(&file).map_err(|e| KernelError::refused(operation(), e))?.filesystem_type();
     if kind != NSFS_MAGIC {
         return Ok(None);
@@ -74,20 +71,13 @@ pub(crate) fn remove(path: &Path) -> Result<(), KernelError> {
             Err(e) => return Err(KernelError::refused(operation(), e)),
         }
     }
-    match std::fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(KernelError::refused(operation(), e)),
-        _ => Ok(()),
-    }
+    floe_os::remove_file(path).map_err(|e| KernelError::refused(operation(), e))
 }
 
 /// Lists the namespace directory; empty if it does not exist.
 pub(crate) fn list(directory: &Path) -> Result<Vec<String>, KernelError> {
     let refused = |e| KernelError::refused(format!("list the namespaces in {}", directory.display()), e);
-    let entries = match std::fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(e) => return Err(refused(e)),
-    };
+    let Some(entries) = std::fs::read_dir(directory).if_exists().map_err(refused)? else { return Ok(Vec::new()) };
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names: Vec<String> = names.collect::<io::Result<_>>().map_err(refused)?;
     names.sort();

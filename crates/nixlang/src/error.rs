@@ -180,10 +180,7 @@ struct Position<'a> {
 impl Source {
     fn position(&self, offset: u32) -> Position<'_> {
         let text: &str = &self.text;
-        let mut offset = (offset as usize).min(text.len());
-        while !text.is_char_boundary(offset) {
-            offset -= 1;
-        }
+        let offset = text.floor_char_boundary((offset as usize).min(text.len()));
         let (before, after) = text.split_at(offset);
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);
         let line_end = after.find('\n').map_or(text.len(), |at| offset + at);

@@ -2,17 +2,13 @@
 //! a task early nor keeps one alive.
 
 use floe_model::{Nanos, Timestamp};
-use std::{
-    sync::LazyLock,
-    time::{Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{sync::LazyLock, time::Instant};
 
 static START: LazyLock<(Timestamp, Instant)> = LazyLock::new(|| (wall(), Instant::now()));
 
 /// The machine's wall clock, which `floe doctor` compares between machines. Not for deadlines.
 pub fn wall() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+    Timestamp(floe_os::unix_nanos())
 }
 
 /// The current time.

@@ -6,6 +6,7 @@ mod volume_copy;
 
 use bytes::Bytes;
 use floe_api::rpc::{self, AskValues, Deframer, KEEPALIVE_MS, Report, Want};
+use floe_errors::Backoff;
 use floe_model::{AllocId, NodeId, alloc::AllocUpdate};
 use floe_rpc::{Servers, read_body};
 use futures::StreamExt;
@@ -17,10 +18,8 @@ use tokio::sync::watch;
 
 /// The timeout for a server's response.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The initial backoff after a failure. It doubles up to [`MAX_RETRY`].
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-/// The maximum backoff.
-const MAX_RETRY: Duration = Duration::from_secs(15);
+/// The delay after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 /// How long a stream may be idle before it is considered dead.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(KEEPALIVE_MS * 3);
 
@@ -241,12 +240,6 @@ impl Subscription {
             }
         }
     }
-}
-
-fn next_backoff(retry: &mut Duration) -> Duration {
-    let wait = *retry;
-    *retry = (*retry * 2).min(MAX_RETRY);
-    wait
 }
 
 #[cfg(test)]

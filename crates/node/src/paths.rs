@@ -34,7 +34,7 @@ pub fn file_name(task: &str) -> String {
     }
     let digest = Sha256::digest(task.as_bytes());
     // The dot prevents collisions with verbatim names.
-    digest.iter().take(16).fold("t.".to_owned(), |name, byte| format!("{name}{byte:02x}"))
+    format!("t.{:.32}", hex::encode(digest))
 }
 
 /// The node's directories.

@@ -4,11 +4,8 @@
 use crate::{crash, link::Link};
 use floe_api::rpc::MAX_REPORTED;
 use floe_model::{AllocClientStatus, AllocId, alloc::AllocUpdate};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -27,48 +24,48 @@ pub struct Reporter {
 impl Reporter {
     /// Queues a status, replacing any unsent one for the same allocation.
     pub fn report(&self, report: AllocUpdate) {
-        lock(&self.latest).insert(report.id.clone(), report.clone());
+        self.latest.lock().insert(report.id.clone(), report.clone());
         self.report_once(report);
     }
 
     /// Like [`Reporter::report`], for an allocation that the node does not have: the status is not kept for resending.
     pub fn report_once(&self, report: AllocUpdate) {
-        lock(&self.pending).insert(report.id.clone(), report);
+        self.pending.lock().insert(report.id.clone(), report);
         self.wake.notify_one();
     }
 
     /// The last reported status of an allocation.
     pub fn status(&self, id: &AllocId) -> Option<AllocClientStatus> {
-        lock(&self.latest).get(id).map(|report| report.client_status)
+        self.latest.lock().get(id).map(|report| report.client_status)
     }
 
     /// The last report about an allocation.
     pub fn latest(&self, id: &AllocId) -> Option<AllocUpdate> {
-        lock(&self.latest).get(id).cloned()
+        self.latest.lock().get(id).cloned()
     }
 
     /// Queues the latest status of every allocation again.
     pub fn resend_all(&self) {
         // Keep the lock, so that no older status is queued behind a newer one that was sent in between.
-        let latest = lock(&self.latest);
+        let latest = self.latest.lock();
         self.requeue(latest.values().cloned().collect());
         self.wake.notify_one();
     }
 
     /// Drops the cached status of an allocation. A queued report is still sent.
     pub fn remove(&self, id: &AllocId) {
-        lock(&self.latest).remove(id);
+        self.latest.lock().remove(id);
     }
 
     fn take(&self) -> Vec<AllocUpdate> {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         let ids: Vec<AllocId> = pending.keys().take(MAX_REPORTED).cloned().collect();
         ids.iter().filter_map(|id| pending.remove(id)).collect()
     }
 
     /// Requeues unsent reports, unless newer ones are pending.
     fn requeue(&self, reports: Vec<AllocUpdate>) {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         for report in reports {
             pending.entry(report.id.clone()).or_insert(report);
         }
@@ -76,7 +73,7 @@ impl Reporter {
 
     /// Whether no reports are pending.
     pub fn is_idle(&self) -> bool {
-        lock(&self.pending).is_empty()
+        self.pending.lock().is_empty()
     }
 
     /// Sends reports until it is cancelled.
@@ -104,11 +101,6 @@ impl Reporter {
             }
         }
     }
-}
-
-fn lock<T>(map: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // Poisoning is harmless: each critical section is a single call, so a panic cannot leave the map half updated.
-    map.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

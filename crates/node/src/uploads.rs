@@ -73,17 +73,10 @@ async fn next_chunk((link, mut request, mut body): Download) -> io::Result<Optio
 }
 
 async fn open(link: &Link, request: &FetchBlob) -> Result<Incoming, ReadError> {
-    let mut attempt = 1;
-    loop {
-        let error = match link.post("read an upload", rpc::BLOB, request).await {
-            Ok((_, response)) => return Ok(response.into_body()),
-            Err(error) => error,
-        };
-        let is_fatal = matches!(error, LinkError::Refused { status: StatusCode::FORBIDDEN, .. });
-        if is_fatal || attempt == ATTEMPTS {
-            return Err(ReadError { message: error.to_string(), is_fatal });
-        }
-        attempt += 1;
-        tokio::time::sleep(RETRY_DELAY).await;
+    let is_fatal = |error: &LinkError| matches!(error, LinkError::Refused { status: StatusCode::FORBIDDEN, .. });
+    let pause = |error: &LinkError, attempts| (!is_fatal(error) && attempts < ATTEMPTS).then(|| tokio::time::sleep(RETRY_DELAY));
+    match floe_errors::retry(|| link.post("read an upload", rpc::BLOB, request), pause).await {
+        Ok((_, response)) => Ok(response.into_body()),
+        Err(error) => Err(ReadError { message: error.to_string(), is_fatal: is_fatal(&error) }),
     }
 }

@@ -3,6 +3,7 @@
 //! Each recipient gets its messages in order and has its own backoff, so one that fails delays no other.
 
 use crate::{Fault, SendError};
+use floe_errors::Backoff;
 use floe_model::problem::Notification;
 use std::{
     collections::BTreeMap,
@@ -91,7 +92,7 @@ impl Outbox {
             let Some(error) = failures.get(to) else { continue };
             let is_refusal = self.is_specific(error);
             let limit = if is_refusal && !attempt.queued.pending.is_empty() { MAX_PAUSE } else { MAX_BACKOFF };
-            let backoff = Duration::from_secs(2_u64.saturating_pow(count)).min(limit);
+            let backoff = Backoff::new(Duration::from_secs(1), limit).after(count);
             let retry_at = now + backoff.max(error.retry_after.unwrap_or_default().min(MAX_PAUSE));
             let refusal = is_refusal.then(|| error.message.clone()).or(earlier);
             self.failing.insert(to.clone(), Failing { count: count.saturating_add(1), retry_at, error: error.clone(), refusal });

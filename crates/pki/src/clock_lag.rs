@@ -5,10 +5,8 @@
 
 use crate::{CLOCK_SKEW, Name};
 use floe_model::{Nanos, Timestamp};
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::fmt;
 
 /// How long an observation stays current. Rejected agents retry more often than this.
 const OBSERVATION_TTL: Nanos = Nanos::from_mins(2);
@@ -64,12 +62,12 @@ struct State {
 
 impl LagTracker {
     pub(crate) fn record(&self, lag: ClockLag) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).last = Some(lag);
+        self.0.lock().last = Some(lag);
     }
 
     /// The latest observation, unless it has expired or the clock has since been changed.
     pub(crate) fn current(&self, now: Timestamp) -> Option<ClockLag> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.last = state.last.take().filter(|lag| now < lag.not_before && is_within(lag.now, now, OBSERVATION_TTL));
         state.last.clone()
     }
@@ -77,7 +75,7 @@ impl LagTracker {
     /// As `current`, but rate-limited: returning an observation counts as logging it.
     pub(crate) fn take_for_log(&self, now: Timestamp) -> Option<ClockLag> {
         let lag = self.current(now)?;
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         if state.logged_at.is_some_and(|logged_at| is_within(logged_at, now, LOG_INTERVAL)) {
             return None;
         }

@@ -11,12 +11,9 @@ use crate::{
     tls::{self, ALPN_H2},
 };
 use floe_model::Timestamp;
-use rustls::{ClientConfig, ServerConfig, sign::CertifiedKey};
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError, RwLock},
-};
+use parking_lot::{Mutex, RwLock};
+use rustls::{ClientConfig, ServerConfig, server::danger::ClientCertVerifier, sign::CertifiedKey};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 use verifier::{CertResolver, ExpectedPeer, Verifier};
 
 /// Why the agent cannot use a certificate as its own.
@@ -83,7 +80,7 @@ impl Credentials {
     /// As [`new`](Self::new), in which case nothing is replaced.
     pub fn replace(&self, certificate: CertificateDer<'static>, trust: Trust) -> Result<(), CredentialsError> {
         let material = Arc::new(Material::new(&self.0.key, certificate, trust)?);
-        *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = material;
+        *self.0.current.write() = material;
         Ok(())
     }
 
@@ -116,10 +113,14 @@ impl Credentials {
     /// [`peer`](Self::peer) identifies the client, and the caller decides what anonymous clients may do. An invalid certificate fails the
     /// handshake.
     pub fn server_config(&self) -> Arc<ServerConfig> {
+        self.server_config_with(Arc::new(self.verifier(ExpectedPeer::Server)))
+    }
+
+    fn server_config_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
         let mut config = ServerConfig::builder_with_details(tls::provider(), Arc::new(self.0.clock.clone()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("invariant: ring has cipher suites of TLS 1.3")
-            .with_client_cert_verifier(Arc::new(self.verifier(ExpectedPeer::Server)))
+            .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(CertResolver(self.0.clone())));
         config.alpn_protocols = vec![ALPN_H2.to_vec()];
         // Without tickets there is no resumption and no early data.
@@ -139,7 +140,8 @@ impl Credentials {
     }
 
     fn client_config_for(&self, expected: ExpectedPeer) -> Arc<ClientConfig> {
-        let builder = tls::client_builder(Arc::new(self.verifier(expected)), &self.0.clock);
+        let verifier = self.verifier(expected);
+        let builder = tls::client_builder(&self.0.clock, move |chain, now| verifier.check(chain, now));
         tls::finish_client(builder.with_client_cert_resolver(Arc::new(CertResolver(self.0.clone()))))
     }
 
@@ -171,7 +173,7 @@ impl Credentials {
 
 impl Shared {
     fn current(&self) -> Arc<Material> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Verifies a chain at `now` and returns its peer.

@@ -1,10 +1,10 @@
 //! Settings shared by all TLS configurations: algorithms, protocol, clock, and handshake signature verification.
 
-use crate::{CertificateDer, browser::HttpsCertificates};
+use crate::{CertificateDer, PeerError, browser::HttpsCertificates};
 use floe_model::{Nanos, Timestamp};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
-    client::{Resumption, WantsClientCert, danger::HandshakeSignatureValid, danger::ServerCertVerifier},
+    ClientConfig, Error, ServerConfig, SignatureScheme,
+    client::{Resumption, WantsClientCert, danger::ServerCertVerified, danger::ServerCertVerifier},
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
     pki_types::{ServerName, UnixTime},
     time_provider::TimeProvider,
@@ -15,7 +15,7 @@ use std::{fmt, sync::Arc};
 pub const ALPN_H2: &[u8] = b"h2";
 
 /// The signature algorithms allowed in certificates and handshakes.
-const ED25519_ONLY: WebPkiSupportedAlgorithms =
+pub(crate) const ED25519_ONLY: WebPkiSupportedAlgorithms =
     WebPkiSupportedAlgorithms { all: &[webpki::ring::ED25519], mapping: &[(SignatureScheme::ED25519, &[webpki::ring::ED25519])] };
 
 /// A placeholder for the server name that rustls requires. It is neither sent nor checked: addresses are not identities.
@@ -28,13 +28,16 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Starts a client configuration that verifies the server with `verifier`. The caller chooses the client certificate.
-pub(crate) fn client_builder(verifier: Arc<dyn ServerCertVerifier>, clock: &Clock) -> rustls::ConfigBuilder<ClientConfig, WantsClientCert> {
+/// Starts a client configuration that verifies the server's chain with `check`. The caller chooses the client certificate.
+pub(crate) fn client_builder(
+    clock: &Clock,
+    check: impl Fn(&[CertificateDer<'_>], Timestamp) -> Result<(), PeerError> + Send + Sync + 'static,
+) -> rustls::ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_details(provider(), Arc::new(clock.clone()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("invariant: ring has cipher suites of TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(verifier)
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier(check)))
 }
 
 /// Completes a client configuration. rustls disables early data by default.
@@ -92,21 +95,55 @@ pub(crate) fn chain<'a>(leaf: &'a CertificateDer<'_>, intermediates: &'a [Certif
     std::iter::once(leaf).chain(intermediates).take(crate::MAX_CHAIN_LEN + 1).map(|der| CertificateDer::from(der.as_ref())).collect()
 }
 
-/// Verifies that the peer holds the private key of `leaf`.
-pub(crate) fn verify_signature(
-    message: &[u8],
-    leaf: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    rustls::crypto::verify_tls13_signature(message, leaf, signature, &ED25519_ONLY)
+/// The methods that both verifier traits have. They verify that the peer holds the private key of its certificate.
+macro_rules! verify_signatures {
+    () => {
+        // No configuration with these verifiers offers TLS 1.2.
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
+            Err(Error::General("floe supports TLS 1.3 only".to_owned()))
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            leaf: &CertificateDer<'_>,
+            signature: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
+            rustls::crypto::verify_tls13_signature(message, leaf, signature, &$crate::tls::ED25519_ONLY)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::tls::ED25519_ONLY.supported_schemes()
+        }
+    };
+}
+pub(crate) use verify_signatures;
+
+struct ServerVerifier<F>(F);
+
+impl<F> fmt::Debug for ServerVerifier<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ServerVerifier")
+    }
 }
 
-/// Rejects a TLS 1.2 signature. No configuration with these verifiers offers TLS 1.2.
-pub(crate) fn reject_tls12() -> Result<HandshakeSignatureValid, Error> {
-    Err(Error::General("floe supports TLS 1.3 only".to_owned()))
-}
+impl<F: Fn(&[CertificateDer<'_>], Timestamp) -> Result<(), PeerError> + Send + Sync> ServerCertVerifier for ServerVerifier<F> {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        (self.0)(&chain(leaf, intermediates), timestamp(now))?;
+        Ok(ServerCertVerified::assertion())
+    }
 
-/// The signature schemes that are offered.
-pub(crate) fn schemes() -> Vec<SignatureScheme> {
-    ED25519_ONLY.supported_schemes()
+    verify_signatures!();
 }

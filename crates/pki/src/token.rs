@@ -138,6 +138,6 @@ impl fmt::Debug for JoinToken {
 impl fmt::Display for TokenHash {
     /// 64 hexadecimal digits, lower case.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }

@@ -18,8 +18,6 @@ use serde::Deserialize;
 use std::{
     collections::BTreeSet,
     fmt,
-    fs::DirBuilder,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -312,7 +310,7 @@ impl Repository {
                 process::find_program("ssh")?;
             }
             let environment = Environment::read(&this.settings, &this.store)?;
-            let created = DirBuilder::new().recursive(true).mode(0o700).create(this.view_root());
+            let created = floe_os::create_private_dir(this.view_root());
             created.map_err(|error| Error::new(ErrorKind::Other, format!("create {}: {error}", this.work_dir.display())))?;
             Ok((program, environment))
         });

@@ -10,12 +10,13 @@ use hyper::{
     client::conn::http2::{Builder, SendRequest},
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use std::{
     collections::HashMap,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -292,7 +293,7 @@ impl Channels {
     }
 
     fn slot(&self, address: &str) -> Slot {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         if slots.len() >= MAX_CACHED_ADDRESSES && !slots.contains_key(address) {
             // Keep slots with a live connection, and slots that a call holds a reference to and is about to use.
             slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|state| state.live_sender().is_some()));

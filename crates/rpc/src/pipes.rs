@@ -19,10 +19,11 @@ use bytes::Bytes;
 use frames::{Frames, GOODBYE};
 pub use frames::{MAX_PIPED_BYTES, Outgoing};
 use hyper::{Request, body::Incoming};
+use parking_lot::Mutex;
 pub use serve::serve_pipe;
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -120,7 +121,7 @@ impl Pipes {
 
     /// Returns the open pipe to an agent. Otherwise starts opening one, unless an attempt is running or failed recently.
     fn pipe(&self, address: &str, target: &str) -> Option<Arc<Pipe>> {
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers.lock();
         match peers.get(target).filter(|peer| peer.address == address).map(|peer| &peer.state) {
             Some(State::Open(pipe)) => return Some(Arc::clone(pipe)),
             Some(State::Opening) => return None,
@@ -141,7 +142,7 @@ impl Pipes {
             }
             Err(_) => None,
         };
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers.lock();
         // The agent's address may have changed in the meantime.
         let Some(peer) = peers.get_mut(&target).filter(|peer| peer.address == address) else { return };
         peer.state = State::Failed(Instant::now());
@@ -153,15 +154,11 @@ impl Pipes {
     }
 }
 
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Dispatches a pipe's responses to the waiting callers until the pipe closes.
 async fn dispatch_responses(responses: Incoming, pending: Arc<PendingCalls>, peers: Weak<Mutex<Peers>>, target: String) {
     let remove_pipe = || {
         let Some(peers) = peers.upgrade() else { return };
-        let mut peers = lock(&peers);
+        let mut peers = peers.lock();
         if matches!(peers.get(&target), Some(PeerPipe { state: State::Open(pipe), .. }) if Arc::ptr_eq(&pipe.pending, &pending)) {
             peers.remove(&target);
         }
@@ -172,19 +169,19 @@ async fn dispatch_responses(responses: Incoming, pending: Arc<PendingCalls>, pee
             remove_pipe();
             continue;
         }
-        let caller = lock(&pending.0).as_mut().and_then(|callers| callers.by_id.remove(&frame.id));
+        let caller = pending.0.lock().as_mut().and_then(|callers| callers.by_id.remove(&frame.id));
         if let Some(caller) = caller {
             // The caller may have been cancelled.
             drop(caller.send(Response { outcome: Outcome::from_tag(&frame.tag), body: frame.body }));
         }
     }
     remove_pipe();
-    lock(&pending.0).take();
+    pending.0.lock().take();
 }
 
 impl PendingCalls {
     fn register(&self) -> Option<(u64, oneshot::Receiver<Response>)> {
-        let mut callers = lock(&self.0);
+        let mut callers = self.0.lock();
         let callers = callers.as_mut()?;
         callers.last_id += 1;
         let (sender, receiver) = oneshot::channel();
@@ -198,7 +195,7 @@ struct InFlight<'a>(&'a PendingCalls, u64);
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if let Some(callers) = lock(&self.0.0).as_mut() {
+        if let Some(callers) = self.0.0.lock().as_mut() {
             callers.by_id.remove(&self.1);
         }
     }

@@ -1,7 +1,8 @@
 //! The list of known server addresses, and which one to call.
 
 use crate::Channels;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The servers that an agent can call, in order of preference. Clones share the list.
 #[derive(Clone)]
@@ -30,17 +31,17 @@ impl Servers {
 
     /// All addresses, in order of preference.
     pub fn all(&self) -> Vec<String> {
-        self.lock().list.clone()
+        self.state.lock().list.clone()
     }
 
     /// The server to call.
     pub fn first(&self) -> Option<String> {
-        self.lock().list.first().cloned()
+        self.state.lock().list.first().cloned()
     }
 
     /// Records that a server did not respond. If it is the preferred one, it moves to the end.
     pub fn mark_failed(&self, address: &str) {
-        let list = &mut self.lock().list;
+        let list = &mut self.state.lock().list;
         if list.first().is_some_and(|first| first == address) {
             list.rotate_left(1);
         }
@@ -52,7 +53,7 @@ impl Servers {
         if servers.is_empty() {
             return;
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut learned = servers.to_vec();
         if let Some(at) = learned.iter().position(|s| Some(s) == state.list.first()) {
             learned.rotate_left(at);
@@ -63,15 +64,11 @@ impl Servers {
 
     /// Replaces the configured addresses. An address that is no longer configured is removed until the cluster reports it again.
     pub fn configure(&self, configured: Vec<String>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let old = std::mem::replace(&mut state.configured, configured.clone());
         state.list.retain(|server| !old.contains(server) || configured.contains(server));
         let new: Vec<String> = configured.into_iter().filter(|server| !state.list.contains(server)).collect();
         state.list.extend(new);
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

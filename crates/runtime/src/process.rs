@@ -131,14 +131,17 @@ pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: Signal) -> Result<bool,
 
 /// Waits for the process behind a pidfd to exit. Returns `false` on timeout.
 pub(crate) fn wait_for_exit(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<bool, SystemError> {
+    poll_readable(pidfd, timeout).map_err(|error| SystemError::new("wait for a process to end", error))
+}
+
+/// Waits until `fd` is readable or its other end is closed. Returns `false` on timeout.
+pub(crate) fn poll_readable(fd: BorrowedFd<'_>, timeout: Duration) -> nix::Result<bool> {
     let deadline = std::time::Instant::now() + timeout;
     loop {
         let remaining = deadline.saturating_duration_since(std::time::Instant::now());
-        let mut fds = [PollFd::new(pidfd, PollFlags::POLLIN)];
-        match nix::poll::poll(&mut fds, PollTimeout::try_from(remaining).unwrap_or(PollTimeout::MAX)) {
+        match nix::poll::poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::try_from(remaining).unwrap_or(PollTimeout::MAX)) {
             Err(nix::Error::EINTR) => {}
-            Err(error) => return Err(SystemError::new("wait for a process to end", error)),
-            Ok(ready) => return Ok(ready > 0),
+            ready => return Ok(ready? > 0),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use serde::de::DeserializeOwned;
@@ -96,7 +96,7 @@ impl ExitStatus {
 
 /// Nanoseconds since the Unix epoch; 0 if the clock is earlier than that.
 pub(crate) fn now_ns() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).ok().and_then(|since| u64::try_from(since.as_nanos()).ok()).unwrap_or(0)
+    floe_os::unix_nanos().unsigned_abs()
 }
 
 /// Reads a record. Returns `None` if it does not exist.

@@ -8,10 +8,10 @@ use crate::error::{Context, SystemError};
 use crate::mountinfo::MountInfo;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use parking_lot::Mutex;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// Inode limit per tmpfs. Inodes use kernel memory, which the size limit does not cover.
 const MAX_INODES: u32 = 1_024;
@@ -26,7 +26,7 @@ static MOUNT_LOCK: Mutex<()> = Mutex::new(());
 pub fn make_private_mount(dir: &Path) -> Result<(), SystemError> {
     let dir = dir.canonicalize().context(|| format!("find {}", dir.display()))?;
     // A panic in another holder leaves no partial state.
-    let _guard = MOUNT_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = MOUNT_LOCK.lock();
     if is_private_mount(&dir)? {
         return Ok(());
     }
@@ -40,7 +40,7 @@ pub fn make_private_mount(dir: &Path) -> Result<(), SystemError> {
 /// # Errors
 /// If the mount fails.
 pub fn make_shared_mount(directory: &Path) -> Result<(), SystemError> {
-    let _guard = MOUNT_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = MOUNT_LOCK.lock();
     let mounts = MountInfo::all()?;
     let containing = mounts.iter().filter(|m| directory.starts_with(&m.point)).max_by_key(|m| m.point.as_os_str().len());
     if containing.is_some_and(MountInfo::is_shared) {

@@ -5,6 +5,7 @@ use crate::{
     mountinfo::MountInfo,
     secrets::unmount,
 };
+use floe_errors::IfExists;
 use nix::mount::{MsFlags, mount};
 use std::{
     fs, io,
@@ -47,10 +48,7 @@ pub fn is_share_mounted(dir: &Path) -> Result<bool, SystemError> {
 /// If either fails. A missing mount is not an error.
 pub fn unmount_share(dir: &Path) -> Result<(), SystemError> {
     unmount(dir)?;
-    match fs::remove_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.context(|| format!("remove {}", dir.display())),
-    }
+    fs::remove_dir(dir).if_exists().map(drop).context(|| format!("remove {}", dir.display()))
 }
 
 #[cfg(test)]

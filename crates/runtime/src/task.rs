@@ -4,13 +4,12 @@
 //! `TaskProcess::shim_pidfd` is readable, then call `TaskProcess::try_exit`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use floe_errors::IfExists;
 
 use crate::cgroup::{Cgroup, TaskStats, TrackedProcesses};
 use crate::error::{Context, SystemError, chain};
@@ -81,7 +80,7 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
         return Err(SpawnError::AlreadyRunning { id: old.id, dir: dir.display().to_string() });
     }
     destroy(dir)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).context(|| format!("create {}", dir.display()))?;
+    floe_os::create_private_dir(dir).context(|| format!("create {}", dir.display()))?;
     records::write(&dir.join(TASK_FILE), spec)?;
     // Reserve space for the two records that are written after the program has started. If either were lost to a full disk, the program
     // would run again.
@@ -106,13 +105,7 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
 /// Waits for the shim to close its end of the `ready` pipe, which happens when the task is running or the shim exits. Returns `false` on
 /// timeout.
 fn wait_ready(ready: &OwnedFd) -> Result<bool, SystemError> {
-    let timeout = PollTimeout::try_from(START_TIMEOUT).unwrap_or(PollTimeout::MAX);
-    loop {
-        match poll(&mut [PollFd::new(ready.as_fd(), PollFlags::POLLIN)], timeout) {
-            Err(nix::Error::EINTR) => {}
-            result => return Ok(result.context(|| "wait for the shim")? > 0),
-        }
-    }
+    crate::process::poll_readable(ready.as_fd(), START_TIMEOUT).context(|| "wait for the shim")
 }
 
 fn start_failure(spec: &TaskSpec, dir: &Path) -> SpawnError {
@@ -323,10 +316,7 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
         cgroup.remove()?;
     }
     external::clean_up(dir)?;
-    match remove_records(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SystemError::new(format!("remove {}", dir.display()), error)),
-        _ => Ok(()),
-    }
+    remove_records(dir).if_exists().map(drop).map_err(|error| SystemError::new(format!("remove {}", dir.display()), error))
 }
 
 /// Removes `task.json` last, so that [`destroy_unknown_tasks`] still recognizes the directory if the agent dies midway.
@@ -347,10 +337,7 @@ fn remove_records(dir: &Path) -> io::Result<()> {
 /// If `root` cannot be read. A missing `root` is not an error.
 pub fn destroy_unknown_tasks(root: &Path, known_ids: &BTreeSet<String>) -> Result<CleanupReport, SystemError> {
     let mut report = CleanupReport::default();
-    let entries = match fs::read_dir(root) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(report),
-        entries => entries.context(|| format!("read {}", root.display()))?,
-    };
+    let Some(entries) = fs::read_dir(root).if_exists().context(|| format!("read {}", root.display()))? else { return Ok(report) };
     for entry in entries.flatten() {
         let dir = entry.path();
         // Only shim directories are destroyed; foreign ones are kept.

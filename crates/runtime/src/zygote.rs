@@ -9,11 +9,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use nix::fcntl::OFlag;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use nix::unistd::pipe2;
+use parking_lot::Mutex;
 
 use crate::enter::send_descriptor;
 use crate::error::{Context, SystemError};
@@ -43,13 +43,13 @@ impl Zygote {
 
     /// Stops the zygote until another shim is needed. Existing shims keep running.
     pub fn stop(&self) {
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.running.lock() = None;
     }
 
     /// Forks a shim for the task in `dir`. The returned pipe is closed when the task's program is running or the shim has exited.
     pub(crate) fn fork_shim(&self, dir: &Path) -> Result<OwnedFd, SystemError> {
         let (ready, theirs) = pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe")?;
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let request = |running: &Running| send_descriptor(&running.socket, dir.as_os_str().as_bytes(), theirs.as_fd());
         if running.as_ref().is_none_or(|running| request(running).is_err()) {
             *running = None;

@@ -8,6 +8,7 @@ use crate::{
     transport::Response,
     xml,
 };
+use floe_errors::Backoff;
 use hyper::Method;
 use std::time::{Duration, SystemTime};
 
@@ -23,21 +24,14 @@ impl Store {
     /// Retries a call until it succeeds, fails permanently, or runs out of attempts.
     pub(crate) async fn call(&self, call: &Call<'_>) -> Result<Response, S3Error> {
         let tuning = self.config.tuning;
-        let mut backoff = tuning.backoff;
-        let mut tries = 1;
-        loop {
-            let reason = match self.attempt(call).await {
-                Ok(response) => return Ok(response),
-                Err(reason) => reason,
-            };
-            if tries >= tuning.max_attempts || !reason.is_transient() {
-                return Err(self.call_error(call.action, call.key, reason));
-            }
-            tracing::debug!(action = call.action, bucket = %self.config.bucket, %reason, tries, "retrying an object store request");
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
-            tries += 1;
-        }
+        let mut backoff = Backoff::new(tuning.backoff, MAX_BACKOFF);
+        let pause = |reason: &Reason, tries| {
+            (tries < tuning.max_attempts && reason.is_transient()).then(|| {
+                tracing::debug!(action = call.action, bucket = %self.config.bucket, %reason, tries, "retrying an object store request");
+                tokio::time::sleep(backoff.advance())
+            })
+        };
+        floe_errors::retry(|| self.attempt(call), pause).await.map_err(|reason| self.call_error(call.action, call.key, reason))
     }
 
     /// Makes one attempt.
@@ -125,6 +119,5 @@ fn default_code(status: u16) -> &'static str {
 /// How many seconds the local clock is ahead of a `Date` header.
 fn clock_skew(date: &str) -> Option<i64> {
     let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
-    Some(i64::try_from(now).ok()? - date.as_second())
+    Some(i64::try_from(floe_os::unix_time().as_secs()).ok()? - date.as_second())
 }

@@ -16,7 +16,7 @@ const MAX_UPLOADS: usize = 1000;
 
 /// The hex SHA-256 of `bytes`, computed on a blocking thread.
 pub(crate) async fn sha256(bytes: Bytes) -> String {
-    let digest = move || Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = move || hex::encode(Sha256::digest(&bytes));
     tokio::task::spawn_blocking(digest).await.unwrap_or_default()
 }
 

@@ -144,7 +144,7 @@ impl<'a> Candidates<'a> {
     /// Lists the job's datacenters that have no nodes in the metrics, with a count of zero. `*` is skipped.
     fn report_missing_datacenters(&mut self, job: &Job) {
         for pattern in job.datacenters.iter().filter(|p| *p != "*") {
-            if !self.metric.nodes_available.keys().any(|dc| feasible::glob(pattern, dc)) {
+            if !self.metric.nodes_available.keys().any(|dc| floe_model::matches_glob(pattern, dc)) {
                 self.metric.nodes_available.insert(pattern.clone(), 0);
             }
         }

@@ -11,6 +11,7 @@ pub(crate) mod routes;
 use crate::journal::{self, Journal};
 use floe_api::rpc::{self, CatalogApplied, WatchCatalog};
 use floe_catalog::Catalog;
+use floe_errors::Backoff;
 use floe_model::service::feed::CatalogFrame;
 use floe_network::Network;
 use floe_node::link::{Link, LinkError};
@@ -18,9 +19,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr, path::PathBuf, sync::Arc, time::
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Initial and maximum backoff before reopening the stream.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const MAX_RETRY: Duration = Duration::from_secs(4);
+/// The delay before reopening the stream.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(4));
 /// Retry delay when the server does not support the feed yet.
 const UPGRADE_RETRY: Duration = Duration::from_secs(15);
 /// Retry delay for a failed acknowledgement.
@@ -40,7 +40,7 @@ pub(crate) fn start(
     let (is_current, journal) = (watch::Sender::new(false), Journal::new(journal_dir));
     tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(writer.clone(), is_current.subscribe(), has_ingress)));
     let follower =
-        Follower { link, has_ingress, catalog: writer.catalog.subscribe(), writer, is_current, applied, journal, retry: FIRST_RETRY };
+        Follower { link, has_ingress, catalog: writer.catalog.subscribe(), writer, is_current, applied, journal, backoff: BACKOFF };
     tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered)));
 }
 
@@ -89,7 +89,7 @@ struct Follower {
     is_current: watch::Sender<bool>,
     applied: watch::Sender<CatalogApplied>,
     journal: Journal,
-    retry: Duration,
+    backoff: Backoff,
 }
 
 impl Follower {
@@ -100,12 +100,11 @@ impl Follower {
                 // Log at debug level: the heartbeat loop already warns about unreachable servers.
                 tracing::debug!(%error, "the service catalog stream broke");
                 if matches!(error, LinkError::NotSupportedYet { .. }) {
-                    self.retry = UPGRADE_RETRY;
+                    self.backoff.set(UPGRADE_RETRY);
                 }
             }
             self.is_current.send_replace(false);
-            tokio::time::sleep(self.retry).await;
-            self.retry = (self.retry * 2).min(MAX_RETRY);
+            tokio::time::sleep(self.backoff.advance()).await;
         }
     }
 
@@ -125,7 +124,7 @@ impl Follower {
                 self.is_current.send_replace(true);
                 self.applied.send_replace(CatalogApplied { node_id: node_id.clone(), index, version });
                 self.journal.record(encoded, || self.catalog.borrow().snapshot()).await;
-                self.retry = FIRST_RETRY;
+                self.backoff.reset();
             }
         }
         Ok(())

@@ -7,6 +7,7 @@
 use floe_catalog::{AddressRange, Catalog};
 use floe_model::{msgpack, service::feed::CatalogFrame};
 use floe_network::Subnet;
+use floe_os::Durability;
 use serde::Deserialize;
 use std::{
     fs,
@@ -59,13 +60,10 @@ fn append(dir: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::OpenOptions::new().append(true).open(dir.join(FILE))?.write_all(bytes)
 }
 
-/// Replaces a file in the catalog's directory atomically.
+/// Replaces a file in the catalog's directory atomically. After a power loss, the servers send the catalog again.
 pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let staged = dir.join(format!("{name}.new"));
-    fs::write(&staged, bytes)?;
-    fs::rename(staged, dir.join(name))
+    floe_os::create_private_dir(dir)?;
+    floe_os::write_atomic(&dir.join(name), bytes, 0o666, Durability::Unsynced)
 }
 
 /// Loads the catalog as of the last complete update in the file.

@@ -110,7 +110,7 @@ pub fn ca_key_context(certificate: &[u8]) -> Vec<u8> {
 
 /// The SHA-256 of a DER certificate, in hex. Encrypted CAs are keyed by it.
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
-    Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(certificate))
 }
 
 /// See [`crate::Command::Keyring`].

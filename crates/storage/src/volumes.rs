@@ -186,11 +186,7 @@ pub async fn monitor(
         let Some(found) = scan(&current, &dirs).await.filter(|found| *found != known) else { continue };
         tracing::info!(at = %clock::now(), "the volumes of this node have changed");
         found.log();
-        node.send_modify(|node| {
-            let mut changed = (**node).clone();
-            found.update_node(&mut changed);
-            *node = Arc::new(changed);
-        });
+        node.send_modify(|node| found.update_node(Arc::make_mut(node)));
         known = found;
     }
 }

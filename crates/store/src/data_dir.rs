@@ -106,15 +106,7 @@ pub(crate) fn create_private_dir(path: &Path) -> Result<(), DataDirError> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(MODE).create(path).map_err(io_error)?;
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent).map_err(io_error),
-        _ => sync_directory(Path::new(".")).map_err(io_error),
-    }
-}
-
-/// Makes a directory's entries durable.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    floe_os::sync_parent(path).map_err(io_error)
 }
 
 fn in_use_error(path: &Path, file: File) -> DataDirError {

@@ -4,12 +4,9 @@
 //! the writes covered by a failed sync stay in that uncertain state forever.
 
 use crate::snapshot::Directory;
+use parking_lot::{Mutex, MutexGuard};
 use redb::StorageBackend;
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 /// Size of an atomic disk write.
 const SECTOR_BYTES: usize = 512;
@@ -247,7 +244,7 @@ impl Disk {
     }
 
     fn lock(&self) -> MutexGuard<'_, (FaultInjector, FileState)> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn change(&self, change: Change) -> io::Result<()> {
@@ -366,7 +363,7 @@ impl Dir {
     }
 
     fn lock(&self) -> MutexGuard<'_, DirState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

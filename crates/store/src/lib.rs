@@ -27,6 +27,7 @@ mod frame;
 pub mod local;
 pub mod log;
 mod panics;
+mod redb_file;
 pub mod snapshot;
 
 pub use data_dir::{DataDir, DataDirError};

@@ -194,12 +194,8 @@ pub(crate) fn base64_url_encode(args: &[Value]) -> FuncResult {
     unary("base64URLEncode", args, |s| URL_SAFE.encode(from_text(&s)))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 pub(crate) fn sha256_hex(args: &[Value]) -> FuncResult {
-    unary("sha256Hex", args, |s| hex(&Sha256::digest(from_text(&s))))
+    unary("sha256Hex", args, |s| hex::encode(Sha256::digest(from_text(&s))))
 }
 
 /// `hmacSHA256Hex TEXT KEY`.
@@ -208,9 +204,9 @@ pub(crate) fn hmac_sha256_hex(args: &[Value]) -> FuncResult {
     expect_args(NAME, args, 2)?;
     let keyed = Hmac::<Sha256>::new_from_slice(&from_text(&string_arg(NAME, args, 1)?));
     let mac = keyed.or_else(|_| fail(format!("{NAME}: the key cannot be used")))?.chain_update(from_text(&string_arg(NAME, args, 0)?));
-    Ok(Value::from(hex(&mac.finalize().into_bytes())))
+    Ok(Value::from(hex::encode(mac.finalize().into_bytes())))
 }
 
 pub(crate) fn md5_sum(args: &[Value]) -> FuncResult {
-    unary("md5sum", args, |s| hex(&md5::Md5::digest(from_text(&s))))
+    unary("md5sum", args, |s| hex::encode(md5::Md5::digest(from_text(&s))))
 }

@@ -7,14 +7,14 @@
 //!   tmp/                          downloads and removals in progress
 //! ```
 
+use floe_errors::IfExists;
 use floe_model::upload::digest_hex;
 use floe_node::paths::file_name;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -41,20 +41,12 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-fn create_private(dir: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
-}
-
-fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
 /// A directory in `tmp`, which is removed with this value.
 pub(super) struct Staging(pub(super) PathBuf);
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        if let Err(error) = ignore_missing(fs::remove_dir_all(&self.0)) {
+        if let Err(error) = floe_os::remove_dir_all(&self.0) {
             tracing::warn!(path = %self.0.display(), %error, "failed to remove a temporary directory; retrying when the agent restarts");
         }
     }
@@ -67,7 +59,7 @@ impl Cache {
 
     /// Removes what a previous agent left: temporary files, and the leases of all but `owners`.
     pub(super) fn clean(&self, owners: &BTreeSet<String>) -> io::Result<()> {
-        ignore_missing(fs::remove_dir_all(self.dir.join("tmp")))?;
+        floe_os::remove_dir_all(self.dir.join("tmp"))?;
         names_in(&self.dir.join("leases"))?.iter().filter(|owner| !owners.contains(*owner)).try_for_each(|owner| self.release(owner))
     }
 
@@ -81,8 +73,8 @@ impl Cache {
 
     /// Adds blobs to a task's lease. A lease is only appended to, so that a crash cannot shorten it.
     pub(super) fn lease(&self, owner: &str, names: &BTreeSet<String>) -> io::Result<()> {
-        let _guard = self.unused_since.lock().unwrap_or_else(PoisonError::into_inner);
-        create_private(&self.dir.join("leases"))?;
+        let _guard = self.unused_since.lock();
+        floe_os::create_private_dir(self.dir.join("leases"))?;
         let mut file = fs::OpenOptions::new().read(true).append(true).create(true).open(self.dir.join("leases").join(owner))?;
         let leased = io::read_to_string(&mut file)?;
         let leased: BTreeSet<&str> = leased.lines().collect();
@@ -91,17 +83,17 @@ impl Cache {
     }
 
     pub(super) fn release(&self, owner: &str) -> io::Result<()> {
-        ignore_missing(fs::remove_file(self.dir.join("leases").join(owner)))
+        floe_os::remove_file(self.dir.join("leases").join(owner))
     }
 
     pub(super) fn stage(&self) -> io::Result<Staging> {
         let path = self.dir.join("tmp").join(uuid::Uuid::new_v4().to_string());
-        create_private(&path).map(|()| Staging(path))
+        floe_os::create_private_dir(&path).map(|()| Staging(path))
     }
 
     /// Makes verified blobs available, once they are on disk.
     pub(super) fn commit(&self, staged: Vec<(String, Staging)>) -> io::Result<()> {
-        create_private(&self.dir.join("blobs"))?;
+        floe_os::create_private_dir(self.dir.join("blobs"))?;
         nix::unistd::syncfs(fs::File::open(&self.dir)?)?;
         for (name, staging) in staged {
             // Another task may have fetched the same blob meanwhile.
@@ -113,11 +105,11 @@ impl Cache {
 
     /// Removes the blobs that have had no lease for `delay`.
     pub(super) fn collect(&self, delay: Duration) -> io::Result<()> {
-        let mut unused_since = self.unused_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unused_since = self.unused_since.lock();
         let mut unused: BTreeSet<String> = names_in(&self.dir.join("blobs"))?.into_iter().collect();
         for owner in names_in(&self.dir.join("leases"))? {
             let lease = fs::read_to_string(self.dir.join("leases").join(owner));
-            ignore_missing(lease.map(|lease| lease.lines().for_each(|name| _ = unused.remove(name))))?;
+            lease.if_exists()?.unwrap_or_default().lines().for_each(|name| _ = unused.remove(name));
         }
         unused_since.retain(|name, _| unused.contains(name));
         unused.retain(|name| unused_since.entry(name.clone()).or_insert_with(Instant::now).elapsed() >= delay);

@@ -11,13 +11,14 @@ use floe_model::upload::{Blob, ClosureManifest, MAX_MANIFEST_BYTES, find_store_p
 use floe_node::uploads::{ReadError, UploadReader};
 use floe_storage::disk::Space;
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     fs,
     io::{self, BufReader, Read},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::sync::{mpsc, watch};
@@ -119,7 +120,7 @@ impl Closures {
     ) -> Result<Sources, ClosureError> {
         let name = blob_name(request.namespace, request.digest)?;
         let mutex = {
-            let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut fetching = self.fetching.lock();
             fetching.retain(|_, mutex| mutex.strong_count() > 0);
             let mutex = fetching.get(&name).and_then(Weak::upgrade).unwrap_or_default();
             fetching.insert(name.clone(), Arc::downgrade(&mutex));

@@ -96,11 +96,7 @@ pub(crate) async fn monitor(
         let Some(found) = scan(&dirs, &nvidia).await.filter(|found| *found != known) else { continue };
         tracing::info!(at = %clock::now(), "the devices of this node have changed");
         found.log();
-        node.send_modify(|node| {
-            let mut changed = (**node).clone();
-            found.apply_to(&mut changed);
-            *node = Arc::new(changed);
-        });
+        node.send_modify(|node| found.apply_to(Arc::make_mut(node)));
         known = found;
     }
 }

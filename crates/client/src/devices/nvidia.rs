@@ -9,12 +9,8 @@ use nvml_wrapper::{
     enum_wrappers::device::{Clock, TemperatureSensor},
     error::NvmlError,
 };
-use std::{
-    collections::BTreeMap,
-    ffi::OsStr,
-    sync::{Arc, Mutex, MutexGuard, TryLockError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, ffi::OsStr, sync::Arc, time::Duration};
 
 /// Library locations: the system search path, then the NixOS driver directory.
 const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "/run/opengl-driver/lib/libnvidia-ml.so.1"];
@@ -22,9 +18,8 @@ const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "/run/opengl-driver/lib/libnv
 const CDI_KIND: (&str, &str) = ("nvidia.com", "gpu");
 const NODE_KIND: (&str, &str) = ("nvidia", "gpu");
 const MIB: u64 = 1 << 20;
-/// Number of attempts and delay for taking the library lock: 3 s in total. After that the driver is considered hung, as can happen when a
-/// GPU fails.
-const LOCK_RETRIES: (u32, Duration) = (150, Duration::from_millis(20));
+/// How long to wait for the library lock. After that the driver is considered hung, as can happen when a GPU fails.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Handle to the lazily loaded library. Clones share it.
 #[derive(Clone, Default)]
@@ -119,14 +114,7 @@ impl Nvidia {
 
     /// Locks the library. Returns `None` if an earlier query is still stuck in the driver.
     fn library(&self) -> Option<MutexGuard<'_, Option<Nvml>>> {
-        (0..LOCK_RETRIES.0).find_map(|_| match self.0.try_lock() {
-            Ok(library) => Some(library),
-            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-            Err(TryLockError::WouldBlock) => {
-                std::thread::sleep(LOCK_RETRIES.1);
-                None
-            }
-        })
+        self.0.try_lock_for(LOCK_TIMEOUT)
     }
 
     /// Runs a query for one GPU. Returns `None` if the library is missing or the name does not identify one GPU, such as `all`.

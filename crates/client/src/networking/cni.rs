@@ -9,9 +9,10 @@ use crate::{
 };
 use floe_model::{AllocId, Allocation, alloc::AllocNetworkStatus, container_network::cni_networks};
 use floe_network::Attachment;
+use floe_os::Durability;
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::{io, path::PathBuf};
-use tokio::{fs, io::AsyncWriteExt};
+use tokio::fs;
 
 fn record_path(host: &Host, alloc: &AllocId) -> PathBuf {
     host.paths.cni().join(alloc.as_str())
@@ -19,16 +20,12 @@ fn record_path(host: &Host, alloc: &AllocId) -> PathBuf {
 
 async fn save(host: &Host, alloc: &AllocId, interfaces: &[CniAttachment]) -> Result<(), String> {
     let path = record_path(host, alloc);
-    let write = async {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(host.paths.cni()).await?;
-        let temporary = path.with_extension("new");
-        let mut file = fs::File::create(&temporary).await?;
-        file.write_all(&serde_json::to_vec(interfaces)?).await?;
-        file.flush().await?;
-        file.sync_all().await?;
-        fs::rename(temporary, &path).await
-    };
-    write.await.map_err(|error: io::Error| format!("write {}: {error}", path.display()))
+    let (dir, target, bytes) = (host.paths.cni(), path.clone(), serde_json::to_vec(interfaces));
+    let write = tokio::task::spawn_blocking(move || {
+        floe_os::create_private_dir(dir)?;
+        floe_os::write_atomic(&target, &bytes?, 0o666, Durability::SyncFile)
+    });
+    write.await.map_err(io::Error::other).flatten().map_err(|error| format!("write {}: {error}", path.display()))
 }
 
 /// Adds the group's CNI networks to the attachment's namespace. Returns their status, if there are any. After a failure, call [`detach`].

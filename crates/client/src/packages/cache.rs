@@ -4,13 +4,14 @@
 //! its parent cannot be listed: a flake can read any path that it can name, and the cache holds the URLs of other jobs.
 
 use super::evaluation::{NOBODY, remove};
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeSet,
     fs, io,
     os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -35,7 +36,7 @@ pub(super) struct CacheDir {
 impl CacheDir {
     /// The installables that were evaluated with this cache, each with the submit time of its job.
     pub(super) fn evaluated(&self) -> MutexGuard<'_, BTreeSet<(String, i64)>> {
-        self.evaluated.lock().unwrap_or_else(PoisonError::into_inner)
+        self.evaluated.lock()
     }
 }
 
@@ -43,7 +44,7 @@ impl Cache {
     /// Opens the cache of the agent that keeps its packages in `packages`, and removes leftovers of that agent's earlier runs.
     pub(super) fn open(packages: &Path) -> Self {
         let digest = Sha256::digest(packages.as_os_str().as_encoded_bytes());
-        let name = digest.iter().take(8).fold("floe-flake-cache-".to_owned(), |name, byte| format!("{name}{byte:02x}"));
+        let name = format!("floe-flake-cache-{:.16}", hex::encode(digest));
         let parent = std::env::temp_dir().join(name);
         remove(&parent);
         Self { parent, current: Mutex::default() }
@@ -51,7 +52,7 @@ impl Cache {
 
     /// The directory for the next evaluation. Blocks on the disk.
     pub(super) fn get(&self) -> io::Result<Arc<CacheDir>> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         // Check that root owns the parent: any user can create a directory with this name while it does not exist.
         let is_ours = || self.parent.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == 0);
         if let Some(dir) = current.take().filter(|dir| dir.created.elapsed() < MAX_AGE && is_ours() && dir.path.is_dir()) {

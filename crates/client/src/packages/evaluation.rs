@@ -58,10 +58,7 @@ fn home(task_dir: &Path) -> PathBuf {
 }
 
 pub(super) fn remove(home: &Path) {
-    match fs::remove_dir_all(home) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(path = %home.display(), %error, "failed to remove temporary flake evaluation files");
-        }
-        _ => {}
+    if let Err(error) = floe_os::remove_dir_all(home) {
+        tracing::warn!(path = %home.display(), %error, "failed to remove temporary flake evaluation files");
     }
 }

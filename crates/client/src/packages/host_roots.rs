@@ -5,8 +5,6 @@
 use super::{PackageError, Packages, blocking, run_nix};
 use std::{
     collections::BTreeSet,
-    fs,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -23,7 +21,7 @@ impl Packages {
         let paths = blocking(move || {
             let paths: BTreeSet<PathBuf> = host_paths.iter().filter_map(|path| store_path(&store, path)).collect();
             if !paths.is_empty() {
-                let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+                let created = floe_os::create_private_dir(&dir);
                 created.map_err(|source| PackageError::Io { operation: format!("create {}", dir.display()), source })?;
             }
             Ok(paths)

@@ -25,13 +25,14 @@ use floe_node::{
     crash,
     subprocess::{self, RunOptions},
 };
+use floe_os::Durability;
 use nix::sys::signal::Signal;
 use resolve::resolve_in_store;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt, symlink},
+    os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -163,7 +164,7 @@ impl Packages {
         let owned_dir = dir.clone();
         blocking(move || {
             remove_task_dir(&owned_dir);
-            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned_dir);
+            let created = floe_os::create_private_dir(&owned_dir);
             created.map_err(|source| PackageError::Io { operation: format!("make {}", owned_dir.display()), source })
         })
         .await?;
@@ -310,9 +311,8 @@ fn assemble(dir: &Path, packages: &[String], request: &PackageRequest, requisite
     let certificates = paths.iter().find_map(|path| resolve_in_store(path, CA_BUNDLE, &request.uploaded));
     let closure = Closure { paths, programs, certificates };
     let record = Record { packages: request.packages.clone(), named: request.named.clone(), closure: closure.clone() };
-    let new = dir.join("record.new");
-    fs::write(&new, rmp_serde::to_vec(&record).map_err(io::Error::other)?)?;
-    fs::rename(&new, dir.join("record"))?;
+    // Without a readable record, the closure is computed again.
+    floe_os::write_atomic(&dir.join("record"), &rmp_serde::to_vec(&record).map_err(io::Error::other)?, 0o666, Durability::Unsynced)?;
     Ok(closure)
 }
 
@@ -327,11 +327,8 @@ fn remove_stale(dir: &Path, owners: &BTreeSet<String>) {
 /// Removes a task's directory. Nix notices by itself that the GC roots are gone.
 fn remove_task_dir(dir: &Path) {
     Evaluation::clean_up(dir);
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %dir.display(), %error, "failed to release a task's packages; retrying when the agent restarts");
-        }
-        _ => {}
+    if let Err(error) = floe_os::remove_dir_all(dir) {
+        tracing::warn!(path = %dir.display(), %error, "failed to release a task's packages; retrying when the agent restarts");
     }
 }
 

@@ -2,10 +2,8 @@
 
 use crate::task::permit::WritePermit;
 use floe_runtime::TaskProcess;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The state of an allocation's tasks. All maps are keyed by task name.

@@ -26,12 +26,13 @@ use floe_model::{AllocId, Allocation, StringMap, artifact::strip_credentials, ta
 use floe_node::{crash, paths::fetcher_id};
 use floe_runtime::Driver;
 use floe_tasks::env::TaskEnv;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -61,7 +62,7 @@ impl Step for Artifacts {
     /// Removes prefetched artifacts that were never installed.
     fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
         Box::pin(async move {
-            self.prefetched().clear();
+            self.prefetched.lock().clear();
             let dirs: Vec<_> =
                 cleanup.tasks.iter().map(|task| self.host.paths.prefetched().join(fetcher_id(&cleanup.alloc, task))).collect();
             // Ignore errors: most tasks have no such directory, and anything that cannot be removed is deleted at the next agent start.
@@ -76,10 +77,6 @@ impl Artifacts {
         Self { host, processes, prefetched: Mutex::default() }
     }
 
-    fn prefetched(&self) -> MutexGuard<'_, Prefetched> {
-        self.prefetched.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Downloads a task's artifacts ahead of its start.
     async fn prefetch_artifacts(
         &self,
@@ -88,7 +85,7 @@ impl Artifacts {
         events: &mpsc::Sender<Event>,
     ) -> Result<(), LaunchError> {
         let (task, id) = (resolved.task, fetcher_id(alloc, &resolved.task.name));
-        if task.artifacts.is_empty() || self.prefetched().contains_key(&id) {
+        if task.artifacts.is_empty() || self.prefetched.lock().contains_key(&id) {
             return Ok(());
         }
         send(events, Event::Downloading(task.name.clone())).await;
@@ -102,7 +99,7 @@ impl Artifacts {
         if let Some((number, reason)) = &outcome.failure {
             return Err(failed(format!("{}: {reason}", task.artifacts.get(*number).map_or_else(String::new, display_name))));
         }
-        self.prefetched().insert(id, (wanted, outcome));
+        self.prefetched.lock().insert(id, (wanted, outcome));
         Ok(())
     }
 
@@ -117,7 +114,7 @@ impl Artifacts {
             return Ok(());
         }
         let (task, id) = (draft.task.name.clone(), fetcher_id(&alloc.id, &draft.task.name));
-        let prefetched = self.prefetched().remove(&id);
+        let prefetched = self.prefetched.lock().remove(&id);
         let missing = match prefetched {
             Some((artifacts, outcome)) => {
                 let (ready, missing) = missing.into_iter().partition(|m| artifacts.contains(&m.artifact));
@@ -213,7 +210,7 @@ impl Target {
         }
         let owner = if artifact.chown { owner(draft).map_err(|reason| format!("{name}: chown: {reason}"))? } else { Owner::ROOT };
         let digest = Sha256::digest(format!("{number} {artifact:?}"));
-        let marker = private.join(digest.iter().take(16).fold("fetched-".to_owned(), |name, byte| format!("{name}{byte:02x}")));
+        let marker = private.join(format!("fetched-{:.32}", hex::encode(digest)));
         let is_lost = draft.secrets_were_reset && dirs.is_secret(&destination);
         Ok(Target {
             artifact: interpolate(number, artifact, env),

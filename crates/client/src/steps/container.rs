@@ -30,7 +30,7 @@ fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result
     let list = |key: &str| config_strings(task, key).into_iter().map(|text| env.interpolate(text)).collect::<Vec<_>>();
     if spec.driver == Driver::RawExec {
         let denied = list("denied_envvars");
-        spec.env.retain(|name, _| !denied.iter().any(|pattern| matches_glob(pattern, name)));
+        spec.env.retain(|name, _| !denied.iter().any(|pattern| floe_model::matches_glob(pattern, name)));
     }
     if !matches!(spec.driver, Driver::Exec | Driver::Image) {
         return Ok(());
@@ -97,13 +97,4 @@ fn journal(options: &StringMap, spec: &TaskSpec, task: &Task, env: &TaskEnv) -> 
     let fixed = [("CONTAINER_NAME", name), ("IMAGE_NAME", image), ("CONTAINER_TAG", tag.clone()), ("SYSLOG_IDENTIFIER", tag)];
     fields.extend(fixed.map(|(key, value)| (key.to_owned(), value)));
     JournalSpec { socket: JOURNAL_SOCKET.into(), fields }
-}
-
-/// Matches a name against a pattern in which `*` stands for any text.
-fn matches_glob(pattern: &str, name: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let (Some(head), Some(tail)) = (parts.next(), parts.next_back()) else { return pattern == name };
-    name.strip_prefix(head)
-        .and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
-        .is_some_and(|rest| rest.ends_with(tail))
 }

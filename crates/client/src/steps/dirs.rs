@@ -5,12 +5,7 @@ use crate::host::Host;
 use floe_model::{AllocId, Allocation};
 use floe_node::{crash, paths::NodePaths, task_names};
 use floe_storage::disk;
-use std::{
-    fs,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
-    path::Path,
-    sync::Arc,
-};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 
 pub(super) struct Dirs {
     pub(super) host: Arc<Host>,
@@ -31,7 +26,7 @@ impl Step for Dirs {
 /// Creates an allocation's directories. Existing ones keep their contents.
 fn create_dirs(paths: &NodePaths, alloc: &Allocation, data_source: Option<&AllocId>) -> std::io::Result<()> {
     let create = |path: &Path, mode: u32| -> std::io::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        floe_os::create_private_dir(path)?;
         // Set the mode explicitly, regardless of the umask.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
@@ -55,7 +50,7 @@ fn create_dirs(paths: &NodePaths, alloc: &Allocation, data_source: Option<&Alloc
         }
     }
     // Otherwise a power cut could keep the allocation's record and lose its directories.
-    fs::File::open(root)?.sync_all()
+    floe_os::sync(root)
 }
 
 #[cfg(test)]

@@ -210,11 +210,8 @@ async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mp
 pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
     for task in tasks {
         let path = scratch_dir(paths, alloc, task);
-        match std::fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
-            }
-            _ => {}
+        if let Err(error) = floe_os::remove_dir_all(&path) {
+            tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
         }
     }
 }

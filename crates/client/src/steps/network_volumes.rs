@@ -19,13 +19,14 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     net::ToSocketAddrs,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::oneshot;
@@ -52,7 +53,7 @@ impl NetworkVolumes {
     }
 
     fn attempt(&self, share: &NetworkVolume, dir: &Path) -> Attempt {
-        let mut attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.attempts.lock();
         if let Some(running) = attempts.get(dir).filter(|attempt| (*attempt).clone().now_or_never().is_none()) {
             return running.clone();
         }

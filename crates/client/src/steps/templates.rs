@@ -12,7 +12,7 @@ use crate::{
 use floe_inputs::values::Values;
 use floe_model::variable::kv::Source;
 use floe_node::{crash, link::Link};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use watcher::{RenderRecords, Watcher};
 
 pub(super) struct Templates {
@@ -26,7 +26,7 @@ pub(super) struct Templates {
 impl Step for Templates {
     fn restore<'a>(&'a self, restoration: &'a mut Restoration) -> Hook<'a> {
         Box::pin(async move {
-            *self.rendered.lock().unwrap_or_else(PoisonError::into_inner) = std::mem::take(&mut restoration.rendered);
+            *self.rendered.lock() = std::mem::take(&mut restoration.rendered);
         })
     }
 
@@ -69,7 +69,7 @@ impl Templates {
             prefers_variable_keys: submitted.and_then(Source::of) == Some(Source::Variables),
             stores: stores.collect(),
         };
-        let record = self.rendered.lock().unwrap_or_else(PoisonError::into_inner).get(&task.name).cloned().unwrap_or_default();
+        let record = self.rendered.lock().get(&task.name).cloned().unwrap_or_default();
         Watcher {
             db: self.db.clone(),
             link: self.link.clone(),

@@ -1,7 +1,8 @@
 //! Serializes writes to a task's files across restarts of the task.
 
 use super::error::LaunchError;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Permission to write a task's templates and credentials. Writes run one at a time, and a cancelled permit allows none, so that a write of
@@ -16,8 +17,7 @@ pub(crate) struct WritePermit {
 
 impl WritePermit {
     pub(crate) fn run<T>(&self, write: impl FnOnce() -> Result<T, LaunchError>) -> Result<T, LaunchError> {
-        // Poisoning is harmless: a panic leaves at most a temporary file.
-        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.lock.lock();
         if self.cancel.is_cancelled() { Err("the templates are no longer being watched".to_owned().into()) } else { write() }
     }
 }

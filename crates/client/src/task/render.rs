@@ -320,7 +320,7 @@ fn attributes(template: &Template) -> Attributes {
 }
 
 fn digest(text: impl AsRef<[u8]>) -> String {
-    Sha256::digest(text).iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(Sha256::digest(text))
 }
 
 #[cfg(test)]

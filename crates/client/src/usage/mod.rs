@@ -11,10 +11,8 @@ use floe_api::node::{AllocResourceUsage, HostStats, NodeError};
 use floe_model::{AllocId, Nanos, Node, Timestamp};
 use floe_node::{clock, paths::NodePaths};
 use floe_runtime::{ProcessId, TaskProcess};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use task::Sample;
 
 /// Minimum time between the two samples of a CPU percentage. The kernel counts in ticks of 10 ms.
@@ -74,7 +72,7 @@ impl Sampler {
             processes.iter().map(sample).collect::<BTreeMap<_, _>>()
         });
         let fresh = fresh.await.map_err(|e| NodeError::Failed(format!("measure the tasks: {e}")))?;
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         let before = fresh.keys().filter_map(|key| Some((key.clone(), cache.tasks.get(key)?.clone()))).collect();
         cache.tasks.extend(fresh.clone());
         cache.evict_oldest();
@@ -83,7 +81,7 @@ impl Sampler {
 
     /// The host's usage.
     pub(crate) async fn host_usage(self, paths: NodePaths, node: Arc<Node>) -> Result<HostStats, NodeError> {
-        let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner).host.take();
+        let cached = self.0.lock().host.take();
         let (_, before) = match cached {
             Some((at, sample)) if is_valid_baseline(at, clock::now()) => (at, sample),
             _ => {
@@ -97,7 +95,7 @@ impl Sampler {
             (host::usage(&before, &now, core_mhz(&node), paths.allocs(), clock::wall()), now)
         });
         let (usage, now) = measured.await.map_err(|e| NodeError::Failed(format!("measure the machine: {e}")))?;
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).host = Some((clock::now(), now));
+        self.0.lock().host = Some((clock::now(), now));
         Ok(usage)
     }
 }

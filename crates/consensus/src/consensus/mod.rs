@@ -30,8 +30,9 @@ use crate::{
 use floe_model::Timestamp;
 use floe_state::{State, command::DigestReport};
 use floe_store::{DataDir, LogStore, Position, SnapshotId, SnapshotStore};
+use parking_lot::{Mutex, MutexGuard};
 use propose::SeenProposals;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
 /// A Raft server. Clones share the same instance.
@@ -308,7 +309,7 @@ impl Consensus {
             Ok(Err(error)) => tracing::warn!("the Raft core did not shut down cleanly: {error}"),
             Err(error) => tracing::warn!("the Raft core did not shut down cleanly: {error}"),
         }
-        let tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.inner.tasks.lock());
         for task in tasks {
             if task.await.is_err() {
                 tracing::warn!("a server task did not shut down cleanly");
@@ -322,7 +323,7 @@ impl Consensus {
 
     /// Registers a task to be awaited at shutdown.
     fn track_task(&self, task: Task<()>) {
-        self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
+        self.inner.tasks.lock().push(task);
     }
 
     #[cfg(test)]
@@ -335,7 +336,7 @@ impl Consensus {
     }
 
     pub(crate) fn candidacies(&self) -> MutexGuard<'_, Candidacies> {
-        self.inner.candidacies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.candidacies.lock()
     }
 
     pub(crate) fn peers(&self) -> &Peers {

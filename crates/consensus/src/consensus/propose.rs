@@ -25,7 +25,6 @@ use floe_state::{Command, Outcome};
 use floe_store::fault_injection::{self, Bug};
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::PoisonError,
     time::Duration,
 };
 use tokio::{
@@ -291,7 +290,7 @@ impl Consensus {
 
     /// Records a forwarded proposal, and returns whether it has arrived before.
     pub(crate) fn is_duplicate(&self, proposal: &Proposal) -> bool {
-        let is_first = self.inner.seen_proposals.lock().unwrap_or_else(PoisonError::into_inner).is_new(proposal.id);
+        let is_first = self.inner.seen_proposals.lock().is_new(proposal.id);
         !is_first && !fault_injection::is_on(Bug::DuplicateProposalApplied)
     }
 

@@ -5,6 +5,7 @@ use crate::{
     Leadership, Server, ServerId,
     raft_types::{Instant as _, WatchReceiver},
 };
+use floe_errors::Backoff;
 use std::time::Duration;
 use tokio::{
     sync::watch,
@@ -14,7 +15,7 @@ use tokio::{
 /// Maximum and initial delay between retries while leadership is unchanged. A new leader rejects writes for a few milliseconds after the
 /// others start following it.
 const MAX_BACKOFF: Duration = Duration::from_millis(50);
-const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), MAX_BACKOFF);
 
 /// Upper bound for any wait, including unbounded ones.
 const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -41,8 +42,7 @@ pub(crate) struct LeaderSearch {
     retry_until: Instant,
     /// Leadership at the last lookup.
     seen: Leadership,
-    /// Delay before the next retry. Doubles each time.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl LeaderSearch {
@@ -58,8 +58,8 @@ impl LeaderSearch {
         if Instant::now() >= self.retry_until || server.is_outside_cluster() {
             return false;
         }
-        wait_for_change(server.leadership(), &self.seen, self.retry_until.min(deadline_in(self.backoff))).await;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        wait_for_change(server.leadership(), &self.seen, self.retry_until.min(deadline_in(self.backoff.peek()))).await;
+        self.backoff.advance();
         true
     }
 
@@ -85,7 +85,7 @@ impl Consensus {
     pub(crate) fn leader_search(&self, deadline: Duration) -> LeaderSearch {
         let retry_until = self.timings().leader_wait.saturating_sub(self.last_contact());
         let retry_until = deadline_in(deadline.min(retry_until));
-        LeaderSearch { end: deadline_in(deadline), retry_until, seen: Leadership::default(), backoff: INITIAL_BACKOFF }
+        LeaderSearch { end: deadline_in(deadline), retry_until, seen: Leadership::default(), backoff: BACKOFF }
     }
 
     /// Time since the last contact with a functioning leader or, on a leader, with a quorum. Measured from startup if there was none.

@@ -6,11 +6,12 @@
 
 use super::{Delivery, Rpc, Transport, catch_up::CatchUp, wire};
 use crate::{ClusterId, Server, ServerAddress, ServerId, codec, raft_types::Membership};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -89,10 +90,6 @@ impl Peers {
         }
     }
 
-    fn book(&self) -> MutexGuard<'_, BTreeMap<ServerId, Peer>> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// This server's cluster ID.
     pub(crate) fn cluster(&self) -> Option<&ClusterId> {
         self.cluster.get()
@@ -107,12 +104,12 @@ impl Peers {
 
     /// Records an address that a server reported for itself.
     pub(crate) fn learn_address(&self, id: ServerId, address: ServerAddress) {
-        self.book().entry(id).or_default().learned = Some(address);
+        self.book.lock().entry(id).or_default().learned = Some(address);
     }
 
     /// Updates the address book from the effective membership.
     pub(crate) fn set_membership(&self, membership: &Membership) {
-        let mut book = self.book();
+        let mut book = self.book.lock();
         let voters: Vec<ServerId> = membership.voter_ids().collect();
         // Drop former members, but keep servers that have not become members yet.
         book.retain(|id, peer| peer.member.is_none() || membership.get_node(id).is_some());
@@ -129,7 +126,7 @@ impl Peers {
 
     /// The newest address of a server, or `fallback`.
     pub(crate) fn address(&self, id: &ServerId, fallback: &ServerAddress) -> ServerAddress {
-        let known = self.book().get(id).and_then(|peer| peer.learned.clone().or_else(|| peer.member.clone()));
+        let known = self.book.lock().get(id).and_then(|peer| peer.learned.clone().or_else(|| peer.member.clone()));
         known.unwrap_or_else(|| fallback.clone())
     }
 
@@ -140,21 +137,21 @@ impl Peers {
 
     /// Time since a server last responded.
     pub(crate) fn last_contact(&self, id: &ServerId) -> Option<Duration> {
-        self.book().get(id).and_then(|peer| peer.last_response).map(|at| at.elapsed())
+        self.book.lock().get(id).and_then(|peer| peer.last_response).map(|at| at.elapsed())
     }
 
     /// Records contact with a leader that this server follows, and that has committed up to `committed`. After `timeout` without contact,
     /// this server has to catch up.
     pub(crate) fn record_leader_contact(&self, committed: u64, timeout: Duration) {
         let silence = self.since_leader_contact();
-        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner).record_contact(committed, silence, timeout);
+        self.catch_up.lock().record_contact(committed, silence, timeout);
         self.leader_contact.send_replace(Some(Instant::now()));
         self.is_removed.store(false, Ordering::Relaxed);
     }
 
     /// See [`Peers::record_leader_contact`].
     pub(crate) fn catch_up_index(&self) -> u64 {
-        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner).index()
+        self.catch_up.lock().index()
     }
 
     /// Notifies on every contact with a leader.
@@ -169,7 +166,7 @@ impl Peers {
 
     /// Whether `id` is the first voter other than this server. Used only by an injected bug.
     pub(crate) fn is_first_other_voter(&self, id: &ServerId) -> bool {
-        let first = self.book().iter().find(|(other, peer)| peer.is_voter && **other != self.own_id).map(|(first, _)| first.clone());
+        let first = self.book.lock().iter().find(|(other, peer)| peer.is_voter && **other != self.own_id).map(|(first, _)| first.clone());
         first.as_ref() == Some(id)
     }
 
@@ -225,7 +222,7 @@ impl Peers {
         if self.is_suspended() {
             return Err(CallError::Removed);
         }
-        let to_voter = self.book().get(&target.id).is_some_and(|peer| peer.is_voter);
+        let to_voter = self.book.lock().get(&target.id).is_some_and(|peer| peer.is_voter);
         let call = wire::Call { cluster: self.cluster(), from: &self.own_id, to_voter, request };
         let body = codec::encode("call", &call).map_err(|e| CallError::Refused(e.to_string()))?;
         let address = self.address(&target.id, &target.address);
@@ -242,7 +239,7 @@ impl Peers {
             }
             Err(_) => return Err(CallError::Unknown(format!("no response within {deadline:?}"))),
         };
-        self.book().entry(target.id.clone()).or_default().last_response = Some(Instant::now());
+        self.book.lock().entry(target.id.clone()).or_default().last_response = Some(Instant::now());
         match codec::decode("answer", &response).map_err(|e| CallError::Unknown(e.to_string()))? {
             wire::Response::Done(response) => Ok(response),
             wire::Response::Removed => {

@@ -7,6 +7,7 @@ use super::{
     CheckResult, SampleHistory,
     machines::{Round, Step},
 };
+use floe_errors::Backoff;
 use floe_model::{
     Nanos, Node, NodeId, Timestamp,
     resources::Amounts,
@@ -131,7 +132,8 @@ fn report(key: &str, message: String, error: bool) -> Step {
 fn grow(round: Round<'_>, missing: usize, reason: &str) -> Vec<Step> {
     let Round { policy, record, now, .. } = round;
     if record.join_failures > 0 {
-        let pause = Nanos(policy.join_timeout.0.saturating_mul(1 << (record.join_failures - 1).min(16))).min(MAX_JOIN_BACKOFF);
+        let backoff = Backoff::new(policy.join_timeout.to_std(), MAX_JOIN_BACKOFF.to_std());
+        let pause = Nanos::from_std(backoff.after((record.join_failures - 1).min(16)));
         if (record.last_join_failure..record.last_join_failure.plus(pause)).contains(&now) {
             return vec![report(
                 "paused",

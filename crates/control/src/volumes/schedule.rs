@@ -1,6 +1,7 @@
 //! When backups and the repository's maintenance are due.
 
 use crate::cron::Schedule;
+use floe_errors::Backoff;
 use floe_model::{
     Nanos, Timestamp,
     volume_operation::{RepositoryStatus, VolumeBackupStatus},
@@ -27,7 +28,7 @@ pub fn due_backup(schedule: &Schedule, submitted: Timestamp, status: Option<&Vol
     if latest > status.last_scheduled {
         return Some(latest);
     }
-    let delay = Nanos(FIRST_RETRY.0 << status.failures.checked_sub(1)?.min(8)).min(LAST_RETRY);
+    let delay = Nanos::from_std(Backoff::new(FIRST_RETRY.to_std(), LAST_RETRY.to_std()).after(status.failures.checked_sub(1)?));
     (now >= status.last_attempt.plus(delay)).then_some(status.last_scheduled)
 }
 

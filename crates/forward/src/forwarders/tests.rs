@@ -23,7 +23,7 @@ async fn lines_written_during_an_outage_are_delivered_later() {
     fake.set("a", false);
     fake.write("a", 0, "first\n");
     forwarders.configure(&[("j".to_owned(), config)].into());
-    let mut progress = forwarders.lock()["j"].progress.clone();
+    let mut progress = forwarders.running.lock()["j"].progress.clone();
     tokio::time::timeout(TIMEOUT, progress.wait_for(|p| p.status.problem.is_some())).await.unwrap().unwrap();
     fake.write("a", 0, "second");
     fake.set("a", true);
@@ -51,7 +51,7 @@ async fn reconfiguration_does_not_repeat_lines() {
     fake.set("a", false);
     fake.write("a", 0, "one\n");
     forwarders.configure(&[("f".to_owned(), config("old"))].into());
-    let mut progress = forwarders.lock()["f"].progress.clone();
+    let mut progress = forwarders.running.lock()["f"].progress.clone();
     tokio::time::timeout(TIMEOUT, progress.wait_for(|p| p.status.sent_lines == 1)).await.unwrap().unwrap();
     forwarders.configure(&[("f".to_owned(), config("new"))].into());
     fake.write("a", 0, "two\n");

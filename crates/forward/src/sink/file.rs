@@ -2,6 +2,7 @@
 
 use super::SendResult;
 use crate::{Batch, config::Sink};
+use floe_errors::IfExists;
 use nix::libc::{O_CLOEXEC, O_NOFOLLOW, O_NONBLOCK};
 use serde_json::{Map, Value};
 use std::{
@@ -70,10 +71,7 @@ fn rotate(path: &Path, max_files: u32) -> io::Result<()> {
         _ => PathBuf::from(format!("{}.{number}", path.display())),
     };
     for number in (1..max_files).rev() {
-        match fs::rename(name(number - 1), name(number)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            renamed => renamed?,
-        }
+        fs::rename(name(number - 1), name(number)).if_exists()?;
     }
     if max_files == 1 { fs::remove_file(path) } else { Ok(()) }
 }

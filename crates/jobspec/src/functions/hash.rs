@@ -5,17 +5,13 @@ use sha1::Digest as _;
 use super::{Call, FnResult, Function, ValueError, function};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    function("sha256", 1, 1, |c| c.make_text(hex(&sha2::Sha256::digest(c.text(0)?.as_bytes())))),
-    function("sha512", 1, 1, |c| c.make_text(hex(&sha2::Sha512::digest(c.text(0)?.as_bytes())))),
-    function("md5", 1, 1, |c| c.make_text(hex(&md5::Md5::digest(c.text(0)?.as_bytes())))),
-    function("sha1", 1, 1, |c| c.make_text(hex(&sha1::Sha1::digest(c.text(0)?.as_bytes())))),
+    function("sha256", 1, 1, |c| c.make_text(hex::encode(sha2::Sha256::digest(c.text(0)?.as_bytes())))),
+    function("sha512", 1, 1, |c| c.make_text(hex::encode(sha2::Sha512::digest(c.text(0)?.as_bytes())))),
+    function("md5", 1, 1, |c| c.make_text(hex::encode(md5::Md5::digest(c.text(0)?.as_bytes())))),
+    function("sha1", 1, 1, |c| c.make_text(hex::encode(sha1::Sha1::digest(c.text(0)?.as_bytes())))),
     function("uuidv4", 0, 0, |c| uuid(c, 4, c.random()?.to_vec())),
     function("uuidv5", 2, 2, uuid_v5),
 ];
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 /// Resolves a UUID or an RFC 4122 namespace name. The predefined namespaces differ in one digit.
 fn namespace(name: &str) -> Result<Vec<u8>, ValueError> {
@@ -33,11 +29,7 @@ fn parse_uuid(uuid: &str) -> Option<Vec<u8>> {
     if uuid.len() != 36 || !uuid.is_ascii() {
         return None;
     }
-    let digits: Vec<u8> =
-        uuid.chars().filter(|x| *x != '-').map(|x| x.to_digit(16).and_then(|d| u8::try_from(d).ok())).collect::<Option<_>>()?;
-    let bytes: Vec<u8> =
-        digits.chunks_exact(2).filter_map(|pair| if let [high, low] = pair { Some(high * 16 + low) } else { None }).collect();
-    (bytes.len() == 16).then_some(bytes)
+    hex::decode(uuid.replace('-', "")).ok().filter(|bytes| bytes.len() == 16)
 }
 
 fn uuid_v5(c: &Call<'_>) -> FnResult {
@@ -54,7 +46,7 @@ fn uuid(c: &Call<'_>, version: u8, mut bytes: Vec<u8>) -> FnResult {
     if let Some(variant_byte) = bytes.get_mut(8) {
         *variant_byte = (*variant_byte & 0x3f) | 0x80;
     }
-    let mut text = hex(&bytes);
+    let mut text = hex::encode(bytes);
     for at in [20, 16, 12, 8] {
         text.insert(at, '-');
     }

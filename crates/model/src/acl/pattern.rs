@@ -2,23 +2,14 @@
 
 use std::collections::BTreeMap;
 
-/// Whether `name` matches `pattern`. Runs in O(pattern length * name length) at worst.
-pub(crate) fn matches_glob(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let Some(mut remaining) = name.strip_prefix(first) else { return false };
-    let mut parts = rest.split('*').peekable();
-    while let Some(part) = parts.next() {
-        if parts.peek().is_none() {
-            return remaining.ends_with(part);
-        }
-        // Taking the earliest match leaves the longest remainder for the following parts.
-        let Some((_, after)) = remaining.split_once(part).filter(|_| !part.is_empty()).or(part.is_empty().then_some(("", remaining)))
-        else {
-            return false;
-        };
-        remaining = after;
-    }
-    true
+/// Whether `name` matches `pattern`, in which `*` stands for any text. Runs in O(pattern length * name length) at worst.
+pub fn matches_glob(pattern: &str, name: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (Some(head), Some(tail)) = (parts.next(), parts.next_back()) else { return pattern == name };
+    // Taking the earliest match leaves the longest remainder for the following parts.
+    name.strip_prefix(head)
+        .and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some_and(|rest| rest.ends_with(tail))
 }
 
 /// Sort key for matching patterns: a pattern without wildcards ranks highest, then the one with the most literal characters.

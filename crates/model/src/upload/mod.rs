@@ -80,7 +80,7 @@ pub fn digest_hex(digest: &str) -> Option<&str> {
 
 /// Formats a SHA-256 hash as a digest.
 pub fn format_digest(hash: &[u8]) -> String {
-    hash.iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    format!("sha256:{}", hex::encode(hash))
 }
 
 /// Whether `tag` has the form `NAME:TAG` of an image reference without a registry.

@@ -235,8 +235,7 @@ fn hash_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value
         }
         other => return Err(call.error(evaluator, format!("'{other}' is not a hash algorithm: use sha256"))),
     };
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    evaluator.string(&hex, call.site)
+    evaluator.string(&hex::encode(digest), call.site)
 }
 
 fn base_name_of(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {

@@ -14,34 +14,9 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
     let matches = candidates
         .take(MAX_CANDIDATES)
         .filter(|candidate| candidate.len().abs_diff(name.len()) <= allowed)
-        .map(|candidate| (edit_distance(name.as_bytes(), candidate.as_bytes()), candidate))
+        .map(|candidate| (strsim::osa_distance(name, candidate), candidate))
         .filter(|&(distance, _)| distance <= allowed);
     matches.min().map(|(_, candidate)| candidate)
-}
-
-/// The optimal string alignment distance: insertions, deletions, substitutions and adjacent transpositions.
-fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut two_rows_up: Vec<usize> = Vec::new();
-    let mut previous_row: Vec<usize> = (0..=b.len()).collect();
-    let mut prev_a = None;
-    for (row, &x) in a.iter().enumerate() {
-        let mut current = Vec::with_capacity(previous_row.len());
-        current.push(row + 1);
-        let mut prev_b = None;
-        for (column, &y) in b.iter().enumerate() {
-            let at = |line: &[usize], index: usize| line.get(index).copied().unwrap_or(usize::MAX - 1);
-            let replaced = at(&previous_row, column) + usize::from(x != y);
-            let mut best = replaced.min(at(&previous_row, column + 1) + 1).min(at(&current, column) + 1);
-            if prev_a == Some(y) && prev_b == Some(x) && column > 0 {
-                best = best.min(at(&two_rows_up, column - 1) + 1);
-            }
-            current.push(best);
-            prev_b = Some(y);
-        }
-        two_rows_up = std::mem::replace(&mut previous_row, current);
-        prev_a = Some(x);
-    }
-    previous_row.last().copied().unwrap_or(0)
 }
 
 /// Advice for an undefined name that looks like a variable of the task or the node, which Nix must not interpolate.
@@ -66,13 +41,5 @@ mod tests {
         assert_eq!(nearest("evn", names.into_iter()), Some("env"));
         assert_eq!(nearest("resources", names.into_iter()), None);
         assert_eq!(nearest(&"x".repeat(49), names.into_iter()), None);
-    }
-
-    #[test]
-    fn edit_distance_counts_edits() {
-        assert_eq!(edit_distance(b"", b"abc"), 3);
-        assert_eq!(edit_distance(b"abc", b"abc"), 0);
-        assert_eq!(edit_distance(b"abcd", b"acbd"), 1);
-        assert_eq!(edit_distance(b"kitten", b"sitting"), 3);
     }
 }

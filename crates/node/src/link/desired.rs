@@ -1,6 +1,6 @@
 //! The stream of the node's desired allocations.
 
-use super::{FIRST_RETRY, IDLE_TIMEOUT, Link, LinkError, Subscription, next_backoff};
+use super::{BACKOFF, IDLE_TIMEOUT, Link, LinkError, Subscription};
 use crate::clock;
 use floe_api::rpc::{self, Desired, DesiredFrame, WatchDesired};
 use floe_model::{AllocId, Allocation, Job};
@@ -19,7 +19,7 @@ impl Link {
         on_reports_lost: impl Fn(),
         stop: CancellationToken,
     ) {
-        let mut retry = FIRST_RETRY;
+        let mut backoff = BACKOFF;
         // The index of the last update, so that a lagging server cannot send older state than another already has.
         let mut index = 0;
         let mut history = ClusterHistory::default();
@@ -46,9 +46,9 @@ impl Link {
                 return;
             }
             if clock::now().since(started).to_std() > IDLE_TIMEOUT {
-                retry = FIRST_RETRY;
+                backoff.reset();
             }
-            if stop.run_until_cancelled(tokio::time::sleep(next_backoff(&mut retry))).await.is_none() {
+            if stop.run_until_cancelled(tokio::time::sleep(backoff.advance())).await.is_none() {
                 return;
             }
         }

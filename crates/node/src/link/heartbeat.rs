@@ -1,6 +1,6 @@
 //! The node's registration and its lease.
 
-use super::{FIRST_RETRY, Link, LinkError, Membership, RESPONSE_TIMEOUT, next_backoff};
+use super::{BACKOFF, Link, LinkError, Membership, RESPONSE_TIMEOUT};
 use crate::clock;
 use floe_api::rpc::{self, Heartbeat, Lease, RegisterNode};
 use floe_model::{Nanos, Node, Timestamp};
@@ -29,7 +29,7 @@ impl Link {
         (registered, lease_expiry): (watch::Sender<bool>, watch::Sender<Timestamp>),
         stop: CancellationToken,
     ) {
-        let mut retry = FIRST_RETRY;
+        let mut backoff = BACKOFF;
         let mut last_registered = None;
         let mut failures = 0_usize;
         loop {
@@ -70,7 +70,7 @@ impl Link {
                     }
                     registered.send_replace(true);
                     last_registered = Some(current);
-                    retry = FIRST_RETRY;
+                    backoff.reset();
                     // Renew at half the TTL, which leaves two attempts before the lease expires.
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
@@ -82,7 +82,7 @@ impl Link {
                     if failures >= servers {
                         self.presume_member(Membership::Unchecked);
                     }
-                    next_backoff(&mut retry).min(MAX_HEARTBEAT_RETRY)
+                    backoff.advance().min(MAX_HEARTBEAT_RETRY)
                 }
             };
             let changed = async {

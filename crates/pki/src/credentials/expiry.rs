@@ -3,7 +3,6 @@
 use super::{Credentials, Shared};
 use crate::{Peer, Role};
 use floe_model::{Nanos, Timestamp};
-use std::sync::PoisonError;
 
 /// How long a refusal is remembered. A refused client tries every server more often than this.
 const REFUSAL_TTL: Nanos = Nanos::from_mins(10);
@@ -28,7 +27,7 @@ impl Credentials {
 
     /// The agents that recently presented a certificate whose only fault is that it has expired.
     pub fn expired_peers(&self) -> Vec<Peer> {
-        let refused = self.0.expired_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.0.expired_peers.lock();
         let now = self.0.clock.now();
         refused.values().filter(|(_, at)| is_recent(*at, now)).map(|(peer, _)| peer.clone()).collect()
     }
@@ -36,7 +35,7 @@ impl Credentials {
 
 impl Shared {
     pub(super) fn record_expired(&self, peer: Peer) {
-        let mut refused = self.expired_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.expired_peers.lock();
         let now = self.clock.now();
         refused.retain(|id, (_, at)| *id != peer.id && is_recent(*at, now));
         if refused.len() < MAX_EXPIRED_PEERS {

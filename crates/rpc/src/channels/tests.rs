@@ -20,7 +20,7 @@ async fn failing_call(channels: &Channels, address: &str) {
 #[tokio::test]
 async fn dead_addresses_are_evicted_at_capacity() {
     let channels = Channels::new(Security::Plain);
-    let cached = || channels.slots.lock().unwrap().len();
+    let cached = || channels.slots.lock().len();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let live = listener.local_addr().unwrap().to_string();
     failing_call(&channels, &live).await;
@@ -35,5 +35,5 @@ async fn dead_addresses_are_evicted_at_capacity() {
         failing_call(&channels, address).await;
     }
     assert_eq!(cached(), 2, "only the live and the newest address remain");
-    assert!(channels.slots.lock().unwrap().contains_key(&live));
+    assert!(channels.slots.lock().contains_key(&live));
 }

@@ -16,6 +16,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use floe_errors::IfExists;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -365,10 +366,7 @@ fn child_dirs(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn remove_tree(dir: &Path) -> io::Result<()> {
-    let remove = || match fs::remove_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    };
+    let remove = || fs::remove_dir(dir).if_exists().map(drop);
     // Few cgroups have children, and listing one costs more than removing it.
     remove().or_else(|_| child_dirs(dir).iter().try_for_each(|child| remove_tree(child)).and_then(|()| remove()))
 }

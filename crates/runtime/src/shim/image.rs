@@ -71,7 +71,7 @@ pub(super) fn mount(spec: &TaskSpec, image: &ImageRoot, user_namespace: impl AsF
 
 /// Creates the overlay's directories where they are missing, and mounts them at [`SCRATCH`].
 fn create_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(&image.scratch).context(|| format!("create {}", image.scratch.display()))?;
+    floe_os::create_private_dir(&image.scratch).context(|| format!("create {}", image.scratch.display()))?;
     let restrict = || format!("restrict {} to the agent", image.scratch.display());
     chown(&image.scratch, Some(Uid::effective()), None).context(restrict)?;
     fs::set_permissions(&image.scratch, fs::Permissions::from_mode(0o700)).context(restrict)?;

@@ -13,6 +13,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use floe_errors::IfExists;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, umount2};
 
@@ -132,11 +133,8 @@ pub(super) fn mount(root: &Root, image: &ImageRoot) -> Result<(), SystemError> {
 fn assign_dirs(volumes: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
     let dir = |number: usize| Path::new(SCRATCH).join(format!("{DIR_PREFIX}{number}"));
     let mut recorded = Vec::new();
-    loop {
-        match fs::read_link(dir(recorded.len()).with_extension("path")) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-            path => recorded.push(Some(path?)),
-        }
+    while let Some(path) = fs::read_link(dir(recorded.len()).with_extension("path")).if_exists()? {
+        recorded.push(Some(path));
     }
     let assign = |volume: &PathBuf| {
         // Each record is used once, because an image can declare both `/data` and `/data/`.

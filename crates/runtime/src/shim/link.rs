@@ -6,7 +6,6 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use nix::fcntl::OFlag;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixCredentials, recv, recvmsg, send, setsockopt, socketpair, sockopt,
 };
@@ -121,13 +120,5 @@ impl ConnectedLink {
 }
 
 fn wait_readable(fd: &OwnedFd) -> io::Result<()> {
-    let timeout = PollTimeout::try_from(EXEC_TIMEOUT).unwrap_or(PollTimeout::MAX);
-    loop {
-        match poll(&mut [PollFd::new(fd.as_fd(), PollFlags::POLLIN)], timeout) {
-            Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
-            Ok(_) => return Ok(()),
-            Err(nix::Error::EINTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    if crate::process::poll_readable(fd.as_fd(), EXEC_TIMEOUT)? { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
 }

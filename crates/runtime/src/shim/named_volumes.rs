@@ -1,8 +1,8 @@
 //! Creates a named volume on first use, with the content, owners and modes of the image's directory.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context, SystemError};
@@ -24,7 +24,7 @@ pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), System
 /// Creates the volume atomically, even if two tasks start at once.
 fn create(path: &Path, content: Option<PathBuf>, ids: IdMap) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+    floe_os::create_private_dir(parent)?;
     let lock = File::open(parent)?;
     lock.lock()?;
     if path.exists() {

@@ -3,9 +3,10 @@
 //! The shim builds a file system as host root, so it must never build it in a directory that the task has written to. Each start begins
 //! with an empty directory, and the top-level entries of the previous one are moved in once everything is mounted.
 
-use std::fs::{self, DirBuilder, Permissions};
+use floe_errors::IfExists;
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context, SystemError};
@@ -17,7 +18,7 @@ const SAVED: &str = "saved";
 pub(super) fn create(dir: &Path) -> Result<PathBuf, SystemError> {
     let (current, saved) = (dir.join(CURRENT), dir.join(SAVED));
     let attempt = || -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&saved)?;
+        floe_os::create_private_dir(&saved)?;
         if current.exists() {
             move_entries(&current, &saved)?;
         }
@@ -38,10 +39,8 @@ pub(super) fn restore(dir: &Path) -> Result<(), SystemError> {
 fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
         let target = to.join(entry.file_name());
-        match target.symlink_metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(entry.path(), target)?,
-            Err(error) => return Err(error),
-            Ok(_) => {}
+        if target.symlink_metadata().if_exists()?.is_none() {
+            fs::rename(entry.path(), target)?;
         }
     }
     fs::remove_dir_all(from)

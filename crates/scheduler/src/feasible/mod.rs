@@ -46,7 +46,7 @@ pub fn constraint_filter(job: &Job) -> impl Fn(&Node) -> bool {
 
 /// Whether `job` may use nodes of this datacenter.
 pub(crate) fn covers_datacenter(job: &Job, datacenter: &str) -> bool {
-    job.datacenters.is_empty() || job.datacenters.iter().any(|pattern| glob(pattern, datacenter))
+    job.datacenters.is_empty() || job.datacenters.iter().any(|pattern| floe_model::matches_glob(pattern, datacenter))
 }
 
 /// Whether `job` may use nodes of this pool.
@@ -56,20 +56,6 @@ pub(crate) fn covers_pool(job: &Job, pool: &str) -> bool {
         "" => pool == DEFAULT_NODE_POOL,
         wanted => pool == wanted,
     }
-}
-
-/// Matches `text` against a pattern in which `*` matches any sequence of characters. The worst-case time is proportional to the product of
-/// the two lengths.
-pub(crate) fn glob(pattern: &str, text: &str) -> bool {
-    let Some((head, rest)) = pattern.split_once('*') else { return pattern == text };
-    let Some(mut text) = text.strip_prefix(head) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let tail = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some(at) = text.find(part) else { return false };
-        text = text.get(at + part.len()..).unwrap_or_default();
-    }
-    text.ends_with(tail)
 }
 
 /// The compiled requirements of one group. Cached checks are paired with their slot in the feasibility cache.
@@ -284,7 +270,7 @@ mod tests {
             ("a*a", "a", false),
             ("**", "x", true),
         ] {
-            assert_eq!(glob(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(floe_model::matches_glob(pattern, text), expected, "{pattern} {text}");
         }
     }
 

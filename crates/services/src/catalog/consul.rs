@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use floe_api::types::consul::{ConsulCheck, ConsulService, NAMESPACE_META};
 use floe_catalog::Catalog;
+use floe_errors::Backoff;
 use floe_https::service::Service;
 use floe_inputs::{settings::StoreSettings, values::stores};
 use floe_model::{AllocId, Node, NodeId, ServiceRegistration, consul::CONSUL_PROBLEM};
@@ -22,8 +23,8 @@ use tokio::{
 const NODE_META: &str = "floe-node";
 /// How often statuses are renewed, and lost registrations restored.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// Initial retry delay. It doubles up to [`REFRESH_INTERVAL`].
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// The delay after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), REFRESH_INTERVAL);
 /// How long a status stays valid in Consul. Longer than the default restart grace.
 const TTL: &str = "3m";
 /// How long Consul keeps a critical instance, in case its node never returns. An instance that still exists is registered again.
@@ -51,7 +52,7 @@ impl Registrar {
     /// Keeps Consul in sync with the catalog. Waits for the first update from a server, because the journal may list instances that have
     /// since stopped.
     pub(crate) async fn run(mut self, mut catalog: watch::Receiver<Catalog>) {
-        let (mut desired, mut due, mut retry) = (None, None, FIRST_RETRY);
+        let (mut desired, mut due, mut backoff) = (None, None, BACKOFF);
         loop {
             let timer = futures::future::OptionFuture::from(due.map(tokio::time::sleep_until));
             let is_refresh = tokio::select! {
@@ -65,8 +66,10 @@ impl Registrar {
             let desired = desired.insert(catalog.borrow().for_consul().clone());
             let succeeded = self.sync(desired, is_refresh).await;
             let refresh = due.filter(|_| !is_refresh).unwrap_or_else(|| Instant::now() + REFRESH_INTERVAL);
-            due = if succeeded { (!desired.is_empty()).then_some(refresh) } else { Some(Instant::now() + retry) };
-            retry = if succeeded { FIRST_RETRY } else { (retry * 2).min(REFRESH_INTERVAL) };
+            due = if succeeded { (!desired.is_empty()).then_some(refresh) } else { Some(Instant::now() + backoff.advance()) };
+            if succeeded {
+                backoff.reset();
+            }
         }
     }
 

@@ -8,11 +8,8 @@ use floe_api::{
 use floe_model::{AllocId, Allocation, Namespace, NodeId, service::connect::target_port};
 use floe_node::link::Link;
 use futures::StreamExt;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum number of connections from other nodes. The rest of the RPC port's 4,096 connections stay free for Raft and heartbeats.
@@ -41,7 +38,7 @@ pub(super) struct Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         match open.get_mut(&self.alloc) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(open.remove(&self.alloc)),
@@ -51,7 +48,7 @@ impl Drop for Slot {
 
 impl AdmissionControl {
     pub(super) fn acquire_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let (total, alloc_count) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
         let limit = if alloc_count < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };
         if total >= limit {
@@ -63,25 +60,21 @@ impl AdmissionControl {
         Ok(Slot { open: self.open.clone(), alloc: alloc.clone() })
     }
 
-    fn permissions(&self) -> MutexGuard<'_, Permissions> {
-        self.permissions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Checks with a server that the calling node may connect. While no server responds, an earlier authorization stays valid.
     async fn authorize(&self, link: &Link, request: MayConnect) -> Result<(), NodeError> {
         let key = (request.caller.clone(), request.namespace.clone(), request.service.clone());
-        let granted = self.permissions().get(&key).copied();
+        let granted = self.permissions.lock().get(&key).copied();
         if granted.is_some_and(|at| at.elapsed() < PERMISSION_TTL) {
             return Ok(());
         }
         match link.call::<bool>("authorize a connection", MAY_CONNECT, &request, AUTHORIZE_TIMEOUT).await {
             Ok(false) => {
-                self.permissions().remove(&key);
+                self.permissions.lock().remove(&key);
                 Err(NodeError::Forbidden(format!("node {} runs no allocation with the upstream {:?}", request.caller, request.service)))
             }
             Err(error) if granted.is_none() => Err(NodeError::Failed(error.to_string())),
             _ => {
-                self.permissions().insert(key, Instant::now());
+                self.permissions.lock().insert(key, Instant::now());
                 Ok(())
             }
         }

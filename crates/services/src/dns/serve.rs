@@ -11,11 +11,12 @@ use floe_catalog::{
 };
 use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
 use floe_network::{Subnet, local_listener::is_own_address};
+use parking_lot::Mutex;
 use std::{
     hash::{BuildHasher, RandomState},
     io,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
@@ -87,7 +88,7 @@ impl Server {
     }
 
     fn is_own(&self, source: IpAddr) -> bool {
-        let mut last = self.own_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.own_address.lock();
         if last.is_some_and(|(address, checked)| address == source && checked.elapsed() < OWN_ADDRESS_TTL) {
             return true;
         }

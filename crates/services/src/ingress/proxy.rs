@@ -6,8 +6,7 @@ use bytes::Bytes;
 use floe_api::rpc::IngressCertificate;
 use floe_catalog::caddy::{ADMIN_HOST, ADMIN_SOCKET};
 use http_body_util::Full;
-use hyper::{Request, client::conn::http1, header, http::request::Builder};
-use hyper_util::rt::TokioIo;
+use hyper::{Request, header, http::request::Builder};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -33,7 +32,7 @@ pub(super) struct Proxy {
 }
 
 fn digest(text: &str) -> String {
-    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(text).split_at(8).0)
 }
 
 fn config_id(config: &Value) -> String {
@@ -130,13 +129,14 @@ impl Proxy {
     async fn call(&self, request: Builder, body: String) -> Reply {
         let exchange = async {
             let (_handle, socket) = resolve(&self.directory, ADMIN_SOCKET)?;
-            let (mut sender, connection) =
-                http1::handshake(TokioIo::new(UnixStream::connect(socket).await?)).await.map_err(io::Error::other)?;
-            tokio::spawn(connection);
+            let stream = UnixStream::connect(socket).await?;
             let request = request.header(header::HOST, ADMIN_HOST).body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
-            let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-            let text = floe_rpc::read_body(body, MAX_BYTES.into(), TIMEOUT).await?;
-            io::Result::Ok(if head.status.is_success() { Ok(()) } else { Err(String::from_utf8_lossy(&text).trim().to_owned()) })
+            let reply = floe_https::direct::http1(stream, request, |response| async {
+                let (head, body) = response.into_parts();
+                let text = floe_rpc::read_body(body, MAX_BYTES.into(), TIMEOUT).await?;
+                io::Result::Ok(if head.status.is_success() { Ok(()) } else { Err(String::from_utf8_lossy(&text).trim().to_owned()) })
+            });
+            reply.await.map_err(io::Error::other)?
         };
         let outcome = tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         outcome.map_err(|error| format!("cannot reach Caddy at {}: {error}; is it running?", self.directory.join(ADMIN_SOCKET).display()))

@@ -124,7 +124,7 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     let body = inflate(body, metadata.body_bytes)?;
     let state = State::decode_backup(&body)?;
     metadata.check(&state)?;
-    Ok(Archive { metadata, state, file_digest: digest.iter().map(|byte| format!("{byte:02x}")).collect() })
+    Ok(Archive { metadata, state, file_digest: hex::encode(digest) })
 }
 
 /// Verifies an archive that is only passed on, and returns its metadata. The state of a newer cluster version is not decoded, so that a

@@ -10,13 +10,13 @@ use super::{
 };
 use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
 use floe_model::AllocId;
+use floe_os::Durability;
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, ErrorKind},
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -50,9 +50,9 @@ impl Csi {
     pub(super) fn save(&self, record: &ClaimRecord) -> Result<(), CsiError> {
         let (path, temp_path) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
         let write = || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join("claims"))?;
-            fs::write(&temp_path, serde_json::to_vec(record)?)?;
-            fs::rename(&temp_path, &path)
+            floe_os::create_private_dir(self.root.join("claims"))?;
+            // A power loss also ends the mounts, and the servers' list covers a claim whose record is lost.
+            floe_os::write_atomic_via(&temp_path, &path, &serde_json::to_vec(record)?, 0o666, Durability::Unsynced)
         };
         write().map_err(|error| io_error("write", &path, &error))
     }
@@ -81,10 +81,7 @@ impl Csi {
                 return Err(io_error("the plugin left a mount at", &path, &error));
             }
         }
-        match fs::remove_file(self.record_path(claim)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("remove", &self.record_path(claim), &error)),
-            _ => Ok(()),
-        }
+        floe_os::remove_file(self.record_path(claim)).map_err(|error| io_error("remove", &self.record_path(claim), &error))
     }
 }
 

@@ -1,10 +1,8 @@
 //! Unary gRPC calls over a plugin's Unix socket. Each call has its own connection, and dropping the future cancels it.
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use floe_api::rpc::CsiError;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::{HeaderMap, Request};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use std::{
     os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
@@ -93,18 +91,7 @@ async fn exchange(
     let socket_file = std::fs::File::options().read(true).custom_flags(nix::libc::O_PATH | nix::libc::O_NOFOLLOW).open(socket);
     let socket_file = socket_file.map_err(|error| format!("open csi.sock in the task's mount_dir: {error}"))?;
     let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_raw_fd())).await?;
-    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let mut frame = vec![0];
-    frame.put_u32(u32::try_from(message.len())?);
-    frame.extend(message);
-    let request = Request::post(format!("http://localhost/csi.v1.{method}"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .header("grpc-timeout", format!("{}m", timeout.as_millis()))
-        .body(Full::new(Bytes::from(frame)))?;
-    let (mut head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
-    head.headers.extend(body.trailers().cloned().unwrap_or_default());
-    Ok((head.headers, body.to_bytes()))
+    let request = Request::post(format!("http://localhost/csi.v1.{method}")).header("grpc-timeout", format!("{}m", timeout.as_millis()));
+    let (head, body) = floe_https::direct::grpc(stream, request, &message, MAX_RESPONSE_BYTES).await?.into_parts();
+    Ok((head.headers, body))
 }

@@ -27,10 +27,11 @@ use floe_node::{
     paths::{NodePaths, file_name},
 };
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
@@ -83,7 +84,7 @@ impl Csi {
     }
 
     fn plugins(&self) -> MutexGuard<'_, BTreeMap<(AllocId, String), Plugin>> {
-        self.plugins.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plugins.lock()
     }
 
     fn healthy_plugin(&self, id: &str, has_role: fn(&CsiInfo) -> bool) -> Result<Plugin, CsiError> {
@@ -94,7 +95,7 @@ impl Csi {
     /// Locks a volume for one CSI service. The specification allows one call at a time per volume and service.
     async fn lock(&self, service: &'static str, volume: &CsiKey) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.locks.lock();
             locks.retain(|_, lock| lock.strong_count() > 0);
             let entry = locks.entry((service, volume.clone())).or_default();
             let lock = entry.upgrade().unwrap_or_default();

@@ -8,6 +8,7 @@ use super::{
     proto, staging_name, target_name,
 };
 use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
+use floe_errors::Backoff;
 use floe_model::{
     AllocId, Allocation, Task,
     csi::{CsiAttachment, CsiUse, CsiVolume},
@@ -62,7 +63,8 @@ impl MountRequest<'_> {
     /// Retries until the volume is mounted, emitting an event for each new cause of delay. Returns the mount path.
     async fn mount(&self, emit: EventSink<'_>) -> Result<PathBuf, String> {
         let report = |reason: &str| emit(format!("Waiting for CSI volume {:?}: {reason}", self.usage.key.1));
-        let (deadline, mut backoff, mut last_reported) = (Instant::now() + MOUNT_TIMEOUT, Duration::from_millis(100), String::new());
+        let (deadline, mut last_reported) = (Instant::now() + MOUNT_TIMEOUT, String::new());
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
         loop {
             let mut attempt = std::pin::pin!(self.attempt());
             let result = match tokio::time::timeout(SLOW_THRESHOLD, &mut attempt).await {
@@ -81,8 +83,7 @@ impl MountRequest<'_> {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_secs(3));
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 

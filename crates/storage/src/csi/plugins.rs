@@ -2,6 +2,7 @@
 
 use super::{Csi, EventSink, Plugin, grpc::call, proto};
 use floe_api::rpc::CsiError;
+use floe_errors::Backoff;
 use floe_model::{
     AllocId, Node, Task,
     csi::{CsiControllerInfo, CsiInfo, CsiNodeInfo, Topology},
@@ -13,7 +14,7 @@ use floe_runtime::{TaskSpec, Volume};
 use std::{
     collections::BTreeMap,
     fs,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -32,7 +33,7 @@ impl Csi {
     pub fn prepare_plugin(&self, alloc: &AllocId, task: &Task, spec: &mut TaskSpec) -> Result<(), String> {
         let Some(config) = &task.csi_plugin_config else { return Ok(()) };
         let directory = |path: PathBuf, mode| {
-            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+            let created = floe_os::create_private_dir(&path);
             let created =
                 created.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(mode))).and_then(|()| path.canonicalize());
             created.map_err(|error| format!("csi_plugin: create {}: {error}", path.display()))
@@ -83,7 +84,7 @@ impl Csi {
                 emit(message).await;
                 return;
             }
-            backoff = (backoff * 2).min(Duration::from_secs(if was_healthy { 5 } else { 1 }));
+            backoff = Backoff::new(backoff, Duration::from_secs(if was_healthy { 5 } else { 1 })).after(1);
             tokio::time::sleep(if result.is_ok() { PROBE_INTERVAL } else { backoff }).await;
         }
     }

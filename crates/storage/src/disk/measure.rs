@@ -1,5 +1,6 @@
 //! Measures an allocation's disk usage by walking its directory, without following symlinks or crossing file systems.
 
+use floe_errors::IfExists;
 use nix::{
     errno::Errno,
     fcntl::{OFlag, OpenHow, ResolveFlag, openat2},
@@ -74,11 +75,8 @@ pub(crate) fn walk(root: &Path, mut visit: impl FnMut(WalkEntry<'_>) -> ControlF
         };
         for entry in fs::read_dir(format!("/proc/self/fd/{}", dir_fd.as_raw_fd()))? {
             let entry = entry?;
-            let (name, metadata) = match entry.metadata() {
-                Ok(metadata) => (entry.file_name(), metadata),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
-            };
+            let Some(metadata) = entry.metadata().if_exists()? else { continue };
+            let name = entry.file_name();
             if visit(WalkEntry { dir: &dir, dir_fd: &dir_fd, name: &name, metadata: &metadata }).is_break() {
                 return Ok(true);
             }

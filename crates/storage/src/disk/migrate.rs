@@ -102,7 +102,7 @@ async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Re
         let sync = || fs::File::open(&to.root).and_then(|dir| Ok(nix::unistd::syncfs(dir)?)).map_err(other);
         let unpacked = recreate_dir(&incoming.root).map_err(other).and_then(|()| unpack_dirs(source, &incoming.root, budget, &stop));
         let result = unpacked.and_then(|()| sync()).map(|()| inherit_data(&incoming, &to, &alloc));
-        if let Err(error) = remove(&incoming.root) {
+        if let Err(error) = floe_os::remove_dir_all(&incoming.root) {
             tracing::warn!(path = %incoming.root.display(), %error, "failed to remove data migrated from another node");
         }
         result
@@ -125,15 +125,8 @@ async fn forward(body: Incoming, sender: mpsc::Sender<Chunk>) -> Result<(), DirA
 }
 
 fn recreate_dir(dir: &Path) -> io::Result<()> {
-    remove(dir)?;
+    floe_os::remove_dir_all(dir)?;
     fs::DirBuilder::new().mode(0o700).create(dir)
-}
-
-fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// A writer that sends chunks to a channel.

@@ -111,7 +111,7 @@ pub(super) fn drain(directory: &Path, mut take: impl FnMut(&fs::DirEntry) -> Res
 }
 
 pub(super) fn sync(path: &Path) -> Result<(), String> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(failed("flush", path))
+    floe_os::sync(path).map_err(failed("flush", path))
 }
 
 /// The owner, mode, modification time and extended attributes of a directory or file.

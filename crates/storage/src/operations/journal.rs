@@ -1,12 +1,12 @@
 //! Durable records of what an operation has created on this node: `<data>/volume_operations/<operation>.<kind>`, in JSON.
 
 use super::files::{self, failed};
+use floe_errors::IfExists;
+use floe_os::Durability;
 use floe_restic::STAGING_PREFIX;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
-    fs::{self, DirBuilder},
-    io::ErrorKind,
-    os::unix::fs::DirBuilderExt,
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -38,24 +38,18 @@ impl Journal {
 
     pub(super) fn load<R: Record>(&self) -> Result<Option<R>, String> {
         let path = self.path::<R>("");
-        match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(failed("read", &path)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed("read", &path)(error)),
-        }
+        let bytes = fs::read(&path).if_exists().map_err(failed("read", &path))?;
+        bytes.map(|bytes| serde_json::from_slice(&bytes).map_err(failed("read", &path))).transpose()
     }
 
     pub(super) fn save<R: Record>(&self, record: &R) -> Result<(), String> {
-        let (path, temporary) = (self.path::<R>(""), self.path::<R>(".new"));
+        let path = self.path::<R>("");
         if !self.directory.exists() {
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).map_err(failed("create", &self.directory))?;
+            floe_os::create_private_dir(&self.directory).map_err(failed("create", &self.directory))?;
             self.directory.parent().map_or(Ok(()), files::sync)?;
         }
         let bytes = serde_json::to_vec(record).map_err(failed("write", &path))?;
-        fs::write(&temporary, bytes).map_err(failed("write", &path))?;
-        files::sync(&temporary)?;
-        fs::rename(&temporary, &path).map_err(failed("write", &path))?;
-        files::sync(&self.directory)
+        floe_os::write_atomic_via(&self.path::<R>(".new"), &path, &bytes, 0o666, Durability::SyncFileAndDir).map_err(failed("write", &path))
     }
 
     pub(super) fn remove<R: Record>(&self) -> Result<(), String> {

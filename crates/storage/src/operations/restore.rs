@@ -10,11 +10,7 @@ use super::{
 };
 use floe_api::rpc::StepResult;
 use floe_restic::{Repository, VolumeLabels};
-use std::{
-    fs::{DirBuilder, File},
-    os::unix::fs::{DirBuilderExt, MetadataExt},
-    path::Path,
-};
+use std::{fs::File, os::unix::fs::MetadataExt, path::Path};
 
 const MIB: u64 = 1 << 20;
 
@@ -63,7 +59,7 @@ pub(super) async fn swap_in(
 
 fn begin(place: &Place, journal: &Journal, snapshot: String, VolumeLabels { bytes, data_id, .. }: VolumeLabels) -> Result<Restore, String> {
     if place.is_named() {
-        DirBuilder::new().recursive(true).mode(0o700).create(place.parent()).map_err(failed("create", place.parent()))?;
+        floe_os::create_private_dir(place.parent()).map_err(failed("create", place.parent()))?;
     }
     // Files cannot be renamed into another mount, or into another btrfs subvolume.
     let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).map_err(failed("inspect", path));

@@ -2,11 +2,8 @@
 
 use floe_api::rpc::{STEP_WAIT_MS, StepProgress, StepRequest, StepResult, StepStatus, VolumeStep};
 use futures::future::BoxFuture;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +78,7 @@ impl Runner {
             (VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Delete, StepStatus::Failed(_)) => true,
             _ => false,
         };
-        if is_forgotten && let Some(operation) = self.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&key(&request)) {
+        if is_forgotten && let Some(operation) = self.0.lock().get_mut(&key(&request)) {
             operation.steps.retain(|step| !step.status.same_channel(&status));
         }
         current
@@ -89,7 +86,7 @@ impl Runner {
 
     /// Returns `None` for a delayed request that would leave something behind after the operation's clean-up.
     fn find_or_start(&self, request: &StepRequest, work: impl FnOnce(StepRequest, Control) -> Work) -> Option<watch::Receiver<StepStatus>> {
-        let mut operations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operations = self.0.lock();
         operations.retain(|_, operation| operation.last_request.elapsed() < RETENTION || operation.steps.iter().any(Step::is_running));
         let operation = operations.entry(key(request)).or_insert_with(|| Operation { steps: Vec::new(), last_request: Instant::now() });
         operation.last_request = Instant::now();

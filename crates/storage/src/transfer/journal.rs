@@ -4,13 +4,15 @@
 //! pass moves its entries up. A journal in the agent's data directory says that the target's content belongs to the move.
 
 use floe_copy::{INDEX_FILE, STAGING_PREFIX};
+use floe_errors::IfExists;
+use floe_os::Durability;
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, DirBuilder, DirEntry, File},
+    fs::{self, DirEntry, File},
     io,
     os::{
         fd::{AsRawFd, OwnedFd},
-        unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
+        unix::fs::{MetadataExt, PermissionsExt},
     },
     path::{Path, PathBuf},
 };
@@ -74,20 +76,13 @@ impl Journal {
     }
 
     fn read(&self) -> io::Result<Option<CopyRecord>> {
-        match fs::read(self.dir.join(RECORD_FILE)) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        fs::read(self.dir.join(RECORD_FILE)).if_exists()?.map(|bytes| Ok(serde_json::from_slice(&bytes)?)).transpose()
     }
 
     fn write(&self, record: &CopyRecord) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        let new = self.dir.join("record.new");
-        fs::write(&new, serde_json::to_vec(record)?)?;
-        File::open(&new)?.sync_all()?;
-        fs::rename(new, self.dir.join(RECORD_FILE))?;
-        self.dir.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())
+        floe_os::create_private_dir(&self.dir)?;
+        floe_os::write_atomic(&self.dir.join(RECORD_FILE), &serde_json::to_vec(record)?, 0o666, Durability::SyncFile)?;
+        self.dir.ancestors().take(3).try_for_each(floe_os::sync)
     }
 
     /// Starts or resumes the copy, and returns the directory that holds it.
@@ -109,9 +104,9 @@ impl Journal {
             return self.promote();
         }
         if record.original.is_none() {
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.target)?;
+            floe_os::create_private_dir(&self.target)?;
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(Target::open(&self.target)?.path().join(self.staging_name()))?;
+        floe_os::create_private_dir(Target::open(&self.target)?.path().join(self.staging_name()))?;
         Ok(self.target.join(self.staging_name()))
     }
 
@@ -198,10 +193,7 @@ pub(super) fn is_operation_id(id: &str) -> bool {
 fn remove(path: &Path) -> io::Result<()> {
     let attempt = || if path.symlink_metadata()?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     let is_final = |result: &io::Result<()>| !result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty);
-    match std::iter::repeat_with(attempt).take(DELETE_ATTEMPTS - 1).find(is_final).unwrap_or_else(attempt) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
+    std::iter::repeat_with(attempt).take(DELETE_ATTEMPTS - 1).find(is_final).unwrap_or_else(attempt).if_exists().map(drop)
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use super::DynamicVolume;
 
 use floe_runtime::{VolumeError, open_volume};
 use std::{
-    fs::DirBuilder,
-    os::{fd::OwnedFd, unix::fs::DirBuilderExt},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
 };
 
@@ -40,7 +39,7 @@ impl VolumeDirs {
         if !self.volumes.starts_with(&self.data) {
             return Ok(());
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.volumes)
+        floe_os::create_private_dir(&self.volumes)
     }
 
     /// Checks that a path can currently be used as a volume.

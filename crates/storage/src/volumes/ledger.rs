@@ -17,12 +17,13 @@ use floe_node::{
     files::{Attributes, write_beneath},
     paths::NodePaths,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io::ErrorKind,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tokio::sync::{Notify, watch};
 
@@ -84,10 +85,6 @@ impl Located {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn new_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
@@ -114,7 +111,7 @@ impl Ledger {
     pub async fn monitor(self: Arc<Self>) {
         let mut volumes = self.volumes.clone();
         loop {
-            let is_idle = volumes.borrow().is_empty() && lock(&self.records).is_empty();
+            let is_idle = volumes.borrow().is_empty() && self.records.lock().is_empty();
             tokio::select! {
                 () = tokio::time::sleep(SCAN_INTERVAL), if !is_idle => {}
                 () = self.is_scan_due.notified() => {}
@@ -163,7 +160,7 @@ impl Ledger {
     /// Verifies a volume before a backup or move reads it, and returns the ID of its data; empty if it has no mark.
     pub(crate) fn identify(&self, volume: &VolumeRef) -> Result<String, String> {
         let Some(place) = self.locate_local(volume) else { return Ok(String::new()) };
-        let mut saved = lock(&self.saved);
+        let mut saved = self.saved.lock();
         // An empty directory that no task has used may be where a disk belongs. If it cannot be read, the caller reports that.
         if self.record(&place).is_none() && std::fs::read_dir(&place.path).is_ok_and(|mut entries| entries.next().is_some()) {
             self.edit(&place, |_| {});
@@ -202,8 +199,8 @@ impl Ledger {
                 place.write(former.found.as_ref())?;
             }
             match former.record {
-                Some(record) => lock(&self.records).insert(place.volume.key(), record),
-                None => lock(&self.records).remove(&place.volume.key()),
+                Some(record) => self.records.lock().insert(place.volume.key(), record),
+                None => self.records.lock().remove(&place.volume.key()),
             };
             Ok(())
         })
@@ -218,7 +215,7 @@ impl Ledger {
             return Err(format!("{} holds other data than the copy to delete: check which disk is mounted there", place.path.display()));
         }
         delete()?;
-        self.change(self.locate(volume), |place| place.write(None).map(|_| drop(lock(&self.records).remove(&place.volume.key()))))
+        self.change(self.locate(volume), |place| place.write(None).map(|_| drop(self.records.lock().remove(&place.volume.key()))))
     }
 
     /// Carries out an order of the servers, once.
@@ -251,7 +248,7 @@ impl Ledger {
     }
 
     fn change(&self, place: Option<Located>, change: impl FnOnce(&Located) -> Result<(), String>) -> Result<(), String> {
-        let mut saved = lock(&self.saved);
+        let mut saved = self.saved.lock();
         place.map_or(Ok(()), |place| change(&place).and_then(|()| self.save(&mut saved)))
     }
 
@@ -295,12 +292,12 @@ impl Ledger {
     }
 
     fn record(&self, place: &Located) -> Option<DataRecord> {
-        lock(&self.records).get(&place.volume.key()).filter(|record| record.volume.id == place.volume.id).cloned()
+        self.records.lock().get(&place.volume.key()).filter(|record| record.volume.id == place.volume.id).cloned()
     }
 
     /// Changes a record in memory, and creates it if necessary.
     fn edit(&self, place: &Located, edit: impl FnOnce(&mut DataRecord)) {
-        let (mut records, key) = (lock(&self.records), place.volume.key());
+        let (mut records, key) = (self.records.lock(), place.volume.key());
         let old = records.remove(&key).filter(|record| record.volume.id == place.volume.id);
         if records.len() >= MAX_NODE_RECORDS {
             return tracing::warn!(volume = place.volume.name, "not recording a volume's data: the node has {MAX_NODE_RECORDS} records");
@@ -313,7 +310,7 @@ impl Ledger {
     fn stamp(&self, place: &Located, mark: DataMark) -> Result<(), String> {
         let (mark, path) = (place.write(Some(&mark))?.then_some(mark), place.path.display().to_string());
         self.edit(place, |record| record.path.clone_from(&path));
-        for record in lock(&self.records).values_mut().filter(|record| record.path == path) {
+        for record in self.records.lock().values_mut().filter(|record| record.path == path) {
             (record.expected, record.found) = (mark.clone(), mark.clone());
         }
         Ok(())
@@ -338,8 +335,8 @@ impl Ledger {
     }
 
     fn scan(&self) {
-        let mut saved = lock(&self.saved);
-        let mut records = lock(&self.records);
+        let mut saved = self.saved.lock();
+        let mut records = self.records.lock();
         let volumes = self.volumes.borrow().clone();
         records.retain(|_, record| record.volume.kind != VolumeKind::Dynamic || volumes.dynamic.contains_key(&record.volume.id));
         let recorded: Vec<_> = records.values().map(|record| record.volume.clone()).collect();
@@ -351,7 +348,7 @@ impl Ledger {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::warn!(%error, "failed to check a volume's data"),
                 // Nothing is missing from a volume that is no longer checked.
-                None => _ = lock(&self.records).entry(key).and_modify(|record| record.found.clone_from(&record.expected)),
+                None => _ = self.records.lock().entry(key).and_modify(|record| record.found.clone_from(&record.expected)),
             }
         }
         if let Err(error) = self.save(&mut saved) {
@@ -375,7 +372,7 @@ impl Ledger {
 
     /// Writes the records if they have changed, and reports them even if that fails.
     fn save(&self, saved: &mut LedgerFile) -> Result<(), String> {
-        let file = LedgerFile { records: lock(&self.records).values().cloned().collect() };
+        let file = LedgerFile { records: self.records.lock().values().cloned().collect() };
         let write = || {
             let (bytes, private) =
                 (serde_json::to_vec(&file).map_err(|e| e.to_string())?, Attributes { mode: 0o600, uid: None, gid: None });

@@ -3,11 +3,11 @@
 
 use super::DynamicVolume;
 use floe_model::NodeId;
+use floe_os::Durability;
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::OpenOptionsExt,
+    fs::File,
+    io::{self, Read},
     path::Path,
 };
 
@@ -47,12 +47,7 @@ impl Manifest {
     }
 
     fn write(&self, data: &Path) -> io::Result<()> {
-        let temporary = data.join(FILE_NAME).with_extension("new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.sync_all()?;
-        fs::rename(temporary, data.join(FILE_NAME))?;
-        File::open(data)?.sync_all()
+        floe_os::write_atomic(&data.join(FILE_NAME), &serde_json::to_vec_pretty(self)?, 0o600, Durability::SyncFileAndDir)
     }
 }
 
@@ -60,6 +55,7 @@ impl Manifest {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
+    use std::fs;
 
     #[test]
     fn a_truncated_manifest_is_ignored_and_rewritten() {

@@ -2,7 +2,7 @@
 
 use floe_model::{StringMap, host_volume::is_plugin_name};
 use std::{
-    fs::{self, DirBuilder, File, Permissions},
+    fs::{self, DirBuilder, Permissions},
     io::ErrorKind,
     os::unix::fs::{DirBuilderExt, PermissionsExt, chown},
     path::{Path, PathBuf},
@@ -54,17 +54,14 @@ pub(super) fn create(volumes: &Path, id: &str, parameters: &StringMap) -> Result
     chown(&path, owner.uid, owner.gid).map_err(|e| fail("change the owner of", e))?;
     // Set the mode explicitly, regardless of the umask.
     fs::set_permissions(&path, Permissions::from_mode(owner.mode)).map_err(|e| fail("change the mode of", e))?;
-    File::open(volumes).and_then(|dir| dir.sync_all()).map_err(|e| fail("write", e))?;
+    floe_os::sync(volumes).map_err(|e| fail("write", e))?;
     Ok(path)
 }
 
 /// Removes a volume's directory with its contents. A missing directory is not an error.
 pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
     let path = volume_path(volumes, id)?;
-    match fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(format!("remove {}: {error}", path.display())),
-        _ => Ok(()),
-    }
+    floe_os::remove_dir_all(&path).map_err(|error| format!("remove {}: {error}", path.display()))
 }
 
 /// A volume's path. The ID comes from a server, and must not escape the volumes directory.

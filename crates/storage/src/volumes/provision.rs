@@ -8,10 +8,11 @@ use floe_api::node::{MadeHostVolume, NodeError};
 use floe_model::{HostVolume, NodeId, VolumeId, host_volume::MKDIR};
 use floe_node::crash;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::sync::watch;
 
@@ -37,7 +38,7 @@ struct VolumeLock<'a>(&'a Provisioner, VolumeId);
 
 impl Drop for VolumeLock<'_> {
     fn drop(&mut self) {
-        self.0.busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+        self.0.busy.lock().remove(&self.1);
     }
 }
 
@@ -54,7 +55,7 @@ impl Provisioner {
     }
 
     fn lock(&self, id: &VolumeId) -> Result<VolumeLock<'_>, NodeError> {
-        let is_free = self.busy.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
+        let is_free = self.busy.lock().insert(id.clone());
         let busy = || NodeError::Busy(format!("volume {id:?} is being created or removed by another request: try again when that is done"));
         is_free.then(|| VolumeLock(self, id.clone())).ok_or_else(busy)
     }
@@ -172,7 +173,7 @@ async fn update_manifest(provisioner: &Arc<Provisioner>) {
     static WRITER: Mutex<()> = Mutex::new(());
     let provisioner = provisioner.clone();
     let save = move || {
-        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writer = WRITER.lock();
         let dirs = &provisioner.dirs;
         let volumes = provisioner.volume_set.borrow().dynamic.values().map(|volume| dirs.to_stored(volume)).collect();
         manifest::Manifest { node_id: provisioner.node_id.clone(), volumes }.save(&dirs.data);

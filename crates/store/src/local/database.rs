@@ -1,10 +1,13 @@
 //! Tables of serde values in one redb file. A row's key is a pair of strings, and every row carries a checksum.
 
 use super::LocalError;
-use crate::{PAGE_CACHE_BYTES, data_dir::sync_directory, frame, panics::catch_silently};
+use crate::{
+    frame,
+    panics::catch_silently,
+    redb_file::{builder, corruption, create_if_missing},
+};
 use redb::{
-    Builder, Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle,
-    WriteTransaction,
+    Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle, WriteTransaction,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
@@ -39,17 +42,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn open(path: &Path, tables: &[&'static str], added_tables: &[&'static str]) -> Result<Self, LocalError> {
         let io_error = |e: io::Error| LocalError::Open { path: path.to_owned(), cause: Arc::new(e) };
-        if !path.try_exists().map_err(io_error)? {
-            // Initialize under a temporary name, so that a file without a header always means corruption.
-            let temp_path = path.with_extension("redb.new");
-            match std::fs::remove_file(&temp_path) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error(e)),
-                _ => {}
-            }
-            drop(Self::open_verified(path, tables, added_tables, || builder().create(&temp_path))?);
-            std::fs::rename(&temp_path, path).map_err(io_error)?;
-            path.parent().map_or(Ok(()), sync_directory).map_err(io_error)?;
-        }
+        create_if_missing(path, |new| Self::open_verified(path, tables, added_tables, || builder().create(new)).map(drop), io_error)?;
         Self::reopen(path, tables, added_tables)
     }
 
@@ -236,30 +229,15 @@ impl Rows {
     }
 }
 
-fn builder() -> Builder {
-    let mut builder = Builder::new();
-    // Enable redb's integrity check: record checksums identify a corrupt record, but only redb's page checksums detect a missing record or
-    // table.
-    builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
-    builder
-}
-
 fn corrupt(path: &Path, detail: impl Into<String>) -> LocalError {
     LocalError::Corrupt { path: path.to_owned(), detail: detail.into() }
 }
 
 fn open_error(path: &Path, e: DatabaseError) -> LocalError {
-    match e {
-        DatabaseError::DatabaseAlreadyOpen => LocalError::InUse { path: path.to_owned() },
-        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => corrupt(path, e.to_string()),
-        DatabaseError::Storage(redb::StorageError::Corrupted(detail)) => corrupt(path, detail),
-        // redb reports a wrong file header or a truncated file as these I/O errors.
-        DatabaseError::Storage(redb::StorageError::Io(e))
-            if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
-        {
-            corrupt(path, e.to_string())
-        }
-        other => LocalError::Open { path: path.to_owned(), cause: Arc::new(other) },
+    match (corruption(&e), e) {
+        (_, DatabaseError::DatabaseAlreadyOpen) => LocalError::InUse { path: path.to_owned() },
+        (Some(detail), _) => corrupt(path, detail),
+        (None, other) => LocalError::Open { path: path.to_owned(), cause: Arc::new(other) },
     }
 }
 

@@ -2,13 +2,13 @@
 
 use super::{ClusterSwitch, LogError, LogRecord, Position};
 use crate::{
-    Cause, PAGE_CACHE_BYTES,
-    data_dir::sync_directory,
+    Cause,
     fault_injection::{self, Bug},
     frame,
     panics::catch_silently,
+    redb_file::{builder, corruption, create_if_missing},
 };
-use redb::{Builder, Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, Table, TableDefinition, TableError};
+use redb::{Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, Table, TableDefinition, TableError};
 use std::{
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -71,24 +71,11 @@ pub(crate) struct LogFile {
 type BoxedRedbError = Box<redb::Error>;
 
 impl LogFile {
-    /// Opens or creates the file. A new one is initialized under a temporary name, so that a file without a header always means corruption.
+    /// Opens or creates the file.
     pub(crate) fn open(path: &Path) -> Result<(Self, LogMeta), LogError> {
         let io_error = |e: std::io::Error| LogError::Open { path: path.to_owned(), cause: Arc::new(e) };
-        if !path.try_exists().map_err(io_error)? {
-            Self::create(path, io_error)?;
-        }
+        create_if_missing(path, |new| Self::open_verified(path, || builder().create(new)).map(drop), io_error)?;
         Self::open_verified(path, || builder().open(path))
-    }
-
-    fn create(path: &Path, io_error: impl Fn(std::io::Error) -> LogError) -> Result<(), LogError> {
-        let temp_path = path.with_extension("redb.new");
-        match std::fs::remove_file(&temp_path) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io_error(e)),
-            _ => {}
-        }
-        drop(Self::open_verified(path, || builder().create(&temp_path))?);
-        std::fs::rename(&temp_path, path).map_err(&io_error)?;
-        path.parent().map_or(Ok(()), sync_directory).map_err(io_error)
     }
 
     /// Opens or creates the log on any storage backend. `path` is only for messages.
@@ -236,14 +223,6 @@ impl LogFile {
     }
 }
 
-fn builder() -> Builder {
-    let mut builder = Builder::new();
-    // Enable redb's integrity check: record checksums identify a corrupt record, but only redb's page checksums detect a missing record or
-    // table.
-    builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
-    builder
-}
-
 fn apply(
     write: &Write,
     log: &mut Table<'_, u64, &'static [u8]>,
@@ -302,17 +281,10 @@ fn corrupt(path: &Path, detail: impl Into<String>) -> LogError {
 }
 
 fn open_error(path: &Path, e: DatabaseError) -> LogError {
-    match e {
-        DatabaseError::DatabaseAlreadyOpen => LogError::InUse { path: path.to_owned() },
-        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => corrupt(path, e.to_string()),
-        DatabaseError::Storage(redb::StorageError::Corrupted(detail)) => corrupt(path, detail),
-        // redb reports a wrong file header or a truncated file as these I/O errors.
-        DatabaseError::Storage(redb::StorageError::Io(e))
-            if matches!(e.kind(), std::io::ErrorKind::InvalidData | std::io::ErrorKind::UnexpectedEof) =>
-        {
-            corrupt(path, e.to_string())
-        }
-        other => LogError::Open { path: path.to_owned(), cause: Arc::new(other) },
+    match (corruption(&e), e) {
+        (_, DatabaseError::DatabaseAlreadyOpen) => LogError::InUse { path: path.to_owned() },
+        (Some(detail), _) => corrupt(path, detail),
+        (None, other) => LogError::Open { path: path.to_owned(), cause: Arc::new(other) },
     }
 }
 

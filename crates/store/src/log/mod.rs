@@ -23,12 +23,13 @@ use crate::{
     fault_injection::{self, Bug},
 };
 use file::{LogFile, LogMeta, Write};
+use parking_lot::{Mutex, MutexGuard};
 use redb::StorageBackend;
 use std::{
     ops::Range,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::JoinHandle,
@@ -132,7 +133,7 @@ impl LogStore {
     fn start(opened: (LogFile, LogMeta), path: PathBuf, tail_bytes: usize) -> Result<Self, LogError> {
         let (log, writer) = Self::from_file(opened, path.clone(), tail_bytes);
         let thread = writer.spawn().map_err(|e| LogError::Open { path, cause: Arc::new(e) })?;
-        *log.shared.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
+        *log.shared.thread.lock() = Some(thread);
         Ok(log)
     }
 
@@ -341,7 +342,7 @@ impl LogStore {
 
     /// Finishes the queued writes and releases the file. Blocks. Later calls on other clones fail with [`LogError::Closed`].
     pub fn close(&self) {
-        let thread = self.shared.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.shared.thread.lock().take();
         let Some(thread) = thread else { return };
         let mut stop_job = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _permit: None };
         // Spin while the queue is full, until the writer drains it. `blocking_send` would panic on an async runtime thread.
@@ -352,7 +353,7 @@ impl LogStore {
         if thread.join().is_err() {
             tracing::error!(path = %self.shared.path.display(), "the writer of the raft log panicked");
         }
-        self.shared.file.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.shared.file.lock().take();
     }
 
     async fn submit(
@@ -412,11 +413,11 @@ fn ack_early(done: WriteCallback) -> WriteCallback {
 
 impl Shared {
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().expect("invariant: nothing panics while holding the tail lock")
+        self.tail.lock()
     }
 
     fn file(&self) -> Result<Arc<LogFile>, LogError> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let file = self.file.lock().clone();
         file.ok_or_else(|| LogError::Closed { path: self.path.clone() })
     }
 

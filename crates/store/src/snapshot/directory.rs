@@ -1,9 +1,8 @@
 //! The directory operations that snapshots need, as a trait so that tests can substitute a fake.
 
-use crate::data_dir::sync_directory;
 use std::{
     fmt::Debug,
-    fs::{File, OpenOptions},
+    fs::OpenOptions,
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -84,7 +83,7 @@ impl Directory for FsDirectory {
         })
     }
     fn sync_file(&self, name: &str) -> io::Result<()> {
-        File::open(self.path.join(name))?.sync_all()
+        floe_os::sync(self.path.join(name))
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         std::fs::rename(self.path.join(from), self.path.join(to))
@@ -93,7 +92,7 @@ impl Directory for FsDirectory {
         std::fs::remove_file(self.path.join(name))
     }
     fn sync(&self) -> io::Result<()> {
-        sync_directory(&self.path)
+        floe_os::sync(&self.path)
     }
     fn display(&self, name: &str) -> String {
         self.path.join(name).display().to_string()

@@ -18,25 +18,18 @@ const HEAD_BYTES: usize = 8 + 4 + 4 * 8;
 const DIGEST_BYTES: usize = 32;
 
 /// Why a file is not a usable snapshot.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FormatError {
+    #[error("it is not a snapshot file")]
     NotASnapshot,
+    #[error("it has format {0}, but this build reads up to {FORMAT_VERSION}")]
     FutureVersion(u32),
+    #[error("it is shorter than its recorded length")]
     Truncated,
+    #[error("it is longer than its recorded length")]
     TooLong,
+    #[error("its checksum is wrong")]
     WrongDigest,
-}
-
-impl std::fmt::Display for FormatError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            FormatError::NotASnapshot => write!(f, "it is not a snapshot file"),
-            FormatError::FutureVersion(found) => write!(f, "it has format {found}, but this build reads up to {FORMAT_VERSION}"),
-            FormatError::Truncated => write!(f, "it is shorter than its recorded length"),
-            FormatError::TooLong => write!(f, "it is longer than its recorded length"),
-            FormatError::WrongDigest => write!(f, "its checksum is wrong"),
-        }
-    }
 }
 
 pub(crate) fn header(id: SnapshotId, meta: &[u8], body: &[u8]) -> Vec<u8> {

@@ -15,10 +15,8 @@ use crate::{
     fault_injection::{self, Bug},
 };
 use format::{FormatError, Parsed};
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{io, sync::Arc};
 
 /// Number of snapshots kept: the newest, and the previous one in case the newest is corrupt.
 pub const RETAINED_SNAPSHOTS: usize = 2;
@@ -197,7 +195,7 @@ impl SnapshotStore {
     /// # Errors
     /// If a disk operation fails. A failed write leaves the existing snapshots intact, and no partial file.
     pub fn save(&self, id: SnapshotId, meta: &[u8], body: &[u8]) -> Result<SnapshotFile, SnapshotError> {
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         let name = id.file_name();
         let temporary = format!("{name}{TEMP_SUFFIX}");
         self.write(&temporary, &[&format::header(id, meta, body), meta, body])?;
@@ -210,7 +208,7 @@ impl SnapshotStore {
     /// # Errors
     /// If the bytes are not a valid snapshot, or a disk operation fails. Nothing is left behind.
     pub fn stage(&self, bytes: &[u8]) -> Result<SnapshotFile, SnapshotError> {
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         let id = verify(bytes, "from another server")?.id;
         let staged = SnapshotFile { directory: Arc::clone(&self.directory), id, is_staged: true };
         self.write(&staged.name(), &[bytes])?;
@@ -226,7 +224,7 @@ impl SnapshotStore {
         if !file.is_staged {
             return Ok(file.clone());
         }
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         self.publish(&file.name(), file.id)
     }
 
@@ -235,7 +233,7 @@ impl SnapshotStore {
     /// # Errors
     /// If a disk operation fails.
     pub fn discard(&self, staged: &SnapshotFile) -> Result<(), SnapshotError> {
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock();
         let name = staged.name();
         if staged.is_staged && self.names()?.contains(&name) { self.remove(&name) } else { Ok(()) }
     }

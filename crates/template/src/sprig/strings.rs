@@ -5,7 +5,7 @@ use crate::{
     bytes::{from_text, to_text},
     lookup::{expect_args, fail, map, string_arg},
     numbers::integer_arg,
-    text::{self, compile_pattern, hex, unary},
+    text::{self, compile_pattern, unary},
 };
 use gtmpl_ng::{Func, FuncError, Value};
 use regex::Regex;
@@ -33,8 +33,8 @@ pub(super) const ALL: &[(&str, Func)] = &[
     ("sprig_clean", |args| unary("sprig_clean", args, |s| clean(&s))),
     ("sprig_ext", |args| unary("sprig_ext", args, |s| extension(&s))),
     ("sprig_isAbs", |args| Ok(Value::from(string_arg("sprig_isAbs", args, 0)?.starts_with('/')))),
-    ("sprig_sha1sum", |args| unary("sprig_sha1sum", args, |s| hex(&<sha1::Sha1 as sha1::Digest>::digest(from_text(&s))))),
-    ("sprig_sha512sum", |args| unary("sprig_sha512sum", args, |s| hex(&<sha2::Sha512 as sha2::Digest>::digest(from_text(&s))))),
+    ("sprig_sha1sum", |args| unary("sprig_sha1sum", args, |s| hex::encode(<sha1::Sha1 as sha1::Digest>::digest(from_text(&s))))),
+    ("sprig_sha512sum", |args| unary("sprig_sha512sum", args, |s| hex::encode(<sha2::Sha512 as sha2::Digest>::digest(from_text(&s))))),
 ];
 
 /// `trunc COUNT TEXT`: the first bytes, or the last if the count is negative.

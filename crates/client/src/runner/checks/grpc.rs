@@ -1,14 +1,9 @@
 //! The gRPC check: one call of `grpc.health.v1.Health/Check`. Its two messages have one field each, so no protobuf library is needed.
 
-use super::{
-    http::drive,
-    probe::{Connection, Outcome},
-};
+use super::probe::{Connection, Outcome};
 use bytes::Bytes;
 use floe_model::service::{CheckStatus, ServiceCheck};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, client::conn::http2, header};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{Request, Response, Uri};
 
 /// The maximum response size that is read.
 const MAX_RESPONSE_BYTES: usize = 4 << 10;
@@ -19,32 +14,26 @@ const VARINT_FIELD: u8 = 0x08;
 /// Calls the health service at `address`. The check passes only if the status is `SERVING`.
 pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, address: &str) -> Result<Outcome, String> {
     let scheme = if check.grpc_use_tls { "https" } else { "http" };
-    let request = Request::post(format!("{scheme}://{address}/grpc.health.v1.Health/Check"))
-        .header(header::CONTENT_TYPE, "application/grpc")
-        .header(header::TE, "trailers")
-        .body(Full::new(encode(&check.grpc_service)))
-        .map_err(|e| format!("cannot run the check: {e}"))?;
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
-    let serving = drive(connection, exchange(sender, request)).await?;
+    let uri =
+        Uri::try_from(format!("{scheme}://{address}/grpc.health.v1.Health/Check")).map_err(|e| format!("cannot run the check: {e}"))?;
+    let response = floe_https::direct::grpc(stream, Request::post(uri), &encode(&check.grpc_service), MAX_RESPONSE_BYTES).await;
+    let serving = serving_status(&response.map_err(|e| floe_errors::chain(&*e))?)?;
     let status = if serving == "SERVING" { CheckStatus::Passing } else { CheckStatus::Critical };
     Ok(Outcome::new(status, format!("{address} is {serving}")))
 }
 
-async fn exchange(mut sender: http2::SendRequest<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<&'static str, String> {
-    let (head, body) = sender.send_request(request).await.map_err(|e| floe_errors::chain(&e))?.into_parts();
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|e| e.to_string())?;
-    // Fall back to the headers: a call that fails immediately has its status there instead of in the trailers.
-    let field = |name: &str| body.trailers().unwrap_or(&head.headers).get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    match field("grpc-status").as_deref() {
+fn serving_status(response: &Response<Bytes>) -> Result<&'static str, String> {
+    let field = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+    match field("grpc-status") {
         Some("0") => {}
         Some(code) => return Err(format!("gRPC status {code}: {}", field("grpc-message").unwrap_or_default())),
-        None => return Err(format!("not a gRPC response (HTTP {})", head.status.as_u16())),
+        None => return Err(format!("not a gRPC response (HTTP {})", response.status().as_u16())),
     }
-    decode(&body.to_bytes()).ok_or_else(|| "not a gRPC health response".to_owned())
+    decode(response.body()).ok_or_else(|| "not a gRPC health response".to_owned())
 }
 
-/// A framed `HealthCheckRequest`.
-fn encode(service: &str) -> Bytes {
+/// A `HealthCheckRequest`.
+fn encode(service: &str) -> Vec<u8> {
     let mut message = vec![STRING_FIELD];
     let mut length = service.len();
     loop {
@@ -56,8 +45,7 @@ fn encode(service: &str) -> Bytes {
         }
     }
     message.extend(service.as_bytes());
-    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
-    [&[0][..], &length, &message].concat().into()
+    message
 }
 
 /// The status in a framed `HealthCheckResponse`.
@@ -75,8 +63,10 @@ fn decode(frame: &[u8]) -> Option<&'static str> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use http_body_util::BodyExt;
     use http_body_util::StreamBody;
     use hyper::{HeaderMap, Response, body::Frame, body::Incoming, server, service::service_fn};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use std::convert::Infallible;
 
     /// Calls a server for which `up` is serving, `down` is not, and other services are not found.
@@ -108,7 +98,7 @@ mod tests {
 
     #[test]
     fn encodes_long_names_and_rejects_malformed_responses() {
-        assert!(encode(&"x".repeat(300)).starts_with(b"\0\0\0\x01\x2f\x0a\xac\x02x"));
+        assert!(encode(&"x".repeat(300)).starts_with(b"\x0a\xac\x02x"));
         assert_eq!([&b""[..], b"\x01\0\0\0\x02\x08\x01", b"<html>"].map(decode), [None; 3]);
     }
 }

@@ -4,9 +4,8 @@ use super::probe::{Connection, Outcome};
 use bytes::Bytes;
 use floe_model::service::{CheckStatus, ServiceCheck};
 use http_body_util::{BodyExt, Full};
-use hyper::{Request, body::Incoming, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, time::Duration};
+use hyper::{Request, Response, body::Incoming, header};
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
@@ -45,15 +44,13 @@ impl<'a> CheckRequest<'a> {
 
     /// Sends the request. Status 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
     pub(super) async fn send(&self, stream: Box<dyn Connection>, deadline: Instant) -> Result<RequestOutcome<'a>, String> {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
-        let request = self.request()?;
-        let exchange = async {
-            let (head, body) = sender.send_request(request).await.map_err(|e| e.to_string())?.into_parts();
+        let read = |response: Response<Incoming>| async move {
+            let (head, body) = response.into_parts();
             let status_code = head.status.as_u16();
             let location = head.headers.get(header::LOCATION).filter(|_| matches!(status_code, 301..=303 | 307 | 308));
             let output = match location.map(|value| String::from_utf8_lossy(value.as_bytes())) {
                 Some(location) => match self.redirected(status_code, &location) {
-                    Some(next) => return Ok(RequestOutcome::Redirect(next)),
+                    Some(next) => return RequestOutcome::Redirect(next),
                     None => format!("not following the redirect to another server: {location:.512}"),
                 },
                 None => {
@@ -67,9 +64,9 @@ impl<'a> CheckRequest<'a> {
                 429 => CheckStatus::Warning,
                 _ => CheckStatus::Critical,
             };
-            Ok(RequestOutcome::Done(Outcome { status, status_code, output }))
+            RequestOutcome::Done(Outcome { status, status_code, output })
         };
-        drive(connection, exchange).await
+        floe_https::direct::http1(stream, self.request()?, read).await.map_err(|e| e.to_string())
     }
 
     /// Builds the redirected request, or returns `None` if the location is on another server. Another server's response would not reflect
@@ -103,19 +100,6 @@ impl<'a> CheckRequest<'a> {
         let request = Request::builder().method(self.method).uri(&self.path);
         let request = defaults.chain(configured).fold(request, |request, (name, value)| request.header(name, value));
         request.body(Full::new(Bytes::from(self.body.to_owned()))).map_err(|e| format!("cannot run the check: {e}"))
-    }
-}
-
-/// Drives `connection` until `exchange` completes. The end of the connection is ignored here, so that the exchange can read the remaining
-/// data before it notices the end itself.
-pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Output = T>) -> T {
-    let connection = async {
-        drop(connection.await);
-        std::future::pending::<Infallible>().await
-    };
-    tokio::select! {
-        result = exchange => result,
-        never = connection => match never {},
     }
 }
 

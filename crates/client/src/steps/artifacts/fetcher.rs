@@ -14,7 +14,7 @@ use nix::{fcntl::OFlag, sys::stat::Mode};
 use std::{
     fs::{self, File, OpenOptions, Permissions},
     io::Write,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -126,12 +126,9 @@ impl Fetcher {
 
     /// Creates the fetcher's directories and writes its request to a FIFO, so that headers and keys never reach the disk.
     fn prepare(&self) -> std::io::Result<File> {
-        match fs::remove_dir_all(&self.staging_dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        floe_os::remove_dir_all(&self.staging_dir)?;
         for dir in ["", "alloc", "local", "secrets", "tmp"] {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.staging_dir.join(dir))?;
+            floe_os::create_private_dir(self.staging_dir.join(dir))?;
         }
         let path = host_path(&self.staging_dir, REQUEST_PIPE);
         nix::unistd::mkfifo(&path, Mode::S_IRUSR)?;

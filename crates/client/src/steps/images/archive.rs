@@ -9,7 +9,6 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use std::{
     fs::{self, File},
     io::{self, Read},
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
@@ -25,7 +24,7 @@ impl StagedArchive {
         if !metadata.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(staging)?;
+        floe_os::create_private_dir(staging)?;
         let staged = Self(staging.join(uuid::Uuid::new_v4().to_string()));
         io::copy(&mut file.take(metadata.len()), &mut File::create_new(&staged.0)?)?;
         Ok(staged)

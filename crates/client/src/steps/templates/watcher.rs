@@ -24,9 +24,10 @@ use floe_model::{
 };
 use floe_node::{jitter, link::Link};
 use floe_template::Dependency;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -135,7 +136,7 @@ impl Watcher {
         } else if let Err(error) = self.db.write(change).await {
             tracing::error!(alloc = %self.alloc, task = %self.task, %error, "failed to persist template state");
         }
-        self.rendered.lock().unwrap_or_else(PoisonError::into_inner).insert(self.task.clone(), self.record.clone());
+        self.rendered.lock().insert(self.task.clone(), self.record.clone());
     }
 
     /// Watches the templates' dependencies. It is cancelled when the task exits.

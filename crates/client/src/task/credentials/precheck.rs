@@ -8,6 +8,7 @@ use crate::{
     task::spec,
 };
 use floe_api::node::{ActError, ActRequest, TaskAction};
+use floe_errors::Backoff;
 use floe_inputs::{
     values::{MissingReason, Reader, Subscription, Values},
     vault::{Session, SessionState},
@@ -18,9 +19,8 @@ use floe_template::{Dependency, Found, Store};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// The delay before Vault is read again. It doubles up to [`MAX_DELAY`].
-const INITIAL_DELAY: Duration = Duration::from_secs(1);
-const MAX_DELAY: Duration = Duration::from_secs(60);
+/// The delay before Vault is read again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How long a restart waits for Vault, and then for the servers.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shorter than the timeout for connecting to Vault, so that an address that drops packets also counts as hanging.
@@ -37,7 +37,7 @@ pub(crate) struct Sources<'a> {
 /// Waits until the task's secrets have all the keys that it uses. It never gives up, because that would stop the previous allocation.
 pub(crate) async fn wait_for_secrets(sources: Sources<'_>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) {
     let Some((mut subscription, wanted)) = subscribe(sources, alloc, task) else { return };
-    let (mut delay, mut reported) = (INITIAL_DELAY, String::new());
+    let (mut backoff, mut reported) = (BACKOFF, String::new());
     loop {
         let from_vault = read_vault(sources, alloc, task, &wanted).await;
         let mut found = subscription.current_values();
@@ -56,8 +56,8 @@ pub(crate) async fn wait_for_secrets(sources: Sources<'_>, alloc: &Allocation, t
             let error = format!("{reported}. If the previous allocation still runs, it keeps running");
             send(events, Event::PrefetchFailed { task: task.name.clone(), error, is_artifact: false }).await;
         }
-        if tokio::time::timeout(delay, subscription.changed()).await.is_err() {
-            delay = (delay * 2).min(MAX_DELAY);
+        if tokio::time::timeout(backoff.peek(), subscription.changed()).await.is_err() {
+            backoff.advance();
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::{
     events::{Event, TemplateEvent, send},
     task::error::LaunchError,
 };
+use floe_errors::Backoff;
 use floe_inputs::{
     values::{Reader, Values, stores::Failure},
     vault::{self, Session, Token, lease::Lease},
@@ -25,13 +26,13 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 use tokio::sync::{mpsc, watch};
 
 const RECORD_FILE: &str = "tokens.json";
-/// The initial delay after a failure. It doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Nanos = Nanos(250_000_000);
-const MAX_BACKOFF: Nanos = Nanos::from_secs(15);
+/// The delay after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -127,20 +128,19 @@ impl Renewer {
     pub(super) async fn obtain(&mut self) -> Result<(), LaunchError> {
         self.saved.identities.values_mut().for_each(|token| token.lease.make_due(clock::now()));
         self.saved.vault.revalidate(clock::now());
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             match self.renew_tokens().await {
                 Err(Failure::Unavailable(reason)) if !self.has_valid_tokens() => {
                     // Report only from the second failure on, because the first may just be a leader election.
-                    if backoff > INITIAL_BACKOFF {
+                    if backoff != BACKOFF {
                         self.report(format!("Waiting for a token: {reason}")).await;
                     }
                 }
                 Ok(()) | Err(Failure::Unavailable(_)) => return self.store().await,
                 Err(failure) => return Err(LaunchError { message: failure.reason().to_string(), fatal: false }),
             }
-            tokio::time::sleep(backoff.to_std()).await;
-            backoff = next_backoff(backoff);
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 
@@ -152,7 +152,7 @@ impl Renewer {
 
     /// Runs until it is cancelled.
     pub(super) async fn run(mut self, tokens: watch::Sender<Tokens>) {
-        let (mut request_changes, mut backoff) = (self.values.demand(), INITIAL_BACKOFF);
+        let (mut request_changes, mut backoff) = (self.values.demand(), BACKOFF);
         loop {
             let started = clock::now();
             let renewed = self.renew_tokens().await.map_err(|failure| failure.reason().to_string());
@@ -171,8 +171,10 @@ impl Renewer {
             let has_expired = error.is_some() && self.leases(&requests).any(|lease| lease.is_due(now) && lease.is_expired(now));
             self.report_renewal(error).await;
             self.set_condition(Condition::Expired, has_expired.then(|| "A token or lease has expired".to_owned())).await;
-            let retry = (outcome.is_err() || !all_served).then(|| clock::now().plus(backoff));
-            backoff = if retry.is_some() { next_backoff(backoff) } else { INITIAL_BACKOFF };
+            let retry = (outcome.is_err() || !all_served).then(|| clock::now().plus(Nanos::from_std(backoff.advance())));
+            if retry.is_none() {
+                backoff.reset();
+            }
             let wake =
                 self.leases(&requests).filter_map(|lease| lease.due()).filter(|due| retry.is_none() || *due > started).chain(retry).min();
             self.sleep(wake, &mut request_changes, &requests).await;
@@ -313,10 +315,6 @@ impl Renewer {
             send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::TokenError(message))).await;
         }
     }
-}
-
-fn next_backoff(backoff: Nanos) -> Nanos {
-    Nanos(backoff.0 * 2).min(MAX_BACKOFF)
 }
 
 pub(super) async fn sign(link: &Link, reader: &Reader, name: &str) -> Result<String, Failure> {

@@ -5,11 +5,9 @@ use super::{Failure, encode_path, get};
 use crate::settings::StoreSettings;
 use floe_https::service::{Response, Service, ServiceOptions};
 use floe_template::{Found, is_kv2_api_path};
+use parking_lot::Mutex;
 use serde::Deserialize;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Deserialize)]
 struct Envelope<T> {
@@ -36,7 +34,7 @@ pub(super) struct Kv2Mounts(Mutex<Vec<String>>);
 impl Kv2Mounts {
     fn record(&self, mount: Mount, path: &str) {
         let version = mount.options.as_ref().and_then(|options| options.get("version"));
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|old| *old != mount.path && !path.starts_with(old));
         if version.is_some_and(|version| version == "2" || version == 2) {
             known.push(mount.path);
@@ -45,7 +43,7 @@ impl Kv2Mounts {
 
     /// Inserts `data/` after a KV v2 mount point, as `vault kv get` does.
     fn api_path(&self, path: &str) -> String {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         match known.iter().find_map(|mount| Some((mount, path.strip_prefix(mount)?))) {
             Some((mount, relative)) if !is_kv2_api_path(relative) => format!("{mount}data/{relative}"),
             _ => path.to_owned(),
