@@ -7,7 +7,11 @@ use anyhow::{Result, anyhow};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// The crates that are checked.
-pub(crate) const PACKAGES: &[&str] = &["floe-admission", "floe-client", "floe-inputs", "floe-node", "floe-services", "floe-storage"];
+pub(crate) const PACKAGES: &[&str] =
+    &["floe-admission", "floe-client", "floe-inputs", "floe-node", "floe-server", "floe-services", "floe-storage"];
+
+/// Modules on one layer: the first and the others must not import each other.
+const SEPARATE: &[(&str, &str, &[&str])] = &[("floe-server", "controllers", &["http", "rpc"])];
 
 /// The crate root. It counts as importing every module, so using one of its items or re-exports creates a cycle.
 const ROOT: &str = "lib";
@@ -28,9 +32,14 @@ pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a st
         *used = if module == ROOT { modules.clone() } else { used.iter().map(owner).collect() };
         used.remove(module);
     }
-    let cyclic: Vec<&str> = modules.iter().filter(|module| is_in_cycle(&imports, module)).map(String::as_str).collect();
+    let cyclic: Vec<&str> = modules.iter().filter(|module| reaches(&imports, module, module)).map(String::as_str).collect();
     let violation = format!("{package}: these modules import each other in a circle: {}", cyclic.join(", "));
-    Ok((!cyclic.is_empty()).then_some(violation).into_iter().collect())
+    let mut violations = Vec::from_iter((!cyclic.is_empty()).then_some(violation));
+    for (_, one, others) in SEPARATE.iter().filter(|(name, ..)| *name == package) {
+        let linked = others.iter().filter(|other| reaches(&imports, one, other) || reaches(&imports, other, one));
+        violations.extend(linked.map(|other| format!("{package}: {one} and {other} must not import each other")));
+    }
+    Ok(violations)
 }
 
 /// Adds to `names` the segment that follows the root in each path that starts with one of `roots`, such as `a` in `crate::a::B`.
@@ -55,18 +64,25 @@ fn collect_imports(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<Str
     }
 }
 
-fn is_in_cycle(imports: &BTreeMap<String, BTreeSet<String>>, module: &String) -> bool {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![module]);
+fn reaches(imports: &BTreeMap<String, BTreeSet<String>>, from: &str, to: &str) -> bool {
+    let (mut seen, mut pending) = (BTreeSet::new(), vec![from]);
     while let Some(next) = pending.pop() {
-        pending.extend(imports.get(next).into_iter().flatten().filter(|used| seen.insert(*used)));
+        pending.extend(imports.get(next).into_iter().flatten().map(String::as_str).filter(|used| seen.insert(*used)));
     }
-    seen.contains(module)
+    seen.contains(to)
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn controllers_cannot_reach_the_endpoints() {
+        let with = |text| check("floe-server", [("controllers/a.rs", text), ("b.rs", "use crate::http;"), ("http.rs", "")]).unwrap();
+        assert_eq!(with(""), [""; 0]);
+        assert_eq!(with("use crate::b;"), ["floe-server: controllers and http must not import each other"]);
+    }
 
     #[test]
     fn cycles_are_reported() {

@@ -28,7 +28,7 @@ const LOCAL_ROOTS: &[&str] = &[
     "storage/src/operations/swap.rs",
     "storage/src/transfer/journal.rs",
     "cli/src/commands/connect/store.rs",
-    "server/src/federation/protocol.rs",
+    "server/src/core/federation/protocol.rs",
 ];
 
 /// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized. Replacements apply in

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     sync::{
         Arc,
@@ -41,7 +41,7 @@ impl AuditLog {
     /// If the file cannot be opened.
     pub fn open(config: AuditConfig) -> io::Result<Self> {
         if let Some(directory) = config.path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+            floe_os::create_private_dir(directory)?;
         }
         config.open()?;
         let ((queue, records), lost) = (mpsc::sync_channel(QUEUE_CAPACITY), Arc::<AtomicU64>::default());

@@ -5,8 +5,9 @@
 
 use floe_model::Nanos;
 use floe_rpc::Stream;
+use parking_lot::Mutex;
 use std::{
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 use tokio::runtime::{Builder, Runtime};
@@ -19,7 +20,7 @@ static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         built.inspect_err(|error| tracing::warn!(%error, "failed to start threads for clients; they share those of Raft")).ok()?;
     runtime.spawn(async {
         loop {
-            *PROBE_DUE.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + PROBE_INTERVAL);
+            *PROBE_DUE.lock() = Some(Instant::now() + PROBE_INTERVAL);
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
     });
@@ -32,7 +33,7 @@ static PROBE_DUE: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// How long a ready task has been waiting for the runtime. Zero if the runtime was never started.
 pub(crate) fn lag() -> Nanos {
-    PROBE_DUE.lock().unwrap_or_else(PoisonError::into_inner).map_or(Nanos::ZERO, |due| Nanos::from_std(due.elapsed()))
+    PROBE_DUE.lock().map_or(Nanos::ZERO, |due| Nanos::from_std(due.elapsed()))
 }
 
 /// Runs `serve` on the clients' runtime, until it ends or this future is dropped.
@@ -89,7 +90,7 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(10));
             }
         };
-        wait_until("the probe never ran", &|| PROBE_DUE.lock().expect("lock").is_some());
+        wait_until("the probe never ran", &|| PROBE_DUE.lock().is_some());
         let block_thread = |_| {
             let (release, released) = mpsc::channel::<()>();
             runtime.spawn(async move { released.recv() });

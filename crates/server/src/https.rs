@@ -1,16 +1,12 @@
 //! HTTPS without an operator-supplied certificate: the cluster CA signs a certificate for whichever name a client connects to. A client
 //! that trusts the CA (`floe operator ca cert`) thus knows that it has reached a server of this cluster.
 
-use crate::Server;
+use crate::core::Server;
 use floe_model::{Nanos, Timestamp};
 use floe_pki::{Fingerprint, ServerConfig};
 use floe_rpc::TlsSelector;
-use std::{
-    collections::BTreeMap,
-    io,
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, net::IpAddr, sync::Arc};
 
 /// Validity period of an issued certificate.
 const LIFETIME: Nanos = Nanos::from_hours(30 * 24);
@@ -35,7 +31,7 @@ pub fn from_cluster_ca(server: &Server, advertised: Option<IpAddr>) -> TlsSelect
         let ca = server.join_handler().and_then(|handler| handler.signer(&server.view()).ok());
         let ca = ca.ok_or_else(|| io::Error::other("this server has no signing CA"))?;
         let (fingerprint, now) = (ca.fingerprint(), server.now());
-        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = cache.lock();
         if let Some((issuer, issued, config)) = cache.get(&names)
             && *issuer == fingerprint
             && (*issued..issued.plus(RENEW_AFTER)).contains(&now)

@@ -1,11 +1,12 @@
 //! TCP listeners: HTTP/1 and HTTP/2 on one port, in plaintext or over TLS, with header limits and graceful shutdown.
 
 mod activity;
+pub(crate) mod region;
 mod slots;
 mod socket;
 mod upload;
 
-use crate::{client_runtime, federation};
+use crate::client_runtime;
 pub(crate) use activity::Activity;
 use activity::WatchedBody;
 use axum::{
@@ -133,7 +134,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
 
 /// As [`serve`], for a server's RPC port. While there are other servers, new connections from clients get a runtime of their own. A single
 /// server has no Raft heartbeats to protect, and under load the second runtime gets too little CPU time for the nodes' heartbeats.
-pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, server: &crate::Server) -> Serving {
+pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, server: &crate::core::Server) -> Serving {
     serve_on(listener, router, acceptor, Some(server.consensus().clone()))
 }
 
@@ -169,7 +170,7 @@ fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, consensus: O
                 let serve = async {
                     let accepted = stop.run_until_cancelled(handshake(stream, &acceptor, &activity)).await.flatten();
                     let Some((stream, caller)) = accepted else { return };
-                    let region = acceptor.is_for_regions().then(|| Arc::new(federation::Connection::new(stream.peer_certificates())));
+                    let region = acceptor.is_for_regions().then(|| Arc::new(region::Connection::new(stream.peer_certificates())));
                     let is_client = matches!(&caller, Caller::Member(member) if member.role == floe_pki::Role::Client);
                     let (stopping, activity) = (Stopping(stop.clone()), activity.clone());
                     let run = move |stream| connection(stream, (caller, peer, region), router, stopping, activity);
@@ -213,7 +214,7 @@ async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activ
 }
 
 /// Who is at the other end of a connection. The last part is set on the federation port.
-type Origin = (Caller, Peer, Option<Arc<federation::Connection>>);
+type Origin = (Caller, Peer, Option<Arc<region::Connection>>);
 
 async fn connection(stream: Stream, (caller, peer, region): Origin, router: Router, stopping: Stopping, activity: Arc<Activity>) {
     let mut builder = Builder::new(TokioExecutor::new());

@@ -2,7 +2,8 @@
 
 use floe_pki::{Ca, Fingerprint};
 use floe_state::State;
-use std::sync::{Arc, PoisonError, RwLock};
+use parking_lot::RwLock;
+use std::sync::Arc;
 
 /// Writes a CA to this server's disk.
 type Persist = Box<dyn Fn(&Ca) -> Result<(), String> + Send + Sync>;
@@ -34,7 +35,7 @@ impl Signers {
 
     /// Returns all CAs.
     pub fn all(&self) -> Vec<Arc<Ca>> {
-        self.0.cas.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.cas.read().clone()
     }
 
     /// Persists a CA, then adds it.
@@ -43,7 +44,7 @@ impl Signers {
     /// If it could not be persisted.
     pub fn add(&self, ca: Ca) -> Result<(), String> {
         (self.0.persist)(&ca)?;
-        self.0.cas.write().unwrap_or_else(PoisonError::into_inner).push(Arc::new(ca));
+        self.0.cas.write().push(Arc::new(ca));
         Ok(())
     }
 
@@ -51,7 +52,7 @@ impl Signers {
     /// stays: it may belong to a rotation that this server has just started, and be the only copy.
     pub fn retire(&self, trusted: &[Vec<u8>], wanted: &[Vec<u8>]) {
         let retired: Vec<Fingerprint> = trusted.iter().filter(|der| !wanted.contains(der)).map(|der| Fingerprint::of(der)).collect();
-        self.0.cas.write().unwrap_or_else(PoisonError::into_inner).retain(|ca| !retired.contains(&ca.fingerprint()));
+        self.0.cas.write().retain(|ca| !retired.contains(&ca.fingerprint()));
     }
 
     /// Returns the current signing CA, if this server already has its key.

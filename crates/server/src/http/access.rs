@@ -20,7 +20,7 @@ use super::{
     regions::RegionCaller,
     reply::Failure,
 };
-use crate::{Server, serve::Peer};
+use crate::{core::Server, serve::Peer};
 use axum::{
     extract::Request,
     http::{HeaderMap, StatusCode, header},
@@ -59,7 +59,7 @@ pub struct AccessControl {
     /// Whether the metrics of jobs and allocations may be read without a token.
     pub public_workload_metrics: bool,
     /// Where writes and denials are recorded.
-    pub audit: Option<crate::AuditLog>,
+    pub audit: Option<crate::audit::AuditLog>,
 }
 
 impl AccessControl {

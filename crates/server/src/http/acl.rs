@@ -7,6 +7,7 @@ use super::{
     reply::{Failure, Reply},
     shared_objects::{check_may_be_global, listed},
 };
+use crate::core::events::to_api_token;
 use axum::http::StatusCode;
 use floe_api::types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclRoleLink, AclToken};
 use floe_jobspec::{Format, ParseInput, parse_policy};
@@ -52,12 +53,6 @@ pub(super) fn path_id(path: String, body: String) -> Result<String, Failure> {
         return Err(Failure::bad(format!("{path:?} in the path does not match {body:?} in the body")));
     }
     Ok(path.max(body))
-}
-
-/// Converts a token to its API form, with the names of its roles. Deleted roles are left out.
-pub(crate) fn to_api_token(state: &State, token: &Token) -> AclToken {
-    let roles = token.roles.iter().filter_map(|id| state.role(id)).map(|role| serde_json::json!({"ID": role.id, "Name": role.name}));
-    AclToken { roles: roles.collect(), ..AclToken::from(token) }
 }
 
 pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -197,7 +192,7 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
         given => given.parse().map_err(|_| Failure::bad("invalid acl token"))?,
     };
     let (name, created) = ("Bootstrap Token".to_owned(), ctx.server()?.now());
-    let global = crate::federation::replication::upstream(ctx.server()?).is_none();
+    let global = crate::core::federation::replication::upstream(ctx.server()?).is_none();
     let token = Token { name, kind: TokenKind::Management, global, created, ..Token::default() };
     create(ctx, token, secret, AclChange::Bootstrap).await
 }

@@ -6,7 +6,7 @@ use floe_admission::{Cluster, Operation, Rejection, Request, VariableAccess};
 use floe_model::{Job, Variable, acl::Capability, ids::DEFAULT_NAMESPACE, variable};
 use floe_state::State;
 
-impl crate::Server {
+impl crate::core::Server {
     /// The names of a variable's items; `None` if this server cannot decrypt it.
     pub(crate) fn variable_keys(&self, row: &Variable) -> Option<std::collections::BTreeSet<String>> {
         let plaintext = self.root_keys().get(&row.items.key)?.decrypt(&row.key.context(), &row.items).ok()?;
@@ -58,12 +58,12 @@ impl Ctx {
             now: server.now(),
             region: &server.config().region,
             issuer: &server.config().issuer,
-            keyring_problem: server.keks().is_none().then_some(crate::keyring::NO_KEK),
+            keyring_problem: server.keks().is_none().then_some(crate::core::keyring::NO_KEK),
             is_management: self.agent.access.is_enabled() && self.principal.is_operator(),
             has_backup_repository: server.backups().repository().is_some(),
             variables: VariableAccess { has_acls: self.agent.access.is_enabled(), keys: if sees_keys { Some(&keys) } else { None } },
             ingress_warnings: &|| server.ingress_warnings(state),
-            server_api: &|| crate::agent_services::server_api(server),
+            server_api: &|| crate::core::agent_services::server_api(server),
         };
         Ok(run(&cluster))
     }

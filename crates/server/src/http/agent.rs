@@ -5,20 +5,20 @@ use super::{
     regions::members::{region_names, remote_members},
     reply::{Failure, Reply},
 };
-use crate::server::Server;
+use crate::core::Server;
 use axum::http::{Method, StatusCode};
 use floe_api::types::{AgentHealth, AgentMember, AgentSelf, PartHealth, ServerMembers};
 use floe_consensus::Server as Peer;
 use floe_control::autopilot::Health;
 use floe_model::StringMap;
 use floe_pki::ClockLag;
-use std::{collections::BTreeMap, sync::PoisonError};
+use std::collections::BTreeMap;
 
 pub(super) fn leader(ctx: &Ctx) -> Result<Reply, Failure> {
     let status = ctx.server()?.consensus().status();
     match status.leader {
         Some(leader) => Reply::plain(&leader.address.rpc),
-        None => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader")),
+        None => Err(Failure::internal("No cluster leader")),
     }
 }
 
@@ -177,7 +177,7 @@ pub(super) async fn about(ctx: &Ctx) -> Result<Reply, Failure> {
         "floe".to_owned(),
         StringMap::from([entry("server", ctx.agent.server.is_some().to_string()), entry("version", ctx.agent.version.to_owned())]),
     );
-    let mut about = AgentSelf { config: ctx.agent.config.read().unwrap_or_else(PoisonError::into_inner).clone(), ..AgentSelf::default() };
+    let mut about = AgentSelf { config: ctx.agent.config.read().clone(), ..AgentSelf::default() };
     if let Some(server) = &ctx.agent.server {
         let status = server.consensus().status();
         if let Some(me) = status.peers.iter().find(|p| p.server.id == status.id) {

@@ -5,13 +5,12 @@ use super::{
     access::{Principal, TargetNamespace},
     regions::RegionCaller,
 };
-use crate::{AuditLog, serve::Peer};
+use crate::{audit::AuditLog, serve::Peer};
 use axum::{extract::Request, http::StatusCode};
 use floe_api::{Method, Route};
 use floe_model::{Timestamp, wire};
 use floe_rpc::Caller;
 use serde_json::{Map, Value, json};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum length of caller-supplied text in one field.
 const MAX_FIELD_CHARS: usize = 512;
@@ -140,7 +139,7 @@ impl Drop for Record {
         if let Some(log) = self.log.clone().filter(|_| self.should_log) {
             let namespace = self.namespace.clone();
             self.set("namespace", namespace.get());
-            let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+            let nanos = floe_os::unix_time().as_nanos();
             self.fields.insert("time".to_owned(), json!(Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX))));
             log.record(std::mem::take(&mut self.fields).into());
         }

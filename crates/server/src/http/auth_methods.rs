@@ -6,9 +6,11 @@ use super::{
     page::{Key, Order, Row},
     reply::{Failure, Reply},
     shared_objects::{check_may_be_global, listed},
-    variables,
 };
-use crate::sso::{binding, jwt, provider};
+use crate::core::{
+    sso::{binding, jwt, provider},
+    variables::encrypt,
+};
 use floe_api::types::AuthMethodListStub;
 use floe_model::{
     StringMap,
@@ -95,7 +97,7 @@ pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         "" | REDACTED_SECRET => None,
         _ => {
             let secret = std::mem::replace(&mut method.config.client_secret, REDACTED_SECRET.to_owned());
-            Some(variables::encrypt(server, &key, &StringMap::from([("secret".to_owned(), secret)])).await?)
+            Some(encrypt(server, &key, &StringMap::from([("secret".to_owned(), secret)])).await?)
         }
     };
     let (index, _) = ctx.change_auth(AuthChange::PutMethod(Box::new(method), secret)).await?;

@@ -4,8 +4,7 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use crate::rpc::{CA_LIFETIME, JoinHandler};
-use axum::http::StatusCode;
+use crate::core::join::{CA_LIFETIME, JoinHandler};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::types::{AuthorityReply, AuthorityStatus, PendingAgent};
 use floe_control::rotation::pending;
@@ -18,7 +17,7 @@ fn join_handler(ctx: &Ctx) -> Result<&JoinHandler, Failure> {
 }
 
 async fn latest_state(ctx: &Ctx) -> Result<State, Failure> {
-    let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
+    let read_failed = |e: floe_consensus::ReadError| Failure::internal(e);
     ctx.server()?.consensus().linearizable().await.map_err(read_failed)
 }
 
@@ -44,7 +43,7 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let cas = handler.ca_certificates(&state);
     let described = cas.iter().enumerate().map(|(position, der)| describe(handler, der, position == 0)).collect::<Result<_, _>>();
-    let cas = described.map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e))?;
+    let cas = described.map_err(Failure::internal)?;
     let begun = rotation.map(|rotation| rotation.begun).unwrap_or_default();
     Reply::plain(&AuthorityReply { step: step.to_owned(), begun, authorities: cas, pending: pending.collect() })
 }
@@ -98,7 +97,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
         (false, true) => Command::CancelRotation { round: in_progress.ok_or_else(no_rotation)?.round },
         (false, false) if in_progress.is_some() => return Err(Failure::bad(floe_state::command::Refusal::RotationUnderWay)),
         (false, false) => {
-            let internal = |e: String| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e);
+            let internal = |e: String| Failure::internal(e);
             let current = handler.signer(&state).map_err(|(_, message)| internal(message))?;
             let next = Ca::create(current.cluster(), server.now(), CA_LIFETIME).map_err(|e| internal(e.to_string()))?;
             let command = Command::BeginRotation { present: current.certificate().to_vec(), next: next.certificate().to_vec() };

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A read that may have to wait.
 struct BlockingQuery<'s> {
-    server: &'s crate::Server,
+    server: &'s crate::core::Server,
     min_index: u64,
     /// Whether this server's copy of the state is current enough.
     is_local: bool,
@@ -132,12 +132,12 @@ impl Ctx {
 
 /// A random duration of up to a sixteenth of `wait`.
 fn jitter(wait: Duration) -> Duration {
-    let share = u32::try_from(crate::leader::seed().0 % 1024).unwrap_or(0);
+    let share = u32::try_from(crate::core::leader::seed().0 % 1024).unwrap_or(0);
     wait / 16 / 1024 * share
 }
 
-pub(super) async fn linearizable(server: &crate::Server) -> Result<State, Failure> {
-    server.consensus().linearizable().await.map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))
+pub(super) async fn linearizable(server: &crate::core::Server) -> Result<State, Failure> {
+    server.consensus().linearizable().await.map_err(Failure::internal)
 }
 
 pub(super) fn stopping() -> Failure {

@@ -37,13 +37,13 @@ pub(super) async fn own_tags(agent: &Agent) -> StringMap {
     tags.insert("build".to_owned(), agent.version.to_owned());
     if let Some(server) = &agent.server {
         tags.insert("revision".to_owned(), server.config().revision.to_owned());
-        let data_dir = agent.config.read().ok().and_then(|config| Some(config.get("DataDir")?.as_str()?.to_owned()));
-        tags.extend(crate::problems::probe::own_tags(server, data_dir).await);
+        let data_dir = agent.config.read().get("DataDir").and_then(|dir| Some(dir.as_str()?.to_owned()));
+        tags.extend(crate::core::problems::tags::own_tags(server, data_dir).await);
         tags.insert(CLOCK_TAG.to_owned(), server.now().0.to_string());
         let oldest = server.snapshots().into_iter().map(|(_, status)| status.last.map_or(0, |last| last.0)).min();
         tags.extend(oldest.map(|time| (SNAPSHOT_TAG.to_owned(), time.to_string())));
         let mut warnings = server.ingress_warnings(&server.view());
-        warnings.extend(server.floating_ip_status().warnings().cloned());
+        warnings.extend(server.observed().floating_ip.lock().warnings().cloned());
         tags.extend((!warnings.is_empty()).then(|| (INGRESS_WARNINGS_TAG.to_owned(), warnings.join("\n"))));
     }
     tags

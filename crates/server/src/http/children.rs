@@ -5,8 +5,7 @@ use super::{
     blocking::linearizable,
     reply::{Failure, Reply},
 };
-use crate::ServerError;
-use axum::http::StatusCode;
+use crate::core::ServerError;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_admission::Operation;
 use floe_api::types::{JobDispatchRequest, JobDispatchResponse, PeriodicStatus};
@@ -98,7 +97,7 @@ async fn launch(ctx: &Ctx, id: &str, cause: LaunchCause) -> Result<Reply, Failur
     // Propose a dispatch directly, because its idempotency token is stored in the child job.
     let (index, outcome) = if is_dispatch { server.propose(command).await? } else { ctx.write(command).await? };
     let Outcome::Child { id, eval_id, create_index } = outcome else {
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a launch: {outcome:?}")));
+        return Err(Failure::internal(format!("unexpected outcome of a launch: {outcome:?}")));
     };
     let eval_create_index = if eval_id.is_empty() { 0 } else { create_index };
     Reply::written(&JobDispatchResponse { dispatched_job_id: id, eval_id, eval_create_index, job_create_index: create_index, index }, index)

@@ -5,8 +5,8 @@ use super::{
     nulls::Nulls,
     reply::{Failure, Format, Meta, Reply},
 };
-use crate::agent_services;
-use axum::http::{StatusCode, Uri};
+use crate::core::agent_services;
+use axum::http::Uri;
 use floe_api::{
     INDEX_HEADER, KNOWN_LEADER_HEADER, LAST_CONTACT_HEADER, Route,
     types::consul::{ConsulCatalogEntry, ConsulCheck, ConsulHealthEntry, ConsulServices},
@@ -114,7 +114,7 @@ fn datacenter<'a>(state: &State, requested: Option<&'a str>) -> Result<Option<&'
         Some(name) if state.nodes().any(|node| node.datacenter == name) => Ok(Some(name)),
         Some(DEFAULT_DATACENTER) => Ok(None),
         // Consul clients match on this text.
-        Some(name) => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("No path to datacenter: no node is in {name:?}"))),
+        Some(name) => Err(Failure::internal(format!("No path to datacenter: no node is in {name:?}"))),
     }
 }
 

@@ -6,7 +6,7 @@ use super::{
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
-use crate::server::{
+use crate::core::{
     Server,
     events::{Event, Item, Reader, Selection, Start},
 };

@@ -38,7 +38,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::io::StreamReader;
 
@@ -260,15 +260,15 @@ async fn relay(socket: Socket, input_tx: mpsc::Sender<ExecInput>, output: Output
 /// The time since which the user has been silent. `None` while input waits for the process: that may take arbitrarily long, and the socket
 /// is not read meanwhile.
 #[derive(Default)]
-struct IdleTimer(std::sync::Mutex<Option<Instant>>);
+struct IdleTimer(parking_lot::Mutex<Option<Instant>>);
 
 impl IdleTimer {
     fn set(&self, since: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        *self.0.lock() = since;
     }
     /// Resolves when the user has been silent for too long.
     async fn expired(&self) {
-        while self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|since| since.elapsed() <= IDLE_TIMEOUT) {
+        while self.0.lock().is_none_or(|since| since.elapsed() <= IDLE_TIMEOUT) {
             tokio::time::sleep(PING_INTERVAL).await;
         }
     }
@@ -330,10 +330,10 @@ mod tests {
         let idle = IdleTimer::default();
         let mut forwarding = std::pin::pin!(forward_input(stream::iter([input(), input()]).chain(stream::pending()), input_tx, &idle));
         assert!(futures::poll!(forwarding.as_mut()).is_pending());
-        assert_eq!(*idle.0.lock().unwrap(), None, "the idle timer pauses while the socket is not read");
+        assert_eq!(*idle.0.lock(), None, "the idle timer pauses while the socket is not read");
         assert!(input_rx.recv().await.is_some());
         assert!(futures::poll!(forwarding.as_mut()).is_pending());
-        assert!(idle.0.lock().unwrap().is_some(), "the idle timer resumes once all input is forwarded");
+        assert!(idle.0.lock().is_some(), "the idle timer resumes once all input is forwarded");
     }
 
     #[tokio::test]

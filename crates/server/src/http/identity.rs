@@ -6,7 +6,7 @@ use super::{
     blocking::linearizable,
     reply::{Failure, Reply},
 };
-use crate::Server;
+use crate::core::Server;
 use axum::http::{HeaderMap, StatusCode};
 use floe_api::{
     Route,

@@ -8,7 +8,6 @@ use super::{
     reply::{Failure, Reply},
     write_namespace,
 };
-use axum::http::StatusCode;
 use floe_admission::{Operation, Rejection};
 use floe_api::types::{
     JobDeregisterResponse, JobListStub, JobRegisterRequest, JobRegisterResponse, JobValidateRequest, JobValidateResponse,
@@ -162,7 +161,7 @@ fn scaled_count_warnings(requested: &Job, state: &State) -> Vec<String> {
 pub(crate) fn job_outcome(outcome: Outcome) -> Result<(EvalId, u64), Failure> {
     match outcome {
         Outcome::Job { eval_id, job_modify_index } => Ok((eval_id, job_modify_index)),
-        other => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a job update: {other:?}"))),
+        other => Err(Failure::internal(format!("unexpected outcome of a job update: {other:?}"))),
     }
 }
 

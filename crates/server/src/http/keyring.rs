@@ -4,8 +4,7 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use crate::keyring::{self, KeyringError, NO_KEK};
-use axum::http::StatusCode;
+use crate::core::keyring::{self, KeyringError, NO_KEK};
 use floe_api::types::{KeyringRotateResponse, RootKeyMeta};
 use floe_model::{
     Nanos, Timestamp,
@@ -56,7 +55,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let activation = activation(ctx)?;
     // Catch up first, so that this server's view of the active key is current.
-    let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
+    let read_failed = |e: floe_consensus::ReadError| Failure::internal(e);
     server.consensus().linearizable().await.map_err(read_failed)?;
     let chosen = signing_algorithm(ctx, server.view().cluster_version())?;
     if activation == Activation::Full {
@@ -121,6 +120,6 @@ fn failure(error: KeyringError) -> Failure {
     match error {
         KeyringError::Propose(error) => error.into(),
         KeyringError::NoKek => Failure::bad(error),
-        other => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, other.to_string()),
+        other => Failure::internal(other),
     }
 }

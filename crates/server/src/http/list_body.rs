@@ -61,7 +61,7 @@ impl Sender {
 
 impl Receiver {
     pub(super) async fn next(&mut self) -> Result<Chunk, Failure> {
-        self.0.recv().await.unwrap_or_else(|| Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "the list is incomplete")))
+        self.0.recv().await.unwrap_or_else(|| Err(Failure::internal("the list is incomplete")))
     }
 
     /// Joins the first chunk's rows and those of all later chunks into one array.

@@ -5,6 +5,7 @@ use super::{
     reply::{Failure, Reply},
     variables,
 };
+use crate::core::variables::encrypt;
 use floe_api::types::{VariableLock, VariableMetadata};
 use floe_model::{Nanos, StringMap, Timestamp, Value, VariableKey, acl::TextDuration, variable::check_items, wire};
 use floe_state::{
@@ -87,7 +88,7 @@ pub(super) async fn operate(
             if !keeps_items {
                 check_items(&items).map_err(Failure::bad)?;
             }
-            let (response, encrypted) = (to_api_lock(&lock), variables::encrypt(server, &key, &items).await?);
+            let (response, encrypted) = (to_api_lock(&lock), encrypt(server, &key, &items).await?);
             variables::commit(ctx, command(LockChange::Acquire { lock, items: encrypted, keeps_items }), key, items, Some(response)).await
         }
         _ if lock.id.is_empty() => Err(Failure::bad("Lock.ID is missing: use the one that lock-acquire returned")),

@@ -9,12 +9,14 @@ use super::{
     reply::{Failure, Reply},
     shared_objects::{check_may_be_global, issues_global_tokens},
 };
-use crate::federation::replication;
-use crate::sso::{
-    binding::Identity,
-    jwt::{self, Rejection},
-    provider::{MAX_AGE, MIN_AGE, Provider, UserInfo, check_url},
-    redemption::{self, AuthorizationCode, ProviderTokens, RedeemError},
+use crate::core::{
+    federation::replication,
+    sso::{
+        binding::Identity,
+        jwt::{self, Rejection},
+        provider::{MAX_AGE, MIN_AGE, Provider, UserInfo, check_url},
+        redemption::{self, AuthorizationCode, ProviderTokens, RedeemError},
+    },
 };
 use axum::http::StatusCode;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
@@ -98,7 +100,7 @@ impl<'c> Login<'c> {
         };
         redeemed.map_err(|error| match error {
             RedeemError::Rejected(reason) => rejected(reason),
-            RedeemError::Unavailable(reason) => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason),
+            RedeemError::Unavailable(reason) => Failure::internal(reason),
         })
     }
 

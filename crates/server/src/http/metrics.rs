@@ -6,14 +6,8 @@ use super::{
     page::run_blocking,
     reply::{Failure, Reply},
 };
-use crate::{
-    backup::SnapshotStatus,
-    controller::{Context, status::Status},
-};
-use axum::{
-    http::{StatusCode, header},
-    response::IntoResponse,
-};
+use crate::core::{backup::SnapshotStatus, supervisor::Status};
+use axum::{http::header, response::IntoResponse};
 use floe_api::node::Sample;
 use floe_model::{
     JobStatus, Namespace, NodeStatus, Timestamp,
@@ -95,10 +89,9 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         samples.extend(node.usage_samples(&is_visible).await);
     }
     if !is_prometheus {
-        return run_blocking(|| Reply::plain(&render_json(samples, ctx.agent.server.as_ref().map(crate::Server::writes))));
+        return run_blocking(|| Reply::plain(&render_json(samples, ctx.agent.server.as_ref().map(crate::core::Server::writes))));
     }
-    let text = run_blocking(|| render_prometheus(samples))
-        .map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("write metrics: {e}")))?;
+    let text = run_blocking(|| render_prometheus(samples)).map_err(|e| Failure::internal(format!("write metrics: {e}")))?;
     Ok(Reply::Raw(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()))
 }
 
@@ -214,9 +207,9 @@ fn dotted_name(name: &str) -> String {
 }
 
 /// The JSON form. Every metric is a gauge, and writes also appear as a counter and a timer, both since the agent started.
-fn render_json(samples: Vec<Sample>, writes: Option<crate::server::WriteStats>) -> serde_json::Value {
+fn render_json(samples: Vec<Sample>, writes: Option<crate::core::server::WriteStats>) -> serde_json::Value {
     let gauge = |s: Sample| json!({ "Name": dotted_name(s.name), "Value": s.value, "Labels": BTreeMap::from_iter(s.labels) });
-    let now = Timestamp(floe_model::Nanos::from_std(std::time::UNIX_EPOCH.elapsed().unwrap_or_default()).0);
+    let now = Timestamp(floe_os::unix_nanos());
     let gauges: Vec<_> = samples.into_iter().map(gauge).collect();
     let aggregate = |name: &str, count: u64, sum: f64| json!({"Name": name, "Count": count, "Sum": sum, "Mean": sum / count.max(1) as f64, "Labels": {}});
     let counters = Vec::from_iter(writes.map(|writes| aggregate("nomad.raft.apply", writes.count, writes.count as f64)));

@@ -25,6 +25,7 @@ mod consul_api;
 mod csi;
 mod dependencies;
 mod deployments;
+mod environment;
 mod eval_admin;
 mod evals;
 mod events;
@@ -86,8 +87,8 @@ mod workers;
 mod write_namespace;
 
 use crate::{
+    core::{Server, ServerError},
     reload::Reloads,
-    server::{Server, ServerError},
 };
 pub use access::AccessControl;
 use access::{Principal, RequestCredentials, TargetNamespace, required_permission};
@@ -108,10 +109,11 @@ use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
 use nulls::Nulls;
+use parking_lot::RwLock;
 use regions::{RegionCaller, Routed};
 use reply::{Failure, Format, Reply};
 use std::{
-    sync::{Arc, OnceLock, RwLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tower_http::compression::{
@@ -121,10 +123,9 @@ use tower_http::compression::{
 
 pub use browser::refuse_browsers;
 pub use consul_api::ConsulApi;
-pub(crate) use plan::MAX_PLANS;
+pub(crate) use environment::execute;
 pub use task_api::serve_task;
 pub use ui::{install_ui, user_router};
-pub(crate) use variables::{read_items, store_items};
 pub use waiting::waiting_router;
 
 /// The parts of an agent that serve requests.

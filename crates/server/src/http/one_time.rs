@@ -43,7 +43,7 @@ pub(super) async fn create(ctx: &Ctx) -> Result<Reply, Failure> {
             let (created, name) = (server.now(), format!("session of root on {}", server.config().name));
             let (accessor, expires) = (Uuid::new_v4().to_string(), Some(created.plus(ROOT_SESSION_TTL)));
             // Root on the authoritative region may act in the others, so its session can too.
-            let global = crate::federation::replication::is_authoritative(server);
+            let global = crate::core::federation::replication::is_authoritative(server);
             let token = Token { accessor, name, kind: TokenKind::Management, global, created, expires, ..Token::default() };
             let token = acl::store(ctx, token, Uuid::new_v4(), |token| Command::Acl(Box::new(AclChange::CreateToken(token)))).await?;
             (token.accessor_id, token.secret_id)
@@ -67,5 +67,8 @@ pub(super) async fn exchange(ctx: &Ctx) -> Result<Reply, Failure> {
     let secret_id = mask(&row.masked_secret, &secret).ok_or_else(invalid)?;
     let token = state.token_by_hash(&hash(&secret_id)).filter(|token| !token.is_expired(now)).ok_or_else(invalid)?;
     let (index, _) = ctx.change_auth(AuthChange::UseOneTime(row.hash.clone())).await?;
-    Reply::written(&OneTimeTokenExchangeResponse { token: AclToken { secret_id, ..acl::to_api_token(&state, token) }, index }, index)
+    Reply::written(
+        &OneTimeTokenExchangeResponse { token: AclToken { secret_id, ..crate::core::events::to_api_token(&state, token) }, index },
+        index,
+    )
 }

@@ -40,7 +40,7 @@ pub(super) fn configuration(ctx: &Ctx) -> Result<Reply, Failure> {
     if status.is_removed && !ctx.query.flag("stale").map_err(Failure::bad)? {
         let reason = "this server was removed from the cluster and no longer knows its members: query another server (or use stale for the \
             last known members)";
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason));
+        return Err(Failure::internal(reason));
     }
     let leader = status.leader.map(|l| l.id);
     let servers = server.consensus().members().into_iter().map(|m| raft_server(&m, leader.as_ref())).collect();
@@ -118,7 +118,7 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("{rpc:?} is not an RPC address: use host:port, as shown by list-peers")));
     }
     let server = ctx.server()?;
-    let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
+    let read_failed = |e: floe_consensus::ReadError| Failure::internal(e);
     let state = server.consensus().linearizable().await.map_err(read_failed)?;
     let member = server.consensus().members().into_iter().find(|m| m.id.as_str() == id);
     match (&member, state.is_server_revoked(&id)) {
@@ -216,7 +216,7 @@ pub(super) async fn health(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     // Wait briefly for the first health poll, which a new leader runs within a second.
     let polled = tokio::time::timeout(LEADER_TIMEOUT, server.wait_for_servers_health()).await.ok().flatten();
-    let health = polled.ok_or_else(|| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"))?;
+    let health = polled.ok_or_else(|| Failure::internal("No cluster leader"))?;
     let builds = builds::versions(ctx, &status.peers, &status.id).await;
     let servers: Vec<ServerHealth> = health.servers.iter().map(|h| server_health(h, &status, &builds)).collect();
     let reply = OperatorHealthReply {

@@ -4,6 +4,7 @@ use super::{
     Ctx, jobs, multiregion,
     reply::{Failure, Reply},
 };
+use crate::core::server::MAX_PLANS;
 use axum::http::StatusCode;
 use floe_admission::Operation;
 use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations, PlannedRollout};
@@ -13,8 +14,6 @@ use floe_scheduler::Preview;
 use floe_state::State;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Maximum number of concurrent plan requests. Each occupies a CPU core, and real evaluations take priority.
-pub(crate) const MAX_PLANS: usize = 2;
 /// How long a request waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -84,7 +83,7 @@ async fn preview(ctx: &Ctx, state: State, job: Job) -> Result<Preview, Failure> 
     let consensus = ctx.server()?.consensus();
     let (now, seed) = (consensus.now(), consensus.random());
     let work = executor::blocking_retryable(move || floe_scheduler::preview(&state, &job, now, seed));
-    let failed = |reason: String| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("plan the job: {reason}"));
+    let failed = |reason: String| Failure::internal(format!("plan the job: {reason}"));
     work.await.map_err(|e| failed(e.to_string()))?.map_err(|refusal| failed(refusal.to_string()))
 }
 

@@ -6,8 +6,7 @@ use super::{
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
-use crate::problems::{hostnames, probe::faults_tag, send_test};
-use axum::http::StatusCode;
+use crate::core::problems::{hostnames, send_test, tags::faults_tag};
 use floe_api::problems::SilenceRequest;
 use floe_model::{
     JobKey, Nanos, Timestamp,
@@ -155,7 +154,7 @@ pub(super) async fn add_silence(ctx: &Ctx) -> Result<Reply, Failure> {
     validate(ctx, &ctx.current_state().await?, &silence, duration).map_err(Failure::bad)?;
     match server.propose(Command::Problems(Box::new(ProblemChange::Silence(silence.clone())))).await? {
         (index, Outcome::Id(id)) => Reply::written(&Silence { id, modify_index: index, ..silence }, index),
-        (_, outcome) => Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a silence: {outcome:?}"))),
+        (_, outcome) => Err(Failure::internal(format!("unexpected outcome of a silence: {outcome:?}"))),
     }
 }
 
@@ -168,7 +167,7 @@ pub(super) async fn remove_silence(ctx: &Ctx, id: String) -> Result<Reply, Failu
 
 pub(super) async fn test(ctx: &Ctx) -> Result<Reply, Failure> {
     let (server, only) = (ctx.server()?, ctx.query.get("receiver").filter(|name| !name.is_empty()));
-    let (name, test) = (&server.config().name, send_test(server, &ctx.agent, only).await);
+    let (name, test) = (&server.config().name, send_test(server, &*ctx.agent, only).await);
     if test.results.is_empty() {
         let missing = only.map_or_else(|| "no receivers".to_owned(), |only| format!("no receiver {only:?}"));
         return Err(Failure::bad(format!("server {name} has {missing}; see its notifications block")));

@@ -6,13 +6,14 @@ use super::{
     access::{AS_NODE, Principal},
     reply::Failure,
 };
+use crate::core::federation::client::shorten_wait;
 use axum::{
     body::{Body, Bytes},
     extract::Request,
     http::{HeaderMap, Method, StatusCode, header},
     response::Response,
 };
-use floe_api::{Query, Route};
+use floe_api::Route;
 use floe_model::{AllocId, Node, NodeId};
 use floe_rpc::{CallError, Channels, Security, StreamedBody};
 use http_body_util::{BodyExt, Full};
@@ -127,7 +128,7 @@ pub(super) async fn to_node_by_id(ctx: &Ctx, node_id: Option<&NodeId>, method: M
 pub(super) async fn to_leader(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     let leader = ctx.server()?.consensus().status().leader.map(|l| l.address.rpc);
     let Some(address) = leader.filter(|_| !ctx.forwarded) else {
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"));
+        return Err(Failure::internal("No cluster leader"));
     };
     let response = send(ctx.agent.servers.channels(), &address, &from_ctx(ctx, method, path, forwarded_headers()), RESPONSE_TIMEOUT).await;
     response.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach the leader at {address}: {e}")))
@@ -225,15 +226,6 @@ async fn read_from_servers(agent: &Agent, mut forward: ForwardedRequest) -> Resu
         forward.path_and_query = shorten_wait(&forward.path_and_query, started.elapsed()).unwrap_or(forward.path_and_query);
     }
     last
-}
-
-/// Takes `elapsed` off the wait of a blocking query, so that it ends in time on another server. Returns `None` for other requests.
-pub(crate) fn shorten_wait(path_and_query: &str, elapsed: Duration) -> Option<String> {
-    let (path, query) = path_and_query.split_once('?')?;
-    let wait = Query::parse(query).ok().filter(|query| query.get("index").is_some())?.wait().ok()?.to_std();
-    let others: Vec<_> = query.split('&').filter(|pair| !pair.starts_with("wait=")).collect();
-    // Zero would mean the longest wait.
-    Some(format!("{path}?wait={}ms&{}", wait.saturating_sub(elapsed).as_millis().max(1), others.join("&")))
 }
 
 async fn send(channels: &Channels, address: &str, forward: &ForwardedRequest, timeout: Duration) -> Result<Response, CallError> {

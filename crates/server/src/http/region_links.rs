@@ -4,7 +4,7 @@ use super::{
     Ctx, blocking,
     reply::{Failure, Reply},
 };
-use crate::{federation::join, server::ServerError};
+use crate::core::{ServerError, federation::join};
 use axum::http::StatusCode;
 use floe_api::regions::{RegionJoinRequest, RegionLinkResponse, RegionTokenRequest};
 use floe_model::Nanos;
@@ -30,12 +30,12 @@ pub(super) async fn token(ctx: &Ctx) -> Result<Reply, Failure> {
     if ttl < Nanos::ZERO || ttl > MAX_TOKEN_LIFETIME {
         return Err(Failure::bad(format!("TTL {ttl} must be more than 0 and at most {MAX_TOKEN_LIFETIME}")));
     }
-    Reply::plain(&join::create_token(ctx.server()?, &ctx.agent, ttl).await.map_err(Failure::bad)?)
+    Reply::plain(&join::create_token(ctx.server()?, &*ctx.agent, ttl).await.map_err(Failure::bad)?)
 }
 
 pub(super) async fn join(ctx: &Ctx) -> Result<Reply, Failure> {
     let token: RegionToken = decode::<RegionJoinRequest>(ctx)?.token.parse().map_err(Failure::bad)?;
-    Reply::plain(&join::by_token(ctx.server()?, &ctx.agent, &token).await.map_err(Failure::bad)?)
+    Reply::plain(&join::by_token(ctx.server()?, &*ctx.agent, &token).await.map_err(Failure::bad)?)
 }
 
 pub(super) async fn leave(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -61,7 +61,7 @@ pub(super) async fn leave(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     // Once the link is revoked, the other region must be told even if the caller has gone.
     let (server, link) = (server.clone(), link.clone());
     let left = tokio::spawn(async move { join::leave(&server, &link).await }).await;
-    let left: Result<_, ServerError> = left.map_err(|error| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let left: Result<_, ServerError> = left.map_err(Failure::internal)?;
     Reply::plain(&RegionLinkResponse { region: name, warnings: left?.into_iter().chain(declared).collect() })
 }
 

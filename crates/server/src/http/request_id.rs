@@ -1,6 +1,7 @@
 //! Idempotency tokens: a write that is repeated with the same token is applied once. Each namespace has its own tokens.
 
 use super::{Ctx, reply::Failure};
+use crate::core::failure::REQUEST_ID_SEPARATOR;
 use axum::extract::Request;
 use floe_api::{Query, Route};
 use floe_state::{
@@ -11,8 +12,6 @@ use floe_state::{
 /// The cluster version from which a token is stored with its namespace. Before that version, a retry may reach an older server that does
 /// not add the namespace.
 const SCOPED_TOKENS_SINCE: u32 = 14;
-/// Separates the namespace from the token in a stored ID.
-const SEPARATOR: char = '\0';
 
 /// Reads the token from the query, or from the `Idempotency-Key` header, whose RFC draft puts it in quotes.
 pub(super) fn token(query: &Query, request: &Request) -> Option<String> {
@@ -34,11 +33,6 @@ pub(super) fn build(id: String, route: &Route, request_line: &str, body: &[u8]) 
     Ok(RequestId { id, digest: Digest::of_bytes(&[request_line.as_bytes(), body].concat()) })
 }
 
-/// Strips the namespace from a stored ID, leaving the token that the caller sent.
-pub(super) fn unscoped(id: &str) -> &str {
-    id.split_once(SEPARATOR).map_or(id, |(_, token)| token)
-}
-
 /// The ID under which a write is stored. `namespace` is empty for objects outside namespaces.
 fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
     // Keep an ID that is already stored without a namespace: the first attempt may predate the cluster's upgrade.
@@ -46,7 +40,7 @@ fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
     if is_stored_unscoped || (1..SCOPED_TOKENS_SINCE).contains(&state.cluster_version()) {
         return request.clone();
     }
-    RequestId { id: format!("{namespace}{SEPARATOR}{}", request.id), digest: request.digest }
+    RequestId { id: format!("{namespace}{REQUEST_ID_SEPARATOR}{}", request.id), digest: request.digest }
 }
 
 impl Ctx {

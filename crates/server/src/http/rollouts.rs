@@ -4,7 +4,6 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use axum::http::StatusCode;
 use floe_api::types::{DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse};
 use floe_state::{
     Command, Outcome,
@@ -74,7 +73,7 @@ pub(super) async fn unblock(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 async fn apply(ctx: &Ctx, id: String, action: DeploymentAction) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::Rollout(Box::new(RolloutChange::Deployment(id.into(), action)))).await?;
     let Outcome::Deployment { eval_id, reverted_to: reverted_job_version } = outcome else {
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a deployment update: {outcome:?}")));
+        return Err(Failure::internal(format!("unexpected outcome of a deployment update: {outcome:?}")));
     };
     Reply::written(
         &DeploymentUpdateResponse { eval_id, eval_create_index: index, deployment_modify_index: index, reverted_job_version, index },

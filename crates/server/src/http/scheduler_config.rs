@@ -4,7 +4,7 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use crate::ServerError;
+use crate::core::ServerError;
 use floe_api::types::{SchedulerConfigResponse, SchedulerUpdateResponse};
 use floe_state::{
     Command, State, Table,

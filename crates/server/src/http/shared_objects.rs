@@ -1,7 +1,7 @@
 //! Decides which region handles a write to an object that can replicate, and marks replicas in lists.
 
 use super::{access::Principal, reply::Failure};
-use crate::{
+use crate::core::{
     Server,
     federation::replication::{is_authoritative, upstream},
 };

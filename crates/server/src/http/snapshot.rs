@@ -4,7 +4,7 @@ use super::{
     Ctx, proxy,
     reply::{Failure, Reply},
 };
-use crate::{
+use crate::core::{
     Server,
     backup::{self, RecoverError, RestoreError, SaveError},
 };
@@ -48,7 +48,7 @@ pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let headers = response.headers_mut();
     // The archive is already compressed, and the router exempts this content type from compression.
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    let digest = HeaderValue::from_str(&digest).map_err(|e| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    let digest = HeaderValue::from_str(&digest).map_err(Failure::internal)?;
     headers.insert(HeaderName::from_static(DIGEST_HEADER), digest);
     ctx.meta(backup.index)?.write(headers);
     Ok(Reply::Raw(response))
@@ -98,7 +98,7 @@ fn recovery_failure(error: RecoverError) -> Failure {
         RecoverError::Refused(message) => Failure::bad(message),
         RecoverError::Write(error) => (*error).into(),
         RecoverError::Restore(error) => restore_failure(*error),
-        other => Failure::text(StatusCode::INTERNAL_SERVER_ERROR, floe_errors::chain(&other)),
+        other => Failure::internal(floe_errors::chain(&other)),
     }
 }
 
@@ -127,9 +127,7 @@ fn restore_failure(error: RestoreError) -> Failure {
     match error {
         RestoreError::Unreadable(_) => Failure::bad(error),
         RestoreError::Write(error) => error.into(),
-        RestoreError::Read(_) | RestoreError::NoCluster | RestoreError::UnexpectedOutcome(_) => {
-            Failure::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-        }
+        RestoreError::Read(_) | RestoreError::NoCluster | RestoreError::UnexpectedOutcome(_) => Failure::internal(error),
         RestoreError::Stopping => Failure::text(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     }
 }

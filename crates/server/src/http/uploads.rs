@@ -5,7 +5,7 @@ use super::{
     page::{Key, Order, Row},
     reply::{Failure, Reply},
 };
-use crate::uploads::StoreError;
+use crate::core::uploads::StoreError;
 use floe_api::uploads::{BlobStatus, MAX_CHUNK_BYTES, UploadListStub, UploadRequest, UploadStatus};
 use floe_model::{
     Namespace,

@@ -1,19 +1,21 @@
-//! Variable endpoints. Items are encrypted here before they enter the Raft log, and decrypted here when they are read.
+//! Variable endpoints.
 
 use super::{
     Ctx, locks,
     page::{Key, Order, Row},
     reply::{Failure, Meta, Reply},
 };
-use crate::{Server, keyring::NO_KEK, server::ServerError};
+use crate::core::{
+    Server, ServerError,
+    variables::{encrypt, read_items},
+};
 use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
 use floe_api::types::{self, VariableLock, VariableMetadata};
-use floe_keyring::RootKey;
 use floe_model::{
-    KeyId, Sealed, StringMap, Variable, VariableKey,
+    StringMap, Variable, VariableKey,
     acl::VariableCapability,
     variable::{self, check_items, check_path},
 };
@@ -23,8 +25,7 @@ use floe_state::{
     locks::LockChange,
     variables::{VariableChange, VariableRefusal},
 };
-use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
+use std::sync::Arc;
 
 /// The object name in "not found" errors, which clients match on.
 const OBJECT: &str = "variable";
@@ -200,69 +201,12 @@ async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Repl
     Ok(Reply::plain(&types::Variable { lock, ..current })?.with_status(StatusCode::CONFLICT))
 }
 
-/// How long a request waits for the cluster's first root key, or for this server to decrypt a new one.
-const KEY_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-pub(super) async fn encrypt(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
-    let active = wait_for_key(server, |state| state.active_root_key().map(|active| active.id.clone())).await?;
-    active.encrypt(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
-}
-
-/// Returns the decrypted root key that `find` selects, waiting if it may still be created or decrypted.
-async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -> Result<Arc<RootKey>, Failure> {
-    let deadline = Instant::now() + KEY_TIMEOUT;
-    loop {
-        let found = find(&server.view());
-        if let Some(root) = found.as_ref().and_then(|id| server.root_keys().get(id)) {
-            return Ok(root);
-        }
-        let decrypt_error = found.as_ref().and_then(|id| server.root_keys().undecryptable().remove(id));
-        let (reason, is_final) = match (&found, decrypt_error) {
-            (Some(id), Some(reason)) => (format!("root key {id} is required, but this server cannot decrypt it: {reason}"), true),
-            (Some(id), None) => {
-                let is_gone = server.view().root_key(id).is_none();
-                let reason = if is_gone { "was removed" } else { "has not been decrypted yet: try again in a few seconds" };
-                (format!("root key {id} is required, but {reason}"), is_gone)
-            }
-            (None, _) if server.keks().is_none() => {
-                return Err(Failure::bad(format!("variables are stored encrypted, but encryption is unavailable: {NO_KEK}")));
-            }
-            (None, _) => ("the cluster has no root key yet: try again in a few seconds".to_owned(), false),
-        };
-        if is_final || Instant::now() >= deadline {
-            return Err(internal(reason));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn internal(message: String) -> Failure {
-    Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message)
-}
-
 /// Decrypts a variable.
 async fn decrypt(server: &Server, row: &Variable) -> Result<types::Variable, Failure> {
-    let root = wait_for_key(server, |_| Some(row.items.key.clone())).await?;
-    let plaintext = root.decrypt(&row.key.context(), &row.items).map_err(|error| internal(format!("variable {}: {error}", row.key)))?;
-    let items = variable::unpack(&plaintext).ok_or_else(|| internal(format!("variable {}: its content is corrupt", row.key)))?;
-    Ok(to_api_variable(row, items))
+    Ok(to_api_variable(row, read_items(server, row).await.map_err(Failure::internal)?))
 }
 
 fn to_api_variable(row: &Variable, items: StringMap) -> types::Variable {
     let VariableMetadata { namespace, path, create_index, modify_index, create_time, modify_time, .. } = metadata(row);
     types::Variable { namespace, path, create_index, modify_index, create_time, modify_time, items, lock: None }
-}
-
-/// Returns a variable's decrypted items, or the reason why this server cannot decrypt them.
-pub(crate) async fn read_items(server: &Server, row: &Variable) -> Result<StringMap, String> {
-    decrypt(server, row).await.map(|variable| variable.items).map_err(Failure::into_message)
-}
-
-/// Writes a variable on the server's own behalf, if its index is still `check_index`.
-pub(crate) async fn store_items(server: &Server, key: VariableKey, items: &StringMap, check_index: u64) -> Result<(), String> {
-    check_items(items).map_err(|error| error.to_string())?;
-    let items = encrypt(server, &key, items).await.map_err(Failure::into_message)?;
-    let change = VariableChange::Put { key, items, check_index: Some(check_index) };
-    server.propose(Command::Variable(Box::new(change))).await.map(drop).map_err(|error| error.to_string())
 }

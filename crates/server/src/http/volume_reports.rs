@@ -1,7 +1,7 @@
 //! After a snapshot restore, a node may have volumes that the servers do not know yet. Nothing may take their names before it has reported.
 
 use super::{blocking::linearizable, reply::Failure};
-use crate::Server;
+use crate::core::Server;
 use floe_model::NodeId;
 use floe_state::State;
 use std::time::Duration;

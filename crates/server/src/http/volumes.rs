@@ -1,41 +1,29 @@
-//! Host volume endpoints. Nodes create, register and remove the volumes, and the state is updated before and after each operation.
-//!
-//! A volume is recorded before its node is called, and is taken out of use before the node removes it. A crash in between therefore leaves
-//! no untracked volume on a node, and repeating the request completes the operation.
+//! Host volume endpoints.
 
 use super::{
     Agent, Ctx,
-    blocking::linearizable,
     page::{Key, Order, Row},
-    proxy,
     reply::{Failure, Reply},
     volume_reports,
 };
-use crate::{Server, rpc::volumes};
-use axum::{body::Bytes, http::StatusCode};
-use floe_api::{
-    rpc::{self, AskVolume, VolumeAnswer},
-    types::{AllocationListStub, HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub},
+use crate::core::{
+    Server,
+    host_volumes::{OBJECT, change, make, remove},
 };
+use floe_api::types::{AllocationListStub, HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub};
 use floe_consensus::executor;
 use floe_model::{
-    HostVolume, Job, Node, NodeStatus, VolumeId,
+    HostVolume, Job, Node, VolumeId,
     data_volume::DataVolume,
-    host_volume::{HostVolumeState, MKDIR, VolumeClaim, VolumeOperation},
+    host_volume::{MKDIR, VolumeClaim, VolumeOperation},
     volume::HOST_VOLUME,
 };
 use floe_scheduler::volumes::choose_node;
-use floe_state::{Command, Outcome, State, Table, host_volumes::HostVolumeChange};
-use std::{sync::Arc, time::Duration};
+use floe_state::{State, Table, host_volumes::HostVolumeChange};
+use std::sync::Arc;
 
-/// The object name in "not found" errors, which clients match on.
-const OBJECT: &str = "volume";
 /// The tables that a volume's state is derived from.
 const TABLES: &[Table] = &[Table::HostVolumes, Table::Nodes];
-/// How long a response waits for the node to advertise a new volume.
-const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Size limit of a node's response.
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 impl Row for Arc<HostVolume> {
     fn whole(&self, _: &Ctx, _: &floe_api::Filter) -> serde_json::Value {
@@ -151,7 +139,7 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
     let (state, job, consensus) = (ctx.current_state().await?, job.clone(), ctx.server()?.consensus());
     let (now, seed) = (consensus.now(), consensus.random());
     let work = executor::blocking_retryable(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
-    work.await.map_err(|error| internal(format!("check the job's volumes: {error}")))
+    work.await.map_err(|error| Failure::internal(format!("check the job's volumes: {error}")))
 }
 
 /// Warnings about volumes of `job` that could get a second writer.
@@ -161,7 +149,7 @@ pub(super) async fn second_writers(ctx: &Ctx, job: &Job) -> Result<Vec<String>, 
     }
     let (state, job) = (ctx.server()?.view(), job.clone());
     let work = executor::blocking_retryable(move || floe_scheduler::volumes::second_writers(&state, &job));
-    work.await.map_err(|error| internal(format!("check the writers of the job's volumes: {error}")))
+    work.await.map_err(|error| Failure::internal(format!("check the writers of the job's volumes: {error}")))
 }
 
 /// Deletes a volume and its data.
@@ -173,25 +161,17 @@ pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if let Some(row) = view.host_volume(&id) {
         super::volume_backups::start::check_live_copy(&view, &view.dynamic_volume(row), force)?;
     }
-    let index = run_detached(async move { remove(&agent, &id, force).await }).await?;
+    let index = run_detached(async move { remove(server_of(&agent)?, &*agent, &id, force).await }).await?;
     Reply::written(&serde_json::json!({}), index)
 }
 
 /// Runs `work` to completion, even if the caller disconnects.
 pub(super) async fn run_detached<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
-    tokio::spawn(work).await.unwrap_or_else(|error| Err(internal(error.to_string())))
-}
-
-pub(super) fn internal(message: String) -> Failure {
-    Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message)
+    tokio::spawn(work).await.unwrap_or_else(|error| Err(Failure::internal(error)))
 }
 
 fn server_of(agent: &Agent) -> Result<&Server, Failure> {
-    agent.server.as_ref().ok_or_else(|| internal("this agent is not a server".to_owned()))
-}
-
-async fn change(server: &Server, change: HostVolumeChange) -> Result<(u64, Outcome), Failure> {
-    Ok(server.propose(Command::HostVolume(Box::new(change))).await?)
+    agent.server.as_ref().ok_or_else(|| Failure::internal("this agent is not a server"))
 }
 
 async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume), Failure> {
@@ -212,96 +192,5 @@ async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume)
         return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", spec.namespace, node.node_pool)));
     }
     volume_reports::require(&view, &spec.node_id)?;
-    make(agent, spec).await
-}
-
-/// Creates or updates a volume on the node that `spec` names.
-pub(crate) async fn make(agent: &Agent, spec: HostVolume) -> Result<(u64, HostVolume), Failure> {
-    let (server, is_new) = (server_of(agent)?, spec.id.is_empty());
-    let (_, outcome) = change(server, HostVolumeChange::Begin(Box::new(spec))).await?;
-    let Outcome::HostVolume(id) = outcome else { return Err(internal(format!("unexpected outcome of creating a volume: {outcome:?}"))) };
-    let view = server.view();
-    let (volume, node) = view.host_volume(&id).and_then(|v| Some((v, view.node(&v.node_id)?))).ok_or_else(|| Failure::not_found(OBJECT))?;
-    let created = match call_node(agent, node, AskVolume::Make((**volume).clone())).await {
-        Ok(VolumeAnswer::Done(created)) => created,
-        Ok(VolumeAnswer::Refused(reason)) => {
-            if is_new {
-                change(server, HostVolumeChange::Delete { id }).await?;
-            }
-            return Err(internal(format!("node {} failed to create the volume: {reason}", node.name)));
-        }
-        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => {
-            return Err(internal(format!("node {} returned an invalid response", node.name)));
-        }
-        Err(failure) => {
-            let advice = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
-            return Err(internal(format!("{}: {advice} {id}", failure.into_message())));
-        }
-    };
-    let finished = HostVolumeChange::Finish { id: id.clone(), host_path: created.host_path, capacity_bytes: created.capacity_bytes };
-    let (index, _) = change(server, finished).await?;
-    let volume = wait_until_ready(server, &id).await.ok_or_else(|| Failure::not_found(OBJECT))?;
-    Ok((index, volume))
-}
-
-/// Waits until the node advertises the volume, and returns it. On timeout, returns it in its current state.
-async fn wait_until_ready(server: &Server, id: &VolumeId) -> Option<HostVolume> {
-    let mut changes = server.consensus().watch();
-    let ready = async {
-        loop {
-            changes.borrow_and_update();
-            let view = server.view();
-            if view.host_volume(id).is_none_or(|v| view.effective_volume_state(v) == HostVolumeState::Ready)
-                || changes.changed().await.is_err()
-            {
-                return;
-            }
-        }
-    };
-    let _ = tokio::time::timeout(READY_TIMEOUT, ready).await;
-    let view = server.view();
-    view.host_volume(id).map(|row| HostVolume { state: view.effective_volume_state(row), ..(**row).clone() })
-}
-
-/// Deletes a volume from its node and from the state.
-pub(crate) async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failure> {
-    let server = server_of(agent)?;
-    let view = linearizable(server).await?;
-    let volume = view.host_volume(id).ok_or_else(|| Failure::not_found(OBJECT))?;
-    let node = view.node(&volume.node_id).filter(|node| node.status == NodeStatus::Ready);
-    if node.is_none() && !force {
-        let advice =
-            "is unavailable, and only it can remove the volume: wait for it, or use force to deregister the volume and leave its data";
-        return Err(Failure::bad(format!("node {} {advice}", volume.node_id)));
-    }
-    change(server, HostVolumeChange::Close { id: id.clone() }).await?;
-    if let Some(node) = node {
-        let reason = match call_node(agent, node, AskVolume::Remove((**volume).clone())).await {
-            Ok(VolumeAnswer::Done(_)) => None,
-            Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => Some("invalid response".to_owned()),
-            Ok(VolumeAnswer::Refused(reason)) => Some(reason),
-            Err(failure) => Some(failure.into_message()),
-        };
-        if let Some(reason) = reason.filter(|_| !force) {
-            let advice = "it is unavailable for scheduling: delete it again, or create it again with its ID to keep using it";
-            return Err(internal(format!("node {} failed to remove the volume: {reason}; {advice}", node.name)));
-        }
-    }
-    Ok(change(server, HostVolumeChange::Delete { id: id.clone() }).await?.0)
-}
-
-/// Sends a volume request to a node, which may be the local one.
-pub(crate) async fn call_node(agent: &Agent, node: &Node, request: AskVolume) -> Result<VolumeAnswer, Failure> {
-    if let Some(local) = agent.node.get().filter(|local| local.node_id() == node.id) {
-        return Ok(volumes::execute(&**local, request).await);
-    }
-    let body = floe_model::msgpack::to_vec(&request).map_err(|e| internal(e.to_string()))?;
-    let response = proxy::to_agent(agent, node, rpc::VOLUME, Some(Bytes::from(body))).await?;
-    let status = response.status();
-    let bytes =
-        axum::body::to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await.map_err(|e| internal(format!("node {}: {e}", node.name)))?;
-    if !status.is_success() {
-        return Err(internal(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&bytes))));
-    }
-    floe_model::msgpack::from_slice(&bytes).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
+    make(server, agent, spec).await
 }

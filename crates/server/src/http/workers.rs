@@ -4,7 +4,7 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
-use crate::worker::Pool;
+use crate::core::worker::Pool;
 use floe_api::types::{Worker, WorkerConfig, Workers};
 use floe_model::JobType;
 use std::sync::atomic::Ordering;

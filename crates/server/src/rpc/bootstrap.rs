@@ -3,6 +3,7 @@
 //! No valid certificates exist yet, so messages are encrypted with the bootstrap secret; see [`floe_pki::bootstrap`].
 
 use super::{Failure, RpcCtx, encode, join};
+use crate::core::join::{JoinHandler, hex};
 use axum::{
     Router,
     body::Bytes,
@@ -111,7 +112,7 @@ pub(super) async fn handle_as_member(Shared(ctx): Shared<RpcCtx>, body: Bytes) -
 }
 
 /// Issues an initial server's join token. Repeating the request changes nothing, even if it is a replay.
-async fn admit(ctx: &RpcCtx, handler: &join::JoinHandler, secret: &BootstrapSecret, id: AgentId) -> Standing {
+async fn admit(ctx: &RpcCtx, handler: &JoinHandler, secret: &BootstrapSecret, id: AgentId) -> Standing {
     let server = &ctx.server;
     let state = match server.consensus().linearizable().await {
         Ok(state) => state,
@@ -125,7 +126,7 @@ async fn admit(ctx: &RpcCtx, handler: &join::JoinHandler, secret: &BootstrapSecr
         Err((_, reason)) => return Standing::NotNow { why: reason },
     };
     let token = secret.join_token(signer.fingerprint(), id);
-    let hash = join::hex(token.hash());
+    let hash = hex(token.hash());
     if state.join_token(&hash).is_none()
         && let Err(error) = server.propose(Command::AdmitFounder { hash, id: id.to_string() }).await
     {

@@ -1,7 +1,7 @@
 //! Streams the service catalog to a node.
 
 use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, pace::Pacer, unavailable};
-use crate::{agent_services, server::Server};
+use crate::core::{Server, agent_services};
 use axum::{
     Extension,
     body::{Body, Bytes},
@@ -15,10 +15,11 @@ use floe_model::{
 };
 use floe_rpc::Caller;
 use floe_state::{State, Table, Topic, service_feed::ServiceFeed};
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -47,7 +48,7 @@ impl Streams {
 
     /// The agents that all nodes list. The pointer changes only with the content.
     fn agents(&self, server: &Server, view: &State) -> Arc<Vec<Instance>> {
-        let (mut agents, index) = (self.agents.lock().unwrap_or_else(PoisonError::into_inner), view.table_index(Table::Nodes));
+        let (mut agents, index) = (self.agents.lock(), view.table_index(Table::Nodes));
         if agents.built.is_none_or(|(built, at)| built < index || at.elapsed() > AGENTS_TTL) {
             let list = agent_services::for_dns(server, view);
             if *agents.list != list {

@@ -1,7 +1,7 @@
 //! RPCs with which nodes claim, list and release CSI volumes. Any server handles them.
 
 use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node, unavailable};
-use crate::{Server, ServerError, csi::with_secrets};
+use crate::core::{Server, ServerError, csi::with_secrets};
 use axum::{Extension, body::Bytes, extract::State as Shared, http::StatusCode};
 use floe_api::rpc::{AskCsi, ClaimRequest, CsiAnswer, CsiClaim};
 use floe_model::{

@@ -6,7 +6,7 @@ mod feed;
 mod tests;
 
 use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, pace::Pacer, unavailable};
-use crate::{nodes::SentAllocs, server::Server};
+use crate::core::{Server, nodes::SentAllocs};
 use axum::{
     Extension,
     body::{Body, Bytes},

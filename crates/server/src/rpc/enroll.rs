@@ -8,7 +8,10 @@ use super::{
     bootstrap::{reply, verify_request},
     decode, join,
 };
-use crate::server::{Server, ServerError};
+use crate::core::{
+    Server, ServerError,
+    join::{JoinHandler, hex},
+};
 use axum::{body::Bytes, extract::State as Shared, http::StatusCode, response::Response};
 use floe_api::rpc::{Enroll, Standing};
 use floe_model::Timestamp;
@@ -21,7 +24,7 @@ const NAMED_TOKENS_SINCE: u32 = 14;
 
 /// The storage hash of a token that is bound to a host name.
 pub(super) fn named_hash(hash: &str, name: &str) -> String {
-    join::hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
+    hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
 }
 
 /// The hash under which a host's token is stored. A token from before [`NAMED_TOKENS_SINCE`] keeps its hash, and stays bound to the machine that
@@ -52,7 +55,7 @@ pub(super) async fn enroll(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<R
     reply(secret.key(), handler.credentials.me().id, &request, &status)
 }
 
-async fn admit(server: &Server, handler: &join::JoinHandler, secret: &HostSecret, (name, role): (&str, Role), id: AgentId) -> Standing {
+async fn admit(server: &Server, handler: &JoinHandler, secret: &HostSecret, (name, role): (&str, Role), id: AgentId) -> Standing {
     let state = match server.consensus().linearizable().await {
         Ok(state) => state,
         Err(error) => return Standing::NotNow { why: error.to_string() },
@@ -61,7 +64,7 @@ async fn admit(server: &Server, handler: &join::JoinHandler, secret: &HostSecret
         Ok(signer) => secret.join_token(signer.fingerprint()),
         Err((_, reason)) => return Standing::NotNow { why: reason },
     };
-    let hash = stored_hash(&state, join::hex(token.hash()), name);
+    let hash = stored_hash(&state, hex(token.hash()), name);
     let is_stored = state.join_token(&hash).is_some();
     match claim(server, hash, is_stored, if role == Role::Server { JoinRole::Server } else { JoinRole::Client }, id).await {
         Ok(()) => Standing::Member { token: token.text().to_string() },

@@ -1,7 +1,7 @@
 //! Signs workload identities for the node that runs the task. Any server signs, and nothing is stored.
 
 use super::{Failure, REMOVED, RpcCtx, decode, encode, nodes::authorize_node, unavailable};
-use crate::Server;
+use crate::core::Server;
 use axum::{Extension, body::Bytes, extract::State as Shared, http::StatusCode};
 use floe_api::rpc::{SignIdentity, SignedIdentity};
 use floe_model::identity::{Claims, Subject};

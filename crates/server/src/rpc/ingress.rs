@@ -2,7 +2,12 @@
 //! Certificates are stored as variables, and so are encrypted.
 
 use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node};
-use crate::{Server, http};
+use crate::core::{
+    Server,
+    node_trust::proxy_address,
+    problems::hostnames::ITEMS,
+    variables::{read_items, store_items},
+};
 use axum::{
     Extension,
     body::Bytes,
@@ -13,17 +18,13 @@ use axum::{
 use floe_api::rpc::{IngressCertificate, IngressState, SyncIngress};
 use floe_model::{
     NodeId, NodeStatus, StringMap, Variable,
-    endpoint::node_address,
     service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, certificate_key, claimed_hostnames, is_hostname},
 };
 use floe_rpc::Caller;
 use floe_state::State;
-use std::net::SocketAddr;
 
 /// Maximum number of certificates per response. The node requests the rest later.
 const MAX_CERTIFICATES: usize = 50;
-/// The items of a certificate's variable.
-pub(crate) const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
 
 pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let SyncIngress { node_id, known, obtained } = decode(&body)?;
@@ -73,11 +74,6 @@ fn issuer(server: &Server, state: &State) -> Option<(NodeId, String)> {
     })
 }
 
-/// Where an ingress node's proxy accepts plain HTTP.
-pub(crate) fn proxy_address(node: &floe_model::Node) -> Option<SocketAddr> {
-    Some(SocketAddr::new(node_address(node).parse().ok()?, node.attributes.get(INGRESS_PORT)?.parse().ok()?))
-}
-
 async fn store(
     server: &Server,
     IngressCertificate { host, certificate, key, directory, version }: IngressCertificate,
@@ -90,14 +86,12 @@ async fn store(
         return Ok(());
     }
     let items: StringMap = ITEMS.map(str::to_owned).into_iter().zip([certificate, key, directory]).collect();
-    http::store_items(server, certificate_key(&host), &items, version)
-        .await
-        .map_err(|error| format!("store the certificate of {host}: {error}"))
+    store_items(server, certificate_key(&host), &items, version).await.map_err(|error| format!("store the certificate of {host}: {error}"))
 }
 
 async fn read(server: &Server, host: String, row: Option<&Variable>) -> Result<IngressCertificate, String> {
     let Some(row) = row else { return Ok(IngressCertificate { host, ..IngressCertificate::default() }) };
-    let mut items = http::read_items(server, row).await.map_err(|error| format!("read the certificate of {host}: {error}"))?;
+    let mut items = read_items(server, row).await.map_err(|error| format!("read the certificate of {host}: {error}"))?;
     let [certificate, key, directory] = ITEMS.map(|name| items.remove(name).unwrap_or_default());
     Ok(IngressCertificate { host, certificate, key, directory, version: row.modify_index })
 }

@@ -12,9 +12,10 @@ mod desired;
 mod disks;
 mod enroll;
 mod identity;
-pub(crate) mod ingress;
+mod ingress;
 mod join;
-mod node_trust;
+#[cfg(test)]
+mod node_trust_tests;
 mod nodes;
 mod pace;
 mod predecessors;
@@ -23,13 +24,14 @@ mod uploads;
 mod values;
 mod variables;
 mod volume_copy;
-pub(crate) mod volumes;
+mod volumes;
 mod withdrawal;
 
+pub use crate::core::join::{CA_LIFETIME, CERTIFICATE_LIFETIME, JoinHandler};
 use crate::{
+    core::Server,
     http::{self, Agent},
     peers::Peers,
-    server::Server,
 };
 use axum::{
     Extension, Router,
@@ -45,13 +47,9 @@ use floe_api::{Method, Route, rpc};
 use floe_consensus::{Transport, config::MAX_CALL_BYTES};
 use floe_rpc::Caller;
 use floe_state::command::Refusal;
-pub use join::{CA_LIFETIME, CERTIFICATE_LIFETIME, JoinHandler};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Timeout for a request forwarded to the leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +75,7 @@ struct ForeignServers(Mutex<BTreeSet<String>>);
 impl ForeignServers {
     /// Records a server, and returns whether it should be logged. Returns false once the set is full.
     fn is_new(&self, id: &str) -> bool {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.len() < MAX_FOREIGN_SERVERS && known.insert(id.to_owned())
     }
 }
@@ -175,7 +173,7 @@ async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<
         // This refusal makes the node stop tasks, and a removed server may have been added again since.
         let is_undoable = ctx.server.view().is_server_revoked(&id);
         match if is_undoable { confirm_revoked(&ctx, &id).await } else { Ok(true) } {
-            Ok(true) => ctx.server.revoked_callers().record(id, peer.name.to_string()),
+            Ok(true) => ctx.server.observed().revoked_callers.record(id, peer.name.to_string()),
             Ok(false) => return next.run(request).await,
             Err(failure) => return failure.into_response(),
         }
@@ -284,7 +282,7 @@ impl RpcCtx {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::{Reloads, Signers, http::AccessControl, server::ServerConfig};
+    use crate::{Reloads, Signers, core::ServerConfig, http::AccessControl};
     use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId};
     use floe_pki::{AgentId, Ca, Clock, ClusterId, Credentials, Keypair, Peer, Role, Trust};
     use floe_rpc::{Channels, Security, Servers};

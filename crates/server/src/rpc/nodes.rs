@@ -1,7 +1,7 @@
 //! Node RPCs: registration, heartbeats and reports.
 
 use super::{Failure, RpcCtx, decode, encode, unavailable};
-use crate::nodes;
+use crate::core::nodes;
 use axum::{
     Extension,
     body::Bytes,

@@ -1,10 +1,8 @@
 //! Limits the updates that streams send to nodes. A stream that has to wait collects further changes, so a busy cluster sends fewer and
 //! larger updates, and its nodes respond with fewer requests.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::Instant,
@@ -38,7 +36,7 @@ impl Pacer {
     }
 
     fn reserve(&self, now: Duration) -> Option<Duration> {
-        let mut drained_at = self.drained_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drained_at = self.drained_at.lock();
         *drained_at = now.max(*drained_at) + self.spacing;
         let at = drained_at.checked_sub(self.spacing * BURST).filter(|at| *at > now)?;
         Some(STEP.saturating_mul(u32::try_from(at.as_millis().div_ceil(STEP.as_millis())).ok()?).max(at))

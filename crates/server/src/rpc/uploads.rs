@@ -1,7 +1,7 @@
 //! Serves the blobs of uploads to nodes and other servers.
 
 use super::{Failure, RpcCtx, decode, nodes::authorize_node};
-use crate::uploads::StoreError;
+use crate::core::uploads::StoreError;
 use axum::{
     Extension,
     body::{Body, Bytes},

@@ -10,8 +10,8 @@ use super::{
     variables::{TaskView, key_of},
 };
 use crate::{
-    Server, agent_services,
-    http::{self, AccessControl},
+    core::{Server, agent_services, variables::read_items},
+    http::AccessControl,
 };
 use axum::{
     Extension,
@@ -220,7 +220,7 @@ impl<'a> Lookup<'a> {
 }
 
 async fn decrypt(server: &Server, row: &floe_model::Variable) -> Result<VariableValue, String> {
-    let items = http::read_items(server, row).await?;
+    let items = read_items(server, row).await?;
     Ok(VariableValue { namespace: row.key.namespace.clone(), create_index: row.create_index, modify_index: row.modify_index, items })
 }
 

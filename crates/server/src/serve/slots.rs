@@ -1,11 +1,12 @@
 //! The connection limits of one port. Unauthenticated connections cannot lock other callers out: at a limit, the oldest one from the
 //! address with the most connections is closed to admit the new one.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -85,7 +86,7 @@ impl Slots {
 
     /// A slot for a new connection, or `None` if authenticated connections fill the port.
     pub(super) fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Slot> {
-        let (source, mut table) = (source_of(address), self.lock());
+        let (source, mut table) = (source_of(address), self.table.lock());
         let total = self.limits.total - if source.is_loopback() { 0 } else { self.limits.reserved_for_loopback };
         let capacity = total.checked_sub(table.authenticated).filter(|free| *free > 0)?.min(self.limits.unauthenticated);
         if table.unauthenticated.values().map(BTreeMap::len).sum::<usize>() >= capacity {
@@ -95,10 +96,6 @@ impl Slots {
         let (id, closed) = (table.next_id, CancellationToken::new());
         table.unauthenticated.entry(source).or_default().insert(id, closed.clone());
         Some(Slot { slots: self.clone(), source, id, is_authenticated: AtomicBool::new(false), closed })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -130,7 +127,7 @@ impl Slot {
         if self.is_authenticated() {
             return;
         }
-        let mut table = self.slots.lock();
+        let mut table = self.slots.table.lock();
         if table.remove(self.source, self.id).is_some() {
             table.authenticated += 1;
             self.is_authenticated.store(true, Ordering::Relaxed);
@@ -139,7 +136,7 @@ impl Slot {
 
     /// Closes the connection if its address already has the maximum number of older unauthenticated connections.
     pub(super) fn enforce_address_limit(&self) {
-        let (limit, mut table) = (self.slots.limits.unauthenticated_per_address, self.slots.lock());
+        let (limit, mut table) = (self.slots.limits.unauthenticated_per_address, self.slots.table.lock());
         let first_excess = table.unauthenticated.get(&self.source).and_then(|all| all.keys().nth(limit).copied());
         if first_excess.is_some_and(|first| self.id >= first) && table.remove(self.source, self.id).is_some() {
             self.closed.cancel();
@@ -149,7 +146,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut table = self.slots.lock();
+        let mut table = self.slots.table.lock();
         table.remove(self.source, self.id);
         table.authenticated -= usize::from(self.is_authenticated());
     }

@@ -10,7 +10,7 @@ use super::{
     page::{Key, Order, Row},
     reply::{Failure, Reply},
 };
-use crate::csi::{call, with_secrets};
+use crate::core::csi::{call, with_secrets};
 use axum::{extract::Request, http::StatusCode};
 use floe_api::{
     Query, Route,
@@ -184,7 +184,7 @@ pub(super) async fn create_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
     volume.secrets.extend(request.secrets);
     let name = if request.name.is_empty() { format!("{}-{}", volume.name, uuid::Uuid::new_v4()) } else { request.name };
     let mut reply =
-        call(&ctx.agent, &state, &volume, CsiOperation::CreateSnapshot { name: name.clone(), parameters: request.parameters }).await?;
+        call(&*ctx.agent, &state, &volume, CsiOperation::CreateSnapshot { name: name.clone(), parameters: request.parameters }).await?;
     reply.snapshots.iter_mut().for_each(|snapshot| snapshot.name.clone_from(&name));
     Reply::read(&CsiSnapshots { snapshots: reply.snapshots, next_token: String::new() }, ctx.meta(state.index())?)
 }
@@ -209,6 +209,6 @@ async fn call_snapshot_operation(ctx: &Ctx, operation: CsiOperation) -> Result<R
     }
     let state = linearizable(ctx.server()?).await?;
     let volume = CsiVolume { plugin_id: required_param(ctx, "plugin_id")?.to_owned(), ..CsiVolume::default() };
-    let reply = call(&ctx.agent, &state, &volume, operation).await?;
+    let reply = call(&*ctx.agent, &state, &volume, operation).await?;
     Reply::read(&CsiSnapshots { snapshots: reply.snapshots, next_token: reply.next_token }, ctx.meta(state.index())?)
 }

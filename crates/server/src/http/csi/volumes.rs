@@ -5,9 +5,12 @@
 
 use super::{Ctx, Failure, OBJECT, Reply, all_plugins, details, linearizable, required_param};
 use crate::{
-    Server,
-    csi::{call, call_node, controller, with_secrets},
-    http::{Agent, variables::encrypt, volumes::run_detached},
+    core::{
+        Server,
+        csi::{call, call_node, controller, with_secrets},
+        variables::encrypt,
+    },
+    http::{Agent, volumes::run_detached},
 };
 use floe_api::{
     rpc::CsiOperation,

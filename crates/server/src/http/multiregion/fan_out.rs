@@ -72,7 +72,7 @@ impl<'a, T> Results<'a, T> {
         }
         let regions = list(self.succeeded.iter().map(|(region, _)| *region));
         let message = format!("{}\nthe job was {done} in {regions}; {remedy}", self.errors());
-        Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message).with_reason(self.doubt()))
+        Err(Failure::internal(message).with_reason(self.doubt()))
     }
 
     /// Keeps an unknown outcome in any region visible, so that a caller with an idempotency token retries.

@@ -137,7 +137,7 @@ async fn check(ctx: &Ctx, request: &JobRegisterRequest, submission_id: &str) -> 
     if let Outcome::Refused(refusal) = outcome
         && !is_retry
     {
-        return Err(crate::server::ServerError::Refused(refusal).into());
+        return Err(crate::core::ServerError::Refused(refusal).into());
     }
     let Some(stored) = state.job(&key) else { return Ok(Checked { is_changed: true, ..Checked::default() }) };
     let now = ctx.server()?.now();

@@ -11,14 +11,16 @@
 //!
 //! The target checks tokens even if its ACLs are disabled. That setting trusts the callers on its own machine, not other regions.
 
-use super::super::{
-    Agent,
-    access::{Principal, RequestCredentials, hash},
-    blocking::linearizable,
-    reply::Failure,
-    shared_objects,
+use crate::{
+    core::Server,
+    http::{
+        Agent,
+        access::{Principal, RequestCredentials, hash},
+        blocking::linearizable,
+        reply::Failure,
+        shared_objects,
+    },
 };
-use crate::Server;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use floe_model::{acl::Token, identity::is_jwt};
 use floe_pki::Role;

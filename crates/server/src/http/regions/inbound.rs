@@ -1,10 +1,11 @@
 //! Serves a request that another region forwarded.
 
-use super::{
-    super::{Agent, access::Principal, reply::Failure, socket::TUNNEL_HEADER},
-    RegionCaller, is_agent_local, relay,
+use super::{RegionCaller, is_agent_local, relay};
+use crate::{
+    core::federation::PeerRegion,
+    http::{Agent, access::Principal, reply::Failure, socket::TUNNEL_HEADER},
+    serve::Peer,
 };
-use crate::{federation::PeerRegion, serve::Peer};
 use axum::{
     extract::Request,
     http::{Extensions, HeaderValue, StatusCode},
@@ -54,7 +55,11 @@ pub(in crate::http) fn check_inbound(route: &Route, query: &Query, principal: &P
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::{Reloads, Server, ServerConfig, http::AccessControl};
+    use crate::{
+        Reloads,
+        core::{Server, ServerConfig},
+        http::AccessControl,
+    };
     use axum::body::Body;
     use floe_consensus::{Config, Consensus, DataDir, ServerAddress};
     use floe_rpc::{Channels, Security, Servers};

@@ -1,7 +1,9 @@
 //! The other regions and their servers, from what this server last learned over its links.
 
-use super::super::agent::{MemberInfo, to_member};
-use crate::Server;
+use crate::{
+    core::Server,
+    http::agent::{MemberInfo, to_member},
+};
 use floe_api::types::AgentMember;
 
 /// The names of this region and all linked ones, sorted.

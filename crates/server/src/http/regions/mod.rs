@@ -9,6 +9,7 @@
 
 mod caller;
 mod inbound;
+pub(super) mod listener;
 pub(super) mod members;
 mod relay;
 mod tunnel;
@@ -20,7 +21,10 @@ use super::{
     reply::Failure,
     shared_objects,
 };
-use crate::{Server, federation::replication, serve::Activity};
+use crate::{
+    core::{Server, federation::replication},
+    serve::Activity,
+};
 use axum::{
     body::{Body, Bytes},
     extract::Request,
@@ -37,7 +41,7 @@ pub(super) use inbound::check_inbound;
 pub(crate) use inbound::serve;
 use relay::{Outbound, Payload};
 use serde_json::Value;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// Names the region that a refused request belongs to. It comes with status 421.
 const HOME_HEADER: &str = "x-floe-home-region";
@@ -143,7 +147,7 @@ pub(super) async fn route_by_query(
 
 /// The region in a client agent's configuration. The default name says nothing, because a client may omit the setting.
 fn client_region(agent: &Agent) -> Option<String> {
-    let config = agent.config.read().unwrap_or_else(PoisonError::into_inner);
+    let config = agent.config.read();
     config.get("Region")?.as_str().filter(|region| *region != floe_model::ids::DEFAULT_REGION).map(str::to_owned)
 }
 

@@ -1,10 +1,10 @@
 //! Sends one request to another region, and makes its response safe to serve from this origin.
 
-use super::{
-    super::{reply::Failure, socket::TUNNEL_HEADER},
-    HOME_HEADER,
+use super::HOME_HEADER;
+use crate::{
+    core::{Server, federation::LinkError},
+    http::{reply::Failure, socket::TUNNEL_HEADER},
 };
-use crate::{Server, federation::LinkError};
 use axum::{
     body::{Body, Bytes},
     http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header},

@@ -1,7 +1,9 @@
 //! Relays a user's WebSocket to another region, message by message, in one full-duplex request.
 
-use super::{
-    super::{
+use super::{Origin, relay::Payload};
+use crate::{
+    core::Server,
+    http::{
         Agent,
         access::{Principal, RequestCredentials},
         audit::Record,
@@ -10,10 +12,7 @@ use super::{
         reply::Failure,
         socket::{self, Socket, TUNNEL_HEADER, Upgrade},
     },
-    Origin,
-    relay::Payload,
 };
-use crate::Server;
 use axum::{
     extract::{Request, ws::Message},
     http::{StatusCode, header, request::Parts},

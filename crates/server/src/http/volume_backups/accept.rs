@@ -2,12 +2,11 @@
 
 use super::{restore::unfenced, select, start::begin, views};
 use crate::{
+    core::{host_volumes::make, volume_operations::steps::capable_node},
     http::{
         Ctx,
         reply::{Failure, Reply},
-        volumes::{internal, make},
     },
-    volume_operations::steps::capable_node,
 };
 use floe_api::types::{VolumeAcceptRequest, VolumeAcceptResponse};
 use floe_model::{
@@ -49,7 +48,7 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
     let (server, started) = (ctx.server()?, tokio::time::Instant::now());
     while all.iter().any(|copy| server.view().volume_mark(&copy.key()).is_some_and(|row| row.order.is_some())) {
         if started.elapsed() > TIMEOUT {
-            return Err(internal(format!("{volume} is accepted, but its node has not marked it yet: see the leader's log")));
+            return Err(Failure::internal(format!("{volume} is accepted, but its node has not marked it yet: see the leader's log")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -61,5 +60,5 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn recreate(ctx: &Ctx, state: &State, volume: &VolumeRef) -> Result<bool, Failure> {
     let is_gone = state.volume_mark(&volume.key()).is_some_and(|row| row.is_missing() && row.record.found.is_none());
     let Some(row) = state.host_volume(&volume.id).filter(|row| is_gone && !row.plugin_id.is_empty()) else { return Ok(false) };
-    make(&ctx.agent, (**row).clone()).await.map(|_| true)
+    make(ctx.server()?, &*ctx.agent, (**row).clone()).await.map(|_| true)
 }

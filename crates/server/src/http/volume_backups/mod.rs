@@ -12,7 +12,7 @@ use super::{
     proxy,
     reply::{Failure, Reply},
 };
-use crate::volume_operations::repository::{configured, ensure_initialized, listing};
+use crate::core::volume_operations::repository::{configured, ensure_initialized, listing};
 use axum::http::{Method, StatusCode};
 use floe_api::{
     route::{Endpoint, endpoint},
@@ -157,7 +157,7 @@ fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<VolumeBackup> {
 }
 
 pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
-    let all = crate::volume_operations::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
+    let all = crate::core::volume_operations::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
     let rows = all
         .iter()
         .map(views::backup)

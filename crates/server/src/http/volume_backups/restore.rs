@@ -6,15 +6,15 @@ use super::{
     views, visible_backups,
 };
 use crate::{
+    core::volume_operations::{
+        catalog::{Catalog, not_listed},
+        sets::{Sets, is_same_volume, whole},
+        steps::capable_node,
+    },
     http::{
         Ctx,
         blocking::linearizable,
         reply::{Failure, Reply},
-    },
-    volume_operations::{
-        catalog::{Catalog, not_listed},
-        sets::{Sets, is_same_volume, whole},
-        steps::capable_node,
     },
 };
 use axum::http::StatusCode;

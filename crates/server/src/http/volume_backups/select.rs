@@ -1,8 +1,8 @@
 //! Finds the volumes and nodes that a request names, and checks that they can take part in an operation.
 
 use crate::{
+    core::volume_operations::steps::{capable_node, run_once},
     http::{Ctx, reply::Failure},
-    volume_operations::steps::{capable_node, run_once},
 };
 use axum::http::StatusCode;
 use floe_api::{rpc::VolumeStep, types::VolumeSelector};
@@ -25,7 +25,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_PREFIX_BYTES: usize = 2;
 
 pub(super) fn refused(refusal: DataRefusal) -> Failure {
-    crate::ServerError::Refused(Refusal::VolumeData(refusal)).into()
+    crate::core::ServerError::Refused(Refusal::VolumeData(refusal)).into()
 }
 
 /// The request's namespace, which must be a single one.
@@ -157,7 +157,7 @@ pub(super) async fn is_empty(ctx: &Ctx, state: &State, volume: &VolumeRef) -> Re
         return Ok(true);
     }
     let node = capable_node(state, volume, false).map_err(Failure::bad)?;
-    let measured = run_once(&ctx.agent, node, volume, VolumeStep::Measure, MEASURE_TIMEOUT).await;
+    let measured = run_once(&*ctx.agent, node, volume, VolumeStep::Measure, MEASURE_TIMEOUT).await;
     let measured = measured.map_err(|error| Failure::text(StatusCode::FAILED_DEPENDENCY, format!("examine {volume}: {error}")))?;
     Ok(measured.is_some_and(|result| result.files == 0))
 }

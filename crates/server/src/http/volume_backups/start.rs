@@ -2,18 +2,20 @@
 
 use super::{require_version, select, views};
 use crate::{
-    ServerError,
+    core::{
+        ServerError,
+        host_volumes::{remove, specification},
+        volume_operations::{
+            backup_of, propose, repository,
+            steps::{capable_node, run_once},
+            with_rest_of_set,
+        },
+    },
     http::{
         Agent, Ctx,
         reply::{Failure, Reply},
         volume_reports,
-        volumes::{self, internal, run_detached},
-    },
-    volume_operations::{
-        driver::specification,
-        propose, repository,
-        schedule::{backup_of, with_rest_of_set},
-        steps::{capable_node, run_once},
+        volumes::run_detached,
     },
 };
 use floe_api::{
@@ -68,7 +70,9 @@ pub(super) fn rehearse(ctx: &Ctx, state: &State, operations: &[DataOperation]) -
 /// Starts the operations, which restore `backups`, if any. For a repeated idempotency token, it returns the earlier ones instead.
 pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &[VolumeBackup]) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(command(ctx, operations)).await?;
-    let Outcome::Id(id) = outcome else { return Err(internal(format!("unexpected outcome of starting an operation: {outcome:?}"))) };
+    let Outcome::Id(id) = outcome else {
+        return Err(Failure::internal(format!("unexpected outcome of starting an operation: {outcome:?}")));
+    };
     let state = ctx.server()?.view();
     let operation = state.data_operation(&id).ok_or_else(|| Failure::not_found(super::OPERATION))?;
     Reply::written(&views::started(operation, state.rest_of_set(operation).map(|other| &**other), backups), index)
@@ -191,8 +195,8 @@ pub(super) fn is_in_use(state: &State, volume: &VolumeRef) -> bool {
 async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result<(), Failure> {
     let node = capable_node(state, volume, false).map_err(Failure::bad)?;
     let deleted = run_once(agent, node, volume, VolumeStep::Delete, DELETE_TIMEOUT).await;
-    let deleted = deleted.map_err(|error| internal(format!("delete the data of {volume}: {error}")))?;
-    deleted.map(drop).ok_or_else(|| internal(format!("the data of {volume} is still being deleted: repeat the request later")))
+    let deleted = deleted.map_err(|error| Failure::internal(format!("delete the data of {volume}: {error}")))?;
+    deleted.map(drop).ok_or_else(|| Failure::internal(format!("the data of {volume} is still being deleted: repeat the request later")))
 }
 
 /// Refuses to delete the old copy of a moved volume while no reachable node has the live one.
@@ -250,7 +254,7 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     let (agent, server, location) = (ctx.agent.clone(), ctx.server()?.clone(), views::location(&volume));
     let index = run_detached(async move {
         if state.host_volume(&volume.id).is_some() {
-            return volumes::remove(&agent, &volume.id, force).await;
+            return remove(&server, &*agent, &volume.id, force).await;
         }
         match state.node(&volume.node_id) {
             Some(node) if !node.status.is_unreachable() && volume.kind != VolumeKind::Dynamic => {

@@ -1,6 +1,6 @@
 //! The API's views of volumes, operations and backups.
 
-use crate::volume_operations::Activity;
+use crate::core::volume_operations::Activity;
 use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview, VolumeSetMember};
 use floe_control::cron::Schedule;
 use floe_model::{

@@ -1,14 +1,15 @@
 //! Encodes a node's updates as [`rpc::DesiredFrame`]s. A job is encoded once for all nodes, and sent once per update.
 
-use crate::nodes::{AllocChanges, SentAllocs};
+use crate::core::nodes::{AllocChanges, SentAllocs};
 use axum::body::Bytes;
 use floe_api::rpc;
 use floe_model::{AllocId, Allocation, Job, msgpack};
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashMap},
     io,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 /// The cache of encoded jobs is emptied when it exceeds this size.
@@ -70,7 +71,7 @@ impl Encoder {
     }
 
     fn job_frame(&self, job: &Arc<Job>) -> io::Result<Bytes> {
-        let (address, mut cache) = (Arc::as_ptr(job).addr(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (address, mut cache) = (Arc::as_ptr(job).addr(), self.0.lock());
         if let Some((_, frame)) = cache.frames.get(&address) {
             return Ok(frame.clone());
         }

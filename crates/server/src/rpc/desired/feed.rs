@@ -1,13 +1,11 @@
 //! Sorts the changes of each applied entry by node, so that a stream wakes only for its own and need not search for them.
 
-use crate::server::Server;
+use crate::core::Server;
 use floe_consensus::EventError;
 use floe_model::{AllocClientStatus, AllocId, Allocation, NodeId};
 use floe_state::{Change, State};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 use tokio::sync::Notify;
 
 /// Maximum number of changes that wait for one stream. Beyond it, the stream compares all of its allocations.
@@ -60,7 +58,7 @@ impl Feed {
 
     /// Queues the changes that led to `after`, unless the feed is already past them.
     pub(super) fn publish(&self, after: &State, changes: &[Change]) {
-        let before = self.lock().state.clone();
+        let before = self.0.lock().state.clone();
         if after.log_index() <= before.log_index() {
             return;
         }
@@ -72,7 +70,7 @@ impl Feed {
                 _ => {}
             }
         }
-        let mut shared = self.lock();
+        let mut shared = self.0.lock();
         shared.state = after.clone();
         if changes.contains(&Change::Everything) {
             for queue in shared.queues.values_mut().flatten() {
@@ -91,12 +89,8 @@ impl Feed {
 
     pub(super) fn subscribe(self: &Arc<Self>, node: NodeId) -> Inbox {
         let wake = Arc::new(Notify::new());
-        self.lock().queues.entry(node.clone()).or_default().push(Queue { changed: Some(Vec::new()), wake: wake.clone() });
+        self.0.lock().queues.entry(node.clone()).or_default().push(Queue { changed: Some(Vec::new()), wake: wake.clone() });
         Inbox { feed: self.clone(), node, wake }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -127,7 +121,7 @@ pub(super) struct Inbox {
 impl Inbox {
     /// Returns a state, and the allocations that the servers changed between the previous call's state and this one; `None` if unknown.
     pub(super) fn take(&self) -> (State, Option<Vec<AllocId>>) {
-        let mut shared = self.feed.lock();
+        let mut shared = self.feed.0.lock();
         let own = shared.queues.get_mut(&self.node).into_iter().flatten().find(|queue| Arc::ptr_eq(&queue.wake, &self.wake));
         let changed = own.and_then(|queue| queue.changed.replace(Vec::new()));
         (shared.state.clone(), changed)
@@ -141,7 +135,7 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        let mut shared = self.feed.lock();
+        let mut shared = self.feed.0.lock();
         let Some(queues) = shared.queues.get_mut(&self.node) else { return };
         queues.retain(|queue| !Arc::ptr_eq(&queue.wake, &self.wake));
         if queues.is_empty() {

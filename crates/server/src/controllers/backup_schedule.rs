@@ -1,0 +1,79 @@
+//! Starts scheduled backups.
+
+use super::{Controller, Pass, Term, idle_unless};
+use crate::core::{
+    Server, ServerError,
+    volume_operations::{backup_of, propose, repository, steps, with_rest_of_set},
+};
+use floe_control::{cron::Schedule, volumes::schedule::due_backup};
+use floe_errors::Backoff;
+use floe_model::{
+    Timestamp,
+    backup_policy::VOLUME_BACKUPS_SINCE,
+    volume_operation::{DataOperation, VolumeRef},
+};
+use floe_state::{
+    State,
+    command::Refusal,
+    known_volumes::VolumePolicy,
+    volume_operations::{DataChange, DataRefusal, MAX_RUNNING_OPERATIONS},
+};
+use std::time::Duration;
+
+pub(crate) struct BackupSchedule;
+
+impl Controller for BackupSchedule {
+    type Context = Term;
+    const NAME: &str = "backup-schedule";
+    const PERIOD: Duration = Duration::from_secs(2);
+    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
+    const DELAY: Duration = Self::PERIOD;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let mut errors = Vec::new();
+        for (volume, policy, scheduled_for) in due(&server.view(), server.now()) {
+            let started = start(server, &volume, &policy, scheduled_for).await;
+            errors.extend(started.err().map(|error| format!("failed to start a scheduled backup of {volume}: {error}")));
+        }
+        idle_unless(&errors)
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::new(Self::PERIOD, Self::PERIOD)
+    }
+}
+
+/// The backups to start now, the longest overdue first. Half of the running operations are left for users.
+fn due(state: &State, now: Timestamp) -> Vec<(VolumeRef, VolumePolicy, Timestamp)> {
+    let select = |(volume, policy): (VolumeRef, VolumePolicy)| {
+        let (key, schedule) = (volume.key(), Schedule::parse(&policy.policy.periodic().filter(|_| policy.is_scheduled())?).ok()?);
+        let time = due_backup(&schedule, Timestamp(policy.job.submit_time), state.volume_status(&key).map(|status| &**status), now)?;
+        (state.operation_on(&key).is_none() && state.volume_hold(&key).is_none()).then_some((volume, policy, time))
+    };
+    let mut due: Vec<_> = state.volume_policies().into_iter().filter_map(select).collect();
+    due.sort_by_cached_key(|(volume, ..)| state.volume_status(&volume.key()).map(|status| status.last_attempt));
+    due.truncate((MAX_RUNNING_OPERATIONS / 2).saturating_sub(state.running_data_operations().count()));
+    due
+}
+
+/// Starts a backup, or records why it cannot start, which makes it a problem and delays the next attempt.
+async fn start(server: &Server, volume: &VolumeRef, policy: &VolumePolicy, scheduled_for: Timestamp) -> Result<(), ServerError> {
+    let state = server.view();
+    let operations = with_rest_of_set(&state, DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) });
+    if operations.iter().any(|operation| state.operation_on(&operation.volume.key()).is_some()) {
+        return Ok(());
+    }
+    let possible = repository::configured(server).and_then(|_| steps::capable_node(&state, volume, true).map(drop));
+    let possible = possible.and_then(|()| floe_scheduler::volumes::check_restart(&state, &operations, server.now()));
+    let error = if let Err(error) = possible {
+        error
+    } else {
+        match propose(server, DataChange::start(operations, false)).await {
+            Ok(_) | Err(ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_) | DataRefusal::Busy { .. }))) => return Ok(()),
+            Err(ServerError::Refused(refusal)) => refusal.to_string(),
+            Err(error) => return Err(error),
+        }
+    };
+    tracing::warn!(%volume, error, "a scheduled backup cannot start");
+    propose(server, DataChange::RecordFailure { volume: volume.clone(), scheduled_for, error }).await.map(drop)
+}

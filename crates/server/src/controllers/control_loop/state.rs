@@ -1,0 +1,433 @@
+//! The leader's in-memory state: the state machines from `control`, driven by events. Nothing here blocks or awaits.
+
+use super::scans::NodeScan;
+use crate::core::{
+    ServerConfig,
+    leader::{Counts, Request, heartbeats::HeartbeatInbox},
+};
+use floe_api::rpc::{AskTurn, Turn};
+use floe_consensus::fault_injection::{self, Bug};
+use floe_control::{
+    Blocked, Broker, Delivery, Heartbeats, UpdateSlots, absence,
+    broker::{self, Abandoned},
+    child_queue::ChildQueues,
+    clock::{ClockChange, ClockWatch},
+    deadline,
+    heartbeat::FAILOVER_TTL,
+    periodic::Launcher,
+    stall::{ProgressGrace, STALL_THRESHOLD, StallAwareClock},
+};
+use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
+use floe_state::{Change, Command, Effects, State};
+use std::{collections::VecDeque, sync::Arc};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
+
+/// Maximum number of (terminal allocation, blocked evaluation) pairs compared for one log entry.
+const MAX_UNBLOCK_CHECKS: usize = 100_000;
+/// Maximum number of evaluations that one command ends, which keeps it within a log entry.
+const MAX_ENDED_EVALS: usize = 1_000;
+/// Maximum number of nodes that one command marks as down. Each one creates evaluations.
+const MAX_DOWN_NODES: usize = 64;
+const LAG_WARNING_INTERVAL: Nanos = Nanos::from_secs(10);
+
+pub(super) struct LeaderState {
+    config: ServerConfig,
+    broker: Broker,
+    blocked: Blocked,
+    child_queues: ChildQueues,
+    launcher: Launcher,
+    is_broker_paused: bool,
+    heartbeats: Heartbeats,
+    arrivals: HeartbeatInbox,
+    rolling: UpdateSlots,
+    idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
+    commands: mpsc::Sender<Command>,
+    /// The zero point of the monotonic clock; see [`LeaderState::monotonic_now`].
+    started: Instant,
+    clock: StallAwareClock,
+    wall_clock: ClockWatch,
+    /// How long this server was stalled, not yet added to the deployments' grace period in `progress`.
+    stalled: Option<Nanos>,
+    progress: ProgressGrace,
+    /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
+    reachable_at: Timestamp,
+    /// The earliest time for the next warning that clients' requests are waiting.
+    next_lag_warning: Timestamp,
+}
+
+impl LeaderState {
+    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, arrivals: HeartbeatInbox, now: Timestamp) -> Self {
+        // Discard the heartbeats that were left from an earlier term.
+        arrivals.take(0);
+        LeaderState {
+            config: config.clone(),
+            broker: Broker::default(),
+            blocked: Blocked::default(),
+            child_queues: ChildQueues::default(),
+            launcher: Launcher::default(),
+            is_broker_paused: false,
+            heartbeats: Heartbeats::new(config.heartbeat),
+            arrivals,
+            rolling: UpdateSlots::new(now),
+            idle_workers: VecDeque::new(),
+            commands,
+            started: Instant::now(),
+            clock: StallAwareClock::new(now),
+            wall_clock: ClockWatch::default(),
+            stalled: None,
+            progress: ProgressGrace::default(),
+            reachable_at: now.plus(FAILOVER_TTL),
+            next_lag_warning: now,
+        }
+    }
+
+    /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
+    /// a stall makes them expire. All heartbeats until then have been counted.
+    fn monotonic_now(&mut self) -> Timestamp {
+        let (previous, stall) = (self.clock.now(), self.clock.advance(Nanos::from_std(self.started.elapsed())));
+        for (node, (ttl, arrived)) in self.arrivals.take(self.heartbeats.len()) {
+            let age = Nanos::from_std(arrived.elapsed());
+            self.heartbeats.renew(&node, ttl, self.clock.now().plus(Nanos(-age.0)).max(previous));
+        }
+        if let Some(stall) = stall {
+            tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
+            self.extend_heartbeat_deadlines(stall);
+            self.stalled = Some(self.stalled.unwrap_or_default().saturating_add(stall));
+        }
+        self.clock.now()
+    }
+
+    /// Gives nodes time to reconnect after their requests went unanswered for `delay`.
+    fn extend_heartbeat_deadlines(&mut self, delay: Nanos) {
+        self.reachable_at = self.reachable_at.max(self.clock.now().plus(delay.min(FAILOVER_TTL)));
+        self.heartbeats.postpone(self.reachable_at);
+    }
+
+    /// Takes note that requests from clients have been waiting for `lag`. Heartbeats may be among them.
+    pub(super) fn on_client_lag(&mut self, lag: Nanos) {
+        if lag <= STALL_THRESHOLD {
+            return;
+        }
+        let now = self.monotonic_now();
+        self.extend_heartbeat_deadlines(lag);
+        if now >= self.next_lag_warning {
+            self.next_lag_warning = now.plus(LAG_WARNING_INTERVAL);
+            tracing::warn!(duration_ms = lag.as_millis(), "requests from clients are waiting for CPU time; extending heartbeat deadlines");
+        }
+    }
+
+    /// Rebuilds everything from the state: after an election, after missed entries, or after a snapshot restore.
+    pub(super) fn rebuild(&mut self, view: &State, now: Timestamp) {
+        // Clear the broker instead of replacing it: outstanding deliveries are void, but their tokens must not collide with new ones.
+        self.broker = self.broker.cleared();
+        self.blocked = Blocked::default();
+        self.child_queues = ChildQueues::default();
+        self.launcher = Launcher::new(view);
+        self.wall_clock.request_scan();
+        self.is_broker_paused = view.scheduler_config().pause_eval_broker;
+        // The previous leader may have died before it acted on freed capacity, so retry every blocked evaluation.
+        let _none = self.blocked.capacity_changed(view.index());
+        if !fault_injection::is_on(Bug::NewLeaderDropsEvaluations) {
+            view.evals().filter(|eval| !eval.is_terminal()).for_each(|eval| self.eval_changed(view, &eval.id, now));
+        }
+        let monotonic_now = self.monotonic_now();
+        self.heartbeats = Heartbeats::new(self.config.heartbeat);
+        // Give deployments the maximum grace period, because the length of the leaderless period is unknown.
+        self.progress.grant(view, Nanos::MAX, monotonic_now);
+        for node in view.nodes().filter(|n| !n.status.is_unreachable() && !fault_injection::is_on(Bug::NewLeaderSkipsHeartbeatTimers)) {
+            self.heartbeats.watch(&node.id, monotonic_now);
+        }
+        self.deliver();
+    }
+
+    /// Handles an applied log entry.
+    pub(super) fn on_applied(&mut self, state: &State, effects: &Effects, now: Timestamp) {
+        if effects.changes.contains(&Change::Everything) && !fault_injection::is_on(Bug::LeaderMissesRestore) {
+            return self.rebuild(state, now);
+        }
+        let (mut has_capacity, mut terminal) = (false, Vec::new());
+        for change in &effects.changes {
+            match change {
+                Change::Eval(id) => self.eval_changed(state, id, now),
+                Change::Job(key) | Change::PeriodicLaunch(key) => self.launcher.update(state, key),
+                Change::SchedulerConfig => {
+                    self.is_broker_paused = state.scheduler_config().pause_eval_broker;
+                    // Blocked jobs may now be allowed to preempt.
+                    has_capacity = true;
+                }
+                Change::Node(id) => {
+                    let status = state.node(id).map(|n| n.status);
+                    has_capacity |= status == Some(NodeStatus::Ready);
+                    // Jobs wait for the report of a node only while it is ready.
+                    has_capacity |= state.node(id).is_some_and(|node| state.lacks_report_of(node));
+                    if status.is_none_or(NodeStatus::is_unreachable) {
+                        self.heartbeats.unwatch(id);
+                    } else if !self.heartbeats.is_watched(id) {
+                        self.heartbeats.watch(id, self.clock.now());
+                    }
+                }
+                Change::Alloc(id) => match state.alloc(id) {
+                    Some(alloc) => terminal.extend(alloc.is_terminal().then_some(alloc)),
+                    None => has_capacity = true,
+                },
+                // A volume may have become available, or been claimed by another allocation.
+                Change::HostVolume(_) | Change::VolumeClaim(_) | Change::VolumeHold(_) | Change::CsiVolume(_) => has_capacity = true,
+                _ => {}
+            }
+        }
+        if has_capacity || !terminal.is_empty() {
+            // Above the limit, unblock every evaluation: comparing every pair would hold up this loop when a large job ends.
+            let wakes_all = has_capacity || terminal.len().saturating_mul(self.blocked.len()) > MAX_UNBLOCK_CHECKS;
+            let may_fit = |eval: &Evaluation| wakes_all || terminal.iter().any(|alloc| floe_scheduler::may_unblock(state, eval, alloc));
+            for eval in self.blocked.capacity_freed(state.index(), may_fit) {
+                self.broker.enqueue(eval, now);
+            }
+        }
+        self.deliver();
+    }
+
+    fn eval_changed(&mut self, state: &State, id: &EvalId, now: Timestamp) {
+        let ready = self.child_queues.update(state, id);
+        if ready.iter().all(|eval| eval.id != *id) {
+            self.blocked.untrack(id);
+            self.broker.remove(id);
+        }
+        for eval in ready {
+            self.track(eval, now);
+        }
+    }
+
+    /// Tracks the evaluations that a full queue dropped. One that was unblocked before is still `blocked` in the state.
+    fn track_dropped(&mut self, view: &State, now: Timestamp) {
+        for eval in view.evals().filter(|eval| !eval.is_terminal()) {
+            if !self.broker.contains(&eval.id) && !self.blocked.contains(&eval.id) {
+                self.eval_changed(view, &eval.id, now);
+            }
+        }
+    }
+
+    fn track(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
+        if broker::should_enqueue(&eval) {
+            self.broker.remove_if_rescheduled(&eval);
+            self.broker.enqueue(eval, now);
+        } else if eval.status == EvalStatus::Blocked {
+            // A worker rewrites a blocked evaluation when the reasons for blocking have changed.
+            self.broker.remove(&eval.id);
+            if let Some(eval) = self.blocked.block(eval) {
+                self.broker.enqueue(eval, now);
+            }
+        }
+    }
+
+    pub(super) fn handle_request(&mut self, message: Request, now: Timestamp) {
+        match message {
+            Request::Dequeue { types, reply } => self.idle_workers.push_back((types, reply)),
+            Request::Ack { eval, token } => {
+                self.broker.ack(&eval, token);
+            }
+            Request::Reblock { eval, token } => {
+                if self.broker.ack(&eval.id, token) {
+                    self.track(eval, now);
+                }
+            }
+            Request::Nack { eval, token } if fault_injection::is_on(Bug::NackedEvaluationCompleted) => {
+                self.broker.ack(&eval, token);
+            }
+            Request::Nack { eval, token } => {
+                let monotonic_now = self.monotonic_now();
+                self.broker.nack(&eval, token, monotonic_now);
+            }
+            Request::IsOutstanding { eval, token, reply } => {
+                let _ = reply.send(self.broker.is_outstanding(&eval, token));
+            }
+            Request::RollingPermit { view, request, reply } => {
+                let _ = reply.send(self.rolling_permit(&view, &request, now));
+            }
+            Request::Counts { reply } => {
+                let counts = Counts {
+                    broker: self.broker.counts(),
+                    blocked: self.blocked.len() + self.child_queues.waiting(),
+                    watched_nodes: self.heartbeats.len(),
+                };
+                let _ = reply.send(counts);
+            }
+        }
+        self.deliver();
+    }
+
+    fn rolling_permit(&mut self, view: &State, request: &AskTurn, wall: Timestamp) -> Turn {
+        let now = self.monotonic_now();
+        match request.is_well {
+            Some(is_healthy) => Turn { is_given: self.rolling.report_health(view, &request.alloc, is_healthy, now), ..Turn::default() },
+            None => match self.rolling.acquire(view, &request.alloc, now, wall) {
+                Ok(()) => Turn { is_given: true, ..Turn::default() },
+                Err(why) => Turn { is_given: false, why },
+            },
+        }
+    }
+
+    /// Delivers evaluations to idle workers.
+    fn deliver(&mut self) {
+        if self.is_broker_paused {
+            return;
+        }
+        let monotonic_now = self.monotonic_now();
+        for _ in 0..self.idle_workers.len() {
+            let Some((types, reply)) = self.idle_workers.pop_front() else { return };
+            if reply.is_closed() {
+                continue;
+            }
+            match self.broker.dequeue(&types, monotonic_now) {
+                Some(delivery) => {
+                    let (id, token) = (delivery.eval.id.clone(), delivery.token);
+                    if reply.send(delivery).is_err() {
+                        self.broker.nack(&id, token, monotonic_now);
+                    }
+                }
+                None => self.idle_workers.push_back((types, reply)),
+            }
+        }
+    }
+
+    /// Runs the time-based work.
+    pub(super) fn tick(&mut self, view: &State, now: Timestamp) {
+        self.check_clock(view, now);
+        let mut evals = Vec::new();
+        let monotonic_now = self.monotonic_now();
+        for abandoned in self.broker.tick(now, monotonic_now) {
+            evals.push(match abandoned {
+                Abandoned::Failed(eval) => Evaluation {
+                    status: EvalStatus::Failed,
+                    status_description: format!(
+                        "evaluation was delivered to workers {} times without acknowledgement",
+                        broker::DELIVERY_LIMIT
+                    ),
+                    ..(*eval).clone()
+                },
+                Abandoned::Superseded { eval, by } => Evaluation {
+                    status: EvalStatus::Canceled,
+                    status_description: format!("superseded by evaluation {by}"),
+                    ..(*eval).clone()
+                },
+            });
+        }
+        self.check_nodes(view);
+        evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
+        if self.broker.take_dropped() || self.blocked.take_dropped() {
+            self.track_dropped(view, now);
+        }
+        // Requeue evaluations whose dependencies are now met. Pass index 0, because no capacity changed, so evaluations in progress need
+        // not be repeated.
+        for eval in self.blocked.capacity_freed(0, |eval| view.has_unblocked_group(eval)) {
+            self.broker.enqueue(eval, now);
+        }
+        for launch in self.launcher.due(now, monotonic_now) {
+            self.propose(launch);
+        }
+        if let Some(stall) = self.stalled.take() {
+            self.progress.grant(view, stall, monotonic_now);
+        }
+        for command in deadline::expired(view, now) {
+            if self.wall_clock.can_enforce_deadlines() && !self.progress.defers(&command, monotonic_now) {
+                self.propose(command);
+            }
+        }
+        self.deliver();
+    }
+
+    /// Adjusts stored timers after a step of the wall clock.
+    fn check_clock(&mut self, view: &State, now: Timestamp) {
+        let Some(change) = self.wall_clock.tick(view, now, Nanos::from_std(self.started.elapsed())) else { return };
+        let command = change.command(view);
+        let action = if command.is_some() { "adjusting timers" } else { "timers cannot be adjusted until all servers are upgraded" };
+        match change {
+            ClockChange::Stepped(by) => tracing::warn!(step_ms = by.as_millis(), "the leader's clock stepped; {action}"),
+            ClockChange::Behind => tracing::warn!("the leader's clock is behind the start of stored timers; {action}"),
+        }
+        command.into_iter().for_each(|command| self.propose(command));
+    }
+
+    /// Marks nodes as disconnected or down.
+    fn check_nodes(&mut self, view: &State) {
+        let monotonic_now = self.clock.now();
+        let name = |id: &NodeId| view.node(id).map_or("", |node| node.name.as_str());
+        let updates = absence::missed(&mut self.heartbeats, view, monotonic_now);
+        for update in &updates {
+            tracing::warn!(node = %update.id, name = name(&update.id), "node missed its heartbeat; marking it {}", update.status);
+        }
+        updates.chunks(MAX_DOWN_NODES).for_each(|updates| self.propose(Command::UpdateNodeStatus { updates: updates.to_vec() }));
+    }
+
+    /// Advances drains, and expires disconnected nodes.
+    pub(super) fn on_node_scan(&mut self, view: &State, scan: NodeScan, now: Timestamp) {
+        // The clock may have stepped since the last tick, and misled the scan.
+        self.check_clock(view, now);
+        if !self.wall_clock.can_enforce_deadlines() {
+            return;
+        }
+        scan.drains.into_iter().for_each(|step| self.propose(step));
+        if self.monotonic_now() < self.reachable_at {
+            return;
+        }
+        for (node, status) in scan.expired {
+            let name = view.node(&node).map_or("", |node| node.name.as_str());
+            tracing::warn!(%node, name, "node did not reconnect within lost_after; it is {status}");
+            self.propose(Command::ExpireDisconnected { node });
+        }
+    }
+
+    fn propose(&mut self, command: Command) {
+        if let Err(error) = self.commands.try_send(command) {
+            tracing::warn!(%error, "too many commands are waiting to be committed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_control::heartbeat::Timing;
+    use floe_model::Node;
+    use floe_state::{Entry, Stamp};
+    use std::time::Duration;
+
+    /// Whether a node whose heartbeat is overdue is marked down within `ticks` of 10 ms.
+    fn is_marked_down(client_lag: Nanos, ticks: u32) -> bool {
+        let mut view = State::default();
+        let command = Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) };
+        view.apply(1, &Entry { stamp: Stamp::default(), command });
+        let heartbeat = Timing { min_ttl: Nanos::from_millis(1), grace: Nanos::ZERO, ..Timing::default() };
+        let (arrivals, (commands, mut proposed)) = (HeartbeatInbox::new(heartbeat), mpsc::channel(16));
+        let start = Timestamp(1);
+        let mut leader = LeaderState::new(&ServerConfig { heartbeat, ..ServerConfig::default() }, commands, arrivals.clone(), start);
+        arrivals.record("n".into());
+        (0..ticks).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            leader.on_client_lag(client_lag);
+            leader.tick(&view, start.plus(Nanos::from_std(leader.started.elapsed())));
+            matches!(proposed.try_recv(), Ok(Command::UpdateNodeStatus { .. }))
+        })
+    }
+
+    #[test]
+    fn dropped_evaluations_are_tracked_again_even_if_blocked() {
+        let eval = |id: &str, status| Evaluation { id: id.into(), job_id: id.into(), status, ..Evaluation::default() };
+        let (mut view, evals) = (State::default(), vec![eval("a", EvalStatus::Pending), eval("b", EvalStatus::Blocked)]);
+        view.apply(1, &Entry { stamp: Stamp::default(), command: Command::UpdateEvals { evals } });
+        let (commands, _proposed) = mpsc::channel(16);
+        let mut leader = LeaderState::new(&ServerConfig::default(), commands, HeartbeatInbox::new(Timing::default()), Timestamp(1));
+        assert_eq!(leader.blocked.capacity_changed(2), []);
+        leader.broker.dropped = 2;
+        leader.tick(&view, Timestamp(1));
+        assert_eq!(leader.broker.counts().ready, 2);
+    }
+
+    #[test]
+    fn no_node_is_marked_down_while_requests_from_clients_wait() {
+        assert!(!is_marked_down(Nanos::from_secs(2), 20));
+        assert!(is_marked_down(STALL_THRESHOLD, 3_000));
+    }
+}

@@ -1,0 +1,226 @@
+//! Performs the actions that `floe_control::volumes::operation` chooses, for all running operations at once.
+
+use super::{Controller, DAY, NEVER, Next, Pass, Term};
+use crate::core::{
+    Environment, Server, ServerError,
+    host_volumes::{self, dynamic_row, specification},
+    volume_operations::{Activity, propose, repository, steps},
+};
+use floe_api::{
+    rpc::{StepBackup, StepCommand, StepStatus, VolumeStep},
+    types::VolumeProgress,
+};
+use floe_control::volumes::{
+    facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
+    operation::{Action, Response, Results, Run, Step},
+};
+use floe_errors::Backoff;
+use floe_model::{
+    HostVolume, Nanos,
+    backup_policy::VOLUME_BACKUPS_SINCE,
+    volume_operation::{DataOperation, OperationKind, OperationPhase},
+};
+use floe_state::{
+    State, Table,
+    command::Refusal,
+    volume_operations::{Advance, DataChange, DataRefusal, HoldAction},
+};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::OwnedRwLockReadGuard, time::Instant};
+
+/// The pause before an action is repeated.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The same while an operation keeps tasks stopped or locked, or measures their downtime.
+const SHORT_PAUSE: Duration = Duration::from_millis(25);
+
+/// Drives one operation, one action per pass.
+pub(crate) struct Driver {
+    server: Server,
+    env: Arc<dyn Environment>,
+    id: String,
+    run: Run,
+    response: Option<Response>,
+    started: Instant,
+    access: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl Controller for Driver {
+    type Context = Term;
+    const NAME: &str = "volume-operations";
+    const PERIOD: Duration = NEVER;
+    const TOPICS: &[Table] = &[Table::DataOperations];
+    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
+    const DEADLINE: Duration = DAY;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        // Use a linearizable read, so that a deposed leader cannot repeat a step that its successor has left behind.
+        let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
+        let Some(op) = state.data_operation(&self.id).filter(|op| op.is_running()) else { return Ok(Next::Done) };
+        let is_sftp = server.backups().repository().is_some_and(|repository| repository.location().starts_with("sftp:"));
+        let facts = Facts::of(&state, op, if is_sftp { MAX_SFTP_CONNECTIONS } else { usize::MAX });
+        let action = self.run.step(op, &facts, self.response.take(), Nanos::from_std(self.started.elapsed()));
+        self.response = self.perform(&state, op, action).await;
+        Ok(Next::Now)
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::new(PAUSE, PAUSE)
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.server.backups().activities.lock().remove(&self.id);
+    }
+}
+
+impl Driver {
+    pub(crate) fn operations(term: &Term) -> Vec<String> {
+        term.server.view().running_data_operations().map(|operation| operation.id.clone()).collect()
+    }
+
+    pub(crate) fn new(term: &Term, id: String) -> Self {
+        let Term { server, env } = term.clone();
+        Self { server, env, id, run: Run::default(), response: None, started: Instant::now(), access: None }
+    }
+
+    async fn perform(&mut self, state: &State, op: &DataOperation, action: Action) -> Option<Response> {
+        match action {
+            Action::Wait(reason) => {
+                self.report(op, Activity { waiting: reason, progress: None });
+                let is_urgent = match op.phase {
+                    OperationPhase::Undo | OperationPhase::Cleanup => false,
+                    OperationPhase::Snapshot => true,
+                    _ => !op.hold_time.is_never(),
+                };
+                tokio::time::sleep(if is_urgent { SHORT_PAUSE } else { PAUSE }).await;
+                None
+            }
+            Action::Advance(advance) => {
+                // The cluster may have changed while the data was copied.
+                if advance.action == HoldAction::Hold
+                    && let Err(error) = floe_scheduler::volumes::check_restart(state, std::slice::from_ref(op), self.server.now())
+                {
+                    return Some(Response::Failed(error));
+                }
+                self.advance(op, *advance).await
+            }
+            Action::Call(step) => Some(self.call(state, op, step).await),
+            Action::OpenRepository => {
+                let server = &self.server.clone();
+                tokio::select! {
+                    response = self.open(op) => Some(response),
+                    () = canceled(server, &op.id) => None,
+                }
+            }
+            Action::CreateTarget => Some(self.create_target(state, op).await),
+            Action::DeleteTarget => {
+                let Some(row) = dynamic_row(state, worked_on(op)) else { return Some(Response::Done(Results::default())) };
+                let removed = host_volumes::remove(&self.server, &*self.env, &row.id, false).await;
+                Some(removed.map_or_else(|failure| Response::Unreachable(failure.into_message()), |_| Response::Done(Results::default())))
+            }
+        }
+    }
+
+    fn report(&self, op: &DataOperation, activity: Activity) {
+        self.server.backups().activities.lock().insert(op.id.clone(), activity);
+    }
+
+    async fn advance(&self, op: &DataOperation, advance: Advance) -> Option<Response> {
+        let (operation, volume, phase) = (op.id.as_str(), worked_on(op), advance.to);
+        if let Some(error) = &advance.error {
+            tracing::warn!(operation, %volume, error, "{} failed", op.kind);
+            self.server.backups().distrust();
+        }
+        self.report(op, Activity::default());
+        let error = match propose(&self.server, DataChange::Advance(advance)).await {
+            Ok(_) => {
+                tracing::info!(operation, %volume, %phase, "{} advanced", op.kind);
+                return None;
+            }
+            Err(error) => error,
+        };
+        tracing::warn!(operation, %error, "failed to advance a {}", op.kind);
+        tokio::time::sleep(PAUSE).await;
+        match error {
+            // The row tells whether the change was applied.
+            ServerError::Propose(_) | ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_))) => None,
+            ServerError::Refused(refusal) => Some(Response::Failed(refusal.to_string())),
+        }
+    }
+
+    async fn open(&mut self, op: &DataOperation) -> Response {
+        if self.access.is_none() {
+            self.report(op, Activity { waiting: "waiting for the repository's maintenance".to_owned(), progress: None });
+            self.access = Some(self.server.backups().shared().await);
+            self.report(op, Activity::default());
+        }
+        let opened = if op.kind == OperationKind::Backup { repository::prepare_for_backup(&self.server).await } else { Ok(()) };
+        opened.map_or_else(Response::Failed, |()| Response::Done(Results::default()))
+    }
+
+    async fn call(&self, state: &State, op: &DataOperation, step: Step) -> Response {
+        let volume = worked_on(op);
+        let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
+        match steps::poll(&*self.env, node, &op.id, volume, node_step(&self.server, op, step)).await {
+            Ok(StepStatus::Running(p)) => {
+                let progress =
+                    (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
+                self.report(op, Activity { waiting: String::new(), progress });
+                Response::Running
+            }
+            Ok(StepStatus::Done(r)) => Response::Done(Results {
+                bytes: r.bytes,
+                bytes_added: r.bytes_added,
+                snapshot: r.snapshot,
+                warning: r.warning,
+                ..Results::default()
+            }),
+            Ok(StepStatus::Failed(error)) => Response::Failed(format!("node {}: {error}", node.name)),
+            Err(error) => Response::Unreachable(error),
+        }
+    }
+
+    async fn create_target(&self, state: &State, op: &DataOperation) -> Response {
+        let target = worked_on(op);
+        // An earlier leader may have begun to create it.
+        let id = dynamic_row(state, target).map(|row| row.id.clone()).unwrap_or_default();
+        match host_volumes::make(&self.server, &*self.env, HostVolume { id, ..specification(state, &op.volume, target) }).await {
+            Ok((_, volume)) => Response::Done(Results { volume: volume.id, ..Results::default() }),
+            Err(failure) => Response::Failed(failure.into_message()),
+        }
+    }
+}
+
+/// Returns when the operation has been cancelled, or has ended.
+async fn canceled(server: &Server, id: &str) {
+    while server.view().data_operation(id).is_some_and(|op| op.is_running() && !op.is_cancel_requested) {
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
+    let policy = op.policy.clone().unwrap_or_default();
+    let command = |name: &str, alloc, command: &[String]| {
+        let (task, timeout) = (policy.task.clone(), policy.command_timeout());
+        VolumeStep::Command(StepCommand { name: name.to_owned(), alloc, task, command: command.to_vec(), timeout })
+    };
+    match step {
+        Step::Before(alloc) => command("before", alloc, &policy.before),
+        Step::After(alloc) => command("after", alloc, &policy.after),
+        Step::Snapshot => VolumeStep::Snapshot,
+        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup {
+            job: op.job_id.to_string(),
+            consistency: op.consistency.to_string(),
+            is_preliminary,
+            cluster: server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(),
+            set: op.set.clone(),
+        }),
+        Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
+        Step::Swap => VolumeStep::Swap,
+        Step::CopyLive => VolumeStep::CopyLive,
+        Step::CopyFinal => VolumeStep::CopyFinal,
+        Step::Undo => VolumeStep::Undo,
+        Step::Finish => VolumeStep::Finish,
+    }
+}

@@ -1,0 +1,29 @@
+//! How the core and the controllers reach other agents. The endpoints implement it, and so does the simulation.
+
+use super::Server;
+use axum::Router;
+use bytes::Bytes;
+use floe_api::{
+    NodeApi,
+    rpc::{AskVolume, VolumeAnswer},
+};
+use floe_consensus::{Peer, ServerId};
+use floe_model::{Node, NodeId, StringMap};
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+
+/// The agent around a server.
+pub trait Environment: Send + Sync {
+    /// Sends a volume request to a node. After an error, the node may or may not have carried it out.
+    fn call_node<'a>(&'a self, node: &'a Node, request: AskVolume) -> BoxFuture<'a, Result<VolumeAnswer, String>>;
+    /// Reads a path of a node's API.
+    fn read_node<'a>(&'a self, node: &'a Node, path: &'a str, max_bytes: usize) -> BoxFuture<'a, Result<Bytes, String>>;
+    /// The node, if it runs in this agent.
+    fn local_node(&self, id: &NodeId) -> Option<&dyn NodeApi>;
+    /// The member tags that each server reports about itself. Those that do not respond are left out.
+    fn server_tags<'a>(&'a self, peers: &'a [Peer], own_id: &'a ServerId) -> BoxFuture<'a, BTreeMap<ServerId, StringMap>>;
+    /// Whether the API enforces ACLs.
+    fn has_acls(&self) -> bool;
+    /// What the federation port serves.
+    fn federation_router(&self, server: &Server) -> Router;
+}

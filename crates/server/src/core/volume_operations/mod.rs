@@ -1,0 +1,112 @@
+//! What the controllers and the endpoints of volume backups, restores and moves share. `floe_control::volumes` makes the decisions.
+
+pub(crate) mod catalog;
+pub(crate) mod repository;
+pub(crate) mod sets;
+pub(crate) mod steps;
+
+use super::{Server, ServerError};
+use floe_api::types::VolumeProgress;
+use floe_control::volumes::schedule::Maintenance;
+use floe_model::{
+    backup_policy::Consistency,
+    volume_operation::{DataOperation, OperationKind, VolumeRef},
+};
+use floe_problems::RepositoryComparison;
+use floe_restic::Repository;
+use floe_state::{Command, Outcome, State, known_volumes::VolumePolicy, volume_operations::DataChange};
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+use tokio::{
+    sync::{OwnedRwLockReadGuard, RwLock},
+    time::Instant,
+};
+
+/// A server's repository, and what only the leader knows about running work.
+#[derive(Default)]
+pub(crate) struct Backups {
+    repository: Mutex<Option<Repository>>,
+    /// Maintenance holds it exclusively.
+    pub(crate) access: Arc<RwLock<()>>,
+    /// Held while the repository may be created, so that it is created once.
+    initializing: tokio::sync::Mutex<()>,
+    /// When the repository was last found ready for backups.
+    verified: tokio::sync::Mutex<Option<(Repository, Instant)>>,
+    /// The latest comparison of the records with the repository.
+    pub(crate) comparison: Mutex<Option<RepositoryComparison>>,
+    /// The maintenance that was requested or is due. The first is running.
+    pub(crate) queue: Mutex<VecDeque<Maintenance>>,
+    pub(crate) activities: Mutex<BTreeMap<String, Activity>>,
+}
+
+/// What a running operation is doing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity {
+    /// What it waits for; empty if it works.
+    pub(crate) waiting: String,
+    pub(crate) progress: Option<VolumeProgress>,
+}
+
+impl Backups {
+    pub(crate) fn configure(&self, repository: Option<Repository>) {
+        *self.repository.lock() = repository;
+    }
+
+    pub(crate) fn repository(&self) -> Option<Repository> {
+        self.repository.lock().clone()
+    }
+
+    pub(crate) fn comparison(&self) -> Option<RepositoryComparison> {
+        self.comparison.lock().clone()
+    }
+
+    /// Keeps maintenance away from the repository until the guard is dropped.
+    pub(crate) async fn shared(&self) -> OwnedRwLockReadGuard<()> {
+        self.access.clone().read_owned().await
+    }
+
+    pub(crate) fn activity(&self, operation: &str) -> Option<Activity> {
+        self.activities.lock().get(operation).cloned()
+    }
+
+    /// Queues maintenance, unless the same is already queued.
+    pub(crate) fn request(&self, work: Maintenance) {
+        let mut queue = self.queue.lock();
+        if !queue.contains(&work) {
+            queue.push_back(work);
+        }
+    }
+
+    /// The maintenance that is running or next.
+    pub(crate) fn maintenance(&self) -> Option<Maintenance> {
+        self.queue.lock().front().copied()
+    }
+}
+
+pub(crate) async fn propose(server: &Server, change: DataChange) -> Result<(u64, Outcome), ServerError> {
+    server.propose(Command::VolumeData(Box::new(change))).await
+}
+
+/// `first`, and the same backup of each volume that is saved with its volume.
+pub(crate) fn with_rest_of_set(state: &State, mut first: DataOperation) -> Vec<DataOperation> {
+    let rest: Vec<_> = state.saved_with(&first.volume).into_iter().map(|volume| DataOperation { volume, ..first.clone() }).collect();
+    if !rest.is_empty() && first.consistency == Consistency::Snapshot && first.policy.as_ref().is_none_or(|policy| policy.before.is_empty())
+    {
+        "each volume has its own snapshot, so they are not of one instant: use consistency \"stop\" if they must match"
+            .clone_into(&mut first.warning);
+    }
+    std::iter::once(first).chain(rest).collect()
+}
+
+/// A backup of `volume` that follows `policy`.
+pub(crate) fn backup_of(volume: &VolumeRef, policy: Option<&VolumePolicy>) -> DataOperation {
+    let mut operation = DataOperation { kind: OperationKind::Backup, volume: volume.clone(), ..DataOperation::default() };
+    if let Some(VolumePolicy { job, group, policy, .. }) = policy {
+        (operation.job_id, operation.task_group) = (job.id.clone(), group.clone());
+        (operation.consistency, operation.policy) = (policy.consistency, Some(policy.clone()));
+    }
+    operation
+}
