@@ -3,6 +3,7 @@
 
 use crate::{config::Transit, payload, root::RootKey};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use floe_errors::Backoff;
 use floe_https::service::{self, CallError, Response, Service, ServiceOptions};
 use floe_model::keyring::KeyId;
 use hyper::Method;
@@ -119,20 +120,14 @@ impl TransitKek {
     async fn call(&self, operation: &str, body: Zeroizing<Vec<u8>>) -> Result<Zeroizing<Vec<u8>>, TransitError> {
         let path = format!("/v1/{}/{operation}/{}", self.config.mount_path, self.config.key_name);
         let body = bytes::Bytes::from_owner(body);
-        let mut backoff = INITIAL_BACKOFF;
-        let mut attempt = 1;
-        loop {
-            let (error, retry) = match self.try_call(&path, body.clone()).await {
-                Ok(response) => return Ok(response),
-                Err(failed) => failed,
-            };
-            if !retry || attempt == MAX_ATTEMPTS {
-                return Err(error);
-            }
-            tracing::debug!(kek = self.id, attempt, why = error.reason, "retrying the transit request");
-            tokio::time::sleep(backoff).await;
-            (backoff, attempt) = (backoff * 2, attempt + 1);
-        }
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, Duration::MAX);
+        let pause = |(error, retry): &(TransitError, bool), attempt| {
+            (*retry && attempt < MAX_ATTEMPTS).then(|| {
+                tracing::debug!(kek = self.id, attempt, why = error.reason, "retrying the transit request");
+                tokio::time::sleep(backoff.advance())
+            })
+        };
+        floe_errors::retry(|| self.try_call(&path, body.clone()), pause).await.map_err(|(error, _)| error)
     }
 
     /// Makes one attempt. An error comes with a flag that says whether to retry now.

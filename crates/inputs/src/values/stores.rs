@@ -9,6 +9,7 @@ mod vault;
 use super::{MissingReason, Values, table::Key};
 use crate::settings::StoreSettings;
 use bytes::Bytes;
+use floe_errors::Backoff;
 use floe_https::{
     TrustError,
     service::{self, CallError, Response, Service, ServiceOptions},
@@ -84,7 +85,7 @@ pub(super) enum Round {
 /// The schedule of polling rounds.
 struct Schedule {
     interval: Duration,
-    backoff: Duration,
+    backoff: Backoff,
     /// When all values are polled next.
     next_full: Instant,
     /// When missing or failing values are retried next, if there are any.
@@ -93,7 +94,7 @@ struct Schedule {
 
 impl Schedule {
     fn new(interval: Duration, now: Instant) -> Schedule {
-        Schedule { interval, backoff: INITIAL_BACKOFF, next_full: now + interval, next_retry: None }
+        Schedule { interval, backoff: Backoff::new(INITIAL_BACKOFF.min(interval), interval), next_full: now + interval, next_retry: None }
     }
 
     fn round(&self, now: Instant) -> Round {
@@ -109,13 +110,12 @@ impl Schedule {
     /// Schedules the next rounds after one has finished.
     fn finish_round(&mut self, round: Round, is_healthy: bool, now: Instant) {
         match round {
-            Round::New => self.backoff = INITIAL_BACKOFF,
+            Round::New => self.backoff.reset(),
             Round::Unhealthy => {}
             Round::All => self.next_full = now + self.interval,
         }
-        let backoff = self.backoff.min(self.interval);
+        let backoff = self.backoff.advance();
         self.next_retry = (!is_healthy).then(|| now + backoff);
-        self.backoff = backoff * 2;
     }
 
     fn next(&self) -> Instant {
