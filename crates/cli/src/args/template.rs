@@ -5,7 +5,7 @@ use clap::{Arg, ArgMatches, Command, builder::ArgPredicate};
 const ID: &str = "output_template";
 const JSON: &str = "json";
 
-/// The commands, and groups of commands, that take `-t` if they have `-json`. Each must print its JSON with [`crate::output::json`].
+/// The commands, and groups of commands, that take `-t` if they have `-json`. Each must print its JSON with [`crate::output::View::json`].
 const COMMANDS: &[&str] = &[
     "acl",
     "agent-info",

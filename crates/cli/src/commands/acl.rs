@@ -1,10 +1,10 @@
 //! `floe acl ...`: policies and tokens.
 
-use super::replicated::print_table;
+use super::replicated;
 use crate::{
     args::{AclCommand, PolicyCommand, TokenArgs, TokenCommand, TokenCreateArgs},
     files::read_text,
-    output::{self, layout, pairs},
+    output::{self, Layout, Text, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -13,26 +13,25 @@ use floe_api::{
     types::{AclBootstrapRequest, AclPolicy, AclPolicyListStub, AclToken, Listed},
 };
 use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
-use std::{path::Path, process::ExitCode};
+use std::path::Path;
 
 /// Runs a `floe acl` command. `namespace` must come from the `-namespace` flag, never from the environment, so that an environment variable
 /// cannot attach a policy to jobs.
-pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<View> {
     match command {
         AclCommand::Bootstrap { json } => {
             let token: AclToken = client.put("/v1/acl/bootstrap", &[], &AclBootstrapRequest::default()).await?.value;
-            show_new(&token, *json)?;
+            show_new(&token, *json)
         }
-        AclCommand::Policy { command } => policy(client, command, namespace).await?,
-        AclCommand::Token { command } => token(client, command).await?,
-        AclCommand::Role(command) => super::auth::role(client, command).await?,
-        AclCommand::AuthMethod(command) => super::auth::method(client, command).await?,
-        AclCommand::BindingRule(command) => super::auth::rule(client, command).await?,
+        AclCommand::Policy { command } => policy(client, command, namespace).await,
+        AclCommand::Token { command } => token(client, command).await,
+        AclCommand::Role(command) => super::auth::role(client, command).await,
+        AclCommand::AuthMethod(command) => super::auth::method(client, command).await,
+        AclCommand::BindingRule(command) => super::auth::rule(client, command).await,
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&str>) -> anyhow::Result<()> {
+async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&str>) -> anyhow::Result<View> {
     let path = |name: &str| format!("/v1/acl/policy/{}", escape(name));
     match command {
         PolicyCommand::Apply { name, file, description, job, all_jobs, group, task } => {
@@ -48,37 +47,31 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
             let rules = read_policy(file)?;
             let policy = AclPolicy { name: name.clone(), description: description.clone(), rules, job_acl, ..AclPolicy::default() };
             client.put::<()>(&path(name), &[], &policy).await?;
-            output::line(format!("Successfully wrote {name:?} ACL policy!"));
             let hint = namespace.map(|_| "It is attached to no task: -namespace needs -job or -all-jobs.".to_owned());
-            attached.or(hint).into_iter().for_each(output::line);
+            Ok(View::line(format!("Successfully wrote {name:?} ACL policy!")).then(View::line(maybe(attached.or(hint)))))
         }
         PolicyCommand::List { json } | PolicyCommand::Own { json } => {
             let list = if matches!(command, PolicyCommand::Own { .. }) { "/v1/acl/policy/self" } else { "/v1/acl/policies" };
             let found: Vec<Listed<AclPolicyListStub>> = client.get(list, &[]).await?.value;
-            if *json {
-                return output::json(&found);
-            }
-            print_table(&["Name", "Description"], &found, |policy| vec![policy.name.clone(), policy.description.clone()]);
+            View::json_or(*json, &found, |all| replicated::list(["Name", "Description"], all, |p| row![p.name, p.description]))
         }
         PolicyCommand::Info { name } => {
             let found: AclPolicy = client.get(&path(name), &[]).await?.value;
-            let mut rows = vec![("Name", found.name), ("Description", found.description)];
-            rows.extend(layout::is_nomad().then(|| ("CreateIndex", found.create_index.to_string())));
-            rows.push((layout::pick("Modify Index", "ModifyIndex"), found.modify_index.to_string()));
-            output::line(pairs(&rows));
-            if let Some(acl) = found.job_acl {
-                output::title(layout::pick("Attached to", "Associated Workload"));
-                output::line(describe_scope(&serde_json::from_value(acl)?));
-            }
-            output::title("Rules");
-            output::line(found.rules.trim_end());
+            let header = pairs![
+                ("Name", found.name),
+                ("Description", found.description),
+                (nomad_only("CreateIndex"), found.create_index),
+                (either("Modify Index", "ModifyIndex"), found.modify_index)
+            ];
+            let scope = found.job_acl.map(serde_json::from_value).transpose()?.map(|acl| View::line(describe_scope(&acl)));
+            let scope = scope.unwrap_or_default().titled_if_any(either("Attached to", "Associated Workload"));
+            Ok(header.then(scope).then(View::line(found.rules.trim_end()).titled("Rules")))
         }
         PolicyCommand::Delete { name } => {
             client.delete(&path(name), &[]).await?;
-            output::line(format!("Successfully deleted {name:?} ACL policy!"));
+            Ok(View::line(format!("Successfully deleted {name:?} ACL policy!")))
         }
     }
-    Ok(())
 }
 
 fn describe_scope(acl: &JobAcl) -> String {
@@ -94,7 +87,7 @@ fn read_policy(file: &Path) -> anyhow::Result<String> {
     read_text(file, MAX_RULES_BYTES).with_context(|| format!("read the policy {}", file.display()))
 }
 
-async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()> {
+async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<View> {
     let path = |accessor: &str| format!("/v1/acl/token/{}", escape(accessor));
     match command {
         TokenCommand::Create(TokenCreateArgs { what: fields, ttl, json }) => {
@@ -105,7 +98,7 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
         }
         TokenCommand::List { json } => {
             let found: Vec<Listed<AclToken>> = client.get("/v1/acl/tokens", &[]).await?.value;
-            if *json { output::json(&found) } else { list(&found) }
+            View::json_or(*json, &found, |all| list(all))
         }
         TokenCommand::Info { accessor, json } => show(&client.get(&path(accessor), &[]).await?.value, *json),
         TokenCommand::Own { json } => {
@@ -119,8 +112,7 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
         }
         TokenCommand::Delete { accessor } => {
             client.delete(&path(accessor), &[]).await?;
-            output::line(format!("Token {accessor} successfully deleted"));
-            Ok(())
+            Ok(View::line(format!("Token {accessor} successfully deleted")))
         }
     }
 }
@@ -143,79 +135,47 @@ fn apply_flags(existing: AclToken, fields: &TokenArgs) -> AclToken {
     }
 }
 
-fn list(found: &[Listed<AclToken>]) -> anyhow::Result<()> {
-    let row = |t: &AclToken| {
-        [
-            ("Name", t.name.clone()),
-            ("Type", t.kind.to_string()),
-            ("Policies", t.policies.join(",")),
-            ("Global", t.global.to_string()),
-            ("Accessor ID", t.accessor_id.clone()),
-            ("Expires", format_expiry(t)),
-            ("Expired", t.expiration_time.is_some_and(|expiry| expiry.0 <= output::now_nanos()).to_string()),
-        ]
-    };
-    let header = layout::pick("Name, Type, Policies, Accessor ID, Expires", "Name, Type, Global, Accessor ID, Expired");
-    let header: Vec<_> = header.split(", ").collect();
-    print_table(&header, found, |token| {
-        row(token).into_iter().filter(|(column, _)| header.contains(column)).map(|(_, cell)| cell).collect()
-    });
-    Ok(())
+fn list(found: &[Listed<AclToken>]) -> View {
+    replicated::list(row!["Name", "Type", either("Policies", "Global"), "Accessor ID", either("Expires", "Expired")], found, |t| {
+        let is_expired = t.expiration_time.is_some_and(|expiry| expiry.0 <= output::now_nanos());
+        row![t.name, t.kind, either(t.policies.join(","), t.global), t.accessor_id, either(expiry(t), is_expired)]
+    })
 }
 
-fn format_expiry(token: &AclToken) -> String {
-    token.expiration_time.map_or_else(|| layout::pick("never", "<none>").to_owned(), |expiry| output::timestamp(expiry.0))
+fn expiry(token: &AclToken) -> Text {
+    token.expiration_time.map_or_else(|| either("never", "<none>"), |expiry| output::time(expiry.0))
 }
 
-pub(super) fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
-    show(token, json)?;
-    if !json {
-        output::note("\nThe Secret ID is shown only once. Pass it with FLOE_TOKEN, -token, or in a file with -token-file.");
-    }
-    Ok(())
+pub(super) fn show_new(token: &AclToken, json: bool) -> anyhow::Result<View> {
+    let hint = "\nThe Secret ID is shown only once. Pass it with FLOE_TOKEN, -token, or in a file with -token-file.";
+    Ok(show(token, json)?.note(when(!json, hint)))
 }
 
-fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
-    if json {
-        return output::json(token);
-    }
-    if layout::is_nomad() {
-        show_nomad_token(token);
-        return Ok(());
-    }
-    let policies = if token.kind == TokenKind::Management { "all permissions".to_owned() } else { token.policies.join(", ") };
-    let mut rows = vec![("Accessor ID", token.accessor_id.clone())];
-    rows.extend(Some(("Secret ID", token.secret_id.clone())).filter(|(_, secret)| !secret.is_empty()));
-    rows.extend([("Name", token.name.clone()), ("Type", token.kind.to_string()), ("Policies", policies)]);
-    let roles: Vec<_> = token.roles.iter().filter_map(|role| role.get("Name")?.as_str()).collect();
-    rows.extend((!roles.is_empty()).then(|| ("Roles", roles.join(", "))));
-    rows.extend([("Create Time", output::timestamp(token.create_time.0)), ("Expiry Time", format_expiry(token))]);
-    output::line(pairs(&rows));
-    Ok(())
+fn show(token: &AclToken, json: bool) -> anyhow::Result<View> {
+    View::json_or(json, token, describe_token)
 }
 
-fn show_nomad_token(token: &AclToken) {
+fn describe_token(token: &AclToken) -> View {
     let is_management = token.kind == TokenKind::Management;
-    let mut rows = vec![
-        ("Accessor ID", token.accessor_id.clone()),
-        ("Secret ID", token.secret_id.clone()),
-        ("Name", token.name.clone()),
-        ("Type", token.kind.to_string()),
-        ("Global", token.global.to_string()),
-        ("Create Time", output::timestamp(token.create_time.0)),
-        ("Expiry Time", format_expiry(token)),
-        ("Create Index", token.create_index.to_string()),
-        ("Modify Index", token.modify_index.to_string()),
-        ("Policies", if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) }),
+    let role_names: Vec<_> = token.roles.iter().filter_map(|role| role.get("Name")?.as_str()).collect();
+    let keys = pairs![
+        ("Accessor ID", token.accessor_id),
+        ("Secret ID", either(optional(&token.secret_id), &token.secret_id)),
+        ("Name", token.name),
+        ("Type", token.kind),
+        (floe_only("Policies"), if is_management { "all permissions".to_owned() } else { token.policies.join(", ") }),
+        (floe_only("Roles"), when(!role_names.is_empty(), role_names.join(", "))),
+        (nomad_only("Global"), token.global),
+        ("Create Time", output::time(token.create_time.0)),
+        ("Expiry Time", expiry(token)),
+        (nomad_only("Create Index"), token.create_index),
+        (nomad_only("Modify Index"), token.modify_index),
+        (nomad_only("Policies"), if is_management { "n/a".to_owned() } else { format!("[{}]", token.policies.join(" ")) }),
+        (nomad_only("Roles"), when(is_management, "n/a")),
     ];
-    rows.extend(is_management.then(|| ("Roles", "n/a".to_owned())));
-    output::line(pairs(&rows));
-    if !is_management {
-        let row =
-            |role: &floe_model::Value| ["ID", "Name"].map(|key| (key, role.get(key).and_then(|v| v.as_str()).unwrap_or("").to_owned()));
-        output::title("Roles");
-        output::line(if token.roles.is_empty() { "<none>".to_owned() } else { layout::table("ID, Name", token.roles.iter().map(row)) });
-    }
+    let field = |role: &floe_model::Value, key: &str| role.get(key).and_then(|v| v.as_str()).unwrap_or("").to_owned();
+    let roles = table(["ID", "Name"], &token.roles, |role| row![field(role, "ID"), field(role, "Name")]);
+    keys.then(roles.or("<none>").titled("Roles").when(!is_management).only(Layout::Nomad))
 }
 
 async fn warn_missing_policies(client: &ApiClient, token: &AclToken) {

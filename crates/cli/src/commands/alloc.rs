@@ -11,162 +11,125 @@ pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
 pub(super) use logs::{CrashOutput, Run, logs};
 
-use super::{monitor, reasons, resolve, usage};
+use super::{monitor, network_status, reasons, resolve, tenancy::namespace_column, usage};
 use crate::{
     args::{AllocRestartArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs},
-    output::{self, Progress, columns, pairs},
+    output::{self, Layout, Progress, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},
 };
 use floe_api::{ApiClient, Rows};
-use floe_model::{Allocation, TaskState, network::PortMapping, node::format_core_list, resources::AllocatedDeviceResource};
+use floe_model::{Allocation, Node, TaskState, network::PortMapping, node::format_core_list, resources::AllocatedDeviceResource};
 use std::process::ExitCode;
 
-pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<View> {
     let Some(prefix) = &args.alloc else { return list(client, args).await };
     let stub = resolve::alloc(client, prefix).await?;
     let alloc = client.allocation(stub.id.as_str()).await?;
     if args.json {
-        output::json(&alloc)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if output::layout::is_nomad() {
-        nomad::show_allocation(&alloc, args);
-    } else {
-        show_header(&alloc, args.verbose);
-        ports(client, &alloc).await;
-    }
-    checks::show_summary(&alloc);
-    if args.network {
-        super::network_status::paths(&alloc, client.node(alloc.node_id.as_str()).await.ok().as_ref());
-    }
-    if output::layout::is_nomad() {
-        nomad::show_tasks(client, &alloc, args.short).await;
-    } else {
-        alloc.task_states.iter().for_each(|(task, state)| show_task(&alloc, task, state, args.short));
-    }
-    if args.stats {
-        usage::show_alloc(client, &alloc).await?;
-    }
-    if args.verbose {
-        show_scores(&alloc);
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn list(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<ExitCode> {
-    let allocs = client.allocations(Rows::filtered(args.filter.as_deref())).await?;
-    if args.json {
-        output::json(&allocs)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut rows = vec![["ID", "Job", "Task Group", "Node Name", "Desired", "Status", "Created"].map(output::bold).to_vec()];
-    let now = output::now_nanos();
-    for a in &allocs {
-        let desired = a.desired_status.to_string();
-        let status = output::status(a.client_status.as_str());
-        rows.push(vec![
-            output::id(a.id.as_str(), args.verbose),
-            a.job_id.to_string(),
-            a.task_group.clone(),
-            a.node_name.clone(),
-            desired,
-            status,
-            output::ago(a.create_time, now),
-        ]);
-    }
-    super::tenancy::add_namespace_column(client, &mut rows, allocs.iter().map(|alloc| &alloc.namespace));
-    output::line(if allocs.is_empty() { "No allocations".to_owned() } else { columns(&rows) });
-    reasons::show(&allocs, args.verbose);
-    Ok(ExitCode::SUCCESS)
-}
-
-fn show_header(alloc: &Allocation, verbose: bool) {
-    let now = output::now_nanos();
-    let mut rows = vec![
-        ("ID", alloc.id.to_string()),
-        ("Eval ID", output::id(alloc.eval_id.as_str(), verbose)),
-        ("Name", alloc.name.clone()),
-        ("Node ID", output::id(alloc.node_id.as_str(), verbose)),
-        ("Node Name", alloc.node_name.clone()),
-        ("Job ID", alloc.job_id.to_string()),
-        ("Job Version", alloc.job_version().to_string()),
-        ("Client Status", output::status(alloc.client_status.as_str())),
-        ("Client Description", alloc.client_description.clone()),
-        ("Desired Status", alloc.desired_status.to_string()),
-        ("Desired Description", alloc.desired_description.clone()),
-        ("Created", output::ago(alloc.create_time, now)),
-        ("Modified", output::ago(alloc.modify_time, now)),
-    ];
-    if let Some(health) = alloc.deployment_status.as_ref().and_then(|s| s.healthy) {
-        rows.push(("Deployment Health", output::status(if health { "healthy" } else { "unhealthy" })));
-    }
-    for (name, id) in [("Replaces", &alloc.previous_allocation), ("Replaced By", &alloc.next_allocation)] {
-        if !id.is_empty() {
-            rows.push((name, output::id(id.as_str(), verbose)));
-        }
-    }
-    output::line(pairs(&rows));
-}
-
-async fn ports(client: &ApiClient, alloc: &Allocation) {
-    let ports = &alloc.allocated_resources.shared.ports;
-    if let Some(network) = alloc.network_status.as_ref().filter(|n| !n.address.is_empty()) {
-        output::line(format!("\nAllocation address: {}", network.address));
-    }
-    if ports.is_empty() {
-        return;
+        return View::json(&alloc);
     }
     // The node is optional: a token may read allocations without being allowed to read nodes.
-    let node = client.node(alloc.node_id.as_str()).await.ok();
-    let mut rows = vec![["Label", "Address", "To", "Host Network", "Listens On"].map(output::bold).to_vec()];
-    for port in ports {
+    let read_node = async || client.node(alloc.node_id.as_str()).await.ok();
+    header(&alloc, args).print();
+    if !alloc.allocated_resources.shared.ports.is_empty() {
+        let node = Layout::Floe.fetch(read_node()).await.flatten();
+        View::either(addresses(&alloc, node.as_ref()), nomad::addresses(&alloc).when(!args.short)).print();
+    }
+    checks::summary(&alloc).print();
+    if args.network {
+        network_status::paths(&alloc, read_node().await.as_ref()).print();
+    }
+    let tasks = alloc.task_states.iter().map(|(name, state)| task(&alloc, name, state).then(events(state).when(!args.short)));
+    View::either(tasks.collect(), nomad::tasks(client, &alloc, args.short).await).print();
+    if args.stats {
+        usage::of_alloc(client, &alloc).await?.print();
+    }
+    Ok(scores(&alloc).when(args.verbose))
+}
+
+async fn list(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<View> {
+    let allocs = client.allocations(Rows::filtered(args.filter.as_deref())).await?;
+    if args.json {
+        return View::json(&allocs);
+    }
+    let view =
+        table(row!["ID", namespace_column(client), "Job", "Task Group", "Node Name", "Desired", "Status", "Created"], &allocs, |a| {
+            let (id, status) = (output::id(&a.id, args.verbose), output::status(a.client_status.as_str()));
+            row![id, a.namespace, a.job_id, a.task_group, a.node_name, a.desired_status, status, output::age(a.create_time)]
+        });
+    Ok(view.or("No allocations").then(reasons::list(&allocs, args.verbose)))
+}
+
+fn header(alloc: &Allocation, args: &AllocStatusArgs) -> View {
+    let id = |id: &str| output::id(id, args.verbose);
+    let (created, modified) = (output::age_or_time(alloc.create_time, args.verbose), output::age_or_time(alloc.modify_time, args.verbose));
+    let deployed = |key| when(!alloc.deployment_id.is_empty(), nomad_only(key));
+    let metric = |key| when(args.verbose, nomad_only(key));
+    let status = alloc.deployment_status.as_ref();
+    let health = status.and_then(|s| s.healthy).map(|is_healthy| output::status(if is_healthy { "healthy" } else { "unhealthy" }));
+    let keys = pairs![
+        ("ID", alloc.id),
+        ("Eval ID", id(alloc.eval_id.as_str())),
+        ("Name", alloc.name),
+        ("Node ID", id(alloc.node_id.as_str())),
+        ("Node Name", alloc.node_name),
+        ("Job ID", alloc.job_id),
+        ("Job Version", alloc.job_version()),
+        ("Client Status", output::status(alloc.client_status.as_str())),
+        ("Client Description", alloc.client_description),
+        ("Desired Status", alloc.desired_status),
+        ("Desired Description", alloc.desired_description),
+        ("Created", created),
+        ("Modified", modified),
+        (deployed("Deployment ID"), id(alloc.deployment_id.as_str())),
+        (deployed("Deployment Health"), health.as_deref().unwrap_or("unset")),
+        (deployed("Canary"), when(status.is_some_and(|s| s.canary), true)),
+        (floe_only("Deployment Health"), maybe(health.as_ref())),
+        (floe_only("Replaces"), optional(id(alloc.previous_allocation.as_str()))),
+        (either("Replaced By", "Replacement Alloc ID"), optional(id(alloc.next_allocation.as_str()))),
+        (metric("Evaluated Nodes"), alloc.metrics.nodes_evaluated),
+        (metric("Filtered Nodes"), alloc.metrics.nodes_filtered),
+        (metric("Exhausted Nodes"), alloc.metrics.nodes_exhausted),
+        (metric("Allocation Time"), alloc.metrics.allocation_time),
+        (metric("Failures"), alloc.metrics.coalesced_failures),
+    ];
+    let short = pairs![("ID", alloc.id), ("Name", alloc.name), ("Created", created), ("Modified", modified)];
+    let keys = if args.short { View::either(keys, short) } else { keys };
+    let address = alloc.network_status.as_ref().filter(|n| !n.address.is_empty()).map(|n| format!("\nAllocation address: {}", n.address));
+    keys.then(View::line(floe_only(maybe(address))))
+}
+
+fn addresses(alloc: &Allocation, node: Option<&Node>) -> View {
+    table(["Label", "Address", "To", "Host Network", "Listens On"], &alloc.allocated_resources.shared.ports, |port| {
         let to = if port.to > 0 { port.to.to_string() } else { "-".to_owned() };
         let network = floe_model::host_network::name_of(alloc, port);
-        rows.push(vec![
-            port.label.clone(),
-            format_address(port),
-            to,
-            network,
-            super::network_status::listens_on(alloc, node.as_ref(), port),
-        ]);
-    }
-    output::title("Allocation Addresses");
-    output::line(columns(&rows));
+        row![port.label, format_address(port), to, network, network_status::listens_on(alloc, node, port)]
+    })
+    .titled("Allocation Addresses")
 }
 
 fn format_address(port: &PortMapping) -> String {
-    let ip = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
-    if ip.contains(':') { format!("[{ip}]:{}", port.value) } else { format!("{ip}:{}", port.value) }
+    network_status::host_port(if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip }, port.value)
 }
 
-fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
+fn task(alloc: &Allocation, task: &str, state: &TaskState) -> View {
     let resources = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
     let status = if state.failed { "failed" } else { state.state.as_str() };
-    output::title(&format!("Task {task:?} is {}", output::status(status)));
-    let mut rows = vec![
+    pairs![
         ("CPU", format!("{} MHz{}", resources.cpu.cpu_shares, cores(&resources.cpu.reserved_cores))),
         ("Memory", format!("{} MiB", resources.memory.memory_mb)),
-        ("Devices", format_devices(&resources.devices)),
-        ("Restarts", state.restarts.to_string()),
-        ("Started At", output::timestamp(state.started_at.0)),
-    ];
-    rows.retain(|(label, value)| *label != "Devices" || !value.is_empty());
-    if !state.finished_at.is_never() {
-        rows.push(("Finished At", output::timestamp(state.finished_at.0)));
-    }
-    if let Some(reason) = state.reason() {
-        rows.push(("Last Reason", reason));
-    }
-    output::line(pairs(&rows));
-    if !short {
-        show_events(state);
-    }
+        ("Devices", optional(format_devices(&resources.devices))),
+        ("Restarts", state.restarts),
+        ("Started At", output::time(state.started_at.0)),
+        ("Finished At", when(!state.finished_at.is_never(), output::time(state.finished_at.0))),
+        ("Last Reason", maybe(state.reason())),
+    ]
+    .titled(format!("Task {task:?} is {}", output::status(status)))
 }
 
-fn show_events(state: &TaskState) {
-    output::line("\nRecent Events:");
-    let mut events = vec![["Time", "Type", "Description"].map(output::bold).to_vec()];
-    events.extend(state.events.iter().rev().map(|e| vec![output::timestamp(e.time), e.event_type.clone(), e.display_message.clone()]));
-    output::line(columns(&events));
+fn events(state: &TaskState) -> View {
+    let events =
+        table(["Time", "Type", "Description"], state.events.iter().rev(), |e| row![output::time(e.time), e.event_type, e.display_message]);
+    View::line("\nRecent Events:").then(events)
 }
 
 /// Formats reserved cores as a suffix such as `, core 3`; empty if there are none.
@@ -183,14 +146,12 @@ fn format_devices(resources: &[AllocatedDeviceResource]) -> String {
     resources.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
-fn show_scores(alloc: &Allocation) {
-    output::title("Placement Metrics");
-    let mut rows = vec![["Node", "Final Score", "Parts"].map(output::bold).to_vec()];
-    for meta in &alloc.metrics.score_meta_data {
+fn scores(alloc: &Allocation) -> View {
+    table(["Node", "Final Score", "Parts"], &alloc.metrics.score_meta_data, |meta| {
         let parts: Vec<String> = meta.scores.iter().map(|(k, v)| format!("{k} {v:.3}")).collect();
-        rows.push(vec![meta.node_id.to_string(), format!("{:.3}", meta.norm_score), parts.join(", ")]);
-    }
-    output::line(columns(&rows));
+        row![meta.node_id, format!("{:.3}", meta.norm_score), parts.join(", ")]
+    })
+    .titled("Placement Metrics")
 }
 
 pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Result<ExitCode> {
@@ -199,34 +160,30 @@ pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Re
     let mut progress = Progress::new();
     progress.done(&format!(
         "allocation {} is stopping (evaluation {})",
-        output::id(alloc.id.as_str(), args.verbose),
-        output::id(response.eval_id.as_str(), args.verbose)
+        output::id(&alloc.id, args.verbose),
+        output::id(&response.eval_id, args.verbose)
     ));
     if args.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    let outcome =
-        monitor::Monitor::new(client, alloc.job_id.as_str(), args.verbose, &mut progress).follow(response.eval_id.as_str()).await?;
-    Ok(if outcome == monitor::Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(2) })
+    Ok(monitor::Monitor::new(client, alloc.job_id.as_str(), args.verbose, &mut progress).follow(response.eval_id.as_str()).await?.into())
 }
 
-pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyhow::Result<View> {
     let (args, all_tasks) = (&args.tasks, args.all_tasks);
     let alloc = resolve::alloc(client, &args.alloc).await?;
     let task = args.task.as_ref().or(args.task_flag.as_ref());
     let request = floe_api::types::AllocRestartRequest { task_name: task.cloned().unwrap_or_default(), all_tasks };
     client.restart_tasks(alloc.id.as_str(), request).await?;
     let subject = if all_tasks { "All tasks".to_owned() } else { subject(task) };
-    output::line(format!("{subject} of allocation {}: restart requested", output::id(alloc.id.as_str(), false)));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("{subject} of allocation {}: restart requested", output::id(&alloc.id, false))))
 }
 
-pub(super) async fn signal(client: &ApiClient, args: &AllocSignalArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn signal(client: &ApiClient, args: &AllocSignalArgs) -> anyhow::Result<View> {
     let alloc = resolve::alloc(client, &args.tasks.alloc).await?;
     let task = args.tasks.task.as_ref().or(args.tasks.task_flag.as_ref());
     client.signal_tasks(alloc.id.as_str(), task.map(String::as_str), &args.signal).await?;
-    output::line(format!("{} of allocation {}: sent {}", subject(task), output::id(alloc.id.as_str(), false), args.signal));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("{} of allocation {}: sent {}", subject(task), output::id(&alloc.id, false), args.signal)))
 }
 
 fn subject(task: Option<&String>) -> String {

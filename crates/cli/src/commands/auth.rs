@@ -1,9 +1,9 @@
 //! `floe acl role`, `floe acl auth-method` and `floe acl binding-rule`.
 
-use super::replicated::print_table;
+use super::replicated;
 use crate::{
     args::auth::{MethodArgs, MethodCommand, RoleArgs, RoleCommand, RuleArgs, RuleCommand},
-    output::{self, pairs},
+    output::{self, Text, View, pairs, row},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -15,33 +15,9 @@ use floe_model::{
     acl::{AclRole, AuthMethod, AuthMethodConfig, BindingRule, MAX_RULES_BYTES, PolicyLink, TextDuration},
     wire,
 };
-use serde::{Serialize, de::DeserializeOwned};
 
-/// An object's fields as (heading, value) pairs.
-type Fields = Vec<(&'static str, String)>;
-
-fn show<T: Serialize>(object: &T, json: bool, fields: fn(&T) -> Fields) -> anyhow::Result<()> {
-    if json {
-        return output::json(object);
-    }
-    output::line(pairs(&fields(object)));
-    Ok(())
-}
-
-async fn list<T: Serialize + DeserializeOwned + Default>(
-    client: &ApiClient,
-    path: &str,
-    json: bool,
-    fields: fn(&T) -> Fields,
-) -> anyhow::Result<()> {
-    let objects: Vec<Listed<T>> = client.get(path, &[]).await?.value;
-    if json {
-        return output::json(&objects);
-    }
-    let header: Vec<_> = fields(&T::default()).into_iter().map(|(heading, _)| heading).collect();
-    print_table(&header, &objects, |object| fields(object).into_iter().map(|(_, value)| value).collect());
-    Ok(())
-}
+const ROLE_KEYS: [&str; 4] = ["ID", "Name", "Description", "Policies"];
+const RULE_KEYS: [&str; 6] = ["ID", "Auth Method", "Selector", "Bind Type", "Bind Name", "Description"];
 
 /// Resolves a flag value that is literal text, `@FILE`, or `-` for standard input.
 pub(super) fn read_argument(argument: &str) -> anyhow::Result<String> {
@@ -56,9 +32,12 @@ fn set_if_given(field: &mut String, flag: Option<&String>) {
     flag.into_iter().for_each(|value| field.clone_from(value));
 }
 
-fn role_fields(role: &AclRole) -> Fields {
-    let policies = role.policies.iter().map(|link| link.name.as_str()).collect::<Vec<_>>().join(",");
-    vec![("ID", role.id.clone()), ("Name", role.name.clone()), ("Description", role.description.clone()), ("Policies", policies)]
+fn role_cells(role: &AclRole) -> [Text; 4] {
+    row![role.id, role.name, role.description, role.policies.iter().map(|link| link.name.as_str()).collect::<Vec<_>>().join(",")]
+}
+
+fn describe_role(role: &AclRole) -> View {
+    View::pairs(ROLE_KEYS.into_iter().zip(role_cells(role)))
 }
 
 fn apply_role_flags(mut role: AclRole, flags: &RoleArgs) -> AclRole {
@@ -79,28 +58,31 @@ async fn find_role(client: &ApiClient, role: &str, by_name: bool) -> anyhow::Res
     Ok(client.call(endpoint::AclRoleByName(role.to_owned()), &[], &()).await?.value)
 }
 
-pub(super) async fn role(client: &ApiClient, command: &RoleCommand) -> anyhow::Result<()> {
+pub(super) async fn role(client: &ApiClient, command: &RoleCommand) -> anyhow::Result<View> {
     match command {
         RoleCommand::Create(flags) => {
             let role = client.call(endpoint::CreateAclRole, &[], &apply_role_flags(AclRole::default(), flags)).await?.value;
-            show(&role, flags.output.json, role_fields)
+            View::json_or(flags.output.json, &role, describe_role)
         }
         RoleCommand::Update { role, no_merge, fields } => {
             let old = find_role(client, role, false).await?;
             let role = apply_role_flags(if *no_merge { AclRole { id: old.id, name: old.name, ..AclRole::default() } } else { old }, fields);
-            show(&client.call(endpoint::UpdateAclRole(role.id.clone()), &[], &role).await?.value, fields.output.json, role_fields)
+            let role = client.call(endpoint::UpdateAclRole(role.id.clone()), &[], &role).await?.value;
+            View::json_or(fields.output.json, &role, describe_role)
         }
-        RoleCommand::List(output) => list(client, "/v1/acl/roles", output.json, role_fields).await,
-        RoleCommand::Info { role, by_name, output } => show(&find_role(client, role, *by_name).await?, output.json, role_fields),
+        RoleCommand::List(output) => {
+            let all: Vec<_> = client.get("/v1/acl/roles", &[]).await?.value;
+            View::json_or(output.json, &all, |all| replicated::list(ROLE_KEYS, all, role_cells))
+        }
+        RoleCommand::Info { role, by_name, output } => View::json_or(output.json, &find_role(client, role, *by_name).await?, describe_role),
         RoleCommand::Delete { role } => {
             client.call(endpoint::DeleteAclRole(find_role(client, role, false).await?.id), &[], &()).await?;
-            output::line(format!("ACL role {role} successfully deleted"));
-            Ok(())
+            Ok(View::line(format!("ACL role {role} successfully deleted")))
         }
     }
 }
 
-fn method_fields(method: &AuthMethod) -> Fields {
+fn describe_method(method: &AuthMethod) -> View {
     let (config, defaults) = (serde_json::json!(method.config), serde_json::json!(AuthMethodConfig::default()));
     let config: serde_json::Map<_, _> = config
         .as_object()
@@ -109,17 +91,17 @@ fn method_fields(method: &AuthMethod) -> Fields {
         .filter(|(key, value)| defaults.get(key) != Some(value))
         .map(|(k, v)| (k.clone(), v.clone()))
         .collect();
-    vec![
-        ("Name", method.name.clone()),
-        ("Type", method.kind.clone()),
-        ("Default", method.is_default.to_string()),
-        ("Max Token TTL", method.max_token_ttl.0.to_string()),
-        ("Token Name Format", method.token_name_format.clone()),
+    pairs![
+        ("Name", method.name),
+        ("Type", method.kind),
+        ("Default", method.is_default),
+        ("Max Token TTL", method.max_token_ttl.0),
+        ("Token Name Format", method.token_name_format),
         ("Config", format!("{:#}", serde_json::Value::Object(config))),
     ]
 }
 
-async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &MethodArgs) -> anyhow::Result<()> {
+async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &MethodArgs) -> anyhow::Result<View> {
     set_if_given(&mut method.kind, flags.kind.as_ref().map(|kind| kind.to_uppercase()).as_ref());
     set_if_given(&mut method.token_locality, flags.token_locality.as_ref());
     set_if_given(&mut method.token_name_format, flags.token_name_format.as_ref());
@@ -136,10 +118,10 @@ async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &Method
     if !method.is_oidc() && method.config.audiences.is_empty() {
         output::warning("without BoundAudiences, a JWT that was issued for any other service is accepted");
     }
-    show(&method, flags.output.json, method_fields)
+    View::json_or(flags.output.json, &method, describe_method)
 }
 
-pub(super) async fn method(client: &ApiClient, command: &MethodCommand) -> anyhow::Result<()> {
+pub(super) async fn method(client: &ApiClient, command: &MethodCommand) -> anyhow::Result<View> {
     let read = async |name: &String| client.call(endpoint::ReadAuthMethod(name.clone()), &[], &()).await.map(|response| response.value);
     match command {
         MethodCommand::Create { name, fields } => {
@@ -148,33 +130,28 @@ pub(super) async fn method(client: &ApiClient, command: &MethodCommand) -> anyho
         }
         MethodCommand::Update { name, fields } => write_method(client, read(name).await?, fields).await,
         MethodCommand::List(output) => {
-            list(client, "/v1/acl/auth-methods", output.json, |method: &AuthMethodListStub| {
-                vec![("Name", method.name.clone()), ("Type", method.kind.clone()), ("Default", method.is_default.to_string())]
+            let all: Vec<Listed<AuthMethodListStub>> = client.get("/v1/acl/auth-methods", &[]).await?.value;
+            View::json_or(output.json, &all, |all| {
+                replicated::list(["Name", "Type", "Default"], all, |m| row![m.name, m.kind, m.is_default])
             })
-            .await
         }
-        MethodCommand::Info { name, output } => show(&read(name).await?, output.json, method_fields),
+        MethodCommand::Info { name, output } => View::json_or(output.json, &read(name).await?, describe_method),
         MethodCommand::Delete { name } => {
             client.call(endpoint::DeleteAuthMethod(name.clone()), &[], &()).await?;
-            output::line(format!("ACL auth method {name} successfully deleted"));
-            Ok(())
+            Ok(View::line(format!("ACL auth method {name} successfully deleted")))
         }
     }
 }
 
-fn rule_fields(rule: &BindingRule) -> Fields {
-    let BindingRule { id, auth_method, selector, bind_type, bind_name, description, .. } = rule.clone();
-    vec![
-        ("ID", id),
-        ("Auth Method", auth_method),
-        ("Selector", selector),
-        ("Bind Type", bind_type),
-        ("Bind Name", bind_name),
-        ("Description", description),
-    ]
+fn rule_cells(rule: &BindingRule) -> [Text; 6] {
+    row![rule.id, rule.auth_method, rule.selector, rule.bind_type, rule.bind_name, rule.description]
 }
 
-async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs) -> anyhow::Result<()> {
+fn describe_rule(rule: &BindingRule) -> View {
+    View::pairs(RULE_KEYS.into_iter().zip(rule_cells(rule)))
+}
+
+async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs) -> anyhow::Result<View> {
     set_if_given(&mut rule.description, flags.description.as_ref());
     set_if_given(&mut rule.selector, flags.selector.as_ref());
     set_if_given(&mut rule.bind_type, flags.bind_type.as_ref());
@@ -186,22 +163,24 @@ async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs)
     if rule.selector.is_empty() {
         output::warning("the rule has no selector, so it applies to everyone who can get a token from the provider");
     }
-    show(&rule, flags.output.json, rule_fields)
+    View::json_or(flags.output.json, &rule, describe_rule)
 }
 
-pub(super) async fn rule(client: &ApiClient, command: &RuleCommand) -> anyhow::Result<()> {
+pub(super) async fn rule(client: &ApiClient, command: &RuleCommand) -> anyhow::Result<View> {
     let read = async |id: &String| client.call(endpoint::ReadBindingRule(id.clone()), &[], &()).await.map(|response| response.value);
     match command {
         RuleCommand::Create { auth_method, fields } => {
             write_rule(client, BindingRule { auth_method: auth_method.clone(), ..BindingRule::default() }, fields).await
         }
         RuleCommand::Update { id, fields } => write_rule(client, read(id).await?, fields).await,
-        RuleCommand::List(output) => list(client, "/v1/acl/binding-rules", output.json, rule_fields).await,
-        RuleCommand::Info { id, output } => show(&read(id).await?, output.json, rule_fields),
+        RuleCommand::List(output) => {
+            let all: Vec<_> = client.get("/v1/acl/binding-rules", &[]).await?.value;
+            View::json_or(output.json, &all, |all| replicated::list(RULE_KEYS, all, rule_cells))
+        }
+        RuleCommand::Info { id, output } => View::json_or(output.json, &read(id).await?, describe_rule),
         RuleCommand::Delete { id } => {
             client.call(endpoint::DeleteBindingRule(id.clone()), &[], &()).await?;
-            output::line(format!("ACL binding rule {id} successfully deleted"));
-            Ok(())
+            Ok(View::line(format!("ACL binding rule {id} successfully deleted")))
         }
     }
 }

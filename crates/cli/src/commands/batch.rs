@@ -1,9 +1,9 @@
 //! `floe job dispatch`, `floe job periodic force`, and the status of periodic and parameterized jobs.
 
-use super::monitor::{Monitor, Outcome};
+use super::monitor::{Monitor, Outcome, exit_code};
 use crate::{
     args::batch::{DispatchArgs, LaunchArgs},
-    output::{self, Progress, columns, layout, pairs},
+    output::{self, Layout, Progress, Text, ToText, View, either, nomad_only, optional, pairs, row, table},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
@@ -14,8 +14,6 @@ use floe_api::{
 use floe_model::{Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES};
 use std::{io::Read, path::Path, process::ExitCode};
 
-/// Exit code when the child job was created but did not start or succeed.
-const EXIT_CHILD_FAILED: u8 = 2;
 /// How many child jobs `job status` lists without `-verbose`.
 const SHOWN_CHILDREN: usize = 25;
 
@@ -36,9 +34,9 @@ pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow:
 pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
     let id = resolve_parent(client, &args.job, |job| job.periodic).await?;
     let response = client.force_periodic_job(&id).await?;
-    if layout::is_nomad() && args.detach && !args.wait {
-        output::line(format!("Force periodic successful\nEvaluation ID: {}", response.eval_id));
-        return Ok(ExitCode::SUCCESS);
+    if args.detach && !args.wait {
+        let nomad = View::line(format!("Force periodic successful\nEvaluation ID: {}", response.eval_id));
+        return Ok(View::either(launched("Launched Job ID", &response, args), nomad).print());
     }
     follow(client, "Launched Job ID", &response, args).await
 }
@@ -64,11 +62,13 @@ fn read_payload(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(payload)
 }
 
+fn launched(label: &str, response: &JobDispatchResponse, args: &LaunchArgs) -> View {
+    pairs![(label, response.dispatched_job_id), ("Evaluation ID", optional(output::id(&response.eval_id, args.verbose)))]
+}
+
 async fn follow(client: &ApiClient, label: &str, response: &JobDispatchResponse, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
     let (id, eval) = (response.dispatched_job_id.as_str(), response.eval_id.as_str());
-    let mut rows = vec![(label, id.to_owned())];
-    rows.extend((!eval.is_empty()).then(|| ("Evaluation ID", output::id(eval, args.verbose))));
-    output::line(pairs(&rows));
+    launched(label, response, args).print();
     let mut succeeded = args.detach
         || eval.is_empty()
         || Monitor::new(client, id, args.verbose, &mut Progress::new()).follow(eval).await? == Outcome::Success;
@@ -76,7 +76,7 @@ async fn follow(client: &ApiClient, label: &str, response: &JobDispatchResponse,
         succeeded = wait_until_dead(client, id).await?;
         output::line(format!("Job {id:?} {}", if succeeded { "completed" } else { "did not complete" }));
     }
-    Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::from(EXIT_CHILD_FAILED) })
+    Ok(exit_code(succeeded))
 }
 
 /// Waits until the job is dead, including any reschedules. Returns whether it succeeded.
@@ -91,7 +91,7 @@ async fn wait_until_dead(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
 }
 
 /// The next launch of the stored job, by the server's clock.
-async fn next_launch(client: &ApiClient, job: &Job) -> Result<Option<Timestamp>, ApiError> {
+pub(super) async fn next_launch(client: &ApiClient, job: &Job) -> Result<Option<Timestamp>, ApiError> {
     match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
         Ok(status) => Ok(status.value.next_launch),
         // Older servers lack this route.
@@ -101,14 +101,13 @@ async fn next_launch(client: &ApiClient, job: &Job) -> Result<Option<Timestamp>,
 }
 
 /// Describes how a periodic or parameterized job that was just submitted is launched. The submission has succeeded, so this cannot fail.
-pub(super) async fn launch_hint(client: &ApiClient, job: &Job) -> String {
-    if job.periodic.is_none() {
-        return describe_launch(client, job, None);
-    }
-    match next_launch(client, job).await {
-        Ok(Some(next)) if layout::is_nomad() => format!("Approximate next launch time: {}", format_launch(next)),
-        Ok(next) => describe_launch(client, job, next),
-        Err(error) => format!("Next periodic launch: unknown ({error})"),
+pub(super) async fn launch_hint(client: &ApiClient, job: &Job) -> Text {
+    match if job.periodic.is_some() { next_launch(client, job).await } else { Ok(None) } {
+        Ok(Some(next)) => {
+            either(describe_launch(client, job, Some(next)), format!("Approximate next launch time: {}", format_launch(next)))
+        }
+        Ok(None) => describe_launch(client, job, None).to_text(),
+        Err(error) => format!("Next periodic launch: unknown ({error})").to_text(),
     }
 }
 
@@ -117,15 +116,9 @@ pub(super) fn format_launch(next: Timestamp) -> String {
     format!("{next} ({} from now)", Nanos::from_secs(next.0.saturating_sub(output::now_nanos()).max(0) / 1_000_000_000))
 }
 
-/// The keys that end the header of `job status` in Nomad's layout.
-pub(super) async fn launch_keys(client: &ApiClient, job: &Job) -> anyhow::Result<Vec<(&'static str, String)>> {
-    let is_periodic = job.periodic.is_some();
-    let mut keys = vec![("Periodic", is_periodic.to_string()), ("Parameterized", job.is_parameterized().to_string())];
-    if is_periodic && !job.is_parameterized() {
-        let none = if job.stop { "none (job stopped)" } else { "none" };
-        keys.push(("Next Periodic Launch", next_launch(client, job).await?.map_or_else(|| none.to_owned(), format_launch)));
-    }
-    Ok(keys)
+/// The next launch in the header of `job status`.
+pub(super) fn format_next_launch(job: &Job, next: Option<Timestamp>) -> String {
+    next.map_or_else(|| if job.stop { "none (job stopped)" } else { "none" }.to_owned(), format_launch)
 }
 
 fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> String {
@@ -140,40 +133,32 @@ fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> St
 }
 
 /// The body of `job status` for a periodic or parameterized job.
-pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<ExitCode> {
-    if !layout::is_nomad() {
-        output::line(format!("\n{}", describe_launch(client, job, next_launch(client, job).await?)));
-    }
+pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<View> {
+    let next = Layout::Floe.fetch(next_launch(client, job)).await.transpose()?.flatten();
+    View::line(describe_launch(client, job, next)).spaced().only(Layout::Floe).print();
     if let Some(config) = job.parameterized_job.as_ref().filter(|_| !job.dispatched) {
-        output::title(layout::pick("Parameters", "Parameterized Job"));
         let (required, optional) = (config.meta_required.join(", "), config.meta_optional.join(", "));
-        output::line(pairs(&[("Payload", config.payload.clone()), ("Required Metadata", required), ("Optional Metadata", optional)]));
+        let keys = pairs![("Payload", config.payload), ("Required Metadata", required), ("Optional Metadata", optional)];
+        keys.titled(either("Parameters", "Parameterized Job")).print();
     }
+    let (summary, title, missing) = match job.is_parameterized() {
+        true => ("Parameterized Job Summary", "Dispatched Jobs", "\nNo dispatched instances of parameterized job found"),
+        false => ("Children Job Summary", "Previously Launched Jobs", "\nNo instances of periodic job found"),
+    };
     let counts = client.job_summary(job.id.as_str()).await?.children.unwrap_or_default();
-    output::title(layout::pick("Children", if job.is_parameterized() { "Parameterized Job Summary" } else { "Children Job Summary" }));
-    let header = ["Pending", "Running", "Dead"].map(output::bold).to_vec();
-    output::line(columns(&[header, [counts.pending, counts.running, counts.dead].map(|n| n.to_string()).to_vec()]));
+    table(["Pending", "Running", "Dead"], [counts], |n| row![n.pending, n.running, n.dead]).titled(either("Children", summary)).print();
     let mut children = client.jobs(Rows::with_prefix(&format!("{}/", job.id))).await?;
     children.retain(|child| job.id == *child.parent_id);
     if children.is_empty() {
-        if layout::is_nomad() {
-            let missing = if job.is_parameterized() { "dispatched instances of parameterized" } else { "instances of periodic" };
-            output::line(format!("\nNo {missing} job found"));
-        }
-        return Ok(ExitCode::SUCCESS);
+        return Ok(View::line(nomad_only(missing)));
     }
-    layout::nomad_title(if job.is_parameterized() { "Dispatched Jobs" } else { "Previously Launched Jobs" });
-    if layout::is_nomad() {
-        let row = |child: &JobListStub| [("ID", child.id.to_string()), ("Status", output::status(child.status.as_str()))];
-        output::line(layout::table("ID, Status", children.iter().map(row)));
-    } else {
-        show_runs(client, job, children, verbose).await?;
-    }
-    Ok(ExitCode::SUCCESS)
+    let nomad = table(["ID", "Status"], &children, |child| row![child.id, output::status(child.status.as_str())]);
+    View::either(View::line(""), nomad.titled(title)).print();
+    Ok(Layout::Floe.fetch(runs(client, job, children, verbose)).await.transpose()?.unwrap_or_default())
 }
 
-/// Prints the newest child jobs with their outcomes.
-async fn show_runs(client: &ApiClient, job: &Job, mut children: Vec<JobListStub>, verbose: bool) -> anyhow::Result<()> {
+/// The newest child jobs with their outcomes.
+async fn runs(client: &ApiClient, job: &Job, mut children: Vec<JobListStub>, verbose: bool) -> anyhow::Result<View> {
     children.sort_by_key(|child| std::cmp::Reverse(child.submit_time));
     let shown = if verbose { children.len() } else { SHOWN_CHILDREN };
     let runs = match client.call(floe_api::route::endpoint::JobRuns(job.id.to_string()), &[("all", verbose.to_string())], &()).await {
@@ -182,20 +167,11 @@ async fn show_runs(client: &ApiClient, job: &Job, mut children: Vec<JobListStub>
         response => response?.value,
     };
     let outcomes: std::collections::BTreeMap<_, _> = runs.iter().map(|run| (&run.job_id, run.status.as_str())).collect();
-    let mut rows = vec![["ID", "Status", "Failed Allocations", "Submit Date", "Outcome"].map(output::bold).to_vec()];
-    for child in children.iter().take(shown) {
+    let view = table(["ID", "Status", "Failed Allocations", "Submit Date", "Outcome"], children.iter().take(shown), |child| {
         let failed: i64 = child.job_summary.iter().flat_map(|summary| summary.summary.values()).map(|group| group.failed).sum();
-        rows.push(vec![
-            child.id.to_string(),
-            output::status(child.status.as_str()),
-            failed.to_string(),
-            output::timestamp(child.submit_time),
-            output::status(outcomes.get(&child.id).filter(|_| child.status == JobStatus::Dead).unwrap_or(&"-")),
-        ]);
-    }
-    output::line(columns(&rows));
-    if children.len() > shown {
-        output::line(format!("and {} older; -verbose lists all", children.len() - shown));
-    }
-    Ok(())
+        let outcome = outcomes.get(&child.id).filter(|_| child.status == JobStatus::Dead).unwrap_or(&"-");
+        row![child.id, output::status(child.status.as_str()), failed, output::time(child.submit_time), output::status(outcome)]
+    });
+    let older = children.len().saturating_sub(shown);
+    Ok(view.then(View::line(format!("and {older} older; -verbose lists all")).when(older > 0)))
 }

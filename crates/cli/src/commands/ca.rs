@@ -1,35 +1,23 @@
 //! `floe operator ca ...`.
 
-use crate::output::{self, REGION, columns};
+use crate::output::{self, REGION, View, row, table};
 use floe_api::{ApiClient, types::AuthorityReply};
 use std::process::ExitCode;
 
-pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<View> {
     let reply: AuthorityReply = client.get("/v1/operator/ca", &[]).await?.value;
     if json {
-        output::json(&reply)?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&reply);
     }
-    let mut rows = vec![["CA", "Signs", "From", "Until"].map(output::bold).to_vec()];
-    for ca in &reply.authorities {
-        let (from, until) = (ca.not_before.to_string(), ca.not_after.to_string());
-        rows.push(vec![ca.fingerprint.clone(), ca.signs.to_string(), from, until]);
-    }
-    output::line(columns(&rows));
+    let all = table(["CA", "Signs", "From", "Until"], &reply.authorities, |ca| row![ca.fingerprint, ca.signs, ca.not_before, ca.not_after]);
     let step = match reply.step.as_str() {
-        "" => return Ok(ExitCode::SUCCESS),
+        "" => return Ok(all),
         "trust" => "step 1 of 2: distributing both CAs to all agents",
         _ => "step 2 of 2: issuing certificates from the new CA; join tokens of the old CA are no longer valid",
     };
-    output::line(format!("\nRotation in progress since {}, {step}", reply.begun));
-    if reply.pending.is_empty() {
-        output::line("Not waiting for any agent");
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut rows = vec![["Waiting for", "ID", "Role"].map(output::bold).to_vec()];
-    rows.extend(reply.pending.iter().map(|agent| vec![agent.name.clone(), agent.id.clone(), agent.role.clone()]));
-    output::line(columns(&rows));
-    Ok(ExitCode::SUCCESS)
+    let rotation = View::line(format!("\nRotation in progress since {}, {step}", reply.begun));
+    let pending = table(["Waiting for", "ID", "Role"], &reply.pending, |agent| row![agent.name, agent.id, agent.role]);
+    Ok(all.then(rotation).then(pending.or("Not waiting for any agent")))
 }
 
 /// Prints the trusted CA certificates, or their browser CAs. During a rotation, both the old and the new CA are trusted.
@@ -43,15 +31,14 @@ pub(super) async fn certificates(client: &ApiClient, for_browser: bool) -> anyho
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn rotate(client: &ApiClient, force: bool, cancel: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn rotate(client: &ApiClient, force: bool, cancel: bool) -> anyhow::Result<View> {
     let query = [("force", force), ("cancel", cancel)].into_iter().filter(|(_, given)| *given);
     let query: Vec<(&str, String)> = query.map(|(name, given)| (name, given.to_string())).collect();
     let _: serde_json::Value = client.put("/v1/operator/ca/rotate", &query, &()).await?.value;
     let started = format!("CA rotation started; floe operator ca status{REGION} shows its progress");
-    output::line(match (force, cancel) {
+    Ok(View::line(match (force, cancel) {
         (true, _) => "Advanced to the next step; skipped agents must rejoin (`floe operator reset -data-dir DIR`)",
         (_, true) => "CA rotation cancelled; the current CA stays active",
         _ => started.as_str(),
-    });
-    Ok(ExitCode::SUCCESS)
+    }))
 }

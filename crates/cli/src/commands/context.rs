@@ -6,31 +6,31 @@ use crate::{
         Global,
         context::{ContextArgs, ContextCommand},
     },
-    output,
+    output::{self, View, row, table},
 };
 use anyhow::{Context as _, anyhow, bail, ensure};
 use floe_api::{ApiClient, ApiError};
 use hyper::{HeaderMap, Method, StatusCode};
 use serde_json::json;
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{path::Path, time::Duration};
 
 const MAX_CA_BYTES: usize = 1 << 20;
 /// Covers an SSH login with a passphrase.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(150);
 
-pub(super) async fn command(global: &Global, command: &ContextCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(global: &Global, command: &ContextCommand) -> anyhow::Result<View> {
     match command {
-        ContextCommand::Add(args) => add(global, args).await?,
-        ContextCommand::Update(args) => update(global, args).await?,
-        ContextCommand::List(format) => list(format.json)?,
-        ContextCommand::Show { name, output } => show(global, name.as_deref(), output.json)?,
+        ContextCommand::Add(args) => add(global, args).await,
+        ContextCommand::Update(args) => update(global, args).await,
+        ContextCommand::List(format) => list(format.json),
+        ContextCommand::Show { name, output } => show(global, name.as_deref(), output.json),
         ContextCommand::Use { name } => {
             Contexts::edit(|all| {
                 all.current = if name == NO_CONTEXT { None } else { all.get(name).map(|_| Some(name.clone()))? };
                 Ok(())
             })?;
-            output::line(if name == NO_CONTEXT { "No context is current".to_owned() } else { format!("Context {name:?} is current") });
-            warn_if_overridden();
+            let done = if name == NO_CONTEXT { "No context is current".to_owned() } else { format!("Context {name:?} is current") };
+            Ok(View::line(done).warnings(override_warning()))
         }
         ContextCommand::Remove { name } => {
             let was_current = Contexts::edit(|all| {
@@ -38,13 +38,12 @@ pub(super) async fn command(global: &Global, command: &ContextCommand) -> anyhow
                 all.contexts.remove(name);
                 Ok(all.current.take_if(|current| current == name).is_some())
             })?;
-            output::line(format!("Removed context {name:?}{}", if was_current { "; no context is current" } else { "" }));
+            Ok(View::line(format!("Removed context {name:?}{}", if was_current { "; no context is current" } else { "" })))
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn add(global: &Global, args: &ContextArgs) -> anyhow::Result<()> {
+async fn add(global: &Global, args: &ContextArgs) -> anyhow::Result<View> {
     let name = &args.name;
     ensure!(connect::is_name(name) && name != NO_CONTEXT, "{name:?} cannot name a context: use letters, digits and ._- but not \"none\"");
     let ensure_new = |all: &Contexts| -> anyhow::Result<()> {
@@ -62,21 +61,17 @@ async fn add(global: &Global, args: &ContextArgs) -> anyhow::Result<()> {
         all.contexts.insert(name.clone(), context);
         Ok(is_first)
     })?;
-    if is_first {
-        output::line(format!("Added context {name:?}, which is now current"));
-        warn_if_overridden();
-    } else {
-        output::line(format!("Added context {name:?}; make it current with: floe context use {name}"));
-    }
-    Ok(())
+    Ok(match is_first {
+        true => View::line(format!("Added context {name:?}, which is now current")).warnings(override_warning()),
+        false => View::line(format!("Added context {name:?}; make it current with: floe context use {name}")),
+    })
 }
 
-async fn update(global: &Global, args: &ContextArgs) -> anyhow::Result<()> {
+async fn update(global: &Global, args: &ContextArgs) -> anyhow::Result<View> {
     let old = Contexts::load()?.get(&args.name)?.clone();
     let context = configure(old, global, args).await?;
     Contexts::edit(|all| Ok(all.contexts.insert(args.name.clone(), context)))?;
-    output::line(format!("Updated context {:?}", args.name));
-    Ok(())
+    Ok(View::line(format!("Updated context {:?}", args.name)))
 }
 
 /// Applies the arguments and flags to a context, and checks the result. An empty token or namespace removes the saved one.
@@ -162,11 +157,10 @@ async fn peers(client: &ApiClient) -> anyhow::Result<Vec<String>> {
     }
 }
 
-fn warn_if_overridden() {
+fn override_warning() -> Option<String> {
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    if let Some(name) = ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_CONTEXT"].into_iter().find(is_set) {
-        output::warning(&format!("{name} is set, and overrides the current context"));
-    }
+    let name = ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_CONTEXT"].into_iter().find(is_set)?;
+    Some(format!("{name} is set, and overrides the current context"))
 }
 
 fn to_json(all: &Contexts, name: &str, context: &Context) -> serde_json::Value {
@@ -181,25 +175,21 @@ fn to_json(all: &Contexts, name: &str, context: &Context) -> serde_json::Value {
     })
 }
 
-fn list(is_json: bool) -> anyhow::Result<()> {
+fn list(is_json: bool) -> anyhow::Result<View> {
     let all = Contexts::load()?;
     if is_json {
-        return output::json(&Vec::from_iter(all.contexts.iter().map(|(name, context)| to_json(&all, name, context))));
+        return View::json(&Vec::from_iter(all.contexts.iter().map(|(name, context)| to_json(&all, name, context))));
     }
     if all.contexts.is_empty() {
-        output::line("No contexts; add one with: floe context add NAME ssh://root@HOST");
-        return Ok(());
+        return Ok(View::line("No contexts; add one with: floe context add NAME ssh://root@HOST"));
     }
-    let mut rows = vec![["Name", "Current", "Addresses"].map(output::bold).to_vec()];
-    for (name, context) in &all.contexts {
-        rows.push(vec![name.clone(), (all.current.as_ref() == Some(name)).to_string(), context.addresses.join(", ")]);
-    }
-    output::line(output::columns(&rows));
-    warn_if_overridden();
-    Ok(())
+    let view = table(["Name", "Current", "Addresses"], &all.contexts, |(name, context)| {
+        row![name, all.current.as_ref() == Some(name), context.addresses.join(", ")]
+    });
+    Ok(view.warnings(override_warning()))
 }
 
-fn show(global: &Global, name: Option<&str>, is_json: bool) -> anyhow::Result<()> {
+fn show(global: &Global, name: Option<&str>, is_json: bool) -> anyhow::Result<View> {
     let all = Contexts::load()?;
     let (name, context) = match name {
         Some(name) => (name.to_owned(), all.get(name)?.clone()),
@@ -209,13 +199,12 @@ fn show(global: &Global, name: Option<&str>, is_json: bool) -> anyhow::Result<()
         },
     };
     if is_json {
-        return output::json(&to_json(&all, &name, &context));
+        return View::json(&to_json(&all, &name, &context));
     }
     let saved = |value: &Option<String>| if value.is_some() { "saved" } else { "none" }.to_owned();
     let mut rows =
         vec![("Name", name), ("Addresses", context.addresses.join(", ")), ("Token", saved(&context.token)), ("CA", saved(&context.ca))];
     rows.extend(context.namespace.map(|namespace| ("Namespace", namespace)));
     rows.extend((!context.ssh_options.is_empty()).then(|| ("SSH Options", context.ssh_options.join(" "))));
-    output::line(output::pairs(&rows));
-    Ok(())
+    Ok(View::pairs(rows))
 }

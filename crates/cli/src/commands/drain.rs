@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     args::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector, VolumeWaitArgs},
-    output::{self, REGION},
+    output::{self, REGION, View, either},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -38,14 +38,13 @@ async fn find_node(client: &ApiClient, selector: &NodeSelector) -> anyhow::Resul
     Ok(client.node(&id).await?)
 }
 
-pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn eligibility(client: &ApiClient, args: &NodeEligibilityArgs) -> anyhow::Result<View> {
     let node = find_node(client, &args.which).await?;
     let wanted = if args.enable { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
     let body = NodeEligibilityRequest { node_id: node.id.clone(), eligibility: wanted.to_string() };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/eligibility", node.id), &[], &body).await?.value;
-    let subject = output::layout::pick(format!("{} ({}) is", node.name, node.id), format!("\"{}\" scheduling eligibility set:", node.id));
-    output::line(format!("Node {subject} {wanted} for scheduling"));
-    Ok(ExitCode::SUCCESS)
+    let floe = format!("Node {} ({}) is {wanted} for scheduling", node.name, node.id);
+    Ok(View::line(either(floe, format!("Node \"{}\" scheduling eligibility set: {wanted} for scheduling", node.id))))
 }
 
 pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::Result<ExitCode> {
@@ -152,11 +151,11 @@ async fn watch(client: &ApiClient, id: &NodeId, pinned: &[Allocation]) -> anyhow
                 let states = alloc.task_states.unpack();
                 let never_started = !states.is_empty() && states.values().all(|task| task.started_at.is_never());
                 let outcome = if never_started { "was stopped before it started" } else { "has left the node" };
-                output::line(format!("{} ({}) {outcome}", alloc.name, output::id(alloc.id.as_str(), false)));
+                output::line(format!("{} ({}) {outcome}", alloc.name, output::id(&alloc.id, false)));
             } else if is_migrating && !alloc.is_terminal() && migrating.insert(alloc.id.clone()) {
-                output::line(format!("{} ({}) is marked for migration", alloc.name, output::id(alloc.id.as_str(), false)));
+                output::line(format!("{} ({}) is marked for migration", alloc.name, output::id(&alloc.id, false)));
             } else if !is_migrating && is_replaced && awaited.insert(alloc.id.clone()) {
-                let name = format!("{} ({})", alloc.name, output::id(alloc.id.as_str(), false));
+                let name = format!("{} ({})", alloc.name, output::id(&alloc.id, false));
                 output::line(format!("{name} runs until its replacement is ready; see floe job status{REGION} {}", alloc.job_id));
             }
         }

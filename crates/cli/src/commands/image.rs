@@ -9,25 +9,23 @@ pub(crate) use local::{LocalImage, Tagging};
 
 use crate::{
     args::image::{ImageCommand, ImagePushArgs},
-    output,
+    output::{self, View, pairs},
 };
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, route::endpoint};
 use floe_images::Platform;
 use name::ImageName;
 use source::Source;
-use std::process::ExitCode;
 
-pub(super) async fn command(client: &ApiClient, command: &ImageCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &ImageCommand) -> anyhow::Result<View> {
     match command {
-        ImageCommand::Push(args) => push(client, args).await?,
-        ImageCommand::List(args) => manage::list(client, args).await?,
-        ImageCommand::Remove { images } => manage::remove(client, images).await?,
+        ImageCommand::Push(args) => push(client, args).await,
+        ImageCommand::List(args) => manage::list(client, args).await,
+        ImageCommand::Remove { images } => manage::remove(client, images).await.map(|()| View::default()),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn push(client: &ApiClient, args: &ImagePushArgs) -> anyhow::Result<()> {
+async fn push(client: &ApiClient, args: &ImagePushArgs) -> anyhow::Result<View> {
     let name = args.name.as_deref().map(ImageName::parse).transpose()?;
     let requested = args.platform.as_deref().map(architecture_of).transpose()?;
     let (source, selected) = Source::parse(&args.source, args.engine)?;
@@ -40,7 +38,7 @@ async fn push(client: &ApiClient, args: &ImagePushArgs) -> anyhow::Result<()> {
     };
     let pushed = image.push(client, Tagging::Tagged).await?;
     if args.json {
-        return output::json(&serde_json::json!({
+        return View::json(&serde_json::json!({
             "Image": name.reference(),
             "Digest": pushed.digest,
             "Architecture": image.architecture(),
@@ -51,14 +49,13 @@ async fn push(client: &ApiClient, args: &ImagePushArgs) -> anyhow::Result<()> {
         }));
     }
     let (sent, total) = (output::bytes(pushed.sent_bytes), output::bytes(pushed.total_bytes));
-    output::line(output::pairs(&[
-        ("Source", image.label.clone()),
+    Ok(pairs![
+        ("Source", image.label),
         ("Architecture", image.architecture().to_owned()),
         ("Sent", format!("{} of {} blobs, {sent} of {total}", pushed.sent_blobs, pushed.total_blobs)),
-        ("Digest", pushed.digest.clone()),
+        ("Digest", pushed.digest),
         ("Image", name.reference()),
-    ]));
-    Ok(())
+    ])
 }
 
 /// Parses the value of `-platform`.

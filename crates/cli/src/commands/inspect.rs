@@ -2,7 +2,7 @@
 
 use crate::{
     args::inspect::{ApiArgs, CheckArgs, MetricsArgs, MonitorArgs},
-    output::{self, pairs},
+    output::{self, View, pairs},
 };
 use anyhow::{Context, ensure};
 use floe_api::{ApiClient, Method, client::escape, route::endpoint};
@@ -16,17 +16,11 @@ use std::{
 /// The exit code that monitoring systems treat as critical.
 const EXIT_CRITICAL: u8 = 2;
 
-pub(super) async fn agent_info(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
-    let agent = client.agent_self().await?;
-    if json {
-        output::json(&agent)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    for (section, values) in &agent.stats {
-        output::line(output::bold(section));
-        values.iter().for_each(|(name, value)| output::line(format!("  {name} = {value}")));
-    }
-    Ok(ExitCode::SUCCESS)
+pub(super) async fn agent_info(client: &ApiClient, json: bool) -> anyhow::Result<View> {
+    let entry = |(name, value): (&String, &String)| View::line(format!("  {name} = {value}"));
+    View::json_or(json, &client.agent_self().await?, |agent| {
+        agent.stats.iter().map(|(section, values)| View::line(output::bold(section)).then(values.iter().map(entry).collect())).collect()
+    })
 }
 
 async fn verify(client: &ApiClient, args: &CheckArgs) -> anyhow::Result<()> {
@@ -90,19 +84,17 @@ pub(super) async fn api(client: &ApiClient, args: &ApiArgs) -> anyhow::Result<Ex
     print_response(client, method, &format!("{}{filter}", args.path), body).await
 }
 
-pub(super) async fn autopilot_config(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn autopilot_config(client: &ApiClient, json: bool) -> anyhow::Result<View> {
     let config = client.call(endpoint::AutopilotConfiguration, &[], &()).await?.value;
     if json {
-        output::json(&config)?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&config);
     }
-    output::line(pairs(&[
-        ("CleanupDeadServers", config.cleanup_dead_servers.to_string()),
-        ("LastContactThreshold", config.last_contact_threshold.0.to_string()),
-        ("MaxTrailingLogs", config.max_trailing_logs.to_string()),
-        ("MinQuorum", config.min_quorum.to_string()),
-        ("ServerStabilizationTime", config.server_stabilization_time.0.to_string()),
-        ("DeadServerTimeout", config.dead_server_timeout.0.to_string()),
-    ]));
-    Ok(ExitCode::SUCCESS)
+    Ok(pairs![
+        ("CleanupDeadServers", config.cleanup_dead_servers),
+        ("LastContactThreshold", config.last_contact_threshold.0),
+        ("MaxTrailingLogs", config.max_trailing_logs),
+        ("MinQuorum", config.min_quorum),
+        ("ServerStabilizationTime", config.server_stabilization_time.0),
+        ("DeadServerTimeout", config.dead_server_timeout.0),
+    ])
 }

@@ -7,15 +7,15 @@ mod unchanged;
 pub(super) use region::{ensure_same_region, job_client, own_region};
 pub(super) use submit::{message_prefix, submit_all};
 
-use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source};
+use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source, tenancy::namespace_column};
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
-    output::{self, Progress, columns, layout, pairs},
+    output::{self, Layout, Progress, Text, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},
 };
 use anyhow::bail;
 use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
 use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary};
-use std::{io::BufRead, process::ExitCode};
+use std::process::ExitCode;
 
 /// Prefix of the server's error when the job's modify index does not match the given one.
 pub(super) const INDEX_MISMATCH_PREFIX: &str = "Enforcing job modify index";
@@ -28,16 +28,15 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
     }
     let source = source::only(&sources, "-output")?;
     if !source.is_built {
-        return print_json(source.job.clone());
+        return as_json(source.job.clone()).map(View::print);
     }
     let client = job_client(&client(global)?, &source.job);
-    block_on(async { print_json(source.resolved_job(&client, Transfer::Skip).await?) })
+    block_on(async { as_json(source.resolved_job(&client, Transfer::Skip).await?) })
 }
 
-fn print_json(mut job: Job) -> anyhow::Result<ExitCode> {
+fn as_json(mut job: Job) -> anyhow::Result<View> {
     floe_admission::prefill(&mut job);
-    output::json(&serde_json::json!({ "Job": job }))?;
-    Ok(ExitCode::SUCCESS)
+    View::json(&serde_json::json!({ "Job": job }))
 }
 
 pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
@@ -45,7 +44,7 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
     block_on(validate_all(client(global)?, sources))
 }
 
-async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow::Result<ExitCode> {
+async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow::Result<View> {
     let (mut errors, mut is_local) = (Vec::new(), false);
     for source in &sources {
         let target = job_client(&client, &source.job);
@@ -70,44 +69,39 @@ async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow
         bail!("{}", errors.join("\n"));
     }
     let jobs = if sources.len() > 1 { format!(" for {}", source::list_ids(&sources)) } else { String::new() };
-    output::line(format!("Job validation successful{jobs}{}", if is_local { " (without an agent: none could be reached)" } else { "" }));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Job validation successful{jobs}{}", if is_local { " (without an agent: none could be reached)" } else { "" })))
 }
 
-pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<View> {
     let Some(prefix) = &args.job else { return list(client, args).await };
     let id = resolve::job(client, prefix).await?;
     let job = client.job(&id).await?;
     if args.json {
         let value = status_json(client, &job, args).await?;
-        output::json(&if output::template::is_set() { serde_json::json!([value]) } else { value })?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&if output::template::is_set() { serde_json::json!([value]) } else { value });
     }
     let allocs = allocations(client, &id, args).await?;
     let problems = super::problems::or_warn(super::problems::of_job(client, &job).await);
-    show_header(client, &job).await?;
+    let has_launches = job.periodic.is_some() && !job.is_parameterized();
+    let next_launch = if has_launches { Layout::Nomad.fetch(super::batch::next_launch(client, &job)).await.transpose()? } else { None };
+    header(&job, next_launch.map(|next| super::batch::format_next_launch(&job, next))).print();
     if args.short {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(View::default());
     }
-    super::problems::show_section(&problems);
-    super::multiregion::show_job(client, &job, args.verbose).await;
+    super::problems::section(&problems).print();
+    super::multiregion::job_regions(client, &job, args.verbose).await.print();
     if job.is_template() {
         return super::batch::show_parent(client, &job, args.verbose).await;
     }
-    summary(&client.job_summary(&id).await?, &allocs);
+    summary(&client.job_summary(&id).await?, &allocs).print();
     let evals = client.job_evaluations(&id).await?;
-    if args.evals || (args.verbose && layout::is_nomad()) {
-        show_evaluations(&evals, args.verbose);
-    }
-    super::rollout::job::show_dependencies(client, &job).await?;
-    show_failures(&evals);
-    if let Some(deployment) = client.job_deployment(&id).await? {
-        show_deployment(&deployment, args.verbose);
-    }
-    output::title("Allocations");
-    show_allocations(allocs.clone(), args.verbose);
+    View::either(evaluations(&evals, args.verbose).when(args.evals), evaluations(&evals, args.verbose).when(args.evals || args.verbose))
+        .print();
+    super::rollout::job::dependency_table(client, &job).await?.then(failures(&evals)).print();
+    let deployment = client.job_deployment(&id).await?.map(|deployment| latest_deployment(&deployment, args.verbose));
+    deployment.unwrap_or_default().then(allocation_table(&allocs, args.verbose).titled("Allocations")).print();
     super::unreachable::warn(client, &allocs).await?;
-    Ok(ExitCode::SUCCESS)
+    Ok(View::default())
 }
 
 async fn allocations(client: &ApiClient, id: &str, args: &JobStatusArgs) -> Result<Vec<AllocationListStub>, ApiError> {
@@ -128,7 +122,7 @@ async fn status_json(client: &ApiClient, job: &Job, args: &JobStatusArgs) -> any
     }))
 }
 
-async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {
+async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<View> {
     let jobs = client.jobs(Rows::filtered(args.filter.as_deref())).await?;
     if output::template::is_set() {
         let mut all = Vec::new();
@@ -136,192 +130,122 @@ async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCo
             let client = client.in_namespace(listed.namespace.as_str());
             all.push(status_json(&client, &client.job(listed.id.as_str()).await?, args).await?);
         }
-        output::json(&all)?;
-    } else if args.json {
-        output::json(&jobs)?;
-    } else if jobs.is_empty() {
-        output::line("No running jobs");
-    } else {
-        let mut rows = vec![header_row(&["ID", "Type", "Priority", "Status", "Submit Date"])];
-        for job in &jobs {
-            let status =
-                if job.stop && job.status.as_str() == "dead" { "dead (stopped)".to_owned() } else { output::status(job.status.as_str()) };
-            rows.push(vec![
-                job.id.to_string(),
-                format!(
-                    "{}{}{}",
-                    job.job_type,
-                    if job.periodic { "/periodic" } else { "" },
-                    if job.parameterized_job { "/parameterized" } else { "" }
-                ),
-                job.priority.to_string(),
-                status,
-                output::timestamp(job.submit_time),
-            ]);
-        }
-        super::tenancy::add_namespace_column(client, &mut rows, jobs.iter().map(|job| &job.namespace));
-        output::line(columns(&rows));
+        return View::json(&all);
     }
-    Ok(ExitCode::SUCCESS)
+    View::json_or(args.json, &jobs, |jobs| {
+        table(row!["ID", namespace_column(client), "Type", "Priority", "Status", "Submit Date"], jobs, |job| {
+            let status = if job.stop && job.status.as_str() == "dead" { "dead (stopped)" } else { job.status.as_str() };
+            let periodic = if job.periodic { "/periodic" } else { "" };
+            let kind = format!("{}{periodic}{}", job.job_type, if job.parameterized_job { "/parameterized" } else { "" });
+            row![job.id, job.namespace, kind, job.priority, output::status(status), output::time(job.submit_time)]
+        })
+        .or("No running jobs")
+    })
 }
 
-fn header_row(cells: &[&str]) -> Vec<String> {
-    cells.iter().map(|c| output::bold(c)).collect()
-}
-
-async fn show_header(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
+fn header(job: &Job, next_launch: Option<String>) -> View {
     let status = output::status(job.status.as_str());
-    let mut rows = vec![
-        ("ID", job.id.to_string()),
-        ("Name", job.name.clone()),
-        ("Submit Date", output::timestamp(job.submit_time)),
-        ("Type", job.job_type.to_string()),
-        ("Priority", job.priority().to_string()),
+    let keys = pairs![
+        ("ID", job.id),
+        ("Name", job.name),
+        ("Submit Date", output::time(job.submit_time)),
+        ("Type", job.job_type),
+        ("Priority", job.priority()),
         ("Datacenters", job.datacenters.join(",")),
-        ("Namespace", job.namespace.to_string()),
-        ("Node Pool", job.node_pool.clone()),
-        ("Version", job.version.to_string()),
+        ("Namespace", job.namespace),
+        ("Node Pool", job.node_pool),
+        (floe_only("Version"), job.version),
         ("Status", if job.stop { format!("{status} (stopped)") } else { status }),
+        (nomad_only("Periodic"), job.periodic.is_some()),
+        (nomad_only("Parameterized"), job.is_parameterized()),
+        (nomad_only("Next Periodic Launch"), maybe(next_launch)),
     ];
-    if layout::is_nomad() {
-        rows.retain(|(key, _)| *key != "Version");
-        rows.extend(super::batch::launch_keys(client, job).await?);
-    }
-    output::line(pairs(&rows));
-    if let Some(ui) = job.ui.as_ref().filter(|u| !u.description.is_empty()) {
-        output::line(format!("\n{}", ui.description));
-    }
-    Ok(())
+    keys.then(job.ui.iter().filter(|ui| !ui.description.is_empty()).map(|ui| View::line(&ui.description).spaced()).collect())
 }
 
-/// Prints the allocation counts per task group. The API counts interrupted batch allocations as complete; if there are any, this table
+/// The allocation counts per task group. The API counts interrupted batch allocations as complete; if there are any, this table
 /// shows them in a separate column.
-fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
-    output::title("Summary");
-    let allocs: &[AllocationListStub] = if layout::is_nomad() { &[] } else { allocs };
-    let mut rows =
-        vec![header_row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
-    for (group, s) in &summary.summary {
+fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) -> View {
+    let last = when(allocs.iter().any(batch_outcome::is_interrupted), floe_only("Interrupted"));
+    let header = row!["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", last];
+    table(header, &summary.summary, |(group, s)| {
         let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && batch_outcome::is_interrupted(a))).sum();
-        let counts = [s.queued, s.starting, s.running, s.failed, (s.complete - interrupted).max(0), s.lost, s.unknown, interrupted];
-        rows.push(std::iter::once(group.clone()).chain(counts.iter().map(i64::to_string)).collect());
-    }
-    if !allocs.iter().any(batch_outcome::is_interrupted) {
-        rows.iter_mut().for_each(|cells| _ = cells.pop());
-    }
-    output::line(columns(&rows));
+        let complete = either((s.complete - interrupted).max(0), s.complete.max(0));
+        row![group, s.queued, s.starting, s.running, s.failed, complete, s.lost, s.unknown, interrupted]
+    })
+    .titled("Summary")
 }
 
-fn show_evaluations(evals: &[Evaluation], verbose: bool) {
-    output::title("Evaluations");
-    let mut rows = vec![header_row(&["ID", "Priority", "Triggered By", "Status", "Placement Failures"])];
-    for e in evals {
-        let failures = if e.failed_tg_allocs.is_empty() { "false" } else { "true" };
-        rows.push(vec![
-            output::id(e.id.as_str(), verbose),
-            e.priority.to_string(),
-            e.triggered_by.to_string(),
-            output::status(e.status.as_str()),
-            failures.to_owned(),
-        ]);
-    }
-    output::line(columns(&rows));
+fn evaluations(evals: &[Evaluation], verbose: bool) -> View {
+    table(["ID", "Priority", "Triggered By", "Status", "Placement Failures"], evals, |e| {
+        row![output::id(&e.id, verbose), e.priority, e.triggered_by, output::status(e.status.as_str()), !e.failed_tg_allocs.is_empty()]
+    })
+    .titled("Evaluations")
 }
 
-/// Prints the placement failures of the newest evaluation that has any, if the job is still blocked.
-fn show_failures(evals: &[Evaluation]) {
+/// The placement failures of the newest evaluation that has any, if the job is still blocked.
+fn failures(evals: &[Evaluation]) -> View {
     let is_blocked = evals.iter().any(|e| e.status == EvalStatus::Blocked && !e.failed_tg_allocs.is_empty());
-    let Some(eval) = evals.iter().filter(|e| !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index).filter(|_| is_blocked) else {
-        return;
-    };
-    output::title("Placement Failure");
-    for (group, metric) in &eval.failed_tg_allocs {
-        output::line(format!("Task Group {group:?}:"));
-        for line in floe_scheduler::explain(metric, group) {
-            output::line(format!("  {line}"));
-        }
-    }
+    let eval = evals.iter().filter(|e| is_blocked && !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index);
+    let groups = eval.into_iter().flat_map(|eval| &eval.failed_tg_allocs);
+    let groups = groups.map(|(group, metric)| View::line(format!("Task Group {group:?}:")).then(reasons::unplaced(metric, group, "  ")));
+    groups.collect::<View>().titled_if_any("Placement Failure")
 }
 
-fn show_deployment(deployment: &Deployment, verbose: bool) {
-    output::title("Latest Deployment");
-    output::line(pairs(&[
-        ("ID", output::id(deployment.id.as_str(), verbose)),
-        ("Status", output::status(deployment.status.as_str())),
-        ("Description", deployment.status_description.clone()),
-    ]));
-    super::rollout::deployment::show_groups(deployment);
+fn latest_deployment(deployment: &Deployment, verbose: bool) -> View {
+    let (id, status) = (output::id(&deployment.id, verbose), output::status(deployment.status.as_str()));
+    let keys = pairs![("ID", id), ("Status", status), ("Description", deployment.status_description)];
+    keys.titled("Latest Deployment").then(super::rollout::deployment::groups(deployment))
 }
 
-pub(super) fn show_allocations(allocs: Vec<AllocationListStub>, verbose: bool) {
-    let placement = layout::pick("Node ID, Node Name", if verbose { "Eval ID, Node ID, Node Name" } else { "Node ID" });
-    show_allocations_with(allocs, placement, verbose);
+pub(super) fn allocation_table(allocs: &[AllocationListStub], verbose: bool) -> View {
+    allocation_table_with(allocs, either("Node Name", when(verbose, "Node Name")), verbose)
 }
 
-/// Prints allocations, newest first. `placement` names the columns between the ID and the task group.
-pub(super) fn show_allocations_with(mut allocs: Vec<AllocationListStub>, placement: &str, verbose: bool) {
-    if allocs.is_empty() {
-        output::line("No allocations placed");
-        return;
-    }
-    let now = output::now_nanos();
+/// Allocations, newest first. `node_name` is the title of that column.
+pub(super) fn allocation_table_with(allocs: &[AllocationListStub], node_name: Text, verbose: bool) -> View {
+    let mut allocs = allocs.to_vec();
     allocs.sort_by_key(|a| std::cmp::Reverse(a.create_index));
-    let is_nomad = layout::is_nomad();
-    let time = |nanos| if verbose && is_nomad { output::timestamp(nanos) } else { output::ago(nanos, now) };
-    let row = |a: &AllocationListStub| {
-        let is_canary = !is_nomad && a.deployment_status.as_ref().is_some_and(|s| s.canary);
-        let is_interrupted = !is_nomad && batch_outcome::is_interrupted(a);
-        [
-            ("ID", output::id(a.id.as_str(), verbose)),
-            ("Eval ID", output::id(a.eval_id.as_str(), verbose)),
-            ("Node ID", output::id(a.node_id.as_str(), verbose)),
-            ("Node Name", a.node_name.clone()),
-            ("Task Group", a.task_group.clone()),
-            ("Version", format!("{}{}", a.job_version, if is_canary { " (canary)" } else { "" })),
-            ("Desired", a.desired_status.to_string()),
-            ("Status", output::status(if is_interrupted { "interrupted" } else { a.client_status.as_str() })),
-            ("Created", time(a.create_time)),
-            ("Modified", time(a.modify_time)),
-        ]
-    };
-    let header = format!("ID, {placement}, Task Group, Version, Desired, Status, Created, Modified");
-    output::line(layout::table(&header, allocs.iter().map(row)));
+    let eval = when(verbose, nomad_only("Eval ID"));
+    let header = row!["ID", eval, "Node ID", node_name, "Task Group", "Version", "Desired", "Status", "Created", "Modified"];
+    let view = table(header, &allocs, |a| {
+        let [id, eval, node] = [a.id.as_str(), a.eval_id.as_str(), a.node_id.as_str()].map(|id| output::id(id, verbose));
+        let canary = if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" };
+        let version = either(format!("{}{canary}", a.job_version), a.job_version);
+        let status = output::status(a.client_status.as_str());
+        let status = either(if batch_outcome::is_interrupted(a) { "interrupted" } else { status.as_str() }, &status);
+        let [created, modified] = [a.create_time, a.modify_time].map(|time| output::age_or_time(time, verbose));
+        row![id, eval, node, a.node_name, a.task_group, version, a.desired_status, status, created, modified]
+    });
     // Scripts written for Nomad read every line after the header as an allocation.
-    if !is_nomad {
-        reasons::show(&allocs, verbose);
-    }
+    view.or("No allocations placed").then(reasons::list(&allocs, verbose).only(Layout::Floe))
 }
 
-pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Result<View> {
     let id = resolve::job(client, &args.job).await?;
     if id != args.job && !args.yes && !confirm_stop(&id)? {
-        output::line("Cancelled");
-        return Ok(ExitCode::SUCCESS);
+        return Ok(View::line("Cancelled"));
     }
     if let Some(code) = super::multiregion::stop(client, &id, args).await? {
-        return Ok(code);
+        return Ok(View::default().exit(code));
     }
     let query = [("purge", args.purge.to_string()), ("no_shutdown_delay", args.no_shutdown_delay.to_string())];
     let response = client.stop_job(&id, &query).await?;
     let mut progress = Progress::new();
-    if args.detach && layout::is_nomad() {
-        if !response.eval_id.is_empty() {
-            output::line(response.eval_id.as_str());
-        }
-        return Ok(ExitCode::SUCCESS);
-    }
     // Periodic and parameterized jobs have no allocations of their own, so they get no evaluation.
-    if response.eval_id.is_empty() {
-        progress.done(&format!("job {id:?} is {}", if args.purge { "purged" } else { "stopped" }));
-        return Ok(ExitCode::SUCCESS);
-    }
-    progress.done(&format!("job {id:?} is stopping (evaluation {})", output::id(response.eval_id.as_str(), args.verbose)));
+    let done = progress.format_done(&match response.eval_id.as_str() {
+        "" => format!("job {id:?} is {}", if args.purge { "purged" } else { "stopped" }),
+        eval => format!("job {id:?} is stopping (evaluation {})", output::id(eval, args.verbose)),
+    });
     if args.detach {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(View::line(either(done, optional(response.eval_id))));
     }
-    monitor::wait_until_stopped(client, &id, &mut progress).await?;
-    progress.done(&format!("all allocations of job {id:?} have stopped"));
-    Ok(ExitCode::SUCCESS)
+    progress.println(&done);
+    if !response.eval_id.is_empty() {
+        monitor::wait_until_stopped(client, &id, &mut progress).await?;
+        progress.done(&format!("all allocations of job {id:?} have stopped"));
+    }
+    Ok(View::default())
 }
 
 /// Asks the user to confirm stopping the job that an ID prefix resolved to.
@@ -329,15 +253,43 @@ fn confirm_stop(id: &str) -> anyhow::Result<bool> {
     if !output::is_terminal() {
         bail!("only a prefix of job ID {id:?} was given; use the full ID, or -yes");
     }
-    output::raw(format!("Stop job {id:?}? [y/N] ").as_bytes());
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    Ok(output::ask(&format!("Stop job {id:?}?"))?)
 }
 
-pub(super) async fn inspect(client: &ApiClient, args: &JobInspectArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn inspect(client: &ApiClient, args: &JobInspectArgs) -> anyhow::Result<View> {
     let id = resolve::job(client, &args.job).await?;
     let job = client.job(&id).await?;
-    if output::template::is_set() { output::json(&job) } else { output::json(&serde_json::json!({ "Job": job })) }?;
-    Ok(ExitCode::SUCCESS)
+    if output::template::is_set() { View::json(&job) } else { View::json(&serde_json::json!({ "Job": job })) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use floe_model::{AllocClientStatus, AllocDesiredStatus};
+
+    #[test]
+    fn only_floes_layout_explains_failed_allocations() {
+        let alloc = AllocationListStub {
+            id: "aaaaaaaa-1".into(),
+            node_name: "n1".to_owned(),
+            task_group: "web".to_owned(),
+            desired_status: AllocDesiredStatus::Run,
+            client_status: AllocClientStatus::Failed,
+            client_description: "no disk".to_owned(),
+            ..AllocationListStub::default()
+        };
+        let floe = [
+            "ID        Node ID  Node Name  Task Group  Version  Desired  Status  Created  Modified",
+            "aaaaaaaa           n1         web         0        run      failed  -        -",
+            "",
+            "ID        Task  Restarts  Last Reason",
+            "aaaaaaaa  -     -         no disk",
+        ];
+        let nomad = [
+            "ID        Node ID  Task Group  Version  Desired  Status  Created  Modified",
+            "aaaaaaaa  <none>   web         0        run      failed  -        -",
+        ];
+        assert_eq!(allocation_table(&[alloc], false).plain(), [floe.join("\n"), nomad.join("\n")]);
+        assert_eq!(allocation_table(&[], false).plain(), ["No allocations placed"; 2]);
+    }
 }

@@ -12,7 +12,7 @@ use floe_api::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{
-    process::{Command, ExitCode, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 use tokio::{

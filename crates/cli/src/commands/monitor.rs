@@ -2,9 +2,9 @@
 
 use super::{
     alloc::{CrashOutput, Run},
-    batch_outcome,
+    batch_outcome, reasons,
 };
-use crate::output::{self, Progress};
+use crate::output::{self, Layout, Progress, View};
 use floe_api::{ApiClient, ApiError, types::AllocationListStub};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobType, Nanos,
@@ -13,7 +13,10 @@ use floe_model::{
     ids,
     service::CheckStatus,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 /// Maximum wait of each blocking query.
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
@@ -25,6 +28,17 @@ pub(super) enum Outcome {
     Success,
     /// Some requested allocations are not running; the reason has already been printed.
     Failure,
+}
+
+impl From<Outcome> for ExitCode {
+    fn from(outcome: Outcome) -> Self {
+        exit_code(outcome == Outcome::Success)
+    }
+}
+
+/// The exit code of an accepted change: 2 if the job then failed to start or to succeed.
+pub(super) fn exit_code(has_succeeded: bool) -> ExitCode {
+    if has_succeeded { ExitCode::SUCCESS } else { ExitCode::from(2) }
 }
 
 /// Monitors one submission.
@@ -73,7 +87,7 @@ impl<'a> Monitor<'a> {
             for (group, metric) in &eval.failed_tg_allocs {
                 if self.printed.entry(deployment.id.to_string()).or_default().insert(format!("unplaced {group}")) {
                     self.report(false, &format!("group {group:?}: allocations could not be placed:"));
-                    floe_scheduler::explain(metric, group).iter().for_each(|line| self.progress.println(&format!("    {line}")));
+                    self.progress.show(reasons::unplaced(metric, group, "    "));
                 }
             }
         }
@@ -100,9 +114,8 @@ impl<'a> Monitor<'a> {
             let Some(next) = newer.min_by_key(|e| (e.status == EvalStatus::Canceled, e.create_index)) else { break };
             eval = self.wait_for_eval(next.id.as_str()).await?;
         }
-        if output::layout::is_nomad() {
-            self.print_nomad_lines(&eval).await?;
-        }
+        let ids = Layout::Nomad.fetch(self.nomad_lines(&eval)).await.transpose()?;
+        self.progress.show(ids.unwrap_or_default());
         if eval.status == EvalStatus::Failed {
             self.progress.failed(&format!("evaluation {} failed: {}", self.id(eval_id), eval.status_description));
             return Ok(Outcome::Failure);
@@ -113,9 +126,7 @@ impl<'a> Monitor<'a> {
             let missing = eval.queued_allocations.get(group).copied().unwrap_or(1);
             self.progress
                 .failed(&format!("group {group:?}: {missing} allocation{} could not be placed:", if missing == 1 { "" } else { "s" }));
-            for line in floe_scheduler::explain(metric, group) {
-                self.progress.println(&format!("    {line}"));
-            }
+            self.progress.show(reasons::unplaced(metric, group, "    "));
         }
         for unmet in super::rollout::job::dependencies(self.client, &job).await?.iter().filter(|d| d.blocking) {
             self.progress.println(&format!("  group {:?} waits for {} ({})", unmet.task_group, unmet.depends_on, unmet.description));
@@ -128,8 +139,8 @@ impl<'a> Monitor<'a> {
         Ok(if outcome == Outcome::Success { alloc_outcome } else { outcome })
     }
 
-    /// Prints the lines from which scripts written for Nomad take the IDs of the evaluation, its deployment and its allocations.
-    async fn print_nomad_lines(&mut self, eval: &Evaluation) -> anyhow::Result<()> {
+    /// The lines from which scripts written for Nomad take the IDs of the evaluation, its deployment and its allocations.
+    async fn nomad_lines(&self, eval: &Evaluation) -> anyhow::Result<View> {
         let allocs = self.client.call(floe_api::route::endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
         let (id, time) = (self.id(eval.id.as_str()), output::timestamp(output::now_nanos()));
         let mut lines = vec![format!("==> {time}: Monitoring evaluation {id:?}")];
@@ -143,8 +154,7 @@ impl<'a> Monitor<'a> {
         }
         let failure = if eval.failed_tg_allocs.is_empty() { "" } else { " but failed to place all allocations:" };
         lines.push(format!("==> {time}: Evaluation {id:?} finished with status {:?}{failure}", eval.status.as_str()));
-        self.progress.println(&lines.join("\n"));
-        Ok(())
+        Ok(lines.iter().map(View::line).collect())
     }
 
     async fn wait_for_eval(&mut self, id: &str) -> anyhow::Result<Evaluation> {
@@ -251,9 +261,8 @@ impl<'a> Monitor<'a> {
     fn final_outcome(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Outcome> {
         if let Some(deployment) = deployment.filter(|d| !d.is_active()) {
             let id = self.id(deployment.id.as_str());
-            if output::layout::is_nomad() {
-                self.progress.println(&format!("\n{}\n", super::rollout::deployment::describe(deployment, self.verbose)));
-            }
+            let keys = super::rollout::deployment::describe(deployment, self.verbose);
+            self.progress.show(keys.spaced().then(View::line("")).only(Layout::Nomad));
             return Some(if deployment.status == DeploymentStatus::Successful {
                 self.progress.done(&format!("healthy: deployment {id} is successful"));
                 Outcome::Success

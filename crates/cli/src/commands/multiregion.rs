@@ -3,7 +3,7 @@
 use super::monitor::{self, Monitor, Outcome};
 use crate::{
     args::JobStopArgs,
-    output::{self, Progress, columns},
+    output::{self, Progress, ToText, View, row},
 };
 use floe_api::{ApiClient, ApiError, route::endpoint, types::RegionRegistration};
 use floe_model::{Deployment, Job, deployment::DeploymentStatus};
@@ -148,7 +148,7 @@ impl Watch<'_> {
         });
         let line = deployment.map_or_else(
             || "the job is unchanged".to_owned(),
-            |d| format!("deployment {} is {}: {}", output::id(d.id.as_str(), verbose), d.status, d.status_description),
+            |d| format!("deployment {} is {}: {}", output::id(&d.id, verbose), d.status, d.status_description),
         );
         if line != self.last_line {
             let is_held = deployment.is_some_and(|deployment| deployment.hold_reason().is_some());
@@ -158,10 +158,10 @@ impl Watch<'_> {
     }
 }
 
-/// Prints the job's status and latest deployment in each of its regions.
-pub(super) async fn show_job(client: &ApiClient, job: &Job, verbose: bool) {
+/// The job's status and latest deployment in each of its regions.
+pub(super) async fn job_regions(client: &ApiClient, job: &Job, verbose: bool) -> View {
     if job.multiregion.is_none() || !job.parent_id.is_empty() {
-        return;
+        return View::default();
     }
     let id = job.id.as_str();
     let row = |client: ApiClient| async move {
@@ -170,50 +170,47 @@ pub(super) async fn show_job(client: &ApiClient, job: &Job, verbose: bool) {
         let deployment = deployment_cells(client.job_deployment(id).await?.as_ref(), verbose);
         Ok([copy.version.to_string(), status].into_iter().chain(deployment).collect())
     };
-    show_table(client, job, ("Regions", &["Version", "Job Status", "Deployment", "Status", "Description"]), row).await;
+    region_table(client, job, ("Regions", &["Version", "Job Status", "Deployment", "Status", "Description"]), row).await
 }
 
-/// Prints the deployments that belong to the same rollout as `deployment`.
-pub(super) async fn show_deployment(client: &ApiClient, deployment: &Deployment, verbose: bool) -> Result<(), ApiError> {
+/// The deployments that belong to the same rollout as `deployment`.
+pub(super) async fn deployment_regions(client: &ApiClient, deployment: &Deployment, verbose: bool) -> Result<View, ApiError> {
     if !deployment.is_multiregion {
-        return Ok(());
+        return Ok(View::default());
     }
     let id = deployment.job_id.as_str();
     let versions = match client.call(endpoint::JobVersions(id.to_owned()), &[], &()).await {
         // The job was purged, and with it the list of regions.
-        Err(ApiError::Refused { status: 404, .. }) => return Ok(()),
+        Err(ApiError::Refused { status: 404, .. }) => return Ok(View::default()),
         response => response?.value.versions,
     };
     let is_deployed = |job: &&Job| (job.create_index, job.version) == (deployment.job_create_index, deployment.job_version);
-    let Some(job) = versions.iter().find(is_deployed) else { return Ok(()) };
+    let Some(job) = versions.iter().find(is_deployed) else { return Ok(View::default()) };
     let row = |client: ApiClient| async move {
         let all = deployments(&client, id).await?;
         Ok(deployment_cells(all.iter().find(|d| d.is_multiregion && d.job_version == deployment.job_version), verbose).to_vec())
     };
-    show_table(client, job, ("Multiregion Deployment", &["ID", "Status", "Description"]), row).await;
-    Ok(())
+    Ok(region_table(client, job, ("Multiregion Deployment", &["ID", "Status", "Description"]), row).await)
 }
 
 fn deployment_cells(deployment: Option<&Deployment>, verbose: bool) -> [String; 3] {
     deployment.map_or_else(
         || ["-"; 3].map(str::to_owned),
-        |d| [output::id(d.id.as_str(), verbose), output::status(d.status.as_str()), d.status_description.clone()],
+        |d| [output::id(&d.id, verbose), output::status(d.status.as_str()), d.status_description.clone()],
     )
 }
 
-/// Prints one row per region. A region that cannot be read has its error in the last column.
-async fn show_table<F>(client: &ApiClient, job: &Job, (title, header): (&str, &[&str]), row: impl Fn(ApiClient) -> F)
+/// One row per region. A region that cannot be read has its error in the last column.
+async fn region_table<F>(client: &ApiClient, job: &Job, (title, header): (&str, &[&str]), row: impl Fn(ApiClient) -> F) -> View
 where
     F: Future<Output = Result<Vec<String>, ApiError>>,
 {
     let results = join_all(job.regions().map(|region| row(in_region(client, region)))).await;
-    let mut rows = vec![["Region"].iter().chain(header).map(|cell| output::bold(cell)).collect::<Vec<_>>()];
-    for (region, result) in job.regions().zip(results) {
+    let rows = job.regions().zip(results).map(|(region, result)| {
         let cells = result.unwrap_or_else(|error| header.iter().skip(1).map(|_| "-".to_owned()).chain([error.to_string()]).collect());
-        rows.push(std::iter::once(region.to_owned()).chain(cells).collect());
-    }
-    output::title(title);
-    output::line(columns(&rows));
+        Vec::from_iter(row![region].into_iter().chain(cells.iter().map(ToText::to_text)))
+    });
+    View::grid(["Region"].iter().chain(header).map(ToText::to_text).collect(), rows).titled(title)
 }
 
 /// Handles the regions of `job stop`. Returns the exit code if the job was stopped in all of them, and `None` if the caller must stop it in

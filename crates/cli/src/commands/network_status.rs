@@ -1,6 +1,6 @@
 //! The network sections of `node status` and `alloc status`.
 
-use crate::output::{self, columns};
+use crate::output::{View, row, table};
 use floe_model::{
     Allocation, Node,
     container_network::mapped_protocols,
@@ -13,29 +13,23 @@ use floe_model::{
 };
 use std::collections::BTreeSet;
 
-/// Prints the node's ingress and bridge networking problems, if any.
-pub(super) fn problems(node: &Node) {
-    show_ingress_problems(node);
-    if let Some(problems) = node.attributes.get(NETWORK_PROBLEMS) {
-        output::title("Network Problems");
-        problems.lines().for_each(|problem| output::line(format!("* {problem}")));
-    }
+/// The node's ingress and bridge networking problems, if any.
+pub(super) fn problems(node: &Node) -> View {
+    let ingress: View = ingress_problems(node).map(|(problem, fix)| View::line(format!("{problem}. {fix}."))).collect();
+    let section = |all: &String| all.lines().map(|problem| View::line(format!("* {problem}"))).collect::<View>().titled("Network Problems");
+    ingress.titled_if_any("Ingress Problems").then(node.attributes.get(NETWORK_PROBLEMS).map(section).unwrap_or_default())
 }
 
-/// Prints each host network with its address and where its ports are mapped.
-pub(super) fn show_host_networks(node: &Node) {
+/// Each host network with its address and where its ports are mapped.
+pub(super) fn host_networks(node: &Node) -> View {
     let names: BTreeSet<&str> = node.host_networks.keys().map(String::as_str).chain([DEFAULT_HOST_NETWORK]).collect();
-    let mut rows = vec![["Name", "Address", "Ports Mapped On", "Reserved Ports"].map(output::bold).to_vec()];
-    for name in names {
+    table(["Name", "Address", "Ports Mapped On", "Reserved Ports"], names, |name| {
         let address = host_network::address(node, name);
         let mapped = if host_network::is_default(name) && host_network::binds_wildcard(node) { Some("all addresses") } else { address };
         let reserved = node.host_networks.get(name).map(|info| info.reserved_ports.as_str()).filter(|list| !list.is_empty());
-        rows.push(
-            [name, address.unwrap_or("<no matching address>"), mapped.unwrap_or("-"), reserved.unwrap_or("-")].map(str::to_owned).to_vec(),
-        );
-    }
-    output::title("Host Networks");
-    output::line(columns(&rows));
+        row![name, address.unwrap_or("<no matching address>"), mapped.unwrap_or("-"), reserved.unwrap_or("-")]
+    })
+    .titled("Host Networks")
 }
 
 /// Describes where a port accepts connections, which may include more addresses than the advertised one. `node` is `None` if the caller may
@@ -65,27 +59,24 @@ fn is_direct(alloc: &Allocation) -> bool {
         .is_some_and(|status| status.cni_interfaces.iter().any(|i| i.name == status.interface_name && !i.maps_ports))
 }
 
-fn host_port(ip: &str, port: i64) -> String {
+pub(super) fn host_port(ip: &str, port: i64) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
-/// Prints the output of `alloc status -network`: the allocation's interfaces, and the path that traffic takes to each port.
-pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
-    output::title("Network Interfaces");
+/// The output of `alloc status -network`: the allocation's interfaces, and the path that traffic takes to each port.
+pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) -> View {
     if alloc.client_status.is_terminal() {
-        return output::line("None: the allocation has stopped");
+        return View::line("None: the allocation has stopped").titled("Network Interfaces");
     }
     let status = alloc.network_status.clone().unwrap_or_default();
     let mut addresses = vec![status.address.as_str(), status.address_ipv6.as_str()];
     addresses.retain(|ip| !ip.is_empty());
     addresses.dedup();
-    let mut rows = vec![["Name", "Network", "Addresses"].map(output::bold).to_vec()];
-    if !addresses.is_empty() && status.cni_interfaces.iter().all(|i| i.name != status.interface_name) {
-        rows.push(vec![status.interface_name.clone(), "bridge".to_owned(), addresses.join(", ")]);
-    }
-    rows.extend(status.cni_interfaces.iter().map(|i| vec![i.name.clone(), format!("cni/{}", i.network), i.addresses.join(", ")]));
-    output::line(if rows.len() > 1 { columns(&rows) } else { "None of its own".to_owned() });
-    let mut rows = vec![["Label", "Protocol", "Path"].map(output::bold).to_vec()];
+    let has_bridge = !addresses.is_empty() && status.cni_interfaces.iter().all(|i| i.name != status.interface_name);
+    let bridge = has_bridge.then(|| row![status.interface_name, "bridge", addresses.join(", ")]);
+    let cni = status.cni_interfaces.iter().map(|i| row![i.name, format!("cni/{}", i.network), i.addresses.join(", ")]);
+    let interfaces = table(["Name", "Network", "Addresses"], bridge.into_iter().chain(cni), |row| row).or("None of its own");
+    let mut rows = Vec::new();
     for (port, protocols) in mapped_protocols(alloc) {
         if protocols.is_empty() {
             let path = if is_connect_only(alloc, port) {
@@ -93,15 +84,14 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
             } else {
                 format!("{} (bound by the task on the node)", host_port(&port.host_ip, port.value))
             };
-            rows.push(vec![port.label.clone(), "-".to_owned(), path]);
+            rows.push(row![port.label, "-", path]);
             continue;
         }
         let paths = addresses.iter().filter_map(|inside| path(alloc, node, port, inside));
-        rows.extend(paths.map(|path| vec![port.label.clone(), protocols.join(","), path]));
+        rows.extend(paths.map(|path| row![port.label, protocols.join(","), path]));
     }
-    output::title("Port Paths");
-    output::line(columns(&rows));
-    node.into_iter().for_each(problems);
+    let paths = table(["Label", "Protocol", "Path"], rows, |row| row).titled("Port Paths");
+    interfaces.titled("Network Interfaces").then(paths).then(node.map(problems).unwrap_or_default())
 }
 
 /// Describes the path that traffic takes to one address of the allocation. Returns `None` if the port is not published in that address
@@ -128,12 +118,4 @@ pub(super) fn ingress_problems(node: &Node) -> impl Iterator<Item = (String, &'s
     ]
     .into_iter()
     .filter_map(|(attribute, label, fix)| Some((format!("{label}{}", node.attributes.get(attribute)?), fix)))
-}
-
-fn show_ingress_problems(node: &Node) {
-    let problems: Vec<String> = ingress_problems(node).map(|(problem, fix)| format!("{problem}. {fix}.")).collect();
-    if !problems.is_empty() {
-        output::title("Ingress Problems");
-        problems.into_iter().for_each(output::line);
-    }
 }

@@ -2,10 +2,10 @@
 
 mod nomad;
 
-use super::{reasons, resolve, usage};
+use super::{job, network_status, reasons, resolve, usage};
 use crate::{
     args::NodeStatusArgs,
-    output::{self, columns, layout, pairs},
+    output::{self, Layout, View, either, layout, maybe, nomad_only, pairs, row, table, when},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -14,13 +14,12 @@ use floe_api::{
 };
 use floe_model::{
     Allocation, Node,
-    node::{HostVolumeInfo, NodeDevice, NodeDeviceResource},
+    node::NodeDeviceResource,
     resources::{AllocatedDeviceResource, Amounts},
 };
 use floe_pki::AgentId;
-use std::process::ExitCode;
 
-pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<View> {
     let id = match &args.node {
         Some(prefix) => resolve::node(client, prefix).await?.id.to_string(),
         None if args.self_ => local_node_id(client).await?,
@@ -29,48 +28,37 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
     };
     let node = client.node(&id).await?;
     if args.json {
-        output::json(&node)?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&node);
     }
     let allocs = client.node_allocations(&id).await?;
-    if layout::is_nomad() {
-        return nomad::show(client, &node, &allocs, args).await.map(|()| ExitCode::SUCCESS);
-    }
-    show_header(&node, args.verbose);
-    super::network_status::problems(&node);
+    let has_usage = !args.short && node.status == floe_model::NodeStatus::Ready;
+    let host = if has_usage { Layout::Nomad.fetch(client.host_usage(&id)).await } else { None };
+    let host = host.and_then(|host| host.inspect_err(|error| output::warning(&format!("read the node's usage: {error}"))).ok());
+    View::either(header(&node, args.verbose), nomad::header(&node, host.as_ref(), args)).then(network_status::problems(&node)).print();
+    nomad::details(&node, &allocs, host.as_ref(), args.verbose).when(!args.short).only(Layout::Nomad).print();
     if args.stats {
-        usage::show_node(client, &id).await?;
+        usage::of_node(client, &id).await?.print();
     }
-    if args.short {
-        return Ok(ExitCode::SUCCESS);
-    }
-    show_resources(&node, &allocs);
-    show_devices(&node, &allocs);
-    super::network_status::show_host_networks(&node);
-    show_volumes(&node, args.verbose);
-    show_allocations(&allocs, args.verbose);
-    show_events(&node);
-    if args.verbose {
-        show_attributes(&node);
-    }
-    Ok(ExitCode::SUCCESS)
+    let stubs: Vec<_> = allocs.iter().map(AllocationListStub::from).collect();
+    let floe = resources(&node, &allocs)
+        .then(devices(&node, &allocs))
+        .then(network_status::host_networks(&node))
+        .then(volumes(&node, args.verbose))
+        .then(allocations(&allocs, args.verbose))
+        .then(reasons::list(&stubs, args.verbose))
+        .then(events(&node, args.verbose));
+    let nomad = job::allocation_table_with(&stubs, output::Text::NONE, args.verbose).titled("Allocations");
+    Ok(View::either(floe.when(!args.short), nomad).then(attributes(&node).when(args.verbose && !args.short)))
 }
 
-fn show_attributes(node: &Node) {
-    for (title, values) in [("Attributes", &node.attributes), ("Meta", &node.meta)] {
-        if !values.is_empty() || layout::is_nomad() {
-            output::title(title);
-            output::line(pairs(&values.iter().map(|(k, v)| (k.as_str(), v.clone())).collect::<Vec<_>>()));
-        }
-    }
+fn attributes(node: &Node) -> View {
+    let section = |title, values| View::either(View::pairs(values).titled_if_any(title), View::pairs(values).titled(title));
+    section("Attributes", &node.attributes).then(section("Meta", &node.meta))
 }
 
-/// Prints each device and the allocation that holds it. Prints nothing if the node has no devices.
-fn show_devices(node: &Node, allocs: &[Allocation]) {
+/// Each device and the allocation that holds it. Empty if the node has no devices.
+fn devices(node: &Node, allocs: &[Allocation]) -> View {
     let groups = &node.node_resources.devices;
-    if groups.is_empty() {
-        return;
-    }
     let live: Vec<&Allocation> = allocs.iter().filter(|a| !a.is_terminal()).collect();
     let holder = |group: &NodeDeviceResource, id: &String| {
         let holds =
@@ -78,37 +66,24 @@ fn show_devices(node: &Node, allocs: &[Allocation]) {
         let found = live.iter().find(|a| a.allocated_resources.tasks.values().flat_map(|t| &t.devices).any(holds));
         found.map_or_else(|| "-".to_owned(), |a| a.name.clone())
     };
-    let mut rows = vec![["Device", "ID", "Health", "Held By"].map(output::bold).to_vec()];
-    for group in groups {
-        let name = format!("{}/{}/{}", group.vendor, group.device_type, group.name);
-        let health = |i: &NodeDevice| if i.healthy { "healthy".to_owned() } else { i.health_description.clone() };
-        rows.extend(group.instances.iter().map(|i| vec![name.clone(), i.id.clone(), health(i), holder(group, &i.id)]));
-    }
-    output::title("Devices");
-    output::line(columns(&rows));
+    let instances = groups.iter().flat_map(|group| group.instances.iter().map(move |instance| (group, instance)));
+    let view = table(["Device", "ID", "Health", "Held By"], instances, |(group, i)| {
+        let health = if i.healthy { "healthy" } else { &i.health_description };
+        row![format!("{}/{}/{}", group.vendor, group.device_type, group.name), i.id, health, holder(group, &i.id)]
+    });
+    view.titled("Devices").when(!groups.is_empty())
 }
 
-/// Prints the node's host volumes and any that are missing. Prints nothing if there are neither.
-fn show_volumes(node: &Node, verbose: bool) {
-    let problems = node.attributes.get("unique.volumes.problems");
-    if node.host_volumes.is_empty() && problems.is_none() {
-        return;
-    }
-    let header = ["Name", "Access", "Path"].map(output::bold);
-    let access = |read_only| if read_only { "read-only" } else { "read-write" };
-    let row = |(name, info): (&String, &HostVolumeInfo)| vec![name.clone(), access(info.read_only).to_owned(), info.path.clone()];
-    let mut rows: Vec<Vec<String>> = std::iter::once(header.to_vec()).chain(node.host_volumes.iter().map(row)).collect();
-    if !verbose {
-        rows.iter_mut().for_each(|row| row.truncate(2));
-    }
-    output::title("Host Volumes");
-    output::line(columns(&rows));
-    if let Some(problem) = problems {
-        output::line(format!("Missing: {problem}"));
-    }
+/// The node's host volumes and any that are missing. Empty if there are neither.
+fn volumes(node: &Node, verbose: bool) -> View {
+    let missing = node.attributes.get("unique.volumes.problems").map(|problem| View::line(format!("Missing: {problem}")));
+    let view = table(row!["Name", "Access", when(verbose, "Path")], &node.host_volumes, |(name, info)| {
+        row![name, if info.read_only { "read-only" } else { "read-write" }, info.path]
+    });
+    view.then(missing.unwrap_or_default()).titled_if_any("Host Volumes")
 }
 
-pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<ExitCode> {
+pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<View> {
     let id = match resolve::node(client, node).await {
         Ok(found) => found.id.to_string(),
         // Accept a full ID that is not listed: a purged node may still have a valid certificate.
@@ -116,11 +91,9 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
         Err(error) => return Err(error),
     };
     let _: serde_json::Value = client.put(&format!("/v1/operator/node/{id}/revoke"), &[], &()).await?.value;
-    output::line(format!("Node {id} is revoked"));
-    output::note(
+    Ok(View::line(format!("Node {id} is revoked")).note(
         "tasks may keep running on that machine; to stop them and rejoin, stop its agent and run `floe operator reset -data-dir DIR` there",
-    );
-    Ok(ExitCode::SUCCESS)
+    ))
 }
 
 pub(super) async fn local_node_id(client: &ApiClient) -> anyhow::Result<String> {
@@ -128,38 +101,23 @@ pub(super) async fn local_node_id(client: &ApiClient) -> anyhow::Result<String> 
     agent.stats.get("client").and_then(|c| c.get("node_id")).cloned().context("the queried agent is not a client")
 }
 
-async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitCode> {
+async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<View> {
     let nodes = client.nodes(Rows::filtered(args.filter.as_deref())).await?;
     if args.json {
-        output::json(&nodes)?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&nodes);
     }
     if args.quiet {
-        nodes.iter().for_each(|node| output::line(node.id.as_str()));
-        return Ok(ExitCode::SUCCESS);
+        return Ok(nodes.iter().map(|node| View::line(&node.id)).collect());
     }
-    let row = |n: &NodeListStub| {
-        [
-            ("ID", output::id(n.id.as_str(), args.verbose)),
-            ("Node Pool", n.node_pool.clone()),
-            ("DC", n.datacenter.clone()),
-            ("Name", n.name.clone()),
-            ("Class", if n.node_class.is_empty() { "<none>".to_owned() } else { n.node_class.clone() }),
-            ("Address", n.address.clone()),
-            ("Version", n.version.clone()),
-            ("Drain", n.drain.to_string()),
-            ("Eligibility", output::status(n.scheduling_eligibility.as_str())),
-            ("Status", format_status(n.status, layout::pick(n.status_description.as_str(), ""))),
-        ]
-    };
-    let details = match (layout::is_nomad(), args.verbose) {
-        (true, true) => "Address, Version, Drain, Eligibility, Status",
-        (true, false) => "Drain, Eligibility, Status",
-        (false, _) => "Eligibility, Status",
-    };
-    let header = format!("ID, Node Pool, DC, Name, Class, {details}");
-    output::line(if nodes.is_empty() { "No nodes registered".to_owned() } else { layout::table(&header, nodes.iter().map(row)) });
-    Ok(ExitCode::SUCCESS)
+    let [address, version] = ["Address", "Version"].map(|title| when(args.verbose, nomad_only(title)));
+    let header = row!["ID", "Node Pool", "DC", "Name", "Class", address, version, nomad_only("Drain"), "Eligibility", "Status"];
+    let view = table(header, &nodes, |n| {
+        let class = if n.node_class.is_empty() { "<none>" } else { &n.node_class };
+        let eligibility = output::status(n.scheduling_eligibility.as_str());
+        let status = either(format_status(n.status, &n.status_description), output::status(n.status.as_str()));
+        row![output::id(&n.id, args.verbose), n.node_pool, n.datacenter, n.name, class, n.address, n.version, n.drain, eligibility, status]
+    });
+    Ok(view.or("No nodes registered"))
 }
 
 /// Formats the node's status. A ready node that reports a problem, and so gets no placements, is shown as unhealthy with the reason.
@@ -171,38 +129,32 @@ fn format_status(status: floe_model::NodeStatus, problem: &str) -> String {
     }
 }
 
-fn show_header(node: &Node, verbose: bool) {
+fn header(node: &Node, verbose: bool) -> View {
     let drivers: Vec<String> = node
         .drivers
         .iter()
         .filter(|(_, d)| d.detected || verbose)
         .map(|(name, d)| if d.healthy { name.clone() } else { format!("{name} ({})", d.health_description) })
         .collect();
-    let mut rows = vec![
-        ("ID", node.id.to_string()),
-        ("Name", node.name.clone()),
-        ("Node Pool", node.node_pool.clone()),
+    let on_nixos = |name: &str| when(node.attributes.contains_key(nixos::VERSION), node.attributes.get(name).map_or("-", String::as_str));
+    pairs![
+        ("ID", node.id),
+        ("Name", node.name),
+        ("Node Pool", node.node_pool),
         ("Class", if node.node_class.is_empty() { "<none>".to_owned() } else { node.node_class.clone() }),
-        ("DC", node.datacenter.clone()),
+        ("DC", node.datacenter),
         ("Address", NodeListStub::from(node).address),
-        ("HTTP Address", node.attributes.get(floe_model::node::HTTP_ADDRESS_ATTRIBUTE).unwrap_or(&node.http_addr).clone()),
+        ("HTTP Address", node.attributes.get(floe_model::node::HTTP_ADDRESS_ATTRIBUTE).unwrap_or(&node.http_addr)),
         ("Eligibility", output::status(node.scheduling_eligibility.as_str())),
         ("Drain", drain(node)),
         ("Status", format_status(node.status, &node.status_description)),
         ("Drivers", drivers.join(", ")),
-    ];
-    if let Some(version) = node.attributes.get(nixos::VERSION) {
-        let value = |name: &str| node.attributes.get(name).cloned().unwrap_or_else(|| "-".to_owned());
-        rows.extend([
-            ("NixOS", version.clone()),
-            ("Generation", value(nixos::GENERATION)),
-            ("Reboot Required", value(nixos::REBOOT_REQUIRED)),
-        ]);
-    }
-    for (label, attribute) in [("Build", "nomad.version"), ("Revision", floe_model::node::REVISION_ATTRIBUTE)] {
-        rows.extend(node.attributes.get(attribute).map(|value| (label, value.clone())));
-    }
-    output::line(pairs(&rows));
+        ("NixOS", on_nixos(nixos::VERSION)),
+        ("Generation", on_nixos(nixos::GENERATION)),
+        ("Reboot Required", on_nixos(nixos::REBOOT_REQUIRED)),
+        ("Build", maybe(node.attributes.get("nomad.version"))),
+        ("Revision", maybe(node.attributes.get(floe_model::node::REVISION_ATTRIBUTE))),
+    ]
 }
 
 /// Describes the current or most recent drain.
@@ -212,56 +164,36 @@ fn drain(node: &Node) -> String {
     let timing = match &node.drain_strategy {
         Some(drain) if drain.force_deadline.is_never() => ", without a deadline".to_owned(),
         Some(drain) => format!(", until {}", output::timestamp(drain.force_deadline.0)),
-        None => format!(" {}", output::ago(last.updated_at.0, output::now_nanos())),
+        None => format!(" {}", output::age(last.updated_at.0)),
     };
     let meta = if meta.is_empty() { String::new() } else { format!(" ({})", meta.join(", ")) };
     format!("{}{timing}{meta}", last.status)
 }
 
-fn show_resources(node: &Node, allocs: &[Allocation]) {
-    let allocated = allocs.iter().filter(|a| !a.is_terminal()).fold(Amounts::default(), |sum, a| sum.plus(a.allocated_resources.amounts()));
-    let capacity = node.capacity();
-    output::title("Allocated Resources");
-    let cell = |allocated: i64, capacity: i64, unit: &str| format!("{allocated}/{capacity} {unit}");
-    let rows = [
-        ["CPU", "Memory", "Disk"].map(output::bold).to_vec(),
-        vec![
-            cell(allocated.cpu_mhz, capacity.cpu_mhz, "MHz"),
-            cell(allocated.memory_mb, capacity.memory_mb, "MiB"),
-            cell(allocated.disk_mb, capacity.disk_mb, "MiB"),
-        ],
-    ];
-    output::line(columns(&rows));
+fn resources(node: &Node, allocs: &[Allocation]) -> View {
+    let live = || allocs.iter().filter(|alloc| !alloc.is_terminal());
+    let used = live().fold(Amounts::default(), |sum, alloc| sum.plus(alloc.allocated_resources.amounts()));
+    let size = |used, total| either(format!("{used}/{total} MiB"), format!("{}/{}", layout::mebibytes(used), layout::mebibytes(total)));
+    let limit = if node.node_max_allocs > 0 { format!("/{}", node.node_max_allocs) } else { String::new() };
+    table(row!["CPU", "Memory", "Disk", nomad_only("Alloc Count")], [node.capacity()], |total| {
+        let cpu = format!("{}/{} MHz", used.cpu_mhz, total.cpu_mhz);
+        row![cpu, size(used.memory_mb, total.memory_mb), size(used.disk_mb, total.disk_mb), format!("{}{limit}", live().count())]
+    })
+    .titled("Allocated Resources")
 }
 
-fn show_allocations(allocs: &[Allocation], verbose: bool) {
-    output::title("Allocations");
-    if allocs.is_empty() {
-        output::line("No allocations placed");
-        return;
-    }
-    let now = output::now_nanos();
-    let mut rows = vec![["ID", "Job ID", "Task Group", "Version", "Desired", "Status", "Created"].map(output::bold).to_vec()];
-    for a in allocs {
-        let (version, desired) = (a.job_version().to_string(), a.desired_status.to_string());
+fn allocations(allocs: &[Allocation], verbose: bool) -> View {
+    let view = table(["ID", "Job ID", "Task Group", "Version", "Desired", "Status", "Created"], allocs, |a| {
         let status = output::status(a.client_status.as_str());
-        rows.push(vec![
-            output::id(a.id.as_str(), verbose),
-            a.job_id.to_string(),
-            a.task_group.clone(),
-            version,
-            desired,
-            status,
-            output::ago(a.create_time, now),
-        ]);
-    }
-    output::line(columns(&rows));
-    reasons::show(&allocs.iter().map(AllocationListStub::from).collect::<Vec<_>>(), verbose);
+        row![output::id(&a.id, verbose), a.job_id, a.task_group, a.job_version(), a.desired_status, status, output::age(a.create_time)]
+    });
+    view.or("No allocations placed").titled("Allocations")
 }
 
-fn show_events(node: &Node) {
-    output::title("Node Events");
-    let mut rows = vec![["Time", "Subsystem", "Message"].map(output::bold).to_vec()];
-    rows.extend(node.events.iter().rev().map(|e| vec![output::timestamp(e.timestamp.0), e.subsystem.clone(), e.message.clone()]));
-    output::line(columns(&rows));
+fn events(node: &Node, verbose: bool) -> View {
+    table(row!["Time", "Subsystem", "Message", when(verbose, nomad_only("Details"))], node.events.iter().rev(), |event| {
+        let details: Vec<String> = event.details.iter().map(|(key, value)| format!("{key}: {value}")).collect();
+        row![output::time(event.timestamp.0), event.subsystem, event.message, details.join(", ")]
+    })
+    .titled("Node Events")
 }

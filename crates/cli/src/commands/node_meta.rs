@@ -3,19 +3,18 @@
 use super::resolve;
 use crate::{
     args::NodeMetaCommand,
-    output::{self, columns},
+    output::{self, View, row, table},
 };
 use anyhow::bail;
 use floe_api::{
     ApiClient,
     node::{NodeMetadata, NodeMetadataRequest},
 };
-use floe_model::{NodeId, StringMap};
-use std::process::ExitCode;
+use floe_model::NodeId;
 
 const PATH: &str = "/v1/client/metadata";
 
-pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow::Result<View> {
     match command {
         NodeMetaCommand::Apply { node_id, unset, pairs } => {
             let mut meta = std::collections::BTreeMap::new();
@@ -25,16 +24,13 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
             }
             meta.extend(unset.iter().map(|key| (key.clone(), None)));
             let request = NodeMetadataRequest { node_id: resolve_node_id(client, node_id.as_deref()).await?, meta };
-            let metadata: NodeMetadata = client.put(PATH, &[], &request).await?.value;
-            show(&metadata);
+            Ok(describe(&client.put(PATH, &[], &request).await?.value))
         }
         NodeMetaCommand::Read { node_id, json } => {
             let id = resolve_node_id(client, node_id.as_deref()).await?;
-            let metadata: NodeMetadata = client.get(PATH, &[("node_id", id.to_string())]).await?.value;
-            if *json { output::json(&metadata)? } else { show(&metadata) }
+            View::json_or(*json, &client.get(PATH, &[("node_id", id.to_string())]).await?.value, describe)
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Resolves the node ID. An empty ID selects the node of the queried agent.
@@ -45,24 +41,28 @@ async fn resolve_node_id(client: &ApiClient, name: Option<&str>) -> anyhow::Resu
     })
 }
 
-/// Prints the effective metadata and the source of each key.
-fn show(meta: &NodeMetadata) {
-    if output::layout::is_nomad() {
-        let dynamic: StringMap =
-            meta.dynamic.iter().map(|(key, value)| (key.clone(), value.clone().unwrap_or_else(|| "<unset>".to_owned()))).collect();
-        let section = |(title, values): (&str, &StringMap)| {
-            let rows: Vec<(&str, String)> = values.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
-            format!("{}\n{}", output::bold(title), output::pairs(&rows))
-        };
-        output::line([("All Meta", &meta.meta), ("Dynamic Meta", &dynamic), ("Static Meta", &meta.configured)].map(section).join("\n\n"));
-        return;
-    }
-    let mut rows = vec![["Key", "Value", "From"].map(output::bold).to_vec()];
+/// The effective metadata and the source of each key.
+fn describe(meta: &NodeMetadata) -> View {
     let source = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };
-    rows.extend(meta.meta.iter().map(|(key, value)| vec![key.clone(), value.clone(), source(key).to_owned()]));
-    output::line(if meta.meta.is_empty() { "This node has no metadata".to_owned() } else { columns(&rows) });
+    let floe = table(["Key", "Value", "From"], &meta.meta, |(key, value)| row![key, value, source(key)]).or("This node has no metadata");
     let hidden: Vec<&str> = meta.dynamic.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str()).collect();
-    if !hidden.is_empty() {
-        output::line(format!("Unset, overriding the configuration: {}", hidden.join(", ")));
+    let hidden = View::line(format!("Unset, overriding the configuration: {}", hidden.join(", "))).when(!hidden.is_empty());
+    let nomad = View::line(output::bold("All Meta"))
+        .then(View::pairs(&meta.meta))
+        .then(View::pairs(meta.dynamic.iter().map(|(key, value)| (key, value.as_deref().unwrap_or("<unset>")))).titled("Dynamic Meta"))
+        .then(View::pairs(&meta.configured).titled("Static Meta"));
+    View::either(floe.then(hidden), nomad)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unset_key_shows_in_both_layouts() {
+        let (dynamic, configured) = ([("rack".to_owned(), None)].into(), [("rack".to_owned(), "r1".to_owned())].into());
+        let [floe, nomad] = describe(&NodeMetadata { dynamic, configured, ..NodeMetadata::default() }).plain();
+        assert_eq!(floe, "This node has no metadata\nUnset, overriding the configuration: rack");
+        assert_eq!(nomad, "All Meta\n\n\nDynamic Meta\nrack = <unset>\n\nStatic Meta\nrack = r1");
     }
 }

@@ -4,11 +4,12 @@ use super::{
     block_on, client,
     deploy::Transfer,
     job::{job_client, message_prefix},
+    reasons,
     source::{self, Source},
 };
 use crate::{
     args::{Global, JobPlanArgs},
-    output::{self, diff, layout},
+    output::{self, View, diff, either, floe_only, nomad_only},
 };
 use floe_api::{
     ApiClient,
@@ -144,14 +145,12 @@ pub(super) fn show_changes(response: &JobPlanResponse, job_type: JobType, verbos
     if let Some(found) = &response.diff {
         output::line(diff::job(found, job_type, verbose));
     }
-    output::line(output::bold(layout::pick("Scheduler dry run", "Scheduler dry-run:")));
-    if layout::is_nomad() {
-        output::line(match (response.failed_tg_allocs.is_empty(), job_type) {
-            (true, _) => "- All tasks successfully allocated.",
-            (false, JobType::System) => "- WARNING: Failed to place allocations on all nodes.",
-            (false, _) => "- WARNING: Failed to place all allocations.",
-        });
-    }
+    let verdict = match (response.failed_tg_allocs.is_empty(), job_type) {
+        (true, _) => "- All tasks successfully allocated.",
+        (false, JobType::System) => "- WARNING: Failed to place allocations on all nodes.",
+        (false, _) => "- WARNING: Failed to place all allocations.",
+    };
+    View::line(either(output::bold("Scheduler dry run"), output::bold("Scheduler dry-run:"))).then(View::line(nomad_only(verdict))).print();
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
         let rollout = response.annotations.as_ref().and_then(|a| a.rollouts.get(group));
         output::line(format!("  Task Group {group:?}: {}", format_updates(desired, rollout)));
@@ -163,21 +162,13 @@ pub(super) fn show_changes(response: &JobPlanResponse, job_type: JobType, verbos
             output::line("    If only one instance may run, set order = \"stop_first\" in the update block.");
         }
     }
-    for (group, metric) in &response.failed_tg_allocs {
-        let (count, plural) = (metric.coalesced_failures + 1, if metric.coalesced_failures > 0 { "s" } else { "" });
-        output::line(layout::pick(
-            format!("  Task Group {group:?}: failed to place {count} allocation(s):"),
-            format!("  Task Group {group:?} (failed to place {count} allocation{plural}):"),
-        ));
-        for line in floe_scheduler::explain(metric, group) {
-            output::line(format!("    {line}"));
-        }
-    }
-    if response.failed_tg_allocs.is_empty() && !layout::is_nomad() {
-        output::line("  All allocations can be placed.");
-    }
+    let failures = response.failed_tg_allocs.iter().map(|(group, metric)| {
+        let floe = format!("  Task Group {group:?}: failed to place {} allocation(s):", metric.coalesced_failures + 1);
+        View::line(either(floe, format!("  {}", reasons::nomad_unplaced(metric, group)))).then(reasons::unplaced(metric, group, "    "))
+    });
+    failures.collect::<View>().or(floe_only("  All allocations can be placed.")).print();
     for alloc in response.annotations.iter().flat_map(|a| &a.preempted_allocs) {
-        output::line(format!("  Preempts allocation {} ({})", output::id(alloc.id.as_str(), verbose), alloc.name));
+        output::line(format!("  Preempts allocation {} ({})", output::id(&alloc.id, verbose), alloc.name));
     }
     if !response.next_periodic_launch.is_never() {
         output::line(format!("  Next periodic launch: {}", response.next_periodic_launch));
@@ -191,11 +182,8 @@ fn show_submit_command(index: u64, selector: Option<&str>, args: &JobPlanArgs) {
     output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
     let vars_hint = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
-    output::line(format!(
-        "\n{} job run -check-index {index}{} {selector}{file}{vars_hint}",
-        layout::pick("  floe", "nomad"),
-        output::REGION
-    ));
+    let command = format!("job run -check-index {index}{} {selector}{file}{vars_hint}", output::REGION);
+    View::line(either(format!("  floe {command}"), format!("nomad {command}"))).spaced().print();
 }
 
 /// Formats update counts, as in `1 create, 3 create/destroy update (1 at a time)`.

@@ -3,7 +3,7 @@
 use super::resolve;
 use crate::{
     args::problems::{NotifyCommand, ProblemsArgs, SilenceArgs, SilenceCommand},
-    output::{self, REGION, columns},
+    output::{self, REGION, View, row, table},
 };
 use anyhow::bail;
 use floe_api::{
@@ -61,12 +61,9 @@ pub(super) fn or_warn(problems: Result<Vec<Problem>, ApiError>) -> Vec<Problem> 
     })
 }
 
-/// Prints a section with the problems, if there are any.
-pub(super) fn show_section(problems: &[Problem]) {
-    if !problems.is_empty() {
-        output::title("Problems");
-        show(problems);
-    }
+/// A section with the problems, if there are any.
+pub(super) fn section(problems: &[Problem]) -> View {
+    View::paragraphs(problems.iter().map(describe)).titled_if_any("Problems")
 }
 
 /// The summary, with the namespace if that is not the default one.
@@ -77,41 +74,30 @@ pub(super) fn headline(problem: &Problem) -> String {
     }
 }
 
-fn show(problems: &[Problem]) {
-    let now = output::now_nanos();
-    for (position, problem) in problems.iter().enumerate() {
-        let (gap, silenced) = (if position == 0 { "" } else { "\n" }, if problem.silenced { ", silenced" } else { "" });
-        let details = output::dim(&format!("({}, began {}{silenced})", problem.kind, output::ago(problem.start_time.0, now)));
-        output::line(format!("{gap}{}: {} {details}", output::status(problem.severity.as_str()), output::bold(&headline(problem))));
-        let command = output::in_region(&problem.command);
-        let labelled = [("Check output: ", &problem.check_output), ("Next: ", &problem.next_step), ("$ ", &command)];
-        for (label, text) in problem.cause.iter().map(|cause| ("", cause)).chain(labelled).filter(|(_, text)| !text.is_empty()) {
-            output::line(format!("  {label}{text}"));
-        }
-    }
+fn describe(problem: &Problem) -> View {
+    let silenced = if problem.silenced { ", silenced" } else { "" };
+    let details = output::dim(&format!("({}, began {}{silenced})", problem.kind, output::age(problem.start_time.0)));
+    let command = output::in_region(&problem.command);
+    let labelled = [("Check output: ", &problem.check_output), ("Next: ", &problem.next_step), ("$ ", &command)];
+    let lines = problem.cause.iter().map(|cause| ("", cause)).chain(labelled).filter(|(_, text)| !text.is_empty());
+    View::line(format!("{}: {} {details}", output::status(problem.severity.as_str()), output::bold(&headline(problem))))
+        .then(lines.map(|(label, text)| View::line(format!("  {label}{text}"))).collect())
 }
 
-pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::Result<View> {
     let problems = match &args.job {
         Some(prefix) => of_job(client, &client.job(&resolve::job(client, prefix).await?).await?).await?,
         None => all(client).await?,
     };
-    if args.json {
-        output::json(&problems)?;
-    } else if problems.is_empty() {
-        output::line("No problems");
-    } else {
-        show(&problems);
-    }
-    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
+    let view = View::json_or(args.json, &problems, |all| View::paragraphs(all.iter().map(describe)).or("No problems"))?;
+    Ok(if problems.is_empty() { view } else { view.exit(EXIT_PROBLEMS) })
 }
 
-pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<View> {
     match command {
-        SilenceCommand::Add(args) => add_silence(client, args).await?,
+        SilenceCommand::Add(args) => add_silence(client, args).await,
         SilenceCommand::List { json } => {
-            let silences = client.call(Silences, &[namespace_query(client)], &()).await?.value;
-            if *json { output::json(&silences)? } else { show_silences(&silences) }
+            View::json_or(*json, &client.call(Silences, &[namespace_query(client)], &()).await?.value, |all| silence_table(all))
         }
         SilenceCommand::Remove { id } => {
             let query = [("namespace", "*".to_owned()), ("prefix", id.clone())];
@@ -120,13 +106,12 @@ pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> any
                 bail!("{} active silences have the ID prefix {id:?}; see floe silence list{REGION}", found.len())
             };
             client.call(RemoveSilence(silence.id.clone()), &[], &()).await?;
-            output::line(format!("Removed the silence of {}", scope(silence)));
+            Ok(View::line(format!("Removed the silence of {}", scope(silence))))
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn add_silence(client: &ApiClient, args: &SilenceArgs) -> anyhow::Result<()> {
+async fn add_silence(client: &ApiClient, args: &SilenceArgs) -> anyhow::Result<View> {
     let is_namespaced = args.job.is_some() || args.all_jobs;
     let request = SilenceRequest {
         namespace: if is_namespaced { client.namespace().unwrap_or(DEFAULT_NAMESPACE) } else { "" }.into(),
@@ -142,11 +127,10 @@ async fn add_silence(client: &ApiClient, args: &SilenceArgs) -> anyhow::Result<(
     }
     let silence = client.call(AddSilence, &[], &request).await?.value;
     if args.json {
-        return output::json(&silence);
+        return View::json(&silence);
     }
     let (id, until) = (output::id(&silence.id, false), output::timestamp(silence.end_time.0));
-    output::line(format!("Silenced {} until {until}; end it sooner with floe silence remove{REGION} {id}", scope(&silence)));
-    Ok(())
+    Ok(View::line(format!("Silenced {} until {until}; end it sooner with floe silence remove{REGION} {id}", scope(&silence))))
 }
 
 fn scope(silence: &Silence) -> String {
@@ -160,12 +144,9 @@ fn scope(silence: &Silence) -> String {
     if set.is_empty() { "the whole cluster".to_owned() } else { set.join(", ") }
 }
 
-fn show_silences(silences: &[Silence]) {
-    let row =
-        |s: &Silence| vec![output::id(&s.id, false), scope(s), output::timestamp(s.end_time.0), s.created_by.clone(), s.comment.clone()];
-    let header = ["ID", "Scope", "Until", "Created By", "Comment"].map(output::bold).to_vec();
-    let rows: Vec<_> = std::iter::once(header).chain(silences.iter().map(row)).collect();
-    output::line(if silences.is_empty() { "No silences".to_owned() } else { columns(&rows) });
+fn silence_table(silences: &[Silence]) -> View {
+    let row = |s: &Silence| row![output::id(&s.id, false), scope(s), output::time(s.end_time.0), s.created_by, s.comment];
+    table(["ID", "Scope", "Until", "Created By", "Comment"], silences, row).or("No silences")
 }
 
 /// [`TestNotifications`], decoded with the warnings that its released response type lacks.
@@ -181,13 +162,10 @@ impl Endpoint for TestWithWarnings {
     }
 }
 
-pub(super) async fn notify(client: &ApiClient, NotifyCommand::Test { receiver }: &NotifyCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn notify(client: &ApiClient, NotifyCommand::Test { receiver }: &NotifyCommand) -> anyhow::Result<View> {
     let test = client.call(TestWithWarnings, &[("receiver", receiver.clone().unwrap_or_default())], &()).await?.value;
-    output::line(format!("Sent from server {}:", test.server));
     let status = |error: &str| output::status(if error.is_empty() { "successful" } else { "failed" });
-    let rows: Vec<_> =
-        test.results.iter().map(|result| vec![result.receiver.clone(), status(&result.error), result.error.clone()]).collect();
-    output::line(columns(&rows));
-    test.warnings.iter().for_each(|warning| output::warning(warning));
-    Ok(if test.results.iter().all(|result| result.error.is_empty()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let results = View::grid(Vec::new(), test.results.iter().map(|result| row![result.receiver, status(&result.error), result.error]));
+    let view = View::line(format!("Sent from server {}:", test.server)).then(results).warnings(&test.warnings);
+    Ok(if test.results.iter().all(|result| result.error.is_empty()) { view } else { view.exit(ExitCode::FAILURE) })
 }

@@ -1,20 +1,29 @@
-//! Explains why allocations are unhealthy, in a table below an allocation list.
+//! Explains why allocations are unhealthy or could not be placed.
 
-use crate::output::{self, columns};
+use crate::output::{self, View, row, table};
 use floe_api::types::AllocationListStub;
-use floe_model::{AllocClientStatus, AllocDesiredStatus, TaskState, alloc::TaskPhase};
+use floe_model::{
+    AllocClientStatus, AllocDesiredStatus, TaskState,
+    alloc::{AllocationMetric, TaskPhase},
+};
 
-/// Prints the last reason of each task that has failed, has restarted or is pending. Prints nothing if all are healthy.
-pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
-    let mut rows = vec![["ID", "Task", "Restarts", "Last Reason"].map(output::bold).to_vec()];
-    for alloc in allocs {
-        rows.extend(
-            reasons(alloc).into_iter().map(|[task, restarts, reason]| vec![output::id(alloc.id.as_str(), verbose), task, restarts, reason]),
-        );
-    }
-    if rows.len() > 1 {
-        output::line(format!("\n{}", columns(&rows)));
-    }
+/// The last reason of each task that has failed, has restarted or is pending. Empty if all are healthy.
+pub(super) fn list(allocs: &[AllocationListStub], verbose: bool) -> View {
+    let rows: Vec<_> =
+        allocs.iter().flat_map(|alloc| reasons(alloc).into_iter().map(|cells| (output::id(&alloc.id, verbose), cells))).collect();
+    let view = table(["ID", "Task", "Restarts", "Last Reason"], &rows, |(id, [task, restarts, reason])| row![id, task, restarts, reason]);
+    view.spaced().when(!rows.is_empty())
+}
+
+/// Why the scheduler could not place a group, one reason a line.
+pub(super) fn unplaced(metric: &AllocationMetric, group: &str, indent: &str) -> View {
+    floe_scheduler::explain(metric, group).iter().map(|line| View::line(format!("{indent}{line}"))).collect()
+}
+
+/// The line that Nomad's layout has above those reasons.
+pub(super) fn nomad_unplaced(metric: &AllocationMetric, group: &str) -> String {
+    let plural = if metric.coalesced_failures > 0 { "s" } else { "" };
+    format!("Task Group {group:?} (failed to place {} allocation{plural}):", metric.coalesced_failures + 1)
 }
 
 /// Returns a (task, restarts, reason) row for each of an allocation's problems.

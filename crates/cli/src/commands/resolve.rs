@@ -68,10 +68,9 @@ pub(super) async fn alloc_or_job(client: &ApiClient, name: &str, job_flag: &str)
     let is_job = jobs.iter().any(|job| job.id == *name);
     match allocs.as_slice() {
         [] if is_job => return job_among(client, name, &jobs).map(Target::Job),
-        [] if jobs.is_empty() && output::layout::is_nomad() => bail!("{}", nomad_not_found("allocation", name)),
         [] if jobs.is_empty() => {
             let namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE);
-            bail!("no allocation with id {name:?} found, and no such job in namespace {namespace:?}; {MAYBE_COLLECTED}")
+            return Err(not_found("allocation", name, &format!(", and no such job in namespace {namespace:?}; {MAYBE_COLLECTED}")));
         }
         // A prefix would run a command meant for a deleted `db` in `db-prod`.
         [] => {
@@ -81,7 +80,7 @@ pub(super) async fn alloc_or_job(client: &ApiClient, name: &str, job_flag: &str)
         _ if is_job && (allocs.len() > 1 || name.len() < SHORT_ID_CHARS) => return job_among(client, name, &jobs).map(Target::Job),
         [alloc] if is_job => output::warning(&format!(
             "using allocation {} of job {:?}, whose ID starts with {name:?}; for the job {name:?}, add {job_flag}",
-            output::id(alloc.id.as_str(), false),
+            output::id(&alloc.id, false),
             alloc.job_id.as_str()
         )),
         _ => {}
@@ -158,22 +157,22 @@ pub(super) fn unique_id(kind: &str, prefix: &str, ids: Vec<String>) -> anyhow::R
         return Ok(exact.clone());
     }
     match ids.as_slice() {
-        [] if output::layout::is_nomad() => bail!("{}", nomad_not_found(kind, prefix)),
-        [] if kind == "allocation" => bail!("no allocation with id {prefix:?} found; {MAYBE_COLLECTED}"),
-        [] => bail!("no {kind} with id {prefix:?} found"),
+        [] if kind == "allocation" => Err(not_found(kind, prefix, &format!("; {MAYBE_COLLECTED}"))),
+        [] => Err(not_found(kind, prefix, "")),
         [id] => Ok(id.clone()),
         many => bail!("prefix {prefix:?} matches {} {kind}s; use a longer ID prefix:\n  {}", many.len(), format_candidates(many.to_vec())),
     }
 }
 
-/// The text by which scripts written for Nomad recognize an unknown object.
-fn nomad_not_found(kind: &str, prefix: &str) -> String {
-    match kind {
+/// The error for an unknown object. Scripts written for Nomad recognize it by its text, so they get no hint.
+fn not_found(kind: &str, prefix: &str, hint: &str) -> anyhow::Error {
+    let nomad = match kind {
         "job" => format!("No job(s) with prefix or ID {prefix:?} found"),
         "node" => format!("No node(s) with prefix {prefix:?} found"),
         "node pool" => format!("No node pool with prefix {prefix:?} found"),
         _ => format!("No {kind}(s) with prefix or id {prefix:?} found"),
-    }
+    };
+    output::either_error(anyhow::anyhow!("no {kind} with id {prefix:?} found{hint}"), &nomad)
 }
 
 /// Formats candidates one per line, followed by the number omitted.

@@ -2,7 +2,7 @@
 
 use crate::{
     args::tenancy::{SchedulerArgs, SchedulerCommand},
-    output,
+    output::{View, pairs},
 };
 use anyhow::ensure;
 use floe_api::{
@@ -10,36 +10,33 @@ use floe_api::{
     types::{SchedulerConfigResponse, SchedulerUpdateResponse},
 };
 use floe_model::scheduler_config::SchedulerConfig;
-use std::process::ExitCode;
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 
-pub(super) async fn command(client: &ApiClient, command: &SchedulerCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &SchedulerCommand) -> anyhow::Result<View> {
     let response: SchedulerConfigResponse = client.get(PATH, &[]).await?.value;
     match command {
-        SchedulerCommand::GetConfig { json: true } => output::json(&response)?,
-        SchedulerCommand::GetConfig { json: false } => show(&response.config),
-        SchedulerCommand::SetConfig(args) => update(client, response.config, args).await?,
+        SchedulerCommand::GetConfig { json } => View::json_or(*json, &response, |response| describe(&response.config)),
+        SchedulerCommand::SetConfig(args) => update(client, response.config, args).await,
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn show(config: &SchedulerConfig) {
-    output::line(output::pairs(&[
-        ("Scheduler Algorithm", config.algorithm.to_string()),
-        ("Memory Oversubscription", config.memory_oversubscription.to_string()),
-        ("Reject Job Registration", config.reject_job_registration.to_string()),
-        ("Pause Eval Broker", config.pause_eval_broker.to_string()),
-        ("Preemption System Scheduler", config.preemption.system.to_string()),
-        ("Preemption Service Scheduler", config.preemption.service.to_string()),
-        ("Preemption Batch Scheduler", config.preemption.batch.to_string()),
-        ("Preemption SysBatch Scheduler", config.preemption.sysbatch.to_string()),
-        ("Node Limit For Feasibility Checks", config.node_limit.to_string()),
-        ("Modify Index", config.modify_index.to_string()),
-    ]));
+fn describe(config: &SchedulerConfig) -> View {
+    pairs![
+        ("Scheduler Algorithm", config.algorithm),
+        ("Memory Oversubscription", config.memory_oversubscription),
+        ("Reject Job Registration", config.reject_job_registration),
+        ("Pause Eval Broker", config.pause_eval_broker),
+        ("Preemption System Scheduler", config.preemption.system),
+        ("Preemption Service Scheduler", config.preemption.service),
+        ("Preemption Batch Scheduler", config.preemption.batch),
+        ("Preemption SysBatch Scheduler", config.preemption.sysbatch),
+        ("Node Limit For Feasibility Checks", config.node_limit),
+        ("Modify Index", config.modify_index),
+    ]
 }
 
-async fn update(client: &ApiClient, mut config: SchedulerConfig, args: &SchedulerArgs) -> anyhow::Result<()> {
+async fn update(client: &ApiClient, mut config: SchedulerConfig, args: &SchedulerArgs) -> anyhow::Result<View> {
     config.algorithm = args.scheduler_algorithm.unwrap_or(config.algorithm);
     config.node_limit = args.node_limit_for_feasibility_checks.unwrap_or(config.node_limit);
     for (setting, flag) in [
@@ -56,6 +53,5 @@ async fn update(client: &ApiClient, mut config: SchedulerConfig, args: &Schedule
     let index = args.check_index.unwrap_or(config.modify_index);
     let response: SchedulerUpdateResponse = client.put(PATH, &[("cas", index.to_string())], &config).await?.value;
     ensure!(response.updated, "the scheduler configuration is not at modify index {index}: review it with get-config and try again");
-    output::line("Scheduler configuration updated");
-    Ok(())
+    Ok(View::line("Scheduler configuration updated"))
 }

@@ -4,7 +4,10 @@ mod members;
 
 pub(super) use members::members;
 
-use crate::{args::ServerTokenArgs, output};
+use crate::{
+    args::ServerTokenArgs,
+    output::{self, View},
+};
 use anyhow::{Context, bail};
 use floe_api::{
     ApiClient,
@@ -15,7 +18,7 @@ use floe_pki::BootstrapSecret;
 use std::{path::Path, process::ExitCode};
 use zeroize::Zeroizing;
 
-pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow::Result<View> {
     let ttl = Nanos::parse(&args.ttl).with_context(|| format!("-ttl {:?}", args.ttl))?;
     if ttl <= Nanos::ZERO {
         bail!("-ttl {:?} must be more than 0", args.ttl);
@@ -23,19 +26,13 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
     let role = if args.server { "server" } else { "client" };
     let request = JoinTokenRequest { role: role.to_owned(), ttl };
     let token: JoinTokenResponse = client.put("/v1/operator/join-token", &[], &request).await?.value;
-    if args.json {
-        output::json(&token)?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let (setting, servers) = (if args.server { "server.retry_join" } else { "client.servers" }, token.servers.join(", "));
+    let hint = format!(
+        "lets one {role} join within {}; set it as join_token_file on that machine, and list a server ({servers}) in {setting}",
+        args.ttl
+    );
     // Only the token goes to standard output, so that it can be redirected to a file.
-    output::line(&token.token);
-    let setting = if args.server { "server.retry_join" } else { "client.servers" };
-    output::note(&format!(
-        "lets one {role} join within {}; set it as join_token_file on that machine, and list a server ({}) in {setting}",
-        args.ttl,
-        token.servers.join(", ")
-    ));
-    Ok(ExitCode::SUCCESS)
+    View::json_or(args.json, &token, |token| View::line(&token.token).note(hint))
 }
 
 /// Generates a bootstrap secret locally, because there is no cluster yet.

@@ -2,37 +2,27 @@
 
 use crate::{
     args::ServiceInfoArgs,
-    output::{self, REGION, columns, layout, pairs},
+    output::{self, Layout, REGION, View, either, floe_only, pairs, row, table},
 };
 use anyhow::bail;
 use floe_api::{ApiClient, Rows};
 use floe_model::ServiceRegistration;
-use std::{collections::BTreeSet, process::ExitCode};
+use std::collections::BTreeSet;
 
-/// What Nomad's layout has instead of an empty table.
-const NO_REGISTRATIONS: &str = "No service registrations found";
-
-pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
-    let namespaces = client.services().await?;
-    if json {
-        output::json(&namespaces)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut rows = vec![["Service Name", "Tags"].map(output::bold).to_vec()];
-    for service in namespaces.iter().flat_map(|n| &n.services) {
-        rows.push(vec![service.service_name.clone(), format!("[{}]", service.tags.join(","))]);
-    }
-    super::tenancy::add_namespace_column(client, &mut rows, namespaces.iter().flat_map(|n| n.services.iter().map(|_| &n.namespace)));
-    output::line(if rows.len() == 1 { layout::pick("No services found", NO_REGISTRATIONS).to_owned() } else { columns(&rows) });
-    Ok(ExitCode::SUCCESS)
+pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<View> {
+    View::json_or(json, &client.services().await?, |namespaces| {
+        let services = namespaces.iter().flat_map(|n| n.services.iter().map(|service| (&n.namespace, service)));
+        let header = row!["Service Name", super::tenancy::namespace_column(client), "Tags"];
+        table(header, services, |(namespace, s)| row![s.service_name, namespace, format!("[{}]", s.tags.join(","))])
+            .or(either("No services found", "No service registrations found"))
+    })
 }
 
-pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::Result<View> {
     let (name, verbose) = (&args.service, args.verbose);
     let instances = client.service(name, Rows::filtered(args.filter.as_deref())).await?;
     if args.json {
-        output::json(&instances)?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&instances);
     }
     if instances.is_empty() && args.filter.is_some() {
         bail!("no instance of service {name:?} matches the filter");
@@ -40,33 +30,30 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
     if instances.is_empty() {
         bail!("no service {name:?} found; floe service list{REGION} shows all services");
     }
-    let rows = instances.iter().map(|i| cells(i, verbose));
-    if layout::is_nomad() && verbose {
-        // The last cell is floe's own.
-        output::line(rows.map(|[keys @ .., _]| pairs(&keys)).collect::<Vec<_>>().join("\n\n"));
-    } else {
-        output::line(layout::table(&format!("Job ID, Address, Tags, Node ID, Alloc ID{}", layout::pick(", Status", "")), rows));
-    }
+    let list = table(row!["Job ID", "Address", "Tags", "Node ID", "Alloc ID", floe_only("Status")], &instances, |i| {
+        let (node, alloc) = (output::id(&i.node_id, verbose), output::id(&i.alloc_id, verbose));
+        row![i.job_id, address(i), format!("[{}]", i.tags.join(",")), node, alloc, output::status(i.health().as_str())]
+    });
+    let list = if verbose { View::either(list, View::paragraphs(instances.iter().map(describe))) } else { list };
     let endpoints: BTreeSet<String> = instances.iter().flat_map(endpoints_of).collect();
-    if !endpoints.is_empty() && !layout::is_nomad() {
-        output::title("Reachable At");
-        endpoints.into_iter().for_each(output::line);
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok(list.then(endpoints.iter().map(View::line).collect::<View>().titled_if_any("Reachable At").only(Layout::Floe)))
 }
 
-fn cells(i: &ServiceRegistration, verbose: bool) -> [(&'static str, String); 10] {
-    [
-        ("ID", i.id.clone()),
-        ("Service Name", i.service_name.clone()),
-        ("Namespace", i.namespace.to_string()),
-        ("Job ID", i.job_id.to_string()),
-        ("Alloc ID", output::id(i.alloc_id.as_str(), verbose)),
-        ("Node ID", output::id(i.node_id.as_str(), verbose)),
-        ("Datacenter", i.datacenter.clone()),
-        ("Address", if i.port > 0 { format!("{}:{}", i.address, i.port) } else { i.address.clone() }),
-        ("Tags", format!("[{}]", i.tags.join(","))),
-        ("Status", output::status(i.health().as_str())),
+fn address(i: &ServiceRegistration) -> String {
+    if i.port > 0 { format!("{}:{}", i.address, i.port) } else { i.address.clone() }
+}
+
+fn describe(i: &ServiceRegistration) -> View {
+    pairs![
+        ("ID", i.id),
+        ("Service Name", i.service_name),
+        ("Namespace", i.namespace),
+        ("Job ID", i.job_id),
+        ("Alloc ID", i.alloc_id),
+        ("Node ID", i.node_id),
+        ("Datacenter", i.datacenter),
+        ("Address", address(i)),
+        ("Tags", format!("[{}]", i.tags.join(",")))
     ]
 }
 

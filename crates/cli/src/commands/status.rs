@@ -25,11 +25,13 @@ pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<E
         if let Some(prefix) = &args.job {
             found = find(&client, prefix).await?;
         }
-        let code = if found.is_some() { ExitCode::SUCCESS } else { job::status(&client, args).await? };
-        if args.job.is_none() && !args.json && !args.short {
-            problems::show_section(&problems::or_warn(problems::all(&client).await));
+        if found.is_none() {
+            job::status(&client, args).await?.print();
         }
-        Ok(code)
+        if args.job.is_none() && !args.json && !args.short {
+            problems::section(&problems::or_warn(problems::all(&client).await)).print();
+        }
+        Ok(())
     })?;
     let Some((group, id)) = found else { return Ok(code) };
     let flags = [

@@ -3,7 +3,7 @@
 use super::{resolve, source};
 use crate::{
     args::tenancy::{ListArgs, MembersArgs, NamespaceCommand, PoolCommand},
-    output::{self, pairs},
+    output::{self, Text, View, maybe, optional, pairs, row, when},
 };
 use anyhow::{Context, anyhow, ensure};
 use floe_api::{
@@ -13,11 +13,11 @@ use floe_api::{
 };
 use floe_jobspec::{Format, ParseErrors, ParseInput};
 use floe_model::{
-    StringMap, Value,
+    Value,
     tenancy::{NamespaceSpec, NodePool},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use std::{io::Write, path::Path, process::ExitCode};
+use std::{io::Write, path::Path};
 
 const NAMESPACES: &str = "/v1/namespaces";
 const POOLS: &str = "/v1/node/pools";
@@ -41,7 +41,7 @@ const POOL_JSON: &str = r#"{
 }
 "#;
 
-pub(super) async fn namespace(client: &ApiClient, command: &NamespaceCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn namespace(client: &ApiClient, command: &NamespaceCommand) -> anyhow::Result<View> {
     match command {
         NamespaceCommand::Apply { input, description, json } => {
             let is_file = input == "-" || input.contains(['.', '/']) || *json;
@@ -51,53 +51,51 @@ pub(super) async fn namespace(client: &ApiClient, command: &NamespaceCommand) ->
                 client.put_namespace(&spec).await?;
                 output::line(format!("Applied namespace {:?}", spec.name));
             }
+            Ok(View::default())
         }
         NamespaceCommand::Delete { name } => {
             client.delete_namespace(name).await?;
-            output::line(format!("Deleted namespace {name:?}"));
+            Ok(View::line(format!("Deleted namespace {name:?}")))
         }
         NamespaceCommand::List(args) => {
-            list(client, NAMESPACES, args, ["Name", "Description"], |n: NamespaceSpec| [n.name.to_string(), n.description]).await?;
+            list(client, NAMESPACES, args, ["Name", "Description"], |n: &NamespaceSpec| row![n.name, n.description]).await
         }
-        NamespaceCommand::Status(args) if !args.json => show_namespace(find_namespace(client, &args.name).await?),
-        NamespaceCommand::Status(args) | NamespaceCommand::Inspect(args) => output::json(&find_namespace(client, &args.name).await?)?,
+        NamespaceCommand::Status(args) => View::json_or(args.json, &find_namespace(client, &args.name).await?, describe_namespace),
+        NamespaceCommand::Inspect(args) => View::json(&find_namespace(client, &args.name).await?),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn pool(client: &ApiClient, command: &PoolCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn pool(client: &ApiClient, command: &PoolCommand) -> anyhow::Result<View> {
     match command {
         PoolCommand::Apply { file, json } => {
             for pool in read(file, *json, floe_jobspec::parse_node_pools)? {
                 client.put_node_pool(&pool).await?;
                 output::line(format!("Applied node pool {:?}", pool.name));
             }
+            Ok(View::default())
         }
         PoolCommand::Delete { name } => {
             client.delete_node_pool(name).await?;
-            output::line(format!("Deleted node pool {name:?}"));
+            Ok(View::line(format!("Deleted node pool {name:?}")))
         }
-        PoolCommand::Info(args) if args.json => output::json(&find_pool(client, &args.name).await?)?,
-        PoolCommand::Info(args) => show_pool(find_pool(client, &args.name).await?),
+        PoolCommand::Info(args) => View::json_or(args.json, &find_pool(client, &args.name).await?, describe_pool),
         PoolCommand::Init { file, out } => {
             let path = file.clone().unwrap_or_else(|| format!("pool.nomad.{out}").into());
             let text = if out == "json" { POOL_JSON } else { POOL_HCL };
             let written = std::fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes()));
             written.with_context(|| format!("create {}", path.display()))?;
-            output::line(format!("Wrote an example node pool to {}", path.display()));
+            Ok(View::line(format!("Wrote an example node pool to {}", path.display())))
         }
-        PoolCommand::List(args) => list(client, POOLS, args, ["Name", "Description"], |p: NodePool| [p.name, p.description]).await?,
+        PoolCommand::List(args) => list(client, POOLS, args, ["Name", "Description"], |p: &NodePool| row![p.name, p.description]).await,
         PoolCommand::Jobs(args) => {
-            let row =
-                |j: JobListStub| [j.id.to_string(), j.namespace.to_string(), j.job_type.to_string(), output::status(j.status.as_str())];
-            list(client, &members_path(client, args, "jobs").await?, &args.list, ["ID", "Namespace", "Type", "Status"], row).await?;
+            let row = |j: &JobListStub| row![j.id, j.namespace, j.job_type, output::status(j.status.as_str())];
+            list(client, &members_path(client, args, "jobs").await?, &args.list, ["ID", "Namespace", "Type", "Status"], row).await
         }
         PoolCommand::Nodes(args) => {
-            let row = |n: NodeListStub| [output::id(n.id.as_str(), false), n.datacenter, n.name, output::status(n.status.as_str())];
-            list(client, &members_path(client, args, "nodes").await?, &args.list, ["ID", "DC", "Name", "Status"], row).await?;
+            let row = |n: &NodeListStub| row![output::id(&n.id, false), n.datacenter, n.name, output::status(n.status.as_str())];
+            list(client, &members_path(client, args, "nodes").await?, &args.list, ["ID", "DC", "Name", "Status"], row).await
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the existing namespace `name`, or a default specification with that name.
@@ -132,17 +130,9 @@ pub(super) async fn sync_pools(client: &ApiClient, file: &Path, dry_run: bool) -
     Ok(!pools.is_empty())
 }
 
-/// Adds a Namespace column to a table that spans all namespaces. The first row is the header.
-pub(super) fn add_namespace_column<'a>(
-    client: &ApiClient,
-    rows: &mut [Vec<String>],
-    names: impl Iterator<Item = &'a floe_model::Namespace>,
-) {
-    if client.namespace() == Some("*") {
-        for (row, cell) in rows.iter_mut().zip(std::iter::once(output::bold("Namespace")).chain(names.map(ToString::to_string))) {
-            row.insert(row.len().min(1), cell);
-        }
-    }
+/// The title of the Namespace column, which only a table that spans all namespaces has.
+pub(super) fn namespace_column(client: &ApiClient) -> Text {
+    when(client.namespace() == Some("*"), "Namespace")
 }
 
 fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>> {
@@ -164,19 +154,15 @@ fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>)
     Ok(specs)
 }
 
-async fn list<T: DeserializeOwned + Serialize + Clone, const N: usize>(
+async fn list<T: DeserializeOwned + Serialize, const N: usize>(
     client: &ApiClient,
     path: &str,
     args: &ListArgs,
     header: [&str; N],
-    row: impl Fn(T) -> [String; N],
-) -> anyhow::Result<()> {
+    row: impl Fn(&T) -> [Text; N],
+) -> anyhow::Result<View> {
     let items: Vec<floe_api::types::Listed<T>> = client.get(path, &[("filter", args.filter.clone().unwrap_or_default())]).await?.value;
-    if args.json {
-        return output::json(&items);
-    }
-    super::replicated::print_table(&header, &items, |item| row(item.clone()).into());
-    Ok(())
+    View::json_or(args.json, &items, |items| super::replicated::list(header, items, row))
 }
 
 async fn find_namespace(client: &ApiClient, prefix: &str) -> anyhow::Result<NamespaceSpec> {
@@ -195,36 +181,30 @@ async fn members_path(client: &ApiClient, args: &MembersArgs, kind: &str) -> any
     Ok(format!("/v1/node/pool/{}/{kind}", escape(&find_pool(client, &args.name).await?.name)))
 }
 
-fn show_namespace(namespace: NamespaceSpec) {
-    let default_pool = namespace.default_pool().to_owned();
-    let (rules, pools) = (namespace.capabilities.unwrap_or_default(), namespace.node_pools.unwrap_or_default());
+fn describe_namespace(namespace: &NamespaceSpec) -> View {
+    let (rules, pools) = (namespace.capabilities.clone().unwrap_or_default(), namespace.node_pools.clone().unwrap_or_default());
     let enabled = |list: &[String]| if list.is_empty() { "*".to_owned() } else { list.join(",") };
-    output::line(pairs(&[
-        ("Name", namespace.name.to_string()),
+    let keys = pairs![
+        ("Name", namespace.name),
         ("Description", namespace.description),
         ("Enabled Drivers", enabled(&rules.enabled_task_drivers)),
         ("Disabled Drivers", rules.disabled_task_drivers.join(",")),
         ("Enabled Network Modes", enabled(&rules.enabled_network_modes)),
         ("Disabled Network Modes", rules.disabled_network_modes.join(",")),
-        ("Default Node Pool", default_pool),
+        ("Default Node Pool", namespace.default_pool()),
         ("Allowed Node Pools", pools.allowed.map_or_else(|| "*".to_owned(), |list| list.join(","))),
         ("Denied Node Pools", pools.denied.join(",")),
-    ]));
-    show_meta(&namespace.meta);
+    ];
+    keys.then(View::pairs(&namespace.meta).titled_if_any("Metadata"))
 }
 
-fn show_pool(pool: NodePool) {
-    let scheduler = pool.scheduler.unwrap_or_default();
-    let mut rows = vec![("Name", pool.name), ("Description", pool.description)];
-    rows.extend((!scheduler.algorithm.is_empty()).then_some(("Scheduler Algorithm", scheduler.algorithm)));
-    rows.extend(scheduler.memory_oversubscription.map(|enabled| ("Memory Oversubscription", enabled.to_string())));
-    output::line(pairs(&rows));
-    show_meta(&pool.meta);
-}
-
-fn show_meta(meta: &StringMap) {
-    if !meta.is_empty() {
-        output::title("Metadata");
-        output::line(pairs(&meta.iter().map(|(key, value)| (key.as_str(), value.clone())).collect::<Vec<_>>()));
-    }
+fn describe_pool(pool: &NodePool) -> View {
+    let scheduler = pool.scheduler.clone().unwrap_or_default();
+    let keys = pairs![
+        ("Name", pool.name),
+        ("Description", pool.description),
+        ("Scheduler Algorithm", optional(scheduler.algorithm)),
+        ("Memory Oversubscription", maybe(scheduler.memory_oversubscription))
+    ];
+    keys.then(View::pairs(&pool.meta).titled_if_any("Metadata"))
 }

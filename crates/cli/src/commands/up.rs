@@ -158,7 +158,7 @@ async fn submit(client: &ApiClient, source: &source::Source, progress: &mut Prog
 async fn follow(client: &ApiClient, address: &str, job: &Job, eval: &str, progress: &mut Progress) -> anyhow::Result<Outcome> {
     let id = job.id.to_string();
     if job.is_template() {
-        progress.println(&super::batch::launch_hint(client, job).await);
+        progress.show(output::View::line(super::batch::launch_hint(client, job).await));
         return Ok(Outcome::Success);
     }
     let outcome = Monitor::new(client, &id, false, progress).follow(eval).await?;

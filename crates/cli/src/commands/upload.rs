@@ -10,11 +10,12 @@ use floe_api::{
 };
 use floe_model::upload::{Blob, UploadKind, format_digest};
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read, Write},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -80,7 +81,7 @@ pub(crate) async fn push(client: &ApiClient, push: Push) -> anyhow::Result<Pushe
     let sent = Mutex::new(Sent { progress: Progress::new(), blobs: BTreeSet::new(), bytes: 0, remaining: 0 });
     let sender = Sender { client, request, blobs, sent };
     sender.run().await.with_context(|| format!("send {kind} {}", sender.request.name))?;
-    let sent = sender.sent.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let sent = sender.sent.into_inner();
     Ok(Pushed { digest, sent_blobs: sent.blobs.len(), sent_bytes: sent.bytes.min(total_bytes), total_blobs, total_bytes })
 }
 
@@ -107,14 +108,10 @@ fn is_transient(error: &anyhow::Error) -> bool {
 }
 
 impl Sender<'_> {
-    fn sent(&self) -> std::sync::MutexGuard<'_, Sent> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn run(&self) -> anyhow::Result<()> {
         let mut stalled = 0;
         loop {
-            let before = self.sent().bytes;
+            let before = self.sent.lock().bytes;
             let error = match self.round().await {
                 Ok(Round::Stored) => return Ok(()),
                 Ok(Round::Copying) => continue,
@@ -122,12 +119,12 @@ impl Sender<'_> {
                 Err(error) if is_transient(&error) => Some(error),
                 Err(error) => return Err(error),
             };
-            stalled = if self.sent().bytes > before { 0 } else { stalled + 1 };
+            stalled = if self.sent.lock().bytes > before { 0 } else { stalled + 1 };
             if stalled == MAX_STALLED_ROUNDS {
                 let error = error.unwrap_or_else(|| anyhow!("the server keeps asking for the same data"));
                 return Err(error.context("the upload was interrupted; run the command again to resume it"));
             } else if let Some(error) = error {
-                self.sent().progress.waiting(format!("retrying: {error}"));
+                self.sent.lock().progress.waiting(format!("retrying: {error}"));
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
@@ -144,13 +141,13 @@ impl Sender<'_> {
         if status.stored {
             return Ok(Round::Stored);
         } else if status.missing.is_empty() {
-            self.sent().progress.waiting("copying to the other servers");
+            self.sent.lock().progress.waiting("copying to the other servers");
             return Ok(Round::Copying);
         }
         let find = |BlobStatus { digest, offset }| Ok((self.blobs.get(&digest).context("the server asks for an unknown blob")?, offset));
         let mut missing = status.missing.into_iter().map(find).collect::<anyhow::Result<Vec<_>>>()?;
         missing.sort_by_key(|(local, _)| std::cmp::Reverse(local.blob.size));
-        self.sent().remaining = missing.iter().map(|(local, offset)| local.blob.size.saturating_sub(*offset)).sum();
+        self.sent.lock().remaining = missing.iter().map(|(local, offset)| local.blob.size.saturating_sub(*offset)).sum();
         let sends = missing.into_iter().map(|(local, offset)| self.send(local, offset));
         stream::iter(sends).buffer_unordered(CONCURRENT_BLOBS).try_collect::<()>().await?;
         Ok(Round::Sent)
@@ -170,7 +167,7 @@ impl Sender<'_> {
             if stored != offset + length {
                 return Ok(());
             }
-            let mut sent = self.sent();
+            let mut sent = self.sent.lock();
             if local.blob.digest != self.request.digest {
                 sent.blobs.insert(local.blob.digest.clone());
                 sent.bytes += length;

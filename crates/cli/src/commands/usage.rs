@@ -1,72 +1,51 @@
 //! Resource usage of tasks and hosts, for `-stats`.
 
-use crate::output::{self, columns, pairs};
+use crate::output::{self, View, row, table};
 use floe_api::{
     ApiClient,
     node::{AllocResourceUsage, DeviceGroupStats, HostStats, LogForwarderStats, StatValue},
 };
 use floe_model::Allocation;
 
-/// Prints the resource usage of an allocation's running tasks.
-pub(super) async fn show_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<()> {
+/// The resource usage of an allocation's running tasks.
+pub(super) async fn of_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<View> {
     let usage = client.alloc_usage(alloc.id.as_str()).await?;
-    output::title("Resource Usage");
-    output::line(format_tasks(alloc, &usage));
-    show_devices(&usage.resource_usage.devices);
-    Ok(())
+    Ok(tasks(alloc, &usage).titled("Resource Usage").then(devices(&usage.resource_usage.devices)))
 }
 
-fn format_tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
-    if usage.tasks.is_empty() {
-        return "No running tasks".to_owned();
-    }
-    let mut rows = vec![["Task", "CPU", "Memory", "Highest", "Swap", "Throttled", "Processes"].map(output::bold).to_vec()];
-    for (task, used) in &usage.tasks {
+fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> View {
+    table(["Task", "CPU", "Memory", "Highest", "Swap", "Throttled", "Processes"], &usage.tasks, |(task, used)| {
         let (memory, cpu) = (&used.resource_usage.memory, &used.resource_usage.cpu);
         let allocated = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
-        rows.push(vec![
-            task.clone(),
+        row![
+            task,
             format!("{:.0}/{} MHz ({:.1} %)", cpu.total_ticks, allocated.cpu.cpu_shares, cpu.percent),
             format!("{}/{} MiB", output::bytes(memory.usage), allocated.memory.memory_mb),
             if memory.max_usage > 0 { output::bytes(memory.max_usage) } else { "-".to_owned() },
             output::bytes(memory.swap),
             format!("{} times", cpu.throttled_periods),
-            used.resource_usage.pid_count.to_string(),
-        ]);
-    }
-    columns(&rows)
+            used.resource_usage.pid_count
+        ]
+    })
+    .or("No running tasks")
 }
 
-/// Prints a node's resource usage.
-pub(super) async fn show_node(client: &ApiClient, node: &str) -> anyhow::Result<()> {
+/// A node's resource usage.
+pub(super) async fn of_node(client: &ApiClient, node: &str) -> anyhow::Result<View> {
     let usage = client.host_usage(node).await?;
-    output::title("Host Resource Usage");
-    output::line(format_host(&usage));
-    show_devices(&usage.devices);
-    if !usage.log_forwarders.is_empty() {
-        output::title("Log Forwarders");
-        output::line(forwarders(&usage.log_forwarders));
-    }
-    Ok(())
+    Ok(host(&usage).titled("Host Resource Usage").then(devices(&usage.devices)).then(forwarders(&usage.log_forwarders)))
 }
 
-/// Prints device statistics, if there are any.
-fn show_devices(groups: &[DeviceGroupStats]) {
-    if !groups.is_empty() {
-        output::title("Devices");
-        output::line(format_devices(groups));
-    }
-}
-
-fn format_devices(groups: &[DeviceGroupStats]) -> String {
-    let mut rows = vec![["Device", "ID", "Figure", "Value"].map(output::bold).to_vec()];
+/// Device statistics, if there are any.
+fn devices(groups: &[DeviceGroupStats]) -> View {
+    let mut rows = Vec::new();
     for group in groups {
         for (id, device) in &group.instance_stats {
             let name = format!("{}/{}/{}", group.vendor, group.device_type, group.name);
-            rows.extend(device.stats.attributes.iter().map(|(metric, stat)| vec![name.clone(), id.clone(), metric.clone(), value(stat)]));
+            rows.extend(device.stats.attributes.iter().map(|(metric, stat)| row![name, id, metric, value(stat)]));
         }
     }
-    columns(&rows)
+    table(["Device", "ID", "Figure", "Value"], rows, |row| row).titled("Devices").when(!groups.is_empty())
 }
 
 fn value(stat: &StatValue) -> String {
@@ -77,49 +56,33 @@ fn value(stat: &StatValue) -> String {
     format!("{text}{total} {}", stat.unit).trim_end().to_owned()
 }
 
-fn format_host(usage: &HostStats) -> String {
+fn host(usage: &HostStats) -> View {
     let amount = |used: u64, all: u64| format!("{} of {}", output::bytes(used), output::bytes(all));
-    let mut rows = vec![
+    let uptime = output::ago(1, usage.uptime.saturating_mul(1_000_000_000).try_into().unwrap_or(i64::MAX));
+    let totals = [
         ("CPU", format!("{:.0} MHz", usage.cpu_ticks_consumed)),
         ("Memory", amount(usage.memory.used, usage.memory.total)),
         ("Allocations' disk", amount(usage.alloc_dir.used, usage.alloc_dir.size)),
-        (
-            "Uptime",
-            output::ago(1, usage.uptime.saturating_mul(1_000_000_000).try_into().unwrap_or(i64::MAX)).trim_end_matches(" ago").to_owned(),
-        ),
+        ("Uptime", uptime.trim_end_matches(" ago").to_owned()),
     ];
-    let names: Vec<String> = usage.disks.iter().map(|disk| format!("Disk {}", disk.mountpoint)).collect();
-    for (name, disk) in names.iter().zip(&usage.disks) {
-        rows.push((
-            name,
-            format!("{} ({:.0} %), inodes {:.0} %", amount(disk.used, disk.size), disk.used_percent, disk.inodes_used_percent),
-        ));
-    }
-    let mut text = pairs(&rows);
-    let mut cpus = vec![["Processor", "User", "System", "Idle"].map(output::bold).to_vec()];
+    let disks = usage.disks.iter().map(|disk| {
+        let used = format!("{} ({:.0} %), inodes {:.0} %", amount(disk.used, disk.size), disk.used_percent, disk.inodes_used_percent);
+        (format!("Disk {}", disk.mountpoint), used)
+    });
     let percent = |share: f64| format!("{share:.1} %");
-    cpus.extend(usage.cpu.iter().map(|c| vec![c.cpu.clone(), percent(c.user), percent(c.system), percent(c.idle)]));
-    text.push_str("\n\n");
-    text.push_str(&columns(&cpus));
-    text
+    let cpus =
+        table(["Processor", "User", "System", "Idle"], &usage.cpu, |c| row![c.cpu, percent(c.user), percent(c.system), percent(c.idle)]);
+    View::pairs(totals.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(disks)).then(cpus.spaced())
 }
 
-/// Formats the statistics of the node's log forwarders.
-fn forwarders(forwarders: &[LogForwarderStats]) -> String {
-    let mut rows = vec![["Name", "Sent", "Refused", "Lost", "Behind", "Status"].map(output::bold).to_vec()];
-    rows.extend(forwarders.iter().map(|f| {
-        let status = if f.problem.is_empty() { "ok".to_owned() } else { f.problem.clone() };
+/// The statistics of the node's log forwarders, if it has any.
+fn forwarders(forwarders: &[LogForwarderStats]) -> View {
+    table(["Name", "Sent", "Refused", "Lost", "Behind", "Status"], forwarders, |f| {
+        let status = if f.problem.is_empty() { "ok" } else { &f.problem };
         let lines = |count: u64| format!("{count} lines");
-        vec![
-            f.name.clone(),
-            lines(f.sent_lines),
-            lines(f.refused_lines),
-            output::bytes(f.lost_bytes),
-            output::bytes(f.behind_bytes),
-            status,
-        ]
-    }));
-    columns(&rows)
+        row![f.name, lines(f.sent_lines), lines(f.refused_lines), output::bytes(f.lost_bytes), output::bytes(f.behind_bytes), status]
+    })
+    .titled_if_any("Log Forwarders")
 }
 
 #[cfg(test)]
@@ -131,7 +94,8 @@ mod tests {
     fn lost_log_bytes_are_shown() {
         let failing =
             LogForwarderStats { name: "central".to_owned(), lost_bytes: 3 << 20, problem: "no answer".to_owned(), ..Default::default() };
-        let text = forwarders(&[LogForwarderStats { name: "journal".to_owned(), sent_lines: 7, ..Default::default() }, failing]);
+        let [text, _] =
+            forwarders(&[LogForwarderStats { name: "journal".to_owned(), sent_lines: 7, ..Default::default() }, failing]).plain();
         let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert!(lines.iter().any(|line| line.join(" ") == "journal 7 lines 0 lines 0 B 0 B ok"), "{text}");
         assert!(lines.iter().any(|line| line.join(" ") == "central 0 lines 0 lines 3.0 MiB 0 B no answer"), "{text}");
@@ -154,8 +118,8 @@ mod tests {
         let used =
             TaskResourceUsage { resource_usage: ResourceUsage { memory, cpu, pid_count: 2, ..Default::default() }, ..Default::default() };
         let usage = AllocResourceUsage { tasks: [("t".to_owned(), used)].into(), ..AllocResourceUsage::default() };
-        let text = format_tasks(&Allocation::default(), &usage);
+        let [text, _] = tasks(&Allocation::default(), &usage).plain();
         assert!(text.contains("250/0 MHz (12.5 %)") && text.contains("3.0 MiB/0 MiB"), "{text}");
-        assert_eq!(format_tasks(&Allocation::default(), &AllocResourceUsage::default()), "No running tasks");
+        assert_eq!(tasks(&Allocation::default(), &AllocResourceUsage::default()).plain(), ["No running tasks"; 2]);
     }
 }

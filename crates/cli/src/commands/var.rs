@@ -5,7 +5,7 @@ mod file;
 use crate::{
     args::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
     files::read_bounded,
-    output::{self, REGION, columns},
+    output::{self, REGION, Sink, View, either, row, table},
 };
 use anyhow::{Context, anyhow, bail};
 pub(super) use file::read_spec;
@@ -13,26 +13,25 @@ use floe_api::{
     ApiClient, ApiError, Rows,
     types::{Variable, VariableMetadata},
 };
-use floe_model::StringMap;
-use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path, process::ExitCode};
+use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
 /// Maximum size of a specification, the same as that of a request body.
 const MAX_SPEC_BYTES: usize = floe_api::MAX_BODY_BYTES;
 /// HTTP status of a check-and-set or lock conflict.
 const CONFLICT: u16 = 409;
 
-pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow::Result<View> {
     match command {
         VarCommand::Put(args) => put(client, args).await,
         VarCommand::Get(args) => get(client, args).await,
         VarCommand::List { prefix, filter, out } => list(client, prefix.as_deref().unwrap_or(""), filter.as_deref(), *out).await,
         VarCommand::Init { file, out } => init(file.as_deref(), out),
-        VarCommand::Lock(args) => super::var_lock::command(client, args).await,
+        VarCommand::Lock(args) => Ok(View::default().exit(super::var_lock::command(client, args).await?)),
         VarCommand::Purge { path, check_index } => purge(client, path, *check_index).await,
     }
 }
 
-fn init(file: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
+fn init(file: Option<&Path>, format: &str) -> anyhow::Result<View> {
     let text = if format == "json" {
         "{\n  \"Path\": \"app/example\",\n  \"Items\": {\n    \"key\": \"value\"\n  }\n}\n"
     } else {
@@ -41,11 +40,10 @@ fn init(file: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
     let file = file.map_or_else(|| format!("spec.nv.{format}").into(), Path::to_owned);
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file);
     created.and_then(|mut created| created.write_all(text.as_bytes())).with_context(|| format!("create {}", file.display()))?;
-    output::line(format!("Example variable specification written to {0}; store it with floe var put @{0}", file.display()));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Example variable specification written to {0}; store it with floe var put @{0}", file.display())))
 }
 
-async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> {
+async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<View> {
     let request = request(args)?;
     if !args.force && client.namespace().is_none_or(|name| name == floe_model::ids::DEFAULT_NAMESPACE) {
         check_certificate(&request)?;
@@ -56,8 +54,7 @@ async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> 
     if args.out.is_none() {
         written.items.values_mut().for_each(|value| *value = format!("(hidden, {} bytes)", value.len()));
     }
-    show(&written, args.out.unwrap_or(VarFormat::Table))?;
-    Ok(ExitCode::SUCCESS)
+    show(&written, args.out.unwrap_or(VarFormat::Table))
 }
 
 /// Rejects an invalid or out-of-date ingress certificate, because storing it would take its site down.
@@ -113,50 +110,43 @@ fn read_value(key: &str, arg: &str) -> anyhow::Result<String> {
     Ok(if arg.starts_with("\\@") { arg.replacen('\\', "", 1) } else { arg.to_owned() })
 }
 
-async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> {
+async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<View> {
     let variable = match client.variable(&args.path).await {
-        Err(error) if error.is_not_found() && output::layout::is_nomad() => return Err(anyhow!("Variable not found")),
+        Err(error) if error.is_not_found() => return Err(output::either_error(error, "Variable not found")),
         found => found?,
     };
     let Some(item) = &args.item else {
-        show(&variable, args.out.unwrap_or(if output::layout::is_piped_nomad() { VarFormat::Json } else { VarFormat::Table }))?;
-        return Ok(ExitCode::SUCCESS);
+        return args.out.map_or_else(|| by_default(&variable, describe), |format| show(&variable, format));
     };
     let known = || variable.items.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     let value = variable.items.get(item).ok_or_else(|| anyhow!("the variable {:?} has no item {item:?}; it has {}", args.path, known()))?;
     // Nomad adds no newline, so a redirected item is a copy of the stored file.
-    if output::layout::is_piped_nomad() {
-        output::raw(value.as_bytes());
-    } else {
-        output::value(value);
-    }
-    Ok(ExitCode::SUCCESS)
+    let nomad = if output::is_terminal() { Sink::Value } else { Sink::Raw };
+    Ok(View::either(View::text(Sink::Value, value), View::text(nomad, value)))
 }
 
-async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, format: Option<ListFormat>) -> anyhow::Result<ExitCode> {
+/// The output without `-out`. Nomad's CLI writes JSON to a pipe or a file.
+fn by_default<T: serde::Serialize>(data: &T, view: impl Fn(&T) -> View) -> anyhow::Result<View> {
+    Ok(View::either(view(data), View::json_or(!output::is_terminal(), data, view)?))
+}
+
+async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, format: Option<ListFormat>) -> anyhow::Result<View> {
     let found = client.variables(Rows { prefix, filter }).await?;
-    match format.unwrap_or(if output::layout::is_piped_nomad() { ListFormat::Json } else { ListFormat::Table }) {
-        ListFormat::Json => output::json(&found)?,
-        ListFormat::Terse => found.iter().for_each(|variable| output::line(&variable.path)),
-        ListFormat::Table if found.is_empty() => output::line("No variables found"),
-        ListFormat::Table => output::line(columns(&table(&found))),
+    match format {
+        None => by_default(&found, |found| listing(found)),
+        Some(ListFormat::Json) => View::json(&found),
+        Some(ListFormat::Terse) => Ok(found.iter().map(|variable| View::line(&variable.path)).collect()),
+        Some(ListFormat::Table) => Ok(listing(&found)),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn table(found: &[VariableMetadata]) -> Vec<Vec<String>> {
-    let row = |v: &VariableMetadata| vec![v.namespace.to_string(), v.path.clone(), output::timestamp(v.modify_time)];
-    let header = ["Namespace", "Path", "Last Updated"].map(output::bold).to_vec();
-    std::iter::once(header).chain(found.iter().map(row)).collect()
+fn listing(found: &[VariableMetadata]) -> View {
+    table(["Namespace", "Path", "Last Updated"], found, |v| row![v.namespace, v.path, output::time(v.modify_time)]).or("No variables found")
 }
 
-async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyhow::Result<ExitCode> {
+async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyhow::Result<View> {
     client.delete_variable(path, check_index).await.map_err(explain_conflict)?;
-    output::line(output::layout::pick(
-        format!("Purged variable {path:?}, if it existed"),
-        format!("Successfully purged variable {path:?}!"),
-    ));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(either(format!("Purged variable {path:?}, if it existed"), format!("Successfully purged variable {path:?}!"))))
 }
 
 /// Explains a conflict error, whose body is the conflicting variable as JSON.
@@ -174,28 +164,25 @@ fn explain_conflict(error: ApiError) -> anyhow::Error {
     }
 }
 
-fn show(variable: &Variable, format: VarFormat) -> anyhow::Result<()> {
+fn show(variable: &Variable, format: VarFormat) -> anyhow::Result<View> {
     match format {
-        VarFormat::None => {}
-        VarFormat::Json => output::json(variable)?,
-        VarFormat::Table => {
-            let header = [
-                ["Namespace".to_owned(), variable.namespace.to_string()],
-                ["Path".to_owned(), variable.path.clone()],
-                ["Create Time".to_owned(), output::timestamp(variable.create_time)],
-                ["Last Updated".to_owned(), output::timestamp(variable.modify_time)],
-                ["Check Index".to_owned(), variable.modify_index.to_string()],
-            ];
-            output::line(columns(&header.map(|[name, value]| vec![output::bold(&name), format!("= {value}")])));
-            output::title("Items");
-            output::line(columns(&items(&variable.items)));
-        }
+        VarFormat::None => Ok(View::default()),
+        VarFormat::Json => View::json(variable),
+        VarFormat::Table => Ok(describe(variable)),
     }
-    Ok(())
 }
 
-fn items(items: &StringMap) -> Vec<Vec<String>> {
-    items.iter().map(|(key, value)| vec![output::bold(key), format!("= {value}")]).collect()
+fn describe(variable: &Variable) -> View {
+    let cells = |key: &str, value: &str| row![output::bold(key), format!("= {value}")];
+    let header = [
+        cells("Namespace", variable.namespace.as_str()),
+        cells("Path", &variable.path),
+        cells("Create Time", &output::timestamp(variable.create_time)),
+        cells("Last Updated", &output::timestamp(variable.modify_time)),
+        cells("Check Index", &variable.modify_index.to_string()),
+    ];
+    let items = View::grid(Vec::new(), variable.items.iter().map(|(key, value)| cells(key, value)));
+    View::grid(Vec::new(), header).then(items.titled("Items"))
 }
 
 #[cfg(test)]

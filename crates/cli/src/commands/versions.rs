@@ -3,14 +3,13 @@
 use super::resolve;
 use crate::{
     args::JobVersionsArgs,
-    output::{self, diff, pairs},
+    output::{self, View, diff, maybe, optional, pairs},
 };
 use anyhow::Context;
 use floe_api::{ApiClient, types::JobVersionsResponse};
 use floe_model::{Job, diff::JobDiff};
-use std::process::ExitCode;
 
-pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::Result<View> {
     let id = resolve::job(client, &args.job).await?;
     let mut query = vec![("diffs", args.diff.to_string())];
     query.extend(args.diff_version.map(|version| ("diff_version", version.to_string())));
@@ -19,17 +18,12 @@ pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::
     if let Some(version) = args.version {
         retain_version(&mut found, version).with_context(|| format!("job {id:?}"))?;
     }
-    if args.json {
-        match (output::template::is_set(), args.version) {
-            (false, _) => output::json(&found)?,
-            (true, Some(_)) => output::json(&found.versions.first())?,
-            (true, None) => output::json(&found.versions)?,
-        }
-        return Ok(ExitCode::SUCCESS);
+    match (args.json, output::template::is_set(), args.version) {
+        (false, ..) => Ok(found.versions.iter().enumerate().map(|(n, job)| describe(job, found.diffs.get(n), args)).collect()),
+        (true, false, _) => View::json(&found),
+        (true, true, Some(_)) => View::json(&found.versions.first()),
+        (true, true, None) => View::json(&found.versions),
     }
-    let shown: Vec<String> = found.versions.iter().enumerate().map(|(n, job)| format_version(job, found.diffs.get(n), args)).collect();
-    output::line(shown.join("\n"));
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Keeps only the given version and its diff.
@@ -43,19 +37,16 @@ fn retain_version(found: &mut JobVersionsResponse, version: u64) -> anyhow::Resu
     Ok(())
 }
 
-/// Formats a version. The oldest retained version has no diff, because its predecessor is gone.
-fn format_version(job: &Job, job_diff: Option<&JobDiff>, args: &JobVersionsArgs) -> String {
-    let mut lines =
-        vec![("Version", job.version.to_string()), ("Stable", job.stable.to_string()), ("Submit Date", output::timestamp(job.submit_time))];
-    if let Some(tag) = &job.version_tag {
-        lines.push(("Tag Name", tag.name.clone()));
-        lines.extend((!tag.description.is_empty()).then(|| ("Tag Description", tag.description.clone())));
-    }
-    let header = format!("{}\n", pairs(&lines));
-    match job_diff {
-        Some(job_diff) => format!("{header}\n{}", diff::job(job_diff, job.job_type, args.verbose)),
-        None => header,
-    }
+/// A version. The oldest retained version has no diff, because its predecessor is gone.
+fn describe(job: &Job, job_diff: Option<&JobDiff>, args: &JobVersionsArgs) -> View {
+    let keys = pairs![
+        ("Version", job.version),
+        ("Stable", job.stable),
+        ("Submit Date", output::time(job.submit_time)),
+        ("Tag Name", maybe(job.version_tag.as_ref().map(|tag| &tag.name))),
+        ("Tag Description", maybe(job.version_tag.as_ref().map(|tag| optional(&tag.description))))
+    ];
+    keys.then(View::line(maybe(job_diff.map(|job_diff| diff::job(job_diff, job.job_type, args.verbose)))).spaced())
 }
 
 #[cfg(test)]

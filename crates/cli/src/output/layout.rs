@@ -1,6 +1,5 @@
 //! Chooses between floe's text output and the headings, columns and key names that scripts written for Nomad parse.
 
-use super::{bold, columns};
 use anyhow::bail;
 use std::{
     ffi::OsStr,
@@ -22,36 +21,26 @@ pub(crate) fn choose() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the output is for scripts written for Nomad.
-pub(crate) fn is_nomad() -> bool {
-    IS_NOMAD.load(Ordering::Relaxed)
+/// A renderer of views. Commands do not see which one is chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Floe,
+    Nomad,
 }
 
-/// The value for the current layout.
-pub(crate) fn pick<T>(floe: T, nomad: T) -> T {
-    if is_nomad() { nomad } else { floe }
-}
+impl Layout {
+    pub(super) fn current() -> Self {
+        if IS_NOMAD.load(Ordering::Relaxed) { Self::Nomad } else { Self::Floe }
+    }
 
-/// Starts a section that has a heading only in Nomad's layout. Scripts written for floe may count its lines.
-pub(crate) fn nomad_title(text: &str) {
-    if is_nomad() { super::title(text) } else { super::line("") }
-}
+    pub(super) fn pick<T>(self, floe: T, nomad: T) -> T {
+        if self == Self::Nomad { nomad } else { floe }
+    }
 
-/// Whether Nomad's CLI would print a variable as JSON by default, which it does for a pipe or a file.
-pub(crate) fn is_piped_nomad() -> bool {
-    is_nomad() && !super::is_terminal()
-}
-
-/// Formats a table whose rows name their cells. `header` lists the columns to show, in order, separated by commas.
-pub(crate) fn table<const N: usize>(header: &str, rows: impl IntoIterator<Item = [(&'static str, String); N]>) -> String {
-    let names: Vec<&str> = header.split(',').map(str::trim).collect();
-    let select = |cells: [(&str, String); N]| -> Vec<String> {
-        let cell = |name: &&str| cells.iter().find(|(column, _)| column == name).map(|(_, value)| value.clone());
-        names.iter().map(|name| cell(name).expect("invariant: a row has a cell for each column of the header")).collect()
-    };
-    let mut lines: Vec<Vec<String>> = vec![names.iter().map(|name| bold(name)).collect()];
-    lines.extend(rows.into_iter().map(select));
-    columns(&lines)
+    /// Makes a request whose result only this layout shows. In the other layout it is not sent, so it cannot fail, warn or delay.
+    pub(crate) async fn fetch<T>(self, request: impl Future<Output = T>) -> Option<T> {
+        if self == Self::current() { Some(request.await) } else { None }
+    }
 }
 
 /// Formats a size as Nomad does: with a decimal only below 10 units.
@@ -73,12 +62,6 @@ pub(crate) fn mebibytes(amount: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_header_selects_and_orders_the_cells() {
-        let text = table("C, A", [[("A", "1".to_owned()), ("B", "2".to_owned()), ("C", "3".to_owned())]]);
-        assert_eq!(anstream::adapter::strip_str(&text).to_string(), "C  A\n3  1");
-    }
 
     #[test]
     fn sizes_have_one_decimal_below_ten() {

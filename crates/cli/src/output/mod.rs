@@ -1,17 +1,22 @@
-//! Terminal output: colours, tables, short IDs and one-line errors.
+//! Terminal output: views and their renderers, colours, short IDs and one-line errors.
 
 pub(crate) mod diff;
 mod escape;
 pub(crate) mod layout;
 mod progress;
 mod region;
-mod table;
+mod render;
 pub(crate) mod template;
+mod text;
+mod view;
 
 pub(crate) use escape::{for_terminal, one_line};
+pub(crate) use floe_os::unix_nanos as now_nanos;
+pub(crate) use layout::Layout;
 pub(crate) use progress::Progress;
 pub(crate) use region::{REGION, choose_region, in_region, region_flag};
-pub(crate) use table::{columns, pairs};
+pub(crate) use text::{Text, ToText, either, floe_only, maybe, nomad_only, optional, or_dash, when};
+pub(crate) use view::{Sink, View, pairs, row, table};
 
 use crate::args::Global;
 use escape::Style;
@@ -46,9 +51,22 @@ pub(crate) fn line(text: impl AsRef<str>) {
     }
 }
 
-/// Prints a stored value and a newline: escaped on a terminal, and unmodified otherwise.
-pub(crate) fn value(text: &str) {
-    if is_terminal() { line(text) } else { raw(format!("{text}\n").as_bytes()) }
+/// Prints a question, and reads whether the answer is yes.
+pub(crate) fn ask(question: &str) -> std::io::Result<bool> {
+    raw(format!("{question} [y/N] ").as_bytes());
+    read_yes()
+}
+
+/// Reads the answer to a question.
+pub(crate) fn read_yes() -> std::io::Result<bool> {
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}
+
+/// An error that scripts written for Nomad recognize by another text.
+pub(crate) fn either_error(floe: impl Into<anyhow::Error>, nomad: &str) -> anyhow::Error {
+    Layout::current().pick(floe.into(), anyhow::anyhow!("{nomad}"))
 }
 
 /// Prints bytes unmodified.
@@ -94,7 +112,7 @@ pub(crate) fn bold(text: &str) -> String {
 
 /// Prints a section title.
 pub(crate) fn title(text: &str) {
-    line(format!("\n{}", bold(&one_line(text))));
+    View::title(text).print();
 }
 
 /// Colours a status by its severity.
@@ -120,13 +138,28 @@ pub(crate) fn quote(word: &str) -> String {
 }
 
 /// Formats an ID: shortened, or in full if `verbose`.
-pub(crate) fn id(full: &str, verbose: bool) -> String {
-    if verbose { full.to_owned() } else { ids::short(full).to_owned() }
+pub(crate) fn id(full: &(impl ToString + ?Sized), verbose: bool) -> String {
+    if verbose { full.to_string() } else { ids::short(&full.to_string()).to_owned() }
 }
 
-/// Formats Unix nanoseconds as a timestamp in whole seconds, or `-` if unset.
+/// Unix nanoseconds as a timestamp in whole seconds, or a placeholder if unset.
+pub(crate) fn time(nanos: i64) -> Text {
+    if nanos <= 0 { either("-", "N/A") } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_text() }
+}
+
+/// Formats a [`time`] for use in a sentence.
 pub(crate) fn timestamp(nanos: i64) -> String {
-    if nanos <= 0 { layout::pick("-", "N/A").to_owned() } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_string() }
+    View::line(time(nanos)).into_lines().concat()
+}
+
+/// Formats the present age of a timestamp.
+pub(crate) fn age(nanos: i64) -> String {
+    ago(nanos, now_nanos())
+}
+
+/// An [`age`], which Nomad's layout replaces with the time if `verbose`.
+pub(crate) fn age_or_time(nanos: i64, verbose: bool) -> Text {
+    if verbose { either(age(nanos), time(nanos)) } else { age(nanos).to_text() }
 }
 
 /// Formats the age of a timestamp in its two largest non-zero units.
@@ -163,18 +196,9 @@ pub(crate) fn bytes(amount: u64) -> String {
     if unit == "B" { format!("{amount} B") } else { format!("{rest:.1} {unit}") }
 }
 
-/// The current time in Unix nanoseconds.
-pub(crate) fn now_nanos() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-}
-
 /// Prints data as JSON, or through the template of `-t`.
 pub(crate) fn json(data: &impl serde::Serialize) -> anyhow::Result<()> {
-    match template::render(data)? {
-        Some(text) => value(&text),
-        None => line(serde_json::to_string_pretty(data)?),
-    }
+    View::json(data)?.print();
     Ok(())
 }
 

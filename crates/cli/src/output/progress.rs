@@ -1,6 +1,6 @@
 //! Progress output: a spinner on a terminal, plain lines otherwise.
 
-use super::{GREEN, RED, for_terminal, is_terminal, one_line};
+use super::{GREEN, RED, View, for_terminal, is_terminal, one_line};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
     io::Write,
@@ -37,8 +37,18 @@ impl Progress {
 
     /// Prints a successful step with the elapsed time.
     pub(crate) fn done(&mut self, message: &str) {
+        self.println(&self.format_done(message));
+    }
+
+    /// The line that [`Self::done`] prints.
+    pub(crate) fn format_done(&self, message: &str) -> String {
         let seconds = self.started.elapsed().as_secs_f64();
-        self.println(&format!("{GREEN}✓{GREEN:#} {} {}", one_line(message.trim_end()), super::dim(&format!("({seconds:.1} s)"))));
+        format!("{GREEN}✓{GREEN:#} {} {}", one_line(message.trim_end()), super::dim(&format!("({seconds:.1} s)")))
+    }
+
+    /// Prints the view of one event above the spinner.
+    pub(crate) fn show(&mut self, view: View) {
+        view.into_lines().iter().for_each(|line| self.println(line));
     }
 
     /// Prints a failed step.

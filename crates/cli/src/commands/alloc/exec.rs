@@ -3,7 +3,7 @@
 use super::resolve::{self, Target};
 use crate::{
     args::{AllocExecArgs, Escape, JobActionArgs, SessionArgs},
-    output::{self, columns},
+    output::{row, table},
 };
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -51,10 +51,9 @@ pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Re
 pub(crate) async fn action(client: &ApiClient, args: &JobActionArgs) -> anyhow::Result<ExitCode> {
     let job = resolve::job(client, &args.job).await?;
     let Some(action) = &args.action else {
-        let mut rows = vec![["Action", "Task Group", "Task"].map(output::bold).to_vec()];
-        rows.extend(client.job_actions(&job).await?.into_iter().map(|a| vec![a.name, a.task_group_name, a.task_name]));
-        output::line(if rows.len() > 1 { columns(&rows) } else { format!("Job {job:?} has no actions") });
-        return Ok(ExitCode::SUCCESS);
+        let all =
+            table(["Action", "Task Group", "Task"], client.job_actions(&job).await?, |a| row![a.name, a.task_group_name, a.task_name]);
+        return Ok(all.or(format!("Job {job:?} has no actions")).print());
     };
     let terminal = wants_terminal(&args.talk)?;
     let mut query = vec![("action", action.clone()), ("tty", terminal.to_string())];

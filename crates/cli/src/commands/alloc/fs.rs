@@ -6,16 +6,15 @@ use super::{
 };
 use crate::{
     args::AllocFsArgs,
-    output::{self, columns},
+    output::{self, View, row, table},
 };
 use floe_api::{ApiClient, node::AllocFileInfo};
 use futures::StreamExt;
-use std::process::ExitCode;
 
 /// How much of a file's end is searched for lines at first.
 const FIRST_WINDOW_BYTES: u64 = 64 << 10;
 
-pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result<View> {
     let alloc = if args.job {
         resolve::newest_alloc(client, &resolve::job(client, &args.alloc).await?, None).await?
     } else {
@@ -24,21 +23,18 @@ pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result
     let id = alloc.id.as_str();
     let info = client.file_info(id, &args.path).await?;
     match (args.stat, info.is_dir) {
-        (true, _) => output::line(table(&[info], args.machine)),
-        (false, true) => output::line(table(&client.list_files(id, &args.path).await?, args.machine)),
-        (false, false) => print(client, id, args, info.size).await?,
+        (true, _) => Ok(listing(&[info], args.machine)),
+        (false, true) => Ok(listing(&client.list_files(id, &args.path).await?, args.machine)),
+        (false, false) => print(client, id, args, info.size).await.map(|()| View::default()),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn table(files: &[AllocFileInfo], raw_sizes: bool) -> String {
-    let mut rows = vec![["Mode", "Size", "Modified Time", "Name"].map(output::bold).to_vec()];
-    rows.extend(files.iter().map(|f| {
+fn listing(files: &[AllocFileInfo], raw_sizes: bool) -> View {
+    table(["Mode", "Size", "Modified Time", "Name"], files, |f| {
         let size = if raw_sizes { f.size.to_string() } else { output::bytes(f.size) };
         let slash = if f.is_dir && f.name != "/" { "/" } else { "" };
-        vec![f.file_mode.clone(), size, output::timestamp(f.mod_time.0), format!("{}{slash}", f.name)]
-    }));
-    columns(&rows)
+        row![f.file_mode, size, output::time(f.mod_time.0), format!("{}{slash}", f.name)]
+    })
 }
 
 async fn print(client: &ApiClient, id: &str, args: &AllocFsArgs, size: u64) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! The NixOS generation of each host, for `floe cluster diff`.
 
-use crate::output::{self, columns};
+use crate::output::{row, table};
 use floe_api::{ApiClient, nixos, types::ServerMembers};
 use floe_inventory::RunningCluster;
 use floe_model::StringMap;
@@ -39,13 +39,9 @@ pub(super) async fn read(
 }
 
 pub(super) fn show(generations: &[Generation]) {
-    if generations.is_empty() {
-        return;
-    }
-    let mut rows = vec![["Host", "Generation", "NixOS", "Reboot"].map(output::bold).to_vec()];
-    for host in generations {
+    let view = table(["Host", "Generation", "NixOS", "Reboot"], generations, |host| {
         let number = host.generation.map_or_else(|| "-".to_owned(), |number| number.to_string());
-        rows.push(vec![host.host.clone(), number, host.version.clone(), if host.reboot_required { "required" } else { "-" }.to_owned()]);
-    }
-    output::line(format!("\n{}", columns(&rows)));
+        row![host.host, number, host.version, if host.reboot_required { "required" } else { "-" }]
+    });
+    view.spaced().when(!generations.is_empty()).print();
 }

@@ -1,7 +1,7 @@
 //! Text and JSON output for inventories, diffs and plans.
 
 use super::{files::Inventory, generations::Generation};
-use crate::output::{self, columns};
+use crate::output::{self, row, table};
 use floe_inventory::{
     DeclaredCluster, Difference, Host, Plan, Step,
     diff::{NONE, REGION},
@@ -35,12 +35,10 @@ pub(super) fn validation(inventory: &Inventory) {
 
 fn summary(file: &str, declared: &DeclaredCluster) {
     output::line(output::bold(&format!("{file}: cluster {}", declared.cluster.name)));
-    let mut rows = vec![["Host", "Role", "Address", "Datacenter", "Pool", "Class"].map(output::bold).to_vec()];
-    rows.extend(declared.hosts.values().map(|h| {
-        let class = if h.class().is_empty() { NONE } else { h.class() };
-        [&h.name, &h.role.to_string(), &h.address, &h.datacenter, h.pool(), class].map(str::to_owned).to_vec()
-    }));
-    output::line(columns(&rows));
+    table(["Host", "Role", "Address", "Datacenter", "Pool", "Class"], declared.hosts.values(), |h| {
+        row![h.name, h.role, h.address, h.datacenter, h.pool(), if h.class().is_empty() { NONE } else { h.class() }]
+    })
+    .print();
     output::line(format!("\n{}", describe_tolerance(declared)));
     let peers: Vec<&str> = declared.cluster.peers().map(|(region, _)| region).collect();
     if !peers.is_empty() {
@@ -117,9 +115,7 @@ pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differ
     if differences.is_empty() {
         return output::line(format!("The cluster at {address} matches {file}: {}", describe_tolerance(declared)));
     }
-    let mut rows = vec![["Host", "What", "Declared", "Running"].map(output::bold).to_vec()];
-    rows.extend(differences.iter().map(|d| vec![d.host.clone(), d.what.clone(), d.declared.clone(), d.running.clone()]));
-    output::line(columns(&rows));
+    table(["Host", "What", "Declared", "Running"], differences, |d| row![d.host, d.what, d.declared, d.running]).print();
     let count = pluralize(differences.len(), "difference");
     // A plan has no steps for federation.
     let is_federation = declared.cluster.federation.is_some() && differences.iter().all(|d| d.host == NONE && d.what != REGION);

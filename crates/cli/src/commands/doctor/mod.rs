@@ -9,7 +9,7 @@ mod setup;
 
 use crate::{
     args::DoctorArgs,
-    output::{self, columns},
+    output::{self, View, row},
 };
 use floe_api::ApiClient;
 use serde::Serialize;
@@ -93,8 +93,7 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
 }
 
 fn show(checks: &[Check], advice: &[Advice]) {
-    let rows: Vec<_> = checks.iter().map(|check| vec![check.name.to_owned(), output::status(check.status), check.reason.clone()]).collect();
-    output::line(columns(&rows));
+    View::grid(Vec::new(), checks.iter().map(|check| row![check.name, output::status(check.status), check.reason])).print();
     for check in checks {
         for Finding { problem, fix } in &check.findings {
             output::line(format!("\n{}: {problem}\n  Fix: {fix}", output::bold(check.name)));

@@ -3,8 +3,8 @@
 use super::name::ImageName;
 use crate::{
     args::image::ImageListArgs,
-    commands::tenancy::add_namespace_column,
-    output::{self, REGION, columns},
+    commands::tenancy::namespace_column,
+    output::{self, REGION, View, or_dash, row, table},
 };
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, route::endpoint, uploads::UploadListStub};
@@ -23,28 +23,22 @@ fn short(digest: &str) -> String {
     digits(digest).chars().take(SHORT_DIGITS).collect()
 }
 
-pub(super) async fn list(client: &ApiClient, args: &ImageListArgs) -> anyhow::Result<()> {
+pub(super) async fn list(client: &ApiClient, args: &ImageListArgs) -> anyhow::Result<View> {
     let query = if args.all { Vec::new() } else { vec![("kind", "image".to_owned())] };
     let mut uploads = client.call(endpoint::Uploads, &query, &()).await?.value;
     uploads.sort_by_key(|upload| std::cmp::Reverse(upload.push_time));
     if args.json {
-        return output::json(&uploads);
+        return View::json(&uploads);
     }
-    let mut rows = vec![["Name", "Tag", "Digest", "Architecture", "Size", "Pushed", "Jobs"].map(output::bold).to_vec()];
-    let mut namespaces = Vec::new();
-    for upload in &uploads {
-        for (name, tag) in names(upload) {
-            let digest = if args.verbose { upload.digest.clone() } else { short(&upload.digest) };
-            let jobs = upload.jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-            let (size, age) = (output::bytes(upload.size), output::ago(upload.push_time.0, output::now_nanos()));
-            let or = |text: &str, default: &str| if text.is_empty() { default } else { text }.to_owned();
-            rows.push(vec![name, tag, digest, or(&upload.architecture, "any"), size, age, or(&jobs, "-")]);
-            namespaces.push(&upload.namespace);
-        }
-    }
-    add_namespace_column(client, &mut rows, namespaces.into_iter());
-    output::line(if uploads.is_empty() { "No images found".to_owned() } else { columns(&rows) });
-    Ok(())
+    let header = row!["Name", namespace_column(client), "Tag", "Digest", "Architecture", "Size", "Pushed", "Jobs"];
+    let tags = uploads.iter().flat_map(|upload| names(upload).into_iter().map(move |name| (upload, name)));
+    let view = table(header, tags, |(upload, (name, tag))| {
+        let digest = if args.verbose { upload.digest.clone() } else { short(&upload.digest) };
+        let architecture = if upload.architecture.is_empty() { "any" } else { &upload.architecture };
+        let jobs = or_dash(&upload.jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        row![name, upload.namespace, tag, digest, architecture, output::bytes(upload.size), output::age(upload.push_time.0), jobs]
+    });
+    Ok(view.or("No images found"))
 }
 
 /// The name and tag of each of an upload's rows.

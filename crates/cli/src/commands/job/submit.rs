@@ -6,11 +6,11 @@ use crate::{
     commands::{
         batch,
         deploy::Transfer,
-        monitor::{Monitor, Outcome},
+        monitor::{Monitor, Outcome, exit_code},
         multiregion,
         source::{self, Source},
     },
-    output::{self, Progress, layout},
+    output::{self, Progress, View, either, when},
 };
 use anyhow::{anyhow, ensure};
 use floe_api::{
@@ -19,9 +19,6 @@ use floe_api::{
 };
 use floe_model::Job;
 use std::process::ExitCode;
-
-/// Exit code when a submitted job fails to start.
-const EXIT_NOT_STARTED: u8 = 2;
 
 /// A registered job.
 struct Submitted<'a> {
@@ -61,19 +58,20 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
             _ => error,
         })?;
         source.new_warnings(&response.warnings).into_iter().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
-        if layout::is_nomad() && (args.detach || source.job.is_template()) {
-            progress.println("Job registration successful");
-        } else if !response.regions.is_empty() {
-            let regions: Vec<&str> = response.regions.iter().map(|registered| registered.region.as_str()).collect();
-            progress.done(&format!("job {:?} submitted to {}", source.job.id.as_str(), regions.join(", ")));
-        } else {
-            progress.done(&format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index));
-        }
-        if source.job.is_template() && (source.job.periodic.is_some() || !layout::is_nomad()) {
-            progress.println(&batch::launch_hint(&client, &source.job).await);
-        } else if args.detach && !response.eval_id.is_empty() {
-            progress.println(&format!("{}: {}", layout::pick("evaluation id", "Evaluation ID"), response.eval_id));
-        }
+        let regions: Vec<&str> = response.regions.iter().map(|registered| registered.region.as_str()).collect();
+        let done = progress.format_done(&match regions.as_slice() {
+            [] => format!("job {:?} submitted (job modify index {})", source.job.id.as_str(), response.job_modify_index),
+            _ => format!("job {:?} submitted to {}", source.job.id.as_str(), regions.join(", ")),
+        });
+        let is_followed = !args.detach && !source.job.is_template();
+        progress.show(View::line(either(&done, if is_followed { done.as_str() } else { "Job registration successful" })));
+        let eval = &response.eval_id;
+        let eval = when(args.detach && !eval.is_empty(), either(format!("evaluation id: {eval}"), format!("Evaluation ID: {eval}")));
+        progress.show(View::line(match source.job.periodic {
+            Some(_) => batch::launch_hint(&client, &source.job).await,
+            None if source.job.is_template() => either(batch::launch_hint(&client, &source.job).await, eval),
+            None => eval,
+        }));
         submitted.push(Submitted { client, job: &source.job, response });
     }
     if args.detach { Ok(ExitCode::SUCCESS) } else { follow_all(&submitted, args, &mut progress).await }
@@ -139,7 +137,7 @@ async fn follow_all(submitted: &[Submitted<'_>], args: &JobRunArgs, progress: &m
         let ids: Vec<String> = failed.iter().map(|job| format!("{:?}", job.id.as_str())).collect();
         progress.failed(&format!("{} of {} jobs did not start: {}", failed.len(), submitted.len(), ids.join(", ")));
     }
-    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
+    Ok(exit_code(failed.is_empty()))
 }
 
 async fn follow(submitted: &Submitted<'_>, args: &JobRunArgs, progress: &mut Progress) -> anyhow::Result<Outcome> {

@@ -2,7 +2,7 @@
 
 use crate::{
     args::{KeyringCommand, KeyringRotateArgs},
-    output::{self, REGION, columns},
+    output::{self, REGION, View, row, table, when},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -10,11 +10,10 @@ use floe_api::{
     types::{KeyringRotateResponse, RootKeyMeta},
 };
 use floe_model::Nanos;
-use std::process::ExitCode;
 
-pub(in crate::commands) async fn command(client: &ApiClient, command: &KeyringCommand) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) async fn command(client: &ApiClient, command: &KeyringCommand) -> anyhow::Result<View> {
     match command {
-        KeyringCommand::List { json, verbose } => list(client, *json, *verbose).await,
+        KeyringCommand::List { json, verbose } => View::json_or(*json, &keys(client).await?, |keys| list(keys, *verbose)),
         KeyringCommand::Rotate(args) => rotate(client, args).await,
         KeyringCommand::Remove { id, force } => remove(client, id, *force).await,
     }
@@ -24,41 +23,21 @@ async fn keys(client: &ApiClient) -> anyhow::Result<Vec<RootKeyMeta>> {
     Ok(client.get("/v1/operator/keyring/keys", &[]).await?.value)
 }
 
-async fn list(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<ExitCode> {
-    let keys = keys(client).await?;
-    if json {
-        output::json(&keys)?;
-    } else {
-        show(&keys, verbose);
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn show(keys: &[RootKeyMeta], verbose: bool) {
-    let mut header = vec!["Key", "State", "Create Time", "Publish Time"];
-    if verbose {
-        header.extend(["Encrypts", "Key-Encryption Keys"]);
-    }
+fn list(keys: &[RootKeyMeta], verbose: bool) -> View {
+    let [encrypts, keks] = ["Encrypts", "Key-Encryption Keys"].map(|title| when(verbose, title));
     // The column before it has several words, so scripts read that one to the end of the line.
     let shows_algorithm = verbose && keys.iter().any(|key| !matches!(key.signing_algorithm.as_str(), "" | "ES256"));
-    header.extend(shows_algorithm.then_some("Signs With"));
-    let mut rows = vec![header.into_iter().map(output::bold).collect::<Vec<_>>()];
-    for key in keys {
-        let published = if key.publish_time > 0 { output::timestamp(key.publish_time) } else { "<none>".to_owned() };
-        let mut row = vec![output::id(&key.key_id, verbose), key.state.clone(), output::timestamp(key.create_time), published];
-        if verbose {
-            row.extend([key.sealed.to_string(), key.wrapped_by.join(", ")]);
-        }
-        row.extend(shows_algorithm.then(|| key.signing_algorithm.clone()));
-        rows.push(row);
-    }
-    output::line(columns(&rows));
-    for key in keys.iter().filter(|key| !key.closed.is_empty()) {
-        output::warning(&format!("the queried server cannot decrypt {}: {}", output::id(&key.key_id, verbose), key.closed));
-    }
+    let view =
+        table(row!["Key", "State", "Create Time", "Publish Time", encrypts, keks, when(shows_algorithm, "Signs With")], keys, |key| {
+            let published = if key.publish_time > 0 { output::timestamp(key.publish_time) } else { "<none>".to_owned() };
+            let id = output::id(&key.key_id, verbose);
+            row![id, key.state, output::time(key.create_time), published, key.sealed, key.wrapped_by.join(", "), key.signing_algorithm]
+        });
+    let closed = keys.iter().filter(|key| !key.closed.is_empty());
+    view.warnings(closed.map(|key| format!("the queried server cannot decrypt {}: {}", output::id(&key.key_id, verbose), key.closed)))
 }
 
-async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<ExitCode> {
+async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<View> {
     let mut query = Vec::new();
     if args.full {
         query.push(("full", "true".to_owned()));
@@ -72,20 +51,16 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
     }
     query.extend(args.signing_algorithm.clone().map(|name| ("signing_algorithm", name)));
     let response: KeyringRotateResponse = client.put("/v1/operator/keyring/rotate", &query, &()).await?.value;
-    show(std::slice::from_ref(&response.key), args.verbose);
+    list(std::slice::from_ref(&response.key), args.verbose).print();
     // Older servers ignore the parameter.
     if let Some(name) = args.signing_algorithm.as_ref().filter(|name| **name != response.key.signing_algorithm) {
         bail!("the key was rotated, but the server does not support -signing-algorithm {name}: upgrade all servers, and rotate again");
     }
-    if args.full {
-        output::note(
-            "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)",
-        );
-    }
-    Ok(ExitCode::SUCCESS)
+    let hint = "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)";
+    Ok(View::default().note(when(args.full, hint)))
 }
 
-async fn remove(client: &ApiClient, id: &str, force: bool) -> anyhow::Result<ExitCode> {
+async fn remove(client: &ApiClient, id: &str, force: bool) -> anyhow::Result<View> {
     let keys = keys(client).await?;
     let found: Vec<&RootKeyMeta> = keys.iter().filter(|key| !id.is_empty() && key.key_id.starts_with(id)).collect();
     let key = match found.as_slice() {
@@ -95,6 +70,5 @@ async fn remove(client: &ApiClient, id: &str, force: bool) -> anyhow::Result<Exi
     };
     let query: &[(&str, String)] = if force { &[("force", "true".to_owned())] } else { &[] };
     client.delete(&format!("/v1/operator/keyring/key/{}", key.key_id), query).await?;
-    output::line(format!("Removed encryption key {}", key.key_id));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Removed encryption key {}", key.key_id)))
 }

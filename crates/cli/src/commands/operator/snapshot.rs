@@ -3,7 +3,7 @@
 use crate::{
     args::SnapshotSaveArgs,
     files::{read_bounded, write_atomic},
-    output::{self, columns, pairs},
+    output::{self, View, pairs, row, table},
 };
 use anyhow::{Context, bail};
 use floe_api::ApiClient;
@@ -21,7 +21,7 @@ use std::{
 };
 
 /// Saves a snapshot. The file appears only once it is complete, verified and on disk.
-pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<View> {
     let path = args.file.clone().unwrap_or_else(default_name);
     check_overwrite(&path, args.overwrite)?;
     let mut chunks = Box::pin(client.save_snapshot().await?);
@@ -35,8 +35,7 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
     let m = archive::verify_for_transfer(&bytes).context("the agent sent an invalid snapshot")?;
     let bytes = archive::envelope::content(&bytes)?;
     write_atomic(&path, bytes, args.overwrite)?;
-    output::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest)))
 }
 
 /// A timestamped file name in the current directory.
@@ -83,49 +82,41 @@ pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force:
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a snapshot's metadata, tables and root keys.
-pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<ExitCode> {
+/// A snapshot's metadata, tables and root keys.
+pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<View> {
     let (archive, bytes) = read(path)?;
     let sizes = archive.state.sizes();
     if json {
-        output::json(&as_json(&archive, bytes, &sizes))?;
-        return Ok(ExitCode::SUCCESS);
+        return View::json(&as_json(&archive, bytes, &sizes));
     }
     let m = &archive.metadata;
-    let fields = [
-        ("Cluster ID", m.cluster_id.clone()),
-        ("Created", output::timestamp(m.created.0)),
-        ("Index", m.index.to_string()),
-        ("Term", m.term.to_string()),
-        ("Version", m.floe_version.clone()),
-        ("Cluster Version", m.cluster_version.to_string()),
-        ("Redacted", m.redacted.to_string()),
+    let fields = pairs![
+        ("Cluster ID", m.cluster_id),
+        ("Created", output::time(m.created.0)),
+        ("Index", m.index),
+        ("Term", m.term),
+        ("Version", m.floe_version),
+        ("Cluster Version", m.cluster_version),
+        ("Redacted", m.redacted),
         ("Size", format!("{bytes} bytes ({} before compression)", m.body_bytes)),
         ("Servers", m.servers.join(", ")),
-        ("Content", m.digest.to_string()),
-        ("File", archive.file_digest.clone()),
+        ("Content", m.digest),
+        ("File", archive.file_digest),
     ];
-    output::line(pairs(&fields));
-    let mut rows = vec![["Table", "Rows", "Bytes"].map(output::bold).to_vec()];
-    rows.extend(sizes.iter().map(|t| vec![t.name.to_owned(), t.rows.to_string(), t.bytes.to_string()]));
-    output::line(format!("\n{}", columns(&rows)));
-    show_keys(&archive);
-    Ok(ExitCode::SUCCESS)
+    let tables = table(["Table", "Rows", "Bytes"], &sizes, |t| row![t.name, t.rows, t.bytes]);
+    Ok(fields.then(tables.spaced()).then(root_keys(&archive)))
 }
 
-/// Prints the root keys needed to recover from the snapshot, if any.
-fn show_keys(archive: &Archive) {
+/// The root keys needed to recover from the snapshot, if any.
+fn root_keys(archive: &Archive) -> View {
     let state = &archive.state;
-    let mut rows = vec![["Root Key", "State", "Encrypts", "Decryptable with"].map(output::bold).to_vec()];
-    rows.extend(state.root_keys().map(|key| {
+    let view = table(["Root Key", "State", "Encrypts", "Decryptable with"], state.root_keys(), |key| {
         let ca_count = state.encrypted_cas().filter(|a| a.key.key == key.id).count();
         let encrypts = if ca_count > 0 { "the CA key" } else { "nothing" };
         let keks = key.wraps.iter().map(|wrap| wrap.kek.as_str()).collect::<Vec<_>>();
-        vec![key.id.to_string(), key.state.name().to_owned(), encrypts.to_owned(), keks.join(", ")]
-    }));
-    if rows.len() > 1 {
-        output::line(format!("\n{}", columns(&rows)));
-    }
+        row![key.id, key.state.name(), encrypts, keks.join(", ")]
+    });
+    view.spaced().when(state.root_keys().next().is_some())
 }
 
 fn root_key(key: &WrappedKey) -> serde_json::Value {
@@ -156,7 +147,7 @@ fn as_json(archive: &Archive, bytes: usize, sizes: &[TableSize]) -> serde_json::
 }
 
 /// Verifies a snapshot's integrity.
-pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<View> {
     let (archive, bytes) = read(path)?;
     let m = &archive.metadata;
     if !archive.has_same_digest() {
@@ -171,17 +162,15 @@ pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<ExitCode> {
         output::warning("it is redacted: suitable for inspection, not for restoring");
     }
     let rows: u64 = m.counts.values().sum();
-    output::line(format!("{} is intact: index {}, {rows} rows, {bytes} bytes, content {}", path.display(), m.index, m.digest));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("{} is intact: index {}, {rows} rows, {bytes} bytes, content {}", path.display(), m.index, m.digest)))
 }
 
 /// Writes a copy of a snapshot without possible secrets.
-pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> anyhow::Result<View> {
     check_overwrite(copy, overwrite)?;
     let (archive, _) = read(path)?;
     let origin = Origin { redacted: true, ..archive.metadata.origin() };
     let bytes = archive::encode(&archive.state.redacted()?, origin)?;
     write_atomic(copy, &bytes, overwrite)?;
-    output::line(format!("Redacted copy written to {}: {} bytes", copy.display(), bytes.len()));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Redacted copy written to {}: {} bytes", copy.display(), bytes.len())))
 }

@@ -1,23 +1,19 @@
 //! `floe deployment`.
 
-use super::{EXIT_NOT_STARTED, follow, json, table};
+use super::follow;
 use crate::{
     args::rollout::{DeploymentCommand, DeploymentTarget, FollowArgs, OutputArgs},
-    commands::{multiregion, resolve},
-    output::{self, columns, layout, pairs},
+    commands::{monitor::exit_code, multiregion, resolve},
+    output::{self, ToText, View, either, pairs, row, table, when},
 };
 use floe_api::{
     ApiClient,
     route::endpoint,
     types::{DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest},
 };
-use floe_model::{
-    Deployment, Nanos,
-    deployment::{DeploymentState, DeploymentStatus},
-};
-use std::process::ExitCode;
+use floe_model::{Deployment, Nanos, deployment::DeploymentStatus};
 
-pub(crate) async fn command(client: &ApiClient, command: &DeploymentCommand) -> anyhow::Result<ExitCode> {
+pub(crate) async fn command(client: &ApiClient, command: &DeploymentCommand) -> anyhow::Result<View> {
     match command {
         DeploymentCommand::List { filter, show } => list_all(client, filter.clone(), *show).await,
         DeploymentCommand::Status { deployment: None, show, .. } => list_all(client, None, *show).await,
@@ -51,39 +47,34 @@ async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Deployment> {
 }
 
 fn report(deployment: &Deployment, action: &str, verbose: bool) {
-    output::line(format!("Deployment {} {action}", output::id(deployment.id.as_str(), verbose)));
+    output::line(format!("Deployment {} {action}", output::id(&deployment.id, verbose)));
 }
 
-pub(super) async fn promote(
-    client: &ApiClient,
-    deployment: &Deployment,
-    groups: &[String],
-    options: FollowArgs,
-) -> anyhow::Result<ExitCode> {
+pub(super) async fn promote(client: &ApiClient, deployment: &Deployment, groups: &[String], options: FollowArgs) -> anyhow::Result<View> {
     let request = DeploymentPromoteRequest { deployment_id: deployment.id.clone(), all: groups.is_empty(), groups: groups.to_vec() };
     let response = client.call(endpoint::PromoteDeployment(deployment.id.to_string()), &[], &request).await?.value;
     report(deployment, "promoted", options.verbose);
     follow(client, deployment.job_id.as_str(), &response.eval_id, options).await
 }
 
-async fn fail(client: &ApiClient, target: &DeploymentTarget) -> anyhow::Result<ExitCode> {
+async fn fail(client: &ApiClient, target: &DeploymentTarget) -> anyhow::Result<View> {
     let deployment = find(client, &target.deployment).await?;
     let response = client.call(endpoint::FailDeployment(deployment.id.to_string()), &[], &()).await?.value;
     report(&deployment, "failed", target.follow.verbose);
-    let Some(version) = response.reverted_job_version else { return Ok(ExitCode::SUCCESS) };
+    let Some(version) = response.reverted_job_version else { return Ok(View::default()) };
     output::line(format!("Rolling back to job version {version}"));
     follow(client, deployment.job_id.as_str(), &response.eval_id, target.follow).await
 }
 
-async fn set_paused(client: &ApiClient, target: &DeploymentTarget, pause: bool) -> anyhow::Result<ExitCode> {
+async fn set_paused(client: &ApiClient, target: &DeploymentTarget, pause: bool) -> anyhow::Result<View> {
     let deployment = find(client, &target.deployment).await?;
     let request = DeploymentPauseRequest { deployment_id: deployment.id.clone(), pause };
     let response = client.call(endpoint::PauseDeployment(deployment.id.to_string()), &[], &request).await?.value;
     report(&deployment, if pause { "paused" } else { "resumed" }, target.follow.verbose);
-    if pause { Ok(ExitCode::SUCCESS) } else { follow(client, deployment.job_id.as_str(), &response.eval_id, target.follow).await }
+    if pause { Ok(View::default()) } else { follow(client, deployment.job_id.as_str(), &response.eval_id, target.follow).await }
 }
 
-async fn set_health(client: &ApiClient, prefix: &str, healthy: &[String], unhealthy: &[String]) -> anyhow::Result<ExitCode> {
+async fn set_health(client: &ApiClient, prefix: &str, healthy: &[String], unhealthy: &[String]) -> anyhow::Result<View> {
     let deployment = find(client, prefix).await?;
     let mut request = DeploymentAllocHealthRequest::default();
     for (prefixes, ids) in [(healthy, &mut request.healthy), (unhealthy, &mut request.unhealthy)] {
@@ -95,95 +86,66 @@ async fn set_health(client: &ApiClient, prefix: &str, healthy: &[String], unheal
     status(&find(client, deployment.id.as_str()).await?, OutputArgs { json: false, verbose: false })
 }
 
-async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: OutputArgs) -> anyhow::Result<ExitCode> {
+async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: OutputArgs) -> anyhow::Result<View> {
     let mut deployment = find(client, prefix).await?;
-    status_with_regions(client, &deployment, show).await?;
+    status_with_regions(client, &deployment, show).await?.print();
     while deployment.is_active() {
         let query = [("index", deployment.modify_index.to_string()), ("wait", wait.to_string())];
         let latest = client.call(endpoint::Deployment(deployment.id.to_string()), &query, &()).await?.value;
         if latest != deployment {
             output::line("");
-            status_with_regions(client, &latest, show).await?;
+            status_with_regions(client, &latest, show).await?.print();
         }
         deployment = latest;
     }
-    Ok(if deployment.status == DeploymentStatus::Successful { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
+    Ok(View::default().exit(exit_code(deployment.status == DeploymentStatus::Successful)))
 }
 
-async fn list_all(client: &ApiClient, filter: Option<String>, show: OutputArgs) -> anyhow::Result<ExitCode> {
+async fn list_all(client: &ApiClient, filter: Option<String>, show: OutputArgs) -> anyhow::Result<View> {
     let query = [("filter", filter.unwrap_or_default()), ("reverse", "true".to_owned())];
     list(&client.call(endpoint::Deployments, &query, &()).await?.value, show)
 }
 
-pub(super) fn list(deployments: &[Deployment], show: OutputArgs) -> anyhow::Result<ExitCode> {
-    if show.json {
-        return json(&deployments);
-    }
-    let row = |d: &Deployment| {
-        let (id, status) = (output::id(d.id.as_str(), show.verbose), output::status(d.status.as_str()));
-        [id, d.job_id.to_string(), d.job_version.to_string(), status, d.status_description.clone()]
-    };
-    if deployments.is_empty() {
-        output::line("No deployments found");
-    } else {
-        table(["ID", "Job ID", "Job Version", "Status", "Description"], deployments.iter().map(row));
-    }
-    Ok(ExitCode::SUCCESS)
+pub(super) fn list(deployments: &[Deployment], show: OutputArgs) -> anyhow::Result<View> {
+    View::json_or(show.json, &deployments, |all| {
+        table(["ID", "Job ID", "Job Version", "Status", "Description"], *all, |d| {
+            row![output::id(&d.id, show.verbose), d.job_id, d.job_version, output::status(d.status.as_str()), d.status_description]
+        })
+        .or("No deployments found")
+    })
 }
 
-async fn status_with_regions(client: &ApiClient, deployment: &Deployment, show: OutputArgs) -> anyhow::Result<ExitCode> {
-    let code = status(deployment, show)?;
-    if !show.json {
-        multiregion::show_deployment(client, deployment, show.verbose).await?;
-    }
-    Ok(code)
+async fn status_with_regions(client: &ApiClient, deployment: &Deployment, show: OutputArgs) -> anyhow::Result<View> {
+    status(deployment, show)?.print();
+    Ok(if show.json { View::default() } else { multiregion::deployment_regions(client, deployment, show.verbose).await? })
 }
 
-pub(super) fn status(deployment: &Deployment, show: OutputArgs) -> anyhow::Result<ExitCode> {
-    if show.json {
-        return json(deployment);
-    }
-    output::line(describe(deployment, show.verbose));
-    show_groups(deployment);
-    Ok(ExitCode::SUCCESS)
+pub(super) fn status(deployment: &Deployment, show: OutputArgs) -> anyhow::Result<View> {
+    View::json_or(show.json, deployment, |deployment| describe(deployment, show.verbose).then(groups(deployment)))
 }
 
-/// Formats a deployment's keys.
-pub(crate) fn describe(deployment: &Deployment, verbose: bool) -> String {
-    pairs(&[
-        ("ID", output::id(deployment.id.as_str(), verbose)),
-        ("Job ID", deployment.job_id.to_string()),
-        ("Job Version", deployment.job_version.to_string()),
+/// A deployment's keys.
+pub(crate) fn describe(deployment: &Deployment, verbose: bool) -> View {
+    pairs![
+        ("ID", output::id(&deployment.id, verbose)),
+        ("Job ID", deployment.job_id),
+        ("Job Version", deployment.job_version),
         ("Status", output::status(deployment.status.as_str())),
-        ("Description", deployment.status_description.clone()),
-    ])
+        ("Description", deployment.status_description),
+    ]
 }
 
-/// Prints each group's progress. Columns for canaries and rollbacks appear only if a group uses them.
-pub(crate) fn show_groups(deployment: &Deployment) {
+/// Each group's progress. Columns for canaries and rollbacks appear only if a group uses them.
+pub(crate) fn groups(deployment: &Deployment) -> View {
     let groups = &deployment.task_groups;
-    if deployment.is_multiregion && groups.is_empty() {
-        return;
-    }
-    let (reverts, canaries) = (groups.values().any(|g| g.auto_revert), groups.values().any(|g| g.desired_canaries > 0));
-    let unset = layout::pick("-", "N/A");
-    let cells = |name: &str, g: &DeploymentState| {
-        let deadline = if g.require_progress_by.is_never() { unset.to_owned() } else { output::timestamp(g.require_progress_by.0) };
-        let all = [
-            Some(("Task Group", name.to_owned())),
-            reverts.then(|| ("Auto Revert", g.auto_revert.to_string())),
-            canaries.then(|| ("Promoted", if g.desired_canaries > 0 { g.promoted.to_string() } else { unset.to_owned() })),
-            Some(("Desired", g.desired_total.to_string())),
-            canaries.then(|| ("Canaries", g.desired_canaries.to_string())),
-            Some(("Placed", g.placed_allocs.to_string())),
-            Some(("Healthy", g.healthy_allocs.to_string())),
-            Some(("Unhealthy", g.unhealthy_allocs.to_string())),
-            Some(("Progress Deadline", deadline)),
-        ];
-        all.into_iter().flatten()
-    };
-    let mut rows: Vec<Vec<String>> = vec![cells("", &DeploymentState::default()).map(|(title, _)| output::bold(title)).collect()];
-    rows.extend(groups.iter().map(|(name, group)| cells(name, group).map(|(_, value)| value).collect::<Vec<_>>()));
-    layout::nomad_title("Deployed");
-    output::line(columns(&rows));
+    let reverts = when(groups.values().any(|g| g.auto_revert), "Auto Revert");
+    let [promoted, canaries] = ["Promoted", "Canaries"].map(|title| when(groups.values().any(|g| g.desired_canaries > 0), title));
+    let header = row!["Task Group", reverts, promoted, "Desired", canaries, "Placed", "Healthy", "Unhealthy", "Progress Deadline"];
+    let view = table(header, groups, |(name, g)| {
+        let promoted = if g.desired_canaries > 0 { g.promoted.to_text() } else { either("-", "N/A") };
+        let (canaries, deadline) = (g.desired_canaries, output::time(g.require_progress_by.0));
+        row![name, g.auto_revert, promoted, g.desired_total, canaries, g.placed_allocs, g.healthy_allocs, g.unhealthy_allocs, deadline]
+    });
+    // Scripts written for floe may count lines, so they get no title.
+    View::either(View::line(""), View::title("Deployed")).then(view).when(!deployment.is_multiregion || !groups.is_empty())
 }

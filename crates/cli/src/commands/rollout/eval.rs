@@ -1,16 +1,15 @@
 //! `floe eval`.
 
-use super::{confirm, follow, json};
+use super::{confirm, follow};
 use crate::{
     args::rollout::{EvalCommand, EvalListArgs, FollowArgs, OutputArgs},
-    commands::resolve,
-    output::{self, layout, pairs},
+    commands::{job, reasons, resolve},
+    output::{self, View, either, maybe, nomad_only, optional, pairs, row, table, when},
 };
 use floe_api::{ApiClient, route::endpoint, types::EvalDeleteRequest};
 use floe_model::Evaluation;
-use std::process::ExitCode;
 
-pub(crate) async fn command(client: &ApiClient, command: &EvalCommand) -> anyhow::Result<ExitCode> {
+pub(crate) async fn command(client: &ApiClient, command: &EvalCommand) -> anyhow::Result<View> {
     match command {
         EvalCommand::List(args) => list(client, args).await,
         EvalCommand::Status { eval, monitor: false, show } => status(client, &find(client, eval).await?, *show).await,
@@ -31,7 +30,7 @@ async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Evaluation> {
     Ok(eval)
 }
 
-async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCode> {
+async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<View> {
     let query = [
         ("reverse", Some("true".to_owned())),
         ("job", args.job.clone()),
@@ -44,91 +43,64 @@ async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCod
     let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let mut evals = client.call(endpoint::Evaluations, &query, &()).await?.value;
     let next = if args.per_page.is_some_and(|size| evals.len() > usize::from(size)) { evals.pop() } else { None };
-    let row = |e: &Evaluation| {
-        [
-            ("ID", output::id(e.id.as_str(), args.show.verbose)),
-            ("Priority", e.priority.to_string()),
-            ("Triggered By", e.triggered_by.to_string()),
-            ("Job ID", e.job_id.to_string()),
-            ("Namespace", e.namespace.to_string()),
-            ("Node ID", output::id(e.node_id.as_str(), args.show.verbose)),
-            ("Status", output::status(e.status.as_str())),
-            ("Placement Failures", (!e.failed_tg_allocs.is_empty()).to_string()),
-        ]
-    };
-    if args.show.json {
-        output::json(&evals)?;
-    } else if evals.is_empty() {
-        output::line(layout::pick("No evaluations found", "No evals found"));
-    } else {
-        let header = format!("ID, Priority, Triggered By, Job ID, Namespace, {}Status, Placement Failures", layout::pick("", "Node ID, "));
-        output::line(layout::table(&header, evals.iter().map(row)));
-    }
-    if let Some(next) = next {
-        output::note(&format!("For the next page, add -page-token {}.{}", next.create_index, next.id));
-    }
-    Ok(ExitCode::SUCCESS)
+    let view = View::json_or(args.show.json, &evals, |evals| {
+        let header = row!["ID", "Priority", "Triggered By", "Job ID", "Namespace", nomad_only("Node ID"), "Status", "Placement Failures"];
+        table(header, evals, |e| {
+            let (id, node) = (output::id(&e.id, args.show.verbose), output::id(&e.node_id, args.show.verbose));
+            let status = output::status(e.status.as_str());
+            row![id, e.priority, e.triggered_by, e.job_id, e.namespace, node, status, !e.failed_tg_allocs.is_empty()]
+        })
+        .or(either("No evaluations found", "No evals found"))
+    })?;
+    Ok(view.note(maybe(next.map(|next| format!("For the next page, add -page-token {}.{}", next.create_index, next.id)))))
 }
 
-async fn status(client: &ApiClient, eval: &Evaluation, show: OutputArgs) -> anyhow::Result<ExitCode> {
+async fn status(client: &ApiClient, eval: &Evaluation, show: OutputArgs) -> anyhow::Result<View> {
     if show.json {
-        return json(eval);
+        return View::json(eval);
     }
     let id = |id: &str| output::id(id, show.verbose);
-    let time = |nanos| if layout::is_nomad() && !show.verbose { output::ago(nanos, output::now_nanos()) } else { output::timestamp(nanos) };
-    let only_nomad = |value: String| layout::pick(String::new(), value);
-    let description =
-        if eval.status_description.is_empty() { only_nomad(eval.status.to_string()) } else { eval.status_description.clone() };
-    let mut rows = vec![
+    let link = |eval: &str| either(optional(id(eval)), id(eval));
+    let time = |nanos| either(output::time(nanos), output::age_or_time(nanos, show.verbose));
+    let description = if eval.status_description.is_empty() { nomad_only(eval.status) } else { optional(&eval.status_description) };
+    let keys = pairs![
         ("ID", id(eval.id.as_str())),
         ("Create Time", time(eval.create_time)),
-        ("Modify Time", only_nomad(time(eval.modify_time))),
+        (nomad_only("Modify Time"), time(eval.modify_time)),
         ("Status", output::status(eval.status.as_str())),
-        (layout::pick("Description", "Status Description"), description),
-        ("Type", eval.job_type.to_string()),
-        (layout::pick("Triggered By", "TriggeredBy"), eval.triggered_by.to_string()),
-        ("Job ID", eval.job_id.to_string()),
-        ("Namespace", eval.namespace.to_string()),
-        ("Priority", eval.priority.to_string()),
-        ("Placement Failures", only_nomad((!eval.failed_tg_allocs.is_empty()).to_string())),
-        ("Node ID", id(eval.node_id.as_str())),
-        ("Deployment ID", id(eval.deployment_id.as_str())),
-        ("Previous Eval", id(eval.previous_eval.as_str())),
-        ("Next Eval", id(eval.next_eval.as_str())),
-        ("Blocked Eval", id(eval.blocked_eval.as_str())),
+        (either("Description", "Status Description"), description),
+        ("Type", optional(eval.job_type)),
+        (either("Triggered By", "TriggeredBy"), optional(eval.triggered_by)),
+        ("Job ID", optional(&eval.job_id)),
+        ("Namespace", optional(&eval.namespace)),
+        ("Priority", eval.priority),
+        (nomad_only("Placement Failures"), !eval.failed_tg_allocs.is_empty()),
+        ("Node ID", optional(id(eval.node_id.as_str()))),
+        ("Deployment ID", optional(id(eval.deployment_id.as_str()))),
+        ("Previous Eval", link(eval.previous_eval.as_str())),
+        ("Next Eval", link(eval.next_eval.as_str())),
+        ("Blocked Eval", link(eval.blocked_eval.as_str())),
+        ("Wait Until", when(!eval.wait_until.is_never(), output::time(eval.wait_until.0)))
     ];
-    rows.extend((!eval.wait_until.is_never()).then(|| ("Wait Until", output::timestamp(eval.wait_until.0))));
-    rows.retain(|(key, value)| !value.is_empty() || (layout::is_nomad() && key.ends_with(" Eval")));
-    output::line(pairs(&rows));
-    if layout::is_nomad() && !eval.failed_tg_allocs.is_empty() {
-        output::title("Failed Placements");
-    }
-    for (group, metric) in &eval.failed_tg_allocs {
-        if layout::is_nomad() {
-            let plural = if metric.coalesced_failures > 0 { "s" } else { "" };
-            output::line(format!("Task Group {group:?} (failed to place {} allocation{plural}):", metric.coalesced_failures + 1));
-        } else {
-            output::title(&format!("Placement Failure of Task Group {group:?}"));
-        }
-        floe_scheduler::explain(metric, group).iter().for_each(output::line);
-    }
-    output::title(layout::pick("Allocations", "Placed Allocations"));
+    let failures = eval.failed_tg_allocs.iter().map(|(group, metric)| {
+        let title = View::title(format!("Placement Failure of Task Group {group:?}"));
+        View::either(title, View::line(reasons::nomad_unplaced(metric, group))).then(reasons::unplaced(metric, group, ""))
+    });
+    let failures = failures.collect::<View>().titled_if_any(nomad_only("Failed Placements"));
+    keys.then(failures).then(View::title(either("Allocations", "Placed Allocations"))).print();
     let allocs = client.call(endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
-    crate::commands::job::show_allocations(allocs, show.verbose);
-    Ok(ExitCode::SUCCESS)
+    Ok(job::allocation_table(&allocs, show.verbose))
 }
 
-async fn delete(client: &ApiClient, prefix: Option<&str>, filter: String, yes: bool) -> anyhow::Result<ExitCode> {
+async fn delete(client: &ApiClient, prefix: Option<&str>, filter: String, yes: bool) -> anyhow::Result<View> {
     let mut request = EvalDeleteRequest { eval_ids: Vec::new(), filter };
     if let Some(prefix) = prefix {
         request.eval_ids.push(find(client, prefix).await?.id);
     } else if !yes {
         let count = client.call(endpoint::CountEvaluations, &[("filter", request.filter.clone())], &()).await?.value.count;
         if !confirm(&format!("Delete up to {count} evaluations?"))? {
-            output::line("Cancelled");
-            return Ok(ExitCode::SUCCESS);
+            return Ok(View::line("Cancelled"));
         }
     }
-    output::line(format!("Evaluations deleted: {}", client.call(endpoint::DeleteEvaluations, &[], &request).await?.value.count));
-    Ok(ExitCode::SUCCESS)
+    Ok(View::line(format!("Evaluations deleted: {}", client.call(endpoint::DeleteEvaluations, &[], &request).await?.value.count)))
 }

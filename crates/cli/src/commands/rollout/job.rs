@@ -1,10 +1,10 @@
 //! `floe job revert`, `start`, `promote`, `tag`, `allocs`, `deployments` and `eval`, and the dependencies in `job status`.
 
-use super::{deployment, follow, json, restart, table};
+use super::{deployment, follow, restart};
 use crate::{
     args::rollout::{JobListing, JobRolloutCommand, JobTarget, TagCommand},
     commands::resolve,
-    output::{self, REGION},
+    output::{self, REGION, View, row, table},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
@@ -13,13 +13,12 @@ use floe_api::{
     types::{EvalOptions, JobEvaluateRequest, JobRegisterRequest, JobRevertRequest, TagVersionRequest},
 };
 use floe_model::{Job, dependency::DependencyStatus, job::JobSubmission};
-use std::process::ExitCode;
 
-pub(crate) async fn command(client: &ApiClient, command: &JobRolloutCommand) -> anyhow::Result<ExitCode> {
+pub(crate) async fn command(client: &ApiClient, command: &JobRolloutCommand) -> anyhow::Result<View> {
     match command {
         JobRolloutCommand::Revert { target, to } => revert(client, target, to).await,
         JobRolloutCommand::Start(target) => start(client, target).await,
-        JobRolloutCommand::Restart(args) => restart::command(client, args).await,
+        JobRolloutCommand::Restart(args) => Ok(View::default().exit(restart::command(client, args).await?)),
         JobRolloutCommand::Tag(command) => tag(client, command).await,
         JobRolloutCommand::Allocs(listing) => allocs(client, listing).await,
         JobRolloutCommand::Promote { target, group } => {
@@ -32,7 +31,7 @@ pub(crate) async fn command(client: &ApiClient, command: &JobRolloutCommand) -> 
             let all = client.call(endpoint::JobDeployments(id), &[("all", listing.all.to_string())], &()).await?.value;
             match all.first().filter(|_| *latest) {
                 Some(newest) => deployment::status(newest, listing.show),
-                None if *latest && listing.show.json => json(&()),
+                None if *latest && listing.show.json => View::json(&()),
                 None => deployment::list(&all, listing.show),
             }
         }
@@ -46,7 +45,7 @@ pub(crate) async fn command(client: &ApiClient, command: &JobRolloutCommand) -> 
     }
 }
 
-async fn revert(client: &ApiClient, target: &JobTarget, to: &str) -> anyhow::Result<ExitCode> {
+async fn revert(client: &ApiClient, target: &JobTarget, to: &str) -> anyhow::Result<View> {
     let id = resolve::job(client, &target.job).await?;
     let versions = client.job_versions(&id, false).await?.versions;
     let numbered = versions.iter().find(|job| job.version.to_string() == to);
@@ -60,7 +59,7 @@ async fn revert(client: &ApiClient, target: &JobTarget, to: &str) -> anyhow::Res
     follow(client, &id, &response.eval_id, target.follow).await
 }
 
-async fn start(client: &ApiClient, target: &JobTarget) -> anyhow::Result<ExitCode> {
+async fn start(client: &ApiClient, target: &JobTarget) -> anyhow::Result<View> {
     let id = resolve::job(client, &target.job).await?;
     let job = client.job(&id).await?;
     ensure!(job.stop, "job {id:?} is not stopped");
@@ -82,7 +81,7 @@ async fn start(client: &ApiClient, target: &JobTarget) -> anyhow::Result<ExitCod
     follow(client, &id, &response.eval_id, target.follow).await
 }
 
-async fn tag(client: &ApiClient, command: &TagCommand) -> anyhow::Result<ExitCode> {
+async fn tag(client: &ApiClient, command: &TagCommand) -> anyhow::Result<View> {
     let (TagCommand::Apply { job, name, .. } | TagCommand::Unset { job, name }) = command;
     ensure!(!name.is_empty(), "the tag name is empty");
     let id = resolve::job(client, job).await?;
@@ -90,22 +89,17 @@ async fn tag(client: &ApiClient, command: &TagCommand) -> anyhow::Result<ExitCod
         let request =
             TagVersionRequest { version: *version, latest: version.is_none(), description: description.clone().unwrap_or_default() };
         client.call(endpoint::TagJobVersion(id.clone(), name.clone()), &[], &request).await?;
-        output::line(format!("Tag {name:?} applied to job {id:?}"));
+        Ok(View::line(format!("Tag {name:?} applied to job {id:?}")))
     } else {
         client.call(endpoint::UntagJobVersion(id.clone(), name.clone()), &[], &()).await?;
-        output::line(format!("Tag {name:?} removed from job {id:?}"));
+        Ok(View::line(format!("Tag {name:?} removed from job {id:?}")))
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn allocs(client: &ApiClient, args: &JobListing) -> anyhow::Result<ExitCode> {
+async fn allocs(client: &ApiClient, args: &JobListing) -> anyhow::Result<View> {
     let id = resolve::job(client, &args.job).await?;
     let allocs = client.call(endpoint::JobAllocations(id), &[("all", args.all.to_string())], &()).await?.value;
-    if args.show.json {
-        return json(&allocs);
-    }
-    crate::commands::job::show_allocations(allocs, args.show.verbose);
-    Ok(ExitCode::SUCCESS)
+    View::json_or(args.show.json, &allocs, |allocs| crate::commands::job::allocation_table(allocs, args.show.verbose))
 }
 
 /// Fetches the status of a job's dependencies. Skips the request if the job has none, because older servers would refuse it.
@@ -116,19 +110,14 @@ pub(crate) async fn dependencies(client: &ApiClient, job: &Job) -> anyhow::Resul
     Ok(client.call(endpoint::JobDependencies(job.id.to_string()), &[], &()).await?.value)
 }
 
-pub(crate) async fn show_dependencies(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
-    let all = dependencies(client, job).await?;
-    let row = |d: &DependencyStatus| {
+pub(crate) async fn dependency_table(client: &ApiClient, job: &Job) -> anyhow::Result<View> {
+    let view = table(["Task Group", "Depends On", "Condition", "Status"], dependencies(client, job).await?, |d| {
         let status = match (d.met, d.blocking && job.status != floe_model::JobStatus::Dead) {
             (true, _) => "met".to_owned(),
             (false, true) => format!("waiting ({})", d.description),
             (false, false) => format!("not met ({})", d.description),
         };
-        [d.task_group.clone(), d.depends_on.to_string(), d.depends_on.condition.map_or("-", |c| c.as_str()).to_owned(), status]
-    };
-    if !all.is_empty() {
-        output::title("Dependencies");
-        table(["Task Group", "Depends On", "Condition", "Status"], all.iter().map(row));
-    }
-    Ok(())
+        row![d.task_group, d.depends_on, d.depends_on.condition.map_or("-", |c| c.as_str()), status]
+    });
+    Ok(view.titled_if_any("Dependencies"))
 }

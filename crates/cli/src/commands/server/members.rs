@@ -1,6 +1,6 @@
 //! `floe server members`: the servers of all regions.
 
-use crate::output::{self, layout};
+use crate::output::{self, View, nomad_only, row, table, when};
 use floe_api::{ApiClient, route::endpoint, types::AgentMember};
 use futures::future::join_all;
 use std::{
@@ -12,8 +12,8 @@ use std::{
 /// How long another region may take to name its leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints the servers. The table exits with 1 if the leader of another region is unknown.
-pub(in crate::commands) async fn members(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<ExitCode> {
+/// Lists the servers. The table exits with 1 if the leader of another region is unknown.
+pub(in crate::commands) async fn members(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<View> {
     // Ask the agent's own region, which also responds while the selected one is down.
     let mut listed = client.clone().in_region(None).call(endpoint::AgentMembers, &[], &()).await?.value;
     if client.region().is_some_and(|region| listed.members.iter().all(|member| tag(member, "region") != region)) {
@@ -29,16 +29,12 @@ pub(in crate::commands) async fn members(client: &ApiClient, json: bool, verbose
         let is_leader = matches!(leaders.get(tag(member, "region")), Some(Ok(address)) if has_address(member, address));
         member.tags.insert("Leader".to_owned(), is_leader.to_string());
     }
-    if json {
-        output::json(&members)?;
-    } else {
-        show(&members, verbose);
-    }
-    for (region, error) in leaders.iter().filter_map(|(region, leader)| Some((region, leader.as_ref().err()?))) {
-        output::warning(&format!("the leader of region {region:?} is unknown: {error}"));
-    }
+    let unknown = leaders
+        .iter()
+        .filter_map(|(region, leader)| Some(format!("the leader of region {region:?} is unknown: {}", leader.as_ref().err()?)));
+    let view = View::json_or(json, &members, |members| list(members, verbose))?.warnings(unknown);
     let are_others_led = leaders.iter().all(|(region, leader)| leader.is_ok() || *region == listed.server_region);
-    Ok(if json || are_others_led { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if json || are_others_led { view } else { view.exit(ExitCode::FAILURE) })
 }
 
 /// The RPC address of a region's leader. `own` is the agent's region.
@@ -62,23 +58,11 @@ fn has_address(member: &AgentMember, address: &str) -> bool {
     address.rsplit_once(':').is_some_and(|(host, port)| host.trim_matches(['[', ']']) == member.addr && port == tag(member, "port"))
 }
 
-fn show(members: &[AgentMember], verbose: bool) {
-    let rows = members.iter().map(|member| {
-        let tag = |name| tag(member, name).to_owned();
-        [
-            ("Name", member.name.clone()),
-            ("Address", member.addr.clone()),
-            ("Port", member.port.to_string()),
-            ("Status", output::status(&member.status)),
-            ("Leader", tag("Leader")),
-            ("Raft Version", tag("raft_vsn")),
-            ("Build", tag("build")),
-            ("Datacenter", tag("dc")),
-            ("Region", tag("region")),
-            ("Revision", member.tags.get("revision").map_or("-", String::as_str).to_owned()),
-        ]
-    });
-    let header = format!("Name, Address, Port, Status, Leader, {}Build, Datacenter, Region", layout::pick("", "Raft Version, "));
-    let header = header + if verbose { ", Revision" } else { "" };
-    output::line(layout::table(&header, rows));
+fn list(members: &[AgentMember], verbose: bool) -> View {
+    let (raft, revision) = (nomad_only("Raft Version"), when(verbose, "Revision"));
+    table(row!["Name", "Address", "Port", "Status", "Leader", raft, "Build", "Datacenter", "Region", revision], members, |m| {
+        let [leader, raft, build, datacenter, region] = ["Leader", "raft_vsn", "build", "dc", "region"].map(|name| tag(m, name));
+        let revision = m.tags.get("revision").map_or("-", String::as_str);
+        row![m.name, m.addr, m.port, output::status(&m.status), leader, raft, build, datacenter, region, revision]
+    })
 }

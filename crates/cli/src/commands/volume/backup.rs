@@ -3,12 +3,12 @@
 use super::{
     operation::{self, start_error},
     overview::{self, Query},
-    text::{ago, describe, header, node_name, or_dash, time_and_age},
+    text::{ago, describe, node_name, time_and_age},
 };
 use crate::{
     args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs, VolumeWaitArgs},
-    commands::tenancy::add_namespace_column,
-    output::{self, columns},
+    commands::tenancy::namespace_column,
+    output::{self, View, or_dash, row, table},
 };
 use anyhow::{Context, ensure};
 use floe_api::{
@@ -46,11 +46,11 @@ pub(super) async fn backup(client: &ApiClient, args: &VolumeBackupArgs) -> anyho
     operation::started(client, &started, args.wait).await
 }
 
-pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow::Result<()> {
+pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow::Result<View> {
     // The repository knows volumes and nodes by name, also those that no longer exist.
     let volumes = overview::list(client).await?;
     let name = args.volume.as_deref().map(|typed| match (Query { name: typed, node: None, kind: None }).matches(&volumes).as_slice() {
-        [only] if typed.len() >= output::id(only.volume.volume_id.as_str(), false).len() => only.volume.name.clone(),
+        [only] if typed.len() >= output::id(&only.volume.volume_id, false).len() => only.volume.name.clone(),
         _ => typed.to_owned(),
     });
     let filters = [("name", name), ("kind", args.select.kind.clone())];
@@ -62,18 +62,16 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
         all.retain(|backup| backup.node_name == by_id.map_or(node, |found| &found.volume.node_name));
     }
     if args.json {
-        return output::json(&all);
+        return View::json(&all);
     }
-    let mut rows = header(["ID", "Volume", "Type", "Node", "Job", "Time", "Age", "Size", "Consistency", "Data"]);
-    for b in &all {
+    let header = row!["ID", namespace_column(client), "Volume", "Type", "Node", "Job", "Time", "Age", "Size", "Consistency", "Data"];
+    let view = table(header, &all, |b| {
         let size = if b.size_bytes == 0 { "-".to_owned() } else { output::bytes(b.size_bytes) };
-        let volume = [output::id(&b.id, args.verbose), b.name.clone(), b.kind.clone(), or_dash(&b.node_name), or_dash(b.job_id.as_str())];
-        let data = or_dash(&output::id(&b.data_id, args.verbose));
-        rows.push(volume.into_iter().chain([output::timestamp(b.time.0), ago(b.time), size, b.consistency.clone(), data]).collect());
-    }
-    add_namespace_column(client, &mut rows, all.iter().map(|backup| &backup.namespace));
-    output::line(if all.is_empty() { "No backups found".to_owned() } else { columns(&rows) });
-    Ok(())
+        let (id, data) = (output::id(&b.id, args.verbose), or_dash(&output::id(&b.data_id, args.verbose)));
+        let (node, job) = (or_dash(&b.node_name), or_dash(b.job_id.as_str()));
+        row![id, b.namespace, b.name, b.kind, node, job, output::time(b.time.0), ago(b.time), size, b.consistency, data]
+    });
+    Ok(view.or("No backups found"))
 }
 
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
@@ -152,7 +150,7 @@ fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
     Some(format!("stops the allocations that use {}, and {effect}", describe(source)))
 }
 
-pub(super) async fn accept(client: &ApiClient, name: &str, select: &VolumeSelectArgs, yes: bool) -> anyhow::Result<()> {
+pub(super) async fn accept(client: &ApiClient, name: &str, select: &VolumeSelectArgs, yes: bool) -> anyhow::Result<View> {
     if !yes {
         let volumes = overview::list(client).await?;
         let found = Query { name, node: select.node.as_deref(), kind: select.kind.as_deref() }.matches(&volumes);
@@ -168,9 +166,8 @@ pub(super) async fn accept(client: &ApiClient, name: &str, select: &VolumeSelect
         ask(&effect, "Accept", "accepted")?;
     }
     let accepted = client.call(endpoint::AcceptVolume, &[], &VolumeAcceptRequest { volume: selector(name, select) }).await?.value;
-    accepted.volumes.iter().for_each(|volume| output::line(format!("Accepted {} as it is", describe(volume))));
-    accepted.warnings.lines().for_each(output::warning);
-    Ok(())
+    let view: View = accepted.volumes.iter().map(|volume| View::line(format!("Accepted {} as it is", describe(volume)))).collect();
+    Ok(view.warnings(accepted.warnings.lines()))
 }
 
 fn confirm(effect: &str) -> anyhow::Result<()> {
@@ -184,8 +181,6 @@ fn confirm(effect: &str) -> anyhow::Result<()> {
 fn ask(effect: &str, verb: &str, participle: &str) -> anyhow::Result<()> {
     output::note(&format!("This {effect}."));
     write!(anstream::stderr(), "{verb}? [y/N] ").context("ask for confirmation")?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).context("read the confirmation")?;
-    ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "cancelled; nothing was {participle}");
+    ensure!(output::read_yes().context("read the confirmation")?, "cancelled; nothing was {participle}");
     Ok(())
 }

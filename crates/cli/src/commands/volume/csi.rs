@@ -1,9 +1,10 @@
 //! The CSI forms of `floe volume ...`, and `floe plugin status`.
 
+use super::text::capacity;
 use crate::{
     args::{PluginCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
-    commands::{resolve, tenancy::add_namespace_column},
-    output::{self, REGION, columns, pairs},
+    commands::{resolve, tenancy::namespace_column},
+    output::{self, REGION, View, pairs, row, table},
 };
 use anyhow::{Context, bail};
 use floe_api::{
@@ -12,17 +13,8 @@ use floe_api::{
     types::{CsiSnapshots, CsiVolumeDetails, CsiVolumes},
 };
 use floe_model::csi::{CsiSnapshot, CsiVolume};
-use std::process::ExitCode;
 
-fn header<const N: usize>(names: [&str; N]) -> Vec<Vec<String>> {
-    vec![names.map(output::bold).to_vec()]
-}
-
-fn size(bytes: i64) -> String {
-    u64::try_from(bytes).ok().filter(|bytes| *bytes > 0).map_or_else(|| "-".to_owned(), output::bytes)
-}
-
-pub(super) async fn put(client: &ApiClient, verb: &str, mut volume: CsiVolume, args: &VolumeFileArgs) -> anyhow::Result<()> {
+pub(super) async fn put(client: &ApiClient, verb: &str, mut volume: CsiVolume, args: &VolumeFileArgs) -> anyhow::Result<View> {
     if let Some(id) = &args.id {
         volume.id.clone_from(id);
     }
@@ -36,12 +28,8 @@ pub(super) async fn put(client: &ApiClient, verb: &str, mut volume: CsiVolume, a
         _ => (client.call(endpoint::RegisterCsiVolume(id), &query, &request).await?, "registered"),
     };
     let volume = response.value.volumes.first().context("the response has no volume")?;
-    if args.json {
-        return output::json(volume);
-    }
-    output::line(format!("Volume {:?} is {action}", volume.id));
-    output::line(pairs(&[("External ID", volume.external_id.clone()), ("Capacity", size(volume.capacity_bytes))]));
-    Ok(())
+    let keys = pairs![("External ID", volume.external_id), ("Capacity", capacity(volume.capacity_bytes))];
+    View::json_or(args.json, volume, |volume| View::line(format!("Volume {:?} is {action}", volume.id)).then(keys))
 }
 
 pub(super) async fn list(client: &ApiClient, query: &[(&str, String)]) -> anyhow::Result<Vec<CsiVolumeDetails>> {
@@ -68,55 +56,43 @@ fn state(found: &CsiVolumeDetails) -> String {
     })
 }
 
-pub(super) fn print_list(client: &ApiClient, all: &[CsiVolumeDetails]) {
-    let mut rows = header(["ID", "Name", "Plugin ID", "Capacity", "State", "Access Mode"]);
-    for found @ CsiVolumeDetails { volume: v, status } in all {
-        rows.push(vec![
-            v.id.clone(),
-            v.name.clone(),
-            v.plugin_id.clone(),
-            size(v.capacity_bytes),
-            state(found),
-            status.access_mode.clone(),
-        ]);
-    }
-    add_namespace_column(client, &mut rows, all.iter().map(|found| &found.volume.namespace));
-    output::line(columns(&rows));
+pub(super) fn listing(client: &ApiClient, all: &[CsiVolumeDetails]) -> View {
+    table(row!["ID", namespace_column(client), "Name", "Plugin ID", "Capacity", "State", "Access Mode"], all, |found| {
+        let CsiVolumeDetails { volume: v, status } = found;
+        row![v.id, v.namespace, v.name, v.plugin_id, capacity(v.capacity_bytes), state(found), status.access_mode]
+    })
 }
 
-pub(super) async fn status(client: &ApiClient, prefix: &str, args: &VolumeStatusArgs) -> anyhow::Result<()> {
+pub(super) async fn status(client: &ApiClient, prefix: &str, args: &VolumeStatusArgs) -> anyhow::Result<View> {
     let found = client.call(endpoint::CsiVolume(find(client, prefix).await?), &[], &()).await?.value;
     if args.json {
-        return output::json(&found);
+        return View::json(&found);
     }
     let CsiVolumeDetails { volume: v, status } = &found;
     let segments =
         v.topologies.iter().map(|t| t.segments.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","));
     let capabilities = v.capabilities.iter().map(|c| format!("{} ({})", c.access_mode, c.attachment_mode));
-    output::line(pairs(&[
-        ("ID", v.id.clone()),
-        ("Name", v.name.clone()),
-        ("Namespace", v.namespace.to_string()),
-        ("External ID", v.external_id.clone()),
-        ("Plugin ID", v.plugin_id.clone()),
-        ("Capacity", size(v.capacity_bytes)),
+    let keys = pairs![
+        ("ID", v.id),
+        ("Name", v.name),
+        ("Namespace", v.namespace),
+        ("External ID", v.external_id),
+        ("Plugin ID", v.plugin_id),
+        ("Capacity", capacity(v.capacity_bytes)),
         ("State", state(&found)),
         ("Controllers Healthy", format!("{}/{}", status.controllers_healthy, status.controllers_expected)),
         ("Nodes Healthy", format!("{}/{}", status.nodes_healthy, status.nodes_expected)),
         ("Capabilities", capabilities.collect::<Vec<_>>().join(", ")),
         ("Topologies", segments.collect::<Vec<_>>().join(" or ")),
-    ]));
-    output::title("Attachments");
-    let mut rows = header(["Node ID", "State", "Allocations", "Error"]);
-    for (node, attachment) in &v.attachments {
+    ];
+    let attachments = table(["Node ID", "State", "Allocations", "Error"], &v.attachments, |(node, attachment)| {
         let allocs: Vec<String> = attachment.claims.keys().map(|id| output::id(id.as_str(), args.verbose)).collect();
-        rows.push(vec![output::id(node.as_str(), args.verbose), attachment.state.to_string(), allocs.join(","), attachment.error.clone()]);
-    }
-    output::line(if v.attachments.is_empty() { "No node has this volume".to_owned() } else { columns(&rows) });
-    Ok(())
+        row![output::id(node, args.verbose), attachment.state, allocs.join(","), attachment.error]
+    });
+    Ok(keys.then(attachments.or("No node has this volume").titled("Attachments")))
 }
 
-pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyhow::Result<()> {
+pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyhow::Result<View> {
     let id = find(client, volume).await?;
     let attachments = client.call(endpoint::CsiVolume(id.clone()), &[], &()).await?.value.volume.attachments;
     // Match the volume's attachments first, because the node may have been purged from the node list.
@@ -128,8 +104,7 @@ pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyh
         bail!("volume {id:?} is not attached to node {node}");
     }
     client.call(endpoint::DetachCsiVolume(id.clone()), &[("node", node.to_string())], &()).await?;
-    output::line(format!("Volume {id:?} is being detached; floe volume status{REGION} shows the progress"));
-    Ok(())
+    Ok(View::line(format!("Volume {id:?} is being detached; floe volume status{REGION} shows the progress")))
 }
 
 fn key_values(flag: &str, all: &[String]) -> anyhow::Result<floe_model::StringMap> {
@@ -137,7 +112,7 @@ fn key_values(flag: &str, all: &[String]) -> anyhow::Result<floe_model::StringMa
     all.iter().map(pair).collect::<Option<_>>().with_context(|| format!("-{flag} must have the form KEY=VALUE"))
 }
 
-pub(super) async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<()> {
+pub(super) async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<View> {
     let (snapshots, json) = match command {
         VolumeSnapshotCommand::Create { volume, name, parameter, secret, json } => {
             let spec = CsiSnapshot {
@@ -164,23 +139,18 @@ pub(super) async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand
         }
         VolumeSnapshotCommand::Delete { plugin, snapshot } => {
             client.call(endpoint::DeleteCsiSnapshot, &[("plugin_id", plugin.clone()), ("snapshot_id", snapshot.clone())], &()).await?;
-            output::line(format!("Snapshot {snapshot} is deleted"));
-            return Ok(());
+            return Ok(View::line(format!("Snapshot {snapshot} is deleted")));
         }
     };
-    if *json {
-        return output::json(&snapshots);
-    }
-    let mut rows = header(["Snapshot ID", "External Volume ID", "Size", "Created", "Ready"]);
-    for s in snapshots {
-        let created = output::timestamp(s.create_time.saturating_mul(1_000_000_000));
-        rows.push(vec![s.id, s.external_source_volume_id, size(s.size_bytes), created, s.is_ready.to_string()]);
-    }
-    output::line(columns(&rows));
-    Ok(())
+    View::json_or(*json, &snapshots, |all| {
+        table(["Snapshot ID", "External Volume ID", "Size", "Created", "Ready"], all, |s| {
+            let created = output::time(s.create_time.saturating_mul(1_000_000_000));
+            row![s.id, s.external_source_volume_id, capacity(s.size_bytes), created, s.is_ready]
+        })
+    })
 }
 
-pub(crate) async fn plugin_command(client: &ApiClient, command: &PluginCommand) -> anyhow::Result<ExitCode> {
+pub(crate) async fn plugin_command(client: &ApiClient, command: &PluginCommand) -> anyhow::Result<View> {
     let PluginCommand::Status { plugin, kind: _, verbose, json } = command;
     let mut all = client.call(endpoint::CsiPlugins, &[("prefix", plugin.clone().unwrap_or_default())], &()).await?.value;
     if let Some(prefix) = plugin {
@@ -189,26 +159,16 @@ pub(crate) async fn plugin_command(client: &ApiClient, command: &PluginCommand) 
     }
     let selected = all.first().filter(|_| plugin.is_some());
     if *json {
-        selected.map_or_else(|| output::json(&all), output::json)?;
-        return Ok(ExitCode::SUCCESS);
+        return selected.map_or_else(|| View::json(&all), View::json);
     }
-    let mut rows = header(["ID", "Provider", "Version", "Controllers Healthy", "Nodes Healthy"]);
-    for p in &all {
-        let (controllers, nodes) =
-            (format!("{}/{}", p.controllers_healthy, p.controllers_expected), format!("{}/{}", p.nodes_healthy, p.nodes_expected));
-        rows.push(vec![p.id.clone(), p.provider.clone(), p.version.clone(), controllers, nodes]);
-    }
-    output::line(if all.is_empty() { "No CSI plugins are running".to_owned() } else { columns(&rows) });
-    if let Some(plugin) = selected {
-        output::title("Tasks");
-        let mut rows = header(["Node ID", "Alloc ID", "Role", "Health"]);
-        for (role, tasks) in [("controller", &plugin.controllers), ("node", &plugin.nodes)] {
-            for (node, info) in tasks {
-                let [node, alloc] = [node.as_str(), info.alloc_id.as_str()].map(|id| output::id(id, *verbose));
-                rows.push(vec![node, alloc, role.to_owned(), info.health_description.clone()]);
-            }
-        }
-        output::line(columns(&rows));
-    }
-    Ok(ExitCode::SUCCESS)
+    let plugins = table(["ID", "Provider", "Version", "Controllers Healthy", "Nodes Healthy"], &all, |p| {
+        let controllers = format!("{}/{}", p.controllers_healthy, p.controllers_expected);
+        row![p.id, p.provider, p.version, controllers, format!("{}/{}", p.nodes_healthy, p.nodes_expected)]
+    });
+    let Some(plugin) = selected else { return Ok(plugins.or("No CSI plugins are running")) };
+    let tasks = plugin.controllers.iter().map(|task| ("controller", task)).chain(plugin.nodes.iter().map(|task| ("node", task)));
+    let tasks = table(["Node ID", "Alloc ID", "Role", "Health"], tasks, |(role, (node, info))| {
+        row![output::id(node, *verbose), output::id(&info.alloc_id, *verbose), role, info.health_description]
+    });
+    Ok(plugins.then(tasks.titled("Tasks")))
 }

@@ -15,11 +15,12 @@ pub(super) use relocate::Moves;
 use super::{
     resolve,
     source::{read_file, read_stdin_source},
+    tenancy::namespace_column,
 };
 use crate::{
     args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
     files::write_atomic,
-    output::{self, REGION, columns, pairs, quote},
+    output::{self, REGION, View, or_dash, pairs, quote, row, table, when},
 };
 use anyhow::{anyhow, bail};
 use floe_api::{
@@ -28,61 +29,53 @@ use floe_api::{
     types::{HostVolumeDetails, HostVolumeStub, VolumeOverview, VolumePurgeRequest, VolumeSelector},
 };
 use floe_jobspec::{Format, ParseInput, VolumeSpec, parse_any_volume, parse_volume};
-use floe_model::{
-    HostVolume,
-    csi::CSI,
-    host_volume::{HostVolumeState, VolumeClaim},
-    volume::HOST_VOLUME,
-    volume_operation::VolumeKind,
-};
+use floe_model::{HostVolume, csi::CSI, host_volume::VolumeClaim, volume::HOST_VOLUME, volume_operation::VolumeKind};
 use overview::Query;
-use std::{path::Path, process::ExitCode};
+use std::path::Path;
 
 const HCL: &str = include_str!("example.hcl");
 const JSON: &str = include_str!("example.json");
 const CSI_HCL: &str = include_str!("example.csi.hcl");
 const CSI_JSON: &str = include_str!("example.csi.json");
 
-pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyhow::Result<View> {
     match command {
-        VolumeCommand::Init { file, kind, json } => init(file.as_deref(), kind, *json)?,
-        VolumeCommand::Create(args) => put(client, "create", args).await?,
-        VolumeCommand::Register(args) => put(client, "register", args).await?,
-        VolumeCommand::Status(args) => status(client, args).await?,
+        VolumeCommand::Init { file, kind, json } => init(file.as_deref(), kind, *json),
+        VolumeCommand::Create(args) => put(client, "create", args).await,
+        VolumeCommand::Register(args) => put(client, "register", args).await,
+        VolumeCommand::Status(args) => status(client, args).await,
         VolumeCommand::Deregister { volume, force } => {
             let id = csi::find(client, volume).await?;
             client.call(endpoint::DeregisterCsiVolume(id.clone()), &[("force", force.to_string())], &()).await?;
-            output::line(format!("Volume {id} is deregistered; its data is kept"));
+            Ok(View::line(format!("Volume {id} is deregistered; its data is kept")))
         }
-        VolumeCommand::Detach { volume, node } => csi::detach(client, volume, node).await?,
-        VolumeCommand::Snapshot { command } => snapshot(client, command).await?,
+        VolumeCommand::Detach { volume, node } => csi::detach(client, volume, node).await,
+        VolumeCommand::Snapshot { command } => snapshot(client, command).await,
         VolumeCommand::Delete { volume, kind, node, force } => {
-            delete(client, Query { name: volume, node: node.as_deref(), kind: kind.as_deref() }, *force).await?;
+            delete(client, Query { name: volume, node: node.as_deref(), kind: kind.as_deref() }, *force).await
         }
-        VolumeCommand::Backup(args) => return backup::backup(client, args).await,
-        VolumeCommand::Backups(args) => backup::list(client, args).await?,
-        VolumeCommand::Restore(args) => return backup::restore(client, args).await,
-        VolumeCommand::Move(args) => return relocate::command(client, args).await,
-        VolumeCommand::Accept { volume, select, yes } => backup::accept(client, volume, select, *yes).await?,
-        VolumeCommand::Operation { command } => return operation::command(client, command).await,
-        VolumeCommand::Repository { command } => repository::command(client, command).await?,
+        VolumeCommand::Backup(args) => Ok(View::default().exit(backup::backup(client, args).await?)),
+        VolumeCommand::Backups(args) => backup::list(client, args).await,
+        VolumeCommand::Restore(args) => Ok(View::default().exit(backup::restore(client, args).await?)),
+        VolumeCommand::Move(args) => Ok(View::default().exit(relocate::command(client, args).await?)),
+        VolumeCommand::Accept { volume, select, yes } => backup::accept(client, volume, select, *yes).await,
+        VolumeCommand::Operation { command } => operation::command(client, command).await,
+        VolumeCommand::Repository { command } => repository::command(client, command).await,
         VolumeCommand::Claim { command: ClaimCommand::List { job, group, volume_name, verbose, json } } => {
             let filters = [("job_id", job), ("task_group", group), ("volume_name", volume_name)];
             let filters: Vec<(&str, &str)> = filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
             let found = client.volume_claims(Rows::default(), &filters).await?;
-            if *json { output::json(&found)? } else { show_claims(&found, *verbose) }
+            View::json_or(*json, &found, |all| claim_table(all, *verbose))
         }
         VolumeCommand::Claim { command: ClaimCommand::Delete { claim, yes: _ } } => {
             let found = client.volume_claims(Rows::with_prefix(claim), &[]).await?;
             let id = resolve::unique_id("volume claim", claim, found.into_iter().map(|c| c.id).collect())?;
             client.delete_volume_claim(&id).await?;
-            output::line(format!("Volume claim {id} is deleted"));
-            output::note(
+            Ok(View::line(format!("Volume claim {id} is deleted")).note(
                 "the next replacement starts on another node, without the data, if it cannot stay on this one; floe alloc stop replaces an allocation now",
-            );
+            ))
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn check_type(kind: &str) -> anyhow::Result<()> {
@@ -97,7 +90,7 @@ fn check_filter(kind: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<()> {
+async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<View> {
     if let VolumeSnapshotCommand::Create { volume, .. } = command {
         // Treat errors as "no match", and leave it to the CSI lookup to report them.
         let is_csi = csi::list(client, &[("prefix", volume.clone())]).await.is_ok_and(|found| !found.is_empty());
@@ -109,7 +102,7 @@ async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow
     csi::snapshot(client, command).await
 }
 
-async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Result<()> {
+async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Result<View> {
     let all = overview::list(client).await?;
     if is_csi(client, query, &all).await? {
         if force {
@@ -117,8 +110,7 @@ async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Re
         }
         let id = csi::find(client, query.name).await?;
         client.call(endpoint::DeleteCsiVolume(id.clone()), &[], &()).await?;
-        output::line(format!("Volume {id} is deleted"));
-        return Ok(());
+        return Ok(View::line(format!("Volume {id} is deleted")));
     }
     let id = match query.to_delete(&all)? {
         Some(found) if !overview::is_dynamic(found) => return purge(client, found, force).await,
@@ -131,25 +123,23 @@ async fn delete(client: &ApiClient, query: Query<'_>, force: bool) -> anyhow::Re
         claims => claims?,
     };
     client.delete_host_volume(&id, force).await?;
-    output::line(format!("Volume {id} is deleted"));
-    for claim in claims.iter().filter(|claim| claim.volume_id.as_str() == id.as_str()) {
-        output::warning(&format!("it had the data of {}, which will start on any other volume of that name", claim.alloc_name));
-    }
-    Ok(())
+    let claims = claims.iter().filter(|claim| claim.volume_id.as_str() == id.as_str());
+    let warnings =
+        claims.map(|claim| format!("it had the data of {}, which will start on any other volume of that name", claim.alloc_name));
+    Ok(View::line(format!("Volume {id} is deleted")).warnings(warnings))
 }
 
 /// Deletes a named volume, or empties the stale copy in a static one.
-async fn purge(client: &ApiClient, found: &VolumeOverview, force: bool) -> anyhow::Result<()> {
+async fn purge(client: &ApiClient, found: &VolumeOverview, force: bool) -> anyhow::Result<View> {
     let volume = &found.volume;
     client.narrow_namespace(found.namespace.as_str());
     let selector = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
     client.call(endpoint::PurgeVolume, &[("force", force.to_string())], &VolumePurgeRequest { volume: selector }).await?;
-    output::line(match (force, volume.kind == VolumeKind::Static.as_str()) {
+    Ok(View::line(match (force, volume.kind == VolumeKind::Static.as_str()) {
         (true, _) => format!("The record of {} is deleted, and its data too if the node was reachable", text::describe(volume)),
         (false, true) => format!("The old data in {} is deleted; the node still offers the empty volume", text::describe(volume)),
         (false, false) => format!("The {} is deleted", text::describe(volume)),
-    });
-    Ok(())
+    }))
 }
 
 /// Whether `query` refers to a CSI volume. Without a type, a full ID or name takes precedence over a prefix.
@@ -176,7 +166,7 @@ async fn is_csi(client: &ApiClient, query: Query<'_>, local: &[VolumeOverview]) 
     }
 }
 
-fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
+fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<View> {
     check_type(kind)?;
     let (name, text) = match (kind == CSI, json) {
         (false, false) => ("volume.host.hcl", HCL),
@@ -189,8 +179,7 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
         bail!("{} already exists: choose another file, or remove it", file.display());
     }
     write_atomic(file, text.as_bytes(), false)?;
-    output::line(format!("Example written to {}", file.display()));
-    Ok(())
+    Ok(View::line(format!("Example written to {}", file.display())))
 }
 
 pub(super) fn read_spec(path: &Path) -> anyhow::Result<HostVolume> {
@@ -204,7 +193,7 @@ fn read<T>(path: &Path, parse: fn(&ParseInput<'_>) -> Result<T, floe_jobspec::Pa
     parse(&ParseInput::text(&text, &name, format)).map_err(|e| anyhow!("{e}"))
 }
 
-async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::Result<()> {
+async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::Result<View> {
     let mut spec = match read(&args.file, parse_any_volume)? {
         VolumeSpec::Host(volume) => *volume,
         VolumeSpec::Csi(volume) => return csi::put(client, verb, *volume, args).await,
@@ -220,40 +209,27 @@ async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::R
         output::warning(&response.warnings);
     }
     let volume = response.volume;
-    if args.json {
-        return output::json(&volume);
-    }
     let action = if verb == "create" { "made" } else { "registered" };
-    output::line(format!("Volume {:?} is {action} on node {}: {}", volume.name, volume.node_id, volume.host_path));
-    output::line(pairs(&[("ID", volume.id.to_string()), ("State", volume.state.to_string())]));
-    Ok(())
+    let done = View::line(format!("Volume {:?} is {action} on node {}: {}", volume.name, volume.node_id, volume.host_path));
+    View::json_or(args.json, &volume, |volume| done.then(pairs![("ID", volume.id), ("State", volume.state)]))
 }
 
-async fn status_of(client: &ApiClient, query: Query<'_>, args: &VolumeStatusArgs) -> anyhow::Result<()> {
+async fn status_of(client: &ApiClient, query: Query<'_>, args: &VolumeStatusArgs) -> anyhow::Result<View> {
     let all = overview::list(client).await?;
     if is_csi(client, query, &all).await? {
         return csi::status(client, query.name, args).await;
     }
     let data = query.to_show(&all)?;
-    match data {
-        Some(found) if args.json && (args.all || !overview::is_dynamic(found)) => return output::json(found),
-        Some(found) if !overview::is_dynamic(found) => overview::print_identity(found),
-        _ => {
-            let id = match data {
-                Some(found) => found.volume.volume_id.to_string(),
-                None => resolve::volume(client, query.name).await?,
-            };
-            let found = client.host_volume(&id).await?;
-            if args.json {
-                return output::json(&found);
-            }
-            show_volume(&found, args.verbose);
+    let section = data.map(|found| overview::data(found, args.verbose)).unwrap_or_default();
+    let id = match data {
+        Some(found) if args.json && args.all => return View::json(found),
+        Some(found) if !overview::is_dynamic(found) => {
+            return View::json_or(args.json, found, |found| overview::identity(found).then(section));
         }
-    }
-    if let Some(found) = data {
-        overview::print_data(found, args.verbose);
-    }
-    Ok(())
+        Some(found) => found.volume.volume_id.to_string(),
+        None => resolve::volume(client, query.name).await?,
+    };
+    View::json_or(args.json, &client.host_volume(&id).await?, |found| describe(found, args.verbose).then(section))
 }
 
 /// Lists the volumes with their size and backups, on the node with this ID if it is not empty.
@@ -276,7 +252,7 @@ async fn overviews(client: &ApiClient, node: &str, args: &VolumeStatusArgs) -> a
     Ok(all)
 }
 
-async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<()> {
+async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<View> {
     let kind = args.kind.as_deref();
     check_filter(kind)?;
     anyhow::ensure!(!args.all || kind != Some(CSI), "-all is for host and named volumes");
@@ -290,127 +266,73 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
     let on_node = [("node_id", node.clone())];
     if kind == Some(CSI) {
         anyhow::ensure!(args.node_pool.is_none(), "-node-pool is for host volumes");
-        let found = csi::list(client, &on_node).await?;
-        if args.json {
-            return output::json(&found);
-        }
-        if found.is_empty() {
-            output::line("No CSI volumes found")
-        } else {
-            csi::print_list(client, &found)
-        }
-        return Ok(());
+        return View::json_or(args.json, &csi::list(client, &on_node).await?, |all| csi::listing(client, all).or("No CSI volumes found"));
     }
     // Without -all, the JSON and the table of `-type host` are what scripts written for Nomad expect.
     let has_dynamic = kind.is_none_or(|kind| kind == HOST_VOLUME || kind == VolumeKind::Dynamic.as_str());
     let is_plain = has_dynamic && !args.all && (args.json || kind == Some(HOST_VOLUME));
     let data = if is_plain { Vec::new() } else { overviews(client, &node, args).await? };
     if args.json && !is_plain {
-        return output::json(&data);
+        return View::json(&data);
     }
     let others: Vec<_> = data.iter().filter(|found| !overview::is_dynamic(found)).collect();
     if !has_dynamic {
-        if others.is_empty() {
-            output::line("No volumes found")
-        } else {
-            overview::print_list(client, &others)
-        }
-        return Ok(());
+        return Ok(overview::listing(client, &others).or("No volumes found"));
     }
     let filters = [("node_id", node.as_str()), ("node_pool", args.node_pool.as_deref().unwrap_or_default())];
     let found = client.host_volumes(Rows::default(), &filters).await?;
     if args.json {
-        return output::json(&found);
+        return View::json(&found);
     }
     let csi_volumes =
         if kind.is_none() && args.node_pool.is_none() { csi::list(client, &on_node).await.unwrap_or_default() } else { Vec::new() };
-    if csi_volumes.is_empty() || !found.is_empty() {
-        list(client, &found, &data, args.verbose);
-    }
-    if !csi_volumes.is_empty() {
-        output::title("CSI Volumes");
-        csi::print_list(client, &csi_volumes);
-    }
-    if !others.is_empty() {
-        output::title("Static and Named Volumes");
-        overview::print_list(client, &others);
-    }
-    Ok(())
+    let dynamic = list(client, &found, &data, args.verbose).when(csi_volumes.is_empty() || !found.is_empty());
+    let others = overview::listing(client, &others).titled_if_any("Static and Named Volumes");
+    Ok(dynamic.then(csi::listing(client, &csi_volumes).titled_if_any("CSI Volumes")).then(others))
 }
 
-fn state(state: HostVolumeState) -> String {
-    output::status(state.as_str())
+fn list(client: &ApiClient, found: &[HostVolumeStub], data: &[VolumeOverview], verbose: bool) -> View {
+    let [size, backup, hold] = overview::COLUMNS.map(|title| when(!data.is_empty(), title));
+    table(row!["ID", namespace_column(client), "Name", "Plugin ID", "Node ID", "Node Pool", "State", size, backup, hold], found, |v| {
+        let (id, node) = (output::id(&v.id, verbose), output::id(&v.node_id, verbose));
+        let data = data.iter().find(|found| found.volume.volume_id == v.id);
+        let [size, backup, hold] = data.map_or_else(|| ["-"; 3].map(str::to_owned), overview::cells);
+        row![id, v.namespace, v.name, or_dash(&v.plugin_id), node, v.node_pool, output::status(v.state.as_str()), size, backup, hold]
+    })
+    .or("No dynamic host volumes found")
 }
 
-fn list(client: &ApiClient, found: &[HostVolumeStub], data: &[VolumeOverview], verbose: bool) {
-    if found.is_empty() {
-        return output::line("No dynamic host volumes found");
-    }
-    let mut rows = vec![["ID", "Name", "Plugin ID", "Node ID", "Node Pool", "State"].map(output::bold).to_vec()];
-    for v in found {
-        let (id, node) = (output::id(v.id.as_str(), verbose), output::id(v.node_id.as_str(), verbose));
-        rows.push(vec![id, v.name.clone(), plugin(&v.plugin_id), node, v.node_pool.clone(), state(v.state)]);
-    }
-    if !data.is_empty() {
-        let cells = found.iter().map(|v| data.iter().find(|found| found.volume.volume_id == v.id).map(overview::cells));
-        let cells = cells.map(|cells| cells.unwrap_or_else(|| overview::COLUMNS.map(|_| "-".to_owned())));
-        for (row, cells) in rows.iter_mut().zip(std::iter::once(overview::COLUMNS.map(output::bold)).chain(cells)) {
-            row.extend(cells);
-        }
-    }
-    super::tenancy::add_namespace_column(client, &mut rows, found.iter().map(|volume| &volume.namespace));
-    output::line(columns(&rows));
-}
-
-fn plugin(id: &str) -> String {
-    if id.is_empty() { "-".to_owned() } else { id.to_owned() }
-}
-
-fn show_volume(found: &HostVolumeDetails, verbose: bool) {
+fn describe(found: &HostVolumeDetails, verbose: bool) -> View {
     let v = &found.volume;
-    let size = |bytes: i64| u64::try_from(bytes).ok().filter(|b| *b > 0).map_or_else(|| "-".to_owned(), output::bytes);
-    output::line(pairs(&[
-        ("ID", v.id.to_string()),
-        ("Name", v.name.clone()),
-        ("Namespace", v.namespace.to_string()),
-        ("Plugin ID", plugin(&v.plugin_id)),
-        ("Node ID", v.node_id.to_string()),
-        ("Node Pool", v.node_pool.clone()),
-        ("Capacity", size(v.capacity_bytes)),
-        ("State", state(v.state)),
-        ("Host Path", v.host_path.clone()),
-    ]));
-    output::title("Capabilities");
-    let mut rows = vec![["Access Mode", "Attachment Mode"].map(output::bold).to_vec()];
-    rows.extend(v.capabilities.iter().map(|c| vec![c.access_mode.to_string(), c.attachment_mode.to_string()]));
-    output::line(columns(&rows));
-    output::title("Allocations");
-    if found.allocations.is_empty() {
-        return output::line("No allocations use this volume");
-    }
-    let mut rows = vec![["ID", "Job ID", "Task Group", "Status"].map(output::bold).to_vec()];
-    for a in &found.allocations {
-        let status = output::status(a.client_status.as_str());
-        rows.push(vec![output::id(a.id.as_str(), verbose), a.job_id.to_string(), a.task_group.clone(), status]);
-    }
-    output::line(columns(&rows));
+    let keys = pairs![
+        ("ID", v.id),
+        ("Name", v.name),
+        ("Namespace", v.namespace),
+        ("Plugin ID", or_dash(&v.plugin_id)),
+        ("Node ID", v.node_id),
+        ("Node Pool", v.node_pool),
+        ("Capacity", text::capacity(v.capacity_bytes)),
+        ("State", output::status(v.state.as_str())),
+        ("Host Path", v.host_path),
+    ];
+    let capabilities = table(["Access Mode", "Attachment Mode"], &v.capabilities, |c| row![c.access_mode, c.attachment_mode]);
+    let allocs = table(["ID", "Job ID", "Task Group", "Status"], &found.allocations, |a| {
+        row![output::id(&a.id, verbose), a.job_id, a.task_group, output::status(a.client_status.as_str())]
+    });
+    keys.then(capabilities.titled("Capabilities")).then(allocs.or("No allocations use this volume").titled("Allocations"))
 }
 
-fn show_claims(found: &[VolumeClaim], verbose: bool) {
-    if found.is_empty() {
-        return output::line("No volume claims found");
-    }
-    let mut rows = vec![["ID", "Allocation", "Alloc ID", "Volume", "Volume ID", "Node"].map(output::bold).to_vec()];
-    for c in found {
+fn claim_table(found: &[VolumeClaim], verbose: bool) -> View {
+    table(["ID", "Allocation", "Alloc ID", "Volume", "Volume ID", "Node"], found, |c| {
         let id = |id: &str| output::id(id, verbose);
         let volume = match (c.named_volume, c.volume_id.is_empty()) {
             (true, _) => "(named)".to_owned(),
             (false, true) => "(static)".to_owned(),
             (false, false) => id(c.volume_id.as_str()),
         };
-        rows.push(vec![id(&c.id), c.alloc_name.clone(), id(c.alloc_id.as_str()), c.volume_name.clone(), volume, c.node_name.clone()]);
-    }
-    output::line(columns(&rows));
+        row![id(&c.id), c.alloc_name, id(c.alloc_id.as_str()), c.volume_name, volume, c.node_name]
+    })
+    .or("No volume claims found")
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 //!
 //! The leader runs operations. Leaving a command, or losing the connection, does not affect them.
 
-use super::text::{ago, describe, header, namespace_flag, node_name, selection, time_and_age};
+use super::text::{ago, describe, namespace_flag, node_name, selection, time_and_age};
 use crate::{
     args::{VolumeOperationCommand, VolumeWaitArgs},
-    commands::{resolve, tenancy::add_namespace_column},
-    output::{self, Progress, REGION, columns, pairs},
+    commands::{resolve, tenancy::namespace_column},
+    output::{self, Progress, REGION, View, pairs, row, table},
 };
 use anyhow::Context;
 use floe_api::{
@@ -298,22 +298,20 @@ async fn is_left_behind(client: &ApiClient, operation: &Operation, old: &VolumeL
     client.call(endpoint::VolumeOverviews, &in_namespace(operation), &()).await.map_or(true, |all| all.value.iter().any(is_old))
 }
 
-pub(super) async fn command(client: &ApiClient, command: &VolumeOperationCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn command(client: &ApiClient, command: &VolumeOperationCommand) -> anyhow::Result<View> {
     let all = client.call(endpoint::VolumeOperations, &[], &()).await?.value;
     match command {
-        VolumeOperationCommand::List { json: true, .. } => output::json(&all)?,
-        VolumeOperationCommand::List { verbose, .. } => print_list(client, &all, *verbose),
+        VolumeOperationCommand::List { json, verbose } => View::json_or(*json, &all, |all| list(client, all, *verbose)),
         VolumeOperationCommand::Status { operation, monitor: true, json } => {
-            return monitor(client, std::slice::from_ref(find(&all, operation)?), *json).await;
+            Ok(View::default().exit(monitor(client, std::slice::from_ref(find(&all, operation)?), *json).await?))
         }
         VolumeOperationCommand::Status { operation, json, .. } => {
             let found = find(&all, operation)?;
             let found = client.call(endpoint::VolumeOperation(found.id.clone()), &in_namespace(found), &()).await?.value;
-            if *json { output::json(&found)? } else { print_details(&found) }
+            View::json_or(*json, &found, details)
         }
-        VolumeOperationCommand::Cancel { operation, wait } => cancel(client, find(&all, operation)?, *wait).await?,
+        VolumeOperationCommand::Cancel { operation, wait } => cancel(client, find(&all, operation)?, *wait).await,
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn find<'a>(all: &'a [Operation], prefix: &str) -> anyhow::Result<&'a Operation> {
@@ -323,7 +321,7 @@ fn find<'a>(all: &'a [Operation], prefix: &str) -> anyhow::Result<&'a Operation>
     all.iter().find(|operation| operation.id == id).context("invariant: the ID is from this list")
 }
 
-async fn cancel(client: &ApiClient, operation: &Operation, wait: VolumeWaitArgs) -> anyhow::Result<()> {
+async fn cancel(client: &ApiClient, operation: &Operation, wait: VolumeWaitArgs) -> anyhow::Result<View> {
     let mut current = client.call(endpoint::CancelVolumeOperation(operation.id.clone()), &in_namespace(operation), &()).await?.value;
     if !wait.detach {
         current = follow(client, &current, wait.json).await?;
@@ -335,51 +333,43 @@ async fn cancel(client: &ApiClient, operation: &Operation, wait: VolumeWaitArgs)
         output::json(&current)?;
     }
     anyhow::ensure!(!has_status(&current, OperationStatus::Complete), "the {} completed before it could be cancelled", label(&current));
-    match (wait.json, has_status(&current, OperationStatus::Running)) {
-        (true, _) => {}
-        (false, true) => output::line(format!("The {} is undoing its work", label(&current))),
-        (false, false) => output::line(format!("The {}", failure(&current))),
-    }
-    Ok(())
+    let is_running = has_status(&current, OperationStatus::Running);
+    let state = if is_running { format!("{} is undoing its work", label(&current)) } else { failure(&current) };
+    Ok(View::line(format!("The {state}")).when(!wait.json))
 }
 
-fn print_list(client: &ApiClient, all: &[Operation], verbose: bool) {
-    if all.is_empty() {
-        return output::line("No volume operations found");
-    }
-    let mut rows = header(["ID", "Type", "Volume", "From", "To", "Status", "Phase", "Started"]);
-    for o in all {
+fn list(client: &ApiClient, all: &[Operation], verbose: bool) -> View {
+    table(row!["ID", namespace_column(client), "Type", "Volume", "From", "To", "Status", "Phase", "Started"], all, |o| {
         let node = |volume: &Option<VolumeLocation>| volume.as_ref().map_or_else(|| "-".to_owned(), node_name);
         let name = o.target.as_ref().or(o.source.as_ref()).map_or("-", |volume| &volume.name);
         let from = if is_kind(o, OperationKind::Restore) { output::id(&o.snapshot_id, false) } else { node(&o.source) };
         let (id, status) = (output::id(&o.id, verbose), output::status(&o.status));
-        rows.push(vec![id, o.operation_type.clone(), name.to_owned(), from, node(&o.target), status, o.phase.clone(), ago(o.start_time)]);
-    }
-    add_namespace_column(client, &mut rows, all.iter().map(|operation| &operation.namespace));
-    output::line(columns(&rows));
+        row![id, o.namespace, o.operation_type, name, from, node(&o.target), status, o.phase, ago(o.start_time)]
+    })
+    .or("No volume operations found")
 }
 
-fn print_details(o: &Operation) {
+fn details(o: &Operation) -> View {
     let is_running = has_status(o, OperationStatus::Running);
-    let rows = [
-        ("ID", o.id.clone()),
+    pairs![
+        ("ID", o.id),
         ("Type", o.operation_type.clone() + if o.scheduled { " (scheduled)" } else { "" }),
-        ("Namespace", o.namespace.to_string()),
-        ("Job", o.job_id.to_string()),
+        ("Namespace", o.namespace),
+        ("Job", o.job_id),
         ("Set", output::id(&o.set_id, false)),
         ("Source", o.source.as_ref().map(describe).unwrap_or_default()),
         ("Target", o.target.as_ref().map(describe).unwrap_or_default()),
         ("Status", output::status(&o.status)),
         ("Phase", if is_running { activity(o) } else { String::new() }),
         ("Backup", output::id(&o.snapshot_id, false)),
-        ("Consistency", o.consistency.clone()),
+        ("Consistency", o.consistency),
         ("Size", if o.size_bytes > 0 { output::bytes(o.size_bytes) } else { String::new() }),
         ("Started", time_and_age(o.start_time)),
         ("Ended", if is_running { String::new() } else { time_and_age(o.end_time) }),
-        ("Error", o.error.clone()),
-        ("Warning", o.warning.clone()),
-    ];
-    output::line(pairs(&rows.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>()));
+        ("Error", o.error),
+        ("Warning", o.warning),
+    ]
+    .without_empty_values()
 }
 
 #[cfg(test)]

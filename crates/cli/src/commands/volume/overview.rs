@@ -1,9 +1,9 @@
 //! Static, dynamic and named volumes together: selecting one, and showing their size, backups and holds.
 
-use super::text::{ago, header, node_name, or_dash, selection, time_and_age};
+use super::text::{ago, node_name, selection, time_and_age};
 use crate::{
-    commands::tenancy::add_namespace_column,
-    output::{self, REGION, columns, pairs},
+    commands::tenancy::namespace_column,
+    output::{self, REGION, View, or_dash, pairs, row, table},
 };
 use anyhow::bail;
 use floe_api::{
@@ -120,51 +120,44 @@ pub(super) fn cells(found: &VolumeOverview) -> [String; 3] {
     [size(found), backup, hold.to_owned()]
 }
 
-pub(super) fn print_list(client: &ApiClient, all: &[&VolumeOverview]) {
-    let mut rows = header(["Name", "Type", "Node", "Jobs", COLUMNS[0], COLUMNS[1], COLUMNS[2]]);
-    for found in all {
-        let start = [found.volume.name.clone(), found.volume.kind.clone(), node_name(&found.volume), jobs(found)];
-        rows.push(start.into_iter().chain(cells(found)).collect());
-    }
-    add_namespace_column(client, &mut rows, all.iter().map(|found| &found.namespace));
-    output::line(columns(&rows));
+pub(super) fn listing(client: &ApiClient, all: &[&VolumeOverview]) -> View {
+    table(row!["Name", namespace_column(client), "Type", "Node", "Jobs", COLUMNS[0], COLUMNS[1], COLUMNS[2]], all, |found| {
+        let [size, backup, hold] = cells(found);
+        row![found.volume.name, found.namespace, found.volume.kind, node_name(&found.volume), jobs(found), size, backup, hold]
+    })
 }
 
 fn jobs(found: &VolumeOverview) -> String {
     or_dash(&found.jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// Prints what identifies a static or named volume.
-pub(super) fn print_identity(found: &VolumeOverview) {
-    output::line(pairs(&[
-        ("Name", found.volume.name.clone()),
-        ("Type", found.volume.kind.clone()),
-        ("Namespace", found.namespace.to_string()),
-        ("Node ID", found.volume.node_id.to_string()),
-        ("Node Name", found.volume.node_name.clone()),
+/// What identifies a static or named volume.
+pub(super) fn identity(found: &VolumeOverview) -> View {
+    pairs![
+        ("Name", found.volume.name),
+        ("Type", found.volume.kind),
+        ("Namespace", found.namespace),
+        ("Node ID", found.volume.node_id),
+        ("Node Name", found.volume.node_name),
         ("Jobs", jobs(found)),
-    ]));
+    ]
 }
 
-/// Prints a volume's size, backups, hold and running operation.
-pub(super) fn print_data(found: &VolumeOverview, verbose: bool) {
+/// A volume's size, backups, hold and running operation.
+pub(super) fn data(found: &VolumeOverview, verbose: bool) -> View {
     let measured = if found.size_time.is_never() { String::new() } else { format!(" (measured {})", ago(found.size_time)) };
-    let mut rows = vec![
+    let keys = pairs![
         ("Size", size(found) + &measured),
         ("Backup Schedule", or_dash(&found.schedule)),
-        ("Next Backup", output::timestamp(found.next_backup_time.0)),
+        ("Next Backup", output::time(found.next_backup_time.0)),
         ("Last Backup", time_and_age(found.last_backup_time)),
-    ];
-    let optional = [
         ("Backup", output::id(&found.last_backup_id, verbose)),
-        ("Consistency", found.last_consistency.clone()),
-        ("Backup Error", found.last_error.clone()),
-        ("Hold", found.hold.clone()),
+        ("Consistency", found.last_consistency),
+        ("Backup Error", found.last_error),
+        ("Hold", found.hold),
         ("Operation", output::id(&found.operation_id, verbose)),
     ];
-    rows.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
-    output::title("Data");
-    output::line(pairs(&rows));
+    keys.without_empty_values().titled("Data")
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::{operation::patiently, text::time_and_age};
 use crate::{
     args::{VolumeRepositoryCommand, VolumeWaitArgs},
-    output::{self, Progress, pairs},
+    output::{self, Progress, View, pairs, when},
 };
 use anyhow::ensure;
 use floe_api::{ApiClient, ApiError, route::endpoint, types::BackupRepositoryStatus};
@@ -16,13 +16,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Selects the time and the error of the last check or prune.
 type LastRun = fn(&BackupRepositoryStatus) -> (Timestamp, &str);
 
-pub(super) async fn command(client: &ApiClient, command: &VolumeRepositoryCommand) -> anyhow::Result<()> {
+pub(super) async fn command(client: &ApiClient, command: &VolumeRepositoryCommand) -> anyhow::Result<View> {
     let before = client.call(endpoint::BackupRepository, &[], &()).await?.value;
     let (name, queued, wait, last_run): (_, _, _, LastRun) = match command {
         VolumeRepositoryCommand::Status { json } => {
-            print(&before, *json)?;
+            View::json_or(*json, &before, describe)?.print();
             ensure!(before.error.is_empty(), "{}", before.error);
-            return Ok(());
+            return Ok(View::default());
         }
         VolumeRepositoryCommand::Check { full, wait } => {
             let queued = client.call(endpoint::CheckBackupRepository, &[("full", full.to_string())], &()).await?;
@@ -34,14 +34,14 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeRepositoryComman
         }
     };
     if wait.detach {
-        return print(&queued, wait.json);
+        return View::json_or(wait.json, &queued, describe);
     }
     let after = wait_until_idle(client, queued, wait).await?;
-    print(&after, wait.json)?;
+    View::json_or(wait.json, &after, describe)?.print();
     let (time, error) = last_run(&after);
     ensure!(time != last_run(&before).0, "the {name} did not finish, probably because the leader changed: run it again");
     ensure!(error.is_empty(), "the {name} failed: {error}");
-    Ok(())
+    Ok(View::default())
 }
 
 async fn wait_until_idle(
@@ -61,23 +61,18 @@ async fn wait_until_idle(
     Ok(status)
 }
 
-fn print(status: &BackupRepositoryStatus, json: bool) -> anyhow::Result<()> {
-    if json {
-        return output::json(status);
-    }
+fn describe(status: &BackupRepositoryStatus) -> View {
     if status.repository.is_empty() {
-        output::line("No repository is configured: add a backup block to the configuration of the servers and clients");
-        return Ok(());
+        return View::line("No repository is configured: add a backup block to the configuration of the servers and clients");
     }
-    let rows = [
-        ("Repository", status.repository.clone()),
-        ("Snapshots", if status.error.is_empty() { status.snapshots.to_string() } else { String::new() }),
-        ("Activity", status.activity.clone()),
+    pairs![
+        ("Repository", status.repository),
+        ("Snapshots", when(status.error.is_empty(), status.snapshots)),
+        ("Activity", status.activity),
         ("Last Check", time_and_age(status.last_check_time)),
-        ("Check Error", status.check_error.clone()),
+        ("Check Error", status.check_error),
         ("Last Prune", time_and_age(status.last_prune_time)),
-        ("Prune Error", status.prune_error.clone()),
-    ];
-    output::line(pairs(&rows.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>()));
-    Ok(())
+        ("Prune Error", status.prune_error),
+    ]
+    .without_empty_values()
 }

@@ -5,7 +5,7 @@ use floe_api::{ApiClient, types::VolumeLocation};
 use floe_model::{Namespace, Timestamp, volume_operation::VolumeKind};
 
 pub(super) fn node_name(volume: &VolumeLocation) -> String {
-    if volume.node_name.is_empty() { output::id(volume.node_id.as_str(), false) } else { volume.node_name.clone() }
+    if volume.node_name.is_empty() { output::id(&volume.node_id, false) } else { volume.node_name.clone() }
 }
 
 pub(super) fn describe(volume: &VolumeLocation) -> String {
@@ -22,24 +22,21 @@ pub(super) fn namespace_flag(client: &ApiClient, namespace: &Namespace) -> Strin
 /// The arguments that select exactly this copy of a volume.
 pub(super) fn selection(volume: &VolumeLocation) -> String {
     // A reinstalled node may have a new volume under the same names.
-    let name = if volume.volume_id.is_empty() { volume.name.clone() } else { output::id(volume.volume_id.as_str(), false) };
+    let name = if volume.volume_id.is_empty() { volume.name.clone() } else { output::id(&volume.volume_id, false) };
     let separator = if name.starts_with('-') { "-- " } else { "" };
     format!("-type {} -node {} {separator}{}", volume.kind, quote(&node_name(volume)), quote(&name))
 }
 
-pub(super) fn or_dash(text: &str) -> String {
-    if text.is_empty() { "-".to_owned() } else { text.to_owned() }
+/// Formats a capacity, which is unknown unless it is positive.
+pub(super) fn capacity(bytes: i64) -> String {
+    u64::try_from(bytes).ok().filter(|bytes| *bytes > 0).map_or_else(|| "-".to_owned(), output::bytes)
 }
 
 pub(super) fn ago(time: Timestamp) -> String {
-    output::ago(time.0, output::now_nanos())
+    output::age(time.0)
 }
 
 /// A time and its age.
 pub(super) fn time_and_age(time: Timestamp) -> String {
     if time.is_never() { "never".to_owned() } else { format!("{} ({})", output::timestamp(time.0), ago(time)) }
-}
-
-pub(super) fn header<const N: usize>(names: [&str; N]) -> Vec<Vec<String>> {
-    vec![names.map(output::bold).to_vec()]
 }

@@ -1,6 +1,6 @@
 //! Output and prompts of `floe cluster apply`. Output is text, or one JSON object per line.
 
-use crate::output::{self, Progress, columns};
+use crate::output::{self, Progress, row, table};
 use anyhow::{bail, ensure};
 use floe_inventory::{
     deploy::{Machine, Step},
@@ -38,8 +38,7 @@ impl Reporter {
     }
 
     pub(super) fn plan(&self, machines: &BTreeMap<String, Machine>, steps: &[Step], disks: &Disks<'_>, is_first_start: bool) {
-        let mut rows = vec![["Host", "Generation", "System", "Reboot"].map(output::bold).to_vec()];
-        let mut hosts = Vec::new();
+        let (mut rows, mut hosts) = (Vec::new(), Vec::new());
         for (name, Machine { facts, target }) in machines {
             let reboot = facts.is_installed && facts.needs_reboot(target);
             let state = match facts.is_installed {
@@ -48,7 +47,7 @@ impl Reporter {
                 false => "not NixOS",
             };
             let generation = facts.generation.map_or_else(|| "-".to_owned(), |number| number.to_string());
-            rows.push(vec![name.clone(), generation, state.to_owned(), if reboot { "required" } else { "-" }.to_owned()]);
+            rows.push(row![name, generation, state, if reboot { "required" } else { "-" }]);
             let target = &target.system.path;
             hosts
                 .push(json!({ "Name": name, "Generation": facts.generation, "System": state, "Target": target, "RebootRequired": reboot }));
@@ -69,7 +68,8 @@ impl Reporter {
         };
         let list: String = steps.iter().zip(1..).map(|(step, n)| format!("\n{n:>3}. {step}{}", details(step))).collect();
         let event = json!({ "Event": "plan", "FirstStart": is_first_start, "Hosts": hosts, "Steps": steps, "Disks": disks });
-        self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
+        let hosts = table(["Host", "Generation", "System", "Reboot"], rows, |row| row).into_lines().concat();
+        self.print(&event, &format!("\n{hosts}\n\n{}{list}\n", output::bold(title)));
     }
 
     /// Emits the volumes of a host that is to be removed as a JSON event. Warnings on standard error name them in either mode.

@@ -9,11 +9,9 @@ use crate::{
 use floe_api::problems::SilenceRequest;
 use floe_inventory::Host;
 use floe_model::Nanos;
+use parking_lot::Mutex;
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        mpsc::{self, Receiver, RecvTimeoutError},
-    },
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -111,7 +109,7 @@ fn path(id: &str) -> String {
 /// On SIGINT or SIGTERM, asks every server to remove the silence and exits at once: waiting would let the deployment continue meanwhile.
 /// SIGHUP is left alone, so that `nohup` works.
 fn remove_on_signal(servers: Vec<Host>, id: watch::Receiver<Option<String>>) -> std::io::Result<()> {
-    if CURRENT.lock().unwrap_or_else(PoisonError::into_inner).replace((servers, id)).is_some() {
+    if CURRENT.lock().replace((servers, id)).is_some() {
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
@@ -126,7 +124,7 @@ fn remove_on_signal(servers: Vec<Host>, id: watch::Receiver<Option<String>>) -> 
                 _ = terminate.recv() => SignalKind::terminate(),
             }
         });
-        if let Some((servers, id)) = &*CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
+        if let Some((servers, id)) = &*CURRENT.lock()
             && let Some(id) = id.borrow().as_deref()
         {
             for error in servers.iter().filter_map(|host| Remote(host).delete_in_background(&path(id)).err()) {
