@@ -53,7 +53,11 @@ const LAYERS: &[Layer] = &[
     Layer { name: "os", kind: Kind::Io, may_use: &[] },
     Layer { name: "store", kind: Kind::Io, may_use: &["model", "state"] },
     Layer { name: "consensus", kind: Kind::Io, may_use: &["model", "state", "store"] },
-    Layer { name: "sim", kind: Kind::Test, may_use: &["model", "state", "store", "consensus", "history", "api", "server"] },
+    Layer {
+        name: "sim",
+        kind: Kind::Test,
+        may_use: &["model", "state", "store", "consensus", "history", "api", "server", "keyring", "notify", "problems", "restic"],
+    },
     Layer { name: "pki", kind: Kind::Io, may_use: &["model"] },
     Layer { name: "files", kind: Kind::Io, may_use: &["jobspec"] },
     Layer { name: "https", kind: Kind::Io, may_use: &[] },

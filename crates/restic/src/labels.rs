@@ -87,7 +87,8 @@ impl VolumeLabels {
         }
     }
 
-    pub(crate) fn tags(&self) -> Vec<String> {
+    /// The tags of a snapshot with these labels.
+    pub fn tags(&self) -> Vec<String> {
         let bytes = self.bytes.to_string();
         let (set, set_size) = self.set.as_ref().map(|set| (set.id.as_str(), set.size.to_string())).unwrap_or_default();
         let pairs = [

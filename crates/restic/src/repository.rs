@@ -29,13 +29,18 @@ const FORGET_BATCH: usize = 1_000;
 const MIN_VERSION: Version = Version(0, 14, 0);
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Takes restic's arguments, and returns its output.
+type StandIn = fn(Vec<String>) -> std::pin::Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+
 /// A restic repository.
+#[allow(unpredictable_function_pointer_comparisons, reason = "a stand-in is only compared with its copies")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repository {
     settings: Settings,
     store: Store,
     work_dir: PathBuf,
     launcher: Option<PathBuf>,
+    stand_in: Option<StandIn>,
 }
 
 /// An entry of the repository's list.
@@ -136,13 +141,19 @@ pub async fn version() -> Result<Version, Error> {
 impl Repository {
     /// Validates the settings, without reading files. `work_dir` is created when it is needed, and holds restic's cache.
     pub fn new(settings: Settings, work_dir: &Path) -> Result<Self, String> {
-        Ok(Self { store: Store::of(&settings)?, settings, work_dir: work_dir.to_owned(), launcher: None })
+        Ok(Self { store: Store::of(&settings)?, settings, work_dir: work_dir.to_owned(), launcher: None, stand_in: None })
     }
 
     /// Starts restic through a program that runs [`launch`](crate::launch). Volumes need this, and only then does restic end with the agent.
     #[must_use]
     pub fn with_launcher(self, program: PathBuf) -> Self {
         Self { launcher: Some(program), ..self }
+    }
+
+    /// Calls a function instead of restic, for the simulation.
+    #[must_use]
+    pub fn with_stand_in(self, stand_in: StandIn) -> Self {
+        Self { stand_in: Some(stand_in), ..self }
     }
 
     /// Where the repository is. This contains no secrets.

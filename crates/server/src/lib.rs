@@ -29,6 +29,8 @@ mod reload;
 pub mod rpc;
 mod serve;
 mod signers;
+#[doc(hidden)]
+pub mod simulation;
 
 pub use crate::core::backup::{RestoreError, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
 pub use crate::core::federation::{DeclaredPeer, FederationAddress};

@@ -1,4 +1,5 @@
-//! Runs simulation seeds. `sim SEED` prints the full trace of one seed; `sim FROM TO` runs a range.
+//! Runs simulation seeds. `sim SEED` prints the full trace of one seed; `sim FROM TO` runs a range. A final `operations` selects the
+//! seeds with multi-step operations.
 
 use std::process::ExitCode;
 
@@ -9,13 +10,14 @@ fn main() -> ExitCode {
         [seed] => (*seed..*seed + 1, true),
         [from, to] => (*from..*to, false),
         _ => {
-            println!("usage: sim SEED | sim FROM TO");
+            println!("usage: sim SEED [operations] | sim FROM TO [operations]");
             return ExitCode::FAILURE;
         }
     };
+    let run = if std::env::args().any(|argument| argument == "operations") { floe_sim::run_operations } else { floe_sim::run };
     let mut all_passed = true;
     for seed in seeds {
-        let report = floe_sim::run(seed, verbose);
+        let report = run(seed, verbose);
         all_passed &= report.violation.is_none();
         println!("{report}");
     }

@@ -17,7 +17,7 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl World {
     /// Repairs all faults, then requires the servers to accept a write and converge in bounded time.
-    pub(crate) async fn heal(self: &Rc<Self>) {
+    pub(crate) async fn repair_all(self: &Rc<Self>) {
         self.trace.log(format_args!("all faults end"));
         self.net.heal();
         *self.net.conditions.borrow_mut() = NetConditions::default();
@@ -25,6 +25,11 @@ impl World {
             self.repair(&name);
         }
         self.expect_convergence().await;
+    }
+
+    /// Ends the faults, and checks that restores, membership changes and jobs work.
+    pub(crate) async fn heal(self: &Rc<Self>) {
+        self.repair_all().await;
         self.observer.borrow().check_restores(self);
         if self.random_below(3) == 0 {
             self.wait_until_idle().await;

@@ -6,7 +6,7 @@ use floe_consensus::{
     config::{LOG_ENTRIES_KEPT, MAX_ENTRY_BYTES, SNAPSHOT_ENTRIES},
 };
 use floe_model::Timestamp;
-use floe_server::{Server, ServerConfig};
+use floe_server::Server;
 use floe_state::{State, command::CLUSTER_VERSION};
 use floe_store::{
     LogStore, SnapshotStore,
@@ -25,7 +25,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 /// Wall-clock start time of every simulation, in nanoseconds (a day in 2023).
-const EPOCH: i64 = 1_700_000_000_000_000_000;
+pub(crate) const EPOCH: i64 = 1_700_000_000_000_000_000;
 
 /// Entries between state digest comparisons in the simulation.
 const DIGEST_CHECK_INTERVAL: u64 = 64;
@@ -185,10 +185,10 @@ impl World {
     /// Starts a stopped server. Returns once it has opened or is down again.
     pub(crate) async fn start(self: Rc<Self>, name: String) {
         let Some((owner, config, store, snapshots)) = self.power_on(&name) else { return };
-        let has_nodes = self.plan.nodes > 0;
+        let has_nodes = self.plan.nodes > 0 || self.scenario.has_operations();
         let open = async move {
             let server = Consensus::open_with_stores(config, store, snapshots).await?;
-            let agent = has_nodes.then(|| Server::start(ServerConfig { workers: 2, ..ServerConfig::default() }, server.clone(), None));
+            let agent = has_nodes.then(|| crate::world::current().start_agent(server.clone()));
             Ok::<_, floe_consensus::OpenError>((server, agent))
         };
         let opened = Rc::clone(&self.executor).run_as(owner, open).await;
@@ -248,6 +248,7 @@ impl World {
             outcomes.into_iter().filter(|(_, times)| *times > 0).for_each(|(what, _)| self.trace.count(what));
             self.trace.count(if host.is_powered_off() { "crash on disk" } else { "crash" });
             self.trace.log(format_args!("{name} crashes; {} bytes of log and {} snapshots are left", log.len(), files.len()));
+            host.agent.iter().for_each(|agent| self.check_controllers(agent));
             host.set_fault(|_| Fault::PowerCut { at: 0 });
             host.can_detect_corruption = host.log.as_ref().is_none_or(LogStore::both_commit_slots_current);
             host.disk = Disk::with_content(log, Fault::None);

@@ -50,6 +50,11 @@ pub enum Invariant {
     VoterHasEntries,
     LeaderHasApplied,
     MembersCanChange,
+    OneWritableCopy,
+    OneAttachment,
+    NoMachineDeletedWithData,
+    NoLostNotification,
+    OperationsEnd,
     Live,
 }
 
@@ -107,6 +112,11 @@ impl Invariant {
             Self::VoterHasEntries => "a promoted server has entries: a voter without a log can block the majority",
             Self::LeaderHasApplied => "a confirmed leader has applied all entries of earlier terms: it acts on its view",
             Self::MembersCanChange => "after faults end, a server can be added and promoted, and another removed, in bounded time",
+            Self::OneWritableCopy => "tasks write to one copy of a volume, which has every acknowledged write unless it was restored",
+            Self::OneAttachment => "a single-node CSI volume is attached to at most one node: two would corrupt its file system",
+            Self::NoMachineDeletedWithData => "no machine is deleted while it has a volume: its disks go with it",
+            Self::NoLostNotification => "a message leaves its queue only after the receiver has it",
+            Self::OperationsEnd => "an operation ends in bounded time, has done what it reports, and leaves nothing behind",
             Self::Live => "after faults end, the servers accept a write and converge within ten seconds",
         }
     }

@@ -26,7 +26,7 @@ fn key(number: u64) -> JobKey {
     JobKey { namespace: Namespace::default(), id: format!("svc{number}").into() }
 }
 
-fn job(number: u64, count: u64) -> Command {
+pub(crate) fn job(number: u64, count: u64) -> Command {
     let resources = Resources { cpu: Some(ALLOC_SHARES), memory_mb: Some(64), ..Resources::default() };
     let task = Task { name: "task".to_owned(), driver: "exec".to_owned(), resources: Some(resources), ..Task::default() };
     let reschedule = ReschedulePolicy {

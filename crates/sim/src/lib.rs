@@ -15,6 +15,7 @@
 //! | `net` | messages between servers |
 //! | `recovery` | recovery from permanent loss of quorum |
 //! | `nodes`, `jobs` | client nodes, the job workload, and its convergence |
+//! | `operations` | multi-step operations, and fakes of what the controllers reach |
 //! | `backups` | backup and restore |
 //! | `clients` | simulated callers and their operation history |
 //! | [`invariant`] | the invariants and their rationale |
@@ -37,6 +38,7 @@ mod jobs;
 mod net;
 mod nodes;
 mod observer;
+mod operations;
 mod periodic;
 mod plan;
 mod recovery;
@@ -47,10 +49,12 @@ mod wire;
 mod world;
 
 pub use invariant::{Invariant, Violation};
+pub use operations::{Case, Operation, Step, StepFault};
 pub use periodic::FIRST_PERIODIC_SEED;
 pub use rollouts::FIRST_ROLLOUT_SEED;
 
 use floe_consensus::DataDir;
+use operations::Scenario;
 use std::{collections::BTreeMap, fmt};
 
 /// The result of running one seed.
@@ -70,6 +74,9 @@ pub struct Report {
     pub counts: BTreeMap<&'static str, u64>,
     /// The most recent trace events.
     pub recent_events: Vec<String>,
+    /// The steps of a [`Case`].
+    pub steps: Vec<Step>,
+    scenario: Scenario,
 }
 
 impl fmt::Display for Report {
@@ -83,7 +90,12 @@ impl fmt::Display for Report {
         };
         writeln!(f, "seed {}: {violation}", self.seed)?;
         self.recent_events.iter().rev().take(60).rev().try_for_each(|line| writeln!(f, "  {line}"))?;
-        write!(f, "run it again: cargo run -p floe-sim --profile sim --example sim -- {}", self.seed)
+        let kind = match &self.scenario {
+            Scenario::Cluster => "",
+            Scenario::Operations => " operations",
+            Scenario::Case(case) => return write!(f, "in {case:?}"),
+        };
+        write!(f, "run it again: cargo run -p floe-sim --profile sim --example sim -- {}{kind}", self.seed)
     }
 }
 
@@ -97,10 +109,19 @@ pub fn fault_names() -> Vec<&'static str> {
 /// # Panics
 /// If a temporary directory or a runtime cannot be created.
 pub fn run(seed: u64, verbose: bool) -> Report {
+    run_scenario(seed, Scenario::Cluster, verbose)
+}
+
+/// Like [`run`], with random [`Operation`]s in place of the clients and jobs.
+pub fn run_operations(seed: u64, verbose: bool) -> Report {
+    run_scenario(seed, Scenario::Operations, verbose)
+}
+
+fn run_scenario(seed: u64, scenario: Scenario, verbose: bool) -> Report {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let data = DataDir::open(dir.path()).expect("lock a new directory");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("build a runtime");
-    let (world, violation) = runtime.block_on(world::World::run(seed, verbose, data));
+    let (world, violation) = runtime.block_on(world::World::run(seed, scenario.clone(), verbose, data));
     Report {
         seed,
         violation,
@@ -109,5 +130,7 @@ pub fn run(seed: u64, verbose: bool) -> Report {
         responses: world.clients.responses.get(),
         counts: world.trace.counts(),
         recent_events: world.trace.recent(),
+        steps: world.site.steps.take().seen,
+        scenario,
     }
 }

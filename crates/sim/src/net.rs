@@ -161,8 +161,8 @@ impl World {
         let (sender, receiver) = oneshot::channel();
         let caller = Caller(Rc::new(RefCell::new(Some(sender))));
         let copies = if self.net.chance(self.net.conditions.borrow().duplicated) { 2 } else { 1 };
-        self.trace.add_to_hash(format!("{}>{} {} {}", message.from, message.to, message.rpc.name(), message.body.len()).as_bytes());
-        self.trace.add_to_hash(&message.body);
+        self.trace.add_to_hash(format!("{}>{} {}", message.from, message.to, message.rpc.name()).as_bytes());
+        self.hash_body(&message.body);
         if copies == 2 {
             self.trace.count("message twice");
         }

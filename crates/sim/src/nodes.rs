@@ -71,7 +71,7 @@ pub(crate) fn node_id(number: usize) -> NodeId {
     format!("c{number}").into()
 }
 
-fn node(number: usize) -> Node {
+pub(crate) fn node(number: usize) -> Node {
     let mut node = Node { id: node_id(number), name: format!("c{number}"), datacenter: "dc1".to_owned(), ..Node::default() };
     floe_model::ids::DEFAULT_NODE_POOL.clone_into(&mut node.node_pool);
     node.node_resources.cpu.cpu_shares = NODE_SHARES;
@@ -83,7 +83,7 @@ fn node(number: usize) -> Node {
 }
 
 impl World {
-    fn agents(&self) -> Vec<(Owner, Server)> {
+    pub(crate) fn agents(&self) -> Vec<(Owner, Server)> {
         let generation = self.generation.get();
         let running_agent = |host: &Host| Some((host.owner?, host.agent.clone()?));
         self.hosts.borrow().values().filter(|host| host.generation == generation).filter_map(running_agent).collect()

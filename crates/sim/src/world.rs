@@ -9,6 +9,7 @@ use crate::{
     net::Net,
     nodes::SimNode,
     observer::Observer,
+    operations::{Scenario, Site},
     plan::Plan,
     targeted::ArmedFaults,
     trace::Trace,
@@ -27,6 +28,8 @@ use tokio::time::{Instant, sleep};
 /// Everything that one seed simulates.
 pub(crate) struct World {
     pub(crate) plan: Plan,
+    pub(crate) scenario: Scenario,
+    pub(crate) site: Site,
     pub(crate) executor: Rc<Executor>,
     pub(crate) trace: Trace,
     pub(crate) net: Net,
@@ -66,15 +69,17 @@ pub(crate) fn current() -> Rc<World> {
 }
 
 impl World {
-    fn new(seed: u64, verbose: bool, data: DataDir) -> Rc<Self> {
+    fn new(seed: u64, scenario: Scenario, verbose: bool, data: DataDir) -> Rc<Self> {
         let mut rng = SeededRng::new(seed);
-        let plan = Plan::generate(&mut rng);
+        let plan = scenario.adapt(Plan::generate(&mut rng));
         let executor = Executor::new(rng.next_u64());
         Rc::new(Self {
             net: Net::new(SeededRng::new(rng.next_u64())),
             nodes: (0..plan.nodes).map(|_| Rc::new(SimNode::new())).collect(),
             plan,
             executor,
+            scenario,
+            site: Site::default(),
             trace: Trace::new(verbose),
             hosts: RefCell::default(),
             clients: Clients::default(),
@@ -94,12 +99,13 @@ impl World {
     }
 
     /// Runs the whole simulation on a paused clock.
-    pub(crate) async fn run(seed: u64, verbose: bool, data: DataDir) -> (Rc<Self>, Option<Violation>) {
-        let world = Self::new(seed, verbose, data);
+    pub(crate) async fn run(seed: u64, scenario: Scenario, verbose: bool, data: DataDir) -> (Rc<Self>, Option<Violation>) {
+        let world = Self::new(seed, scenario, verbose, data);
         world.trace.log(format_args!("seed {seed}: {:?}", world.plan));
-        if seed >= crate::FIRST_ROLLOUT_SEED {
+        let has_jobs = !world.scenario.has_operations();
+        if has_jobs && seed >= crate::FIRST_ROLLOUT_SEED {
             world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_rollouts());
-        } else if seed >= crate::FIRST_PERIODIC_SEED {
+        } else if has_jobs && seed >= crate::FIRST_PERIODIC_SEED {
             world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_periodic_job());
         }
         let entered = world.executor.enter();
@@ -120,6 +126,7 @@ impl World {
     fn tear_down(&self) {
         let hosts = std::mem::take(&mut *self.hosts.borrow_mut());
         for host in hosts.values() {
+            host.agent.iter().for_each(|agent| self.check_controllers(agent));
             if let Some(owner) = host.owner {
                 self.net.unlisten(owner);
                 self.executor.kill(owner);
@@ -135,22 +142,30 @@ impl World {
             self.hosts.borrow_mut().insert(name.clone(), Host::new(name, bootstrap(&names), self.plan.disk_ms));
             self.executor.spawn(Owner::WORLD, Rc::clone(&self).start(name.clone()));
         }
+        match &self.scenario {
+            Scenario::Cluster => self.run_cluster().await,
+            Scenario::Operations => self.run_operations().await,
+            Scenario::Case(case) => self.run_case(case.operation).await,
+        }
+        self.is_done.set(true);
+    }
+
+    async fn run_cluster(self: &Rc<Self>) {
         for number in 0..CLIENTS {
-            self.executor.spawn(Owner::WORLD, Rc::clone(&self).run_client(number));
+            self.executor.spawn(Owner::WORLD, Rc::clone(self).run_client(number));
         }
         self.start_workload();
         // Let most clusters bootstrap before the faults start.
         if self.executor.random_below(4) > 0 {
             sleep(Duration::from_secs(3)).await;
         }
-        Rc::clone(&self).inject_faults().await;
+        Rc::clone(self).inject_faults().await;
         self.faults_ended.set(true);
         if self.plan.loses_quorum && self.lose_quorum().await {
             self.run_recovered().await;
         } else {
             self.heal().await;
         }
-        self.is_done.set(true);
     }
 
     /// Records an invariant violation. Only the first one is kept.
@@ -166,7 +181,7 @@ impl World {
     /// of `host`.
     pub(crate) fn responded(&self, (from, requested): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
         let (request, response) = body;
-        self.trace.add_to_hash(response);
+        self.hash_body(response);
         if let Some(name) = wire::proposed_command(rpc, body.0).filter(|name| LEADER_COMMANDS.contains(name)) {
             self.violated(Invariant::DecisionsNotForwarded, format!("{from} forwarded its leader-only {name} command to {host}"));
         }
@@ -179,6 +194,13 @@ impl World {
             return;
         }
         self.observer.borrow_mut().on_response(self, host, rpc, request, response);
+    }
+
+    /// Adds a message to the trace's hash, unless it may hold root keys, which the kernel draws.
+    pub(crate) fn hash_body(&self, body: &[u8]) {
+        if !self.scenario.has_operations() {
+            self.trace.add_to_hash(body);
+        }
     }
 
     pub(crate) fn generation_of(&self, name: &str) -> u32 {
@@ -282,6 +304,7 @@ impl Hooks for Rc<World> {
     }
 
     fn on_idle(&self) -> bool {
+        self.cut_at_step();
         let touched = std::mem::take(&mut *self.touched.borrow_mut());
         for owner in &touched {
             self.handle_stop(*owner);

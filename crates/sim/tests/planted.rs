@@ -3,7 +3,7 @@
 //! until the bug is caught.
 #![allow(clippy::panic)]
 
-use floe_sim::Invariant;
+use floe_sim::{Case, Invariant, Operation};
 use floe_store::fault_injection::{Bug, InjectedBug};
 
 /// Number of seeds within which a bug must be caught.
@@ -40,7 +40,25 @@ fn find_detecting_seed(bug: Bug) -> Option<(u64, Invariant, String)> {
     })
 }
 
+/// For a bug in a controller, the operation that shows it and the invariant that must catch it.
+fn operation_of(bug: Bug) -> Option<(Operation, Invariant)> {
+    match bug {
+        Bug::FinalCopySkipped => Some((Operation::Move, Invariant::OneWritableCopy)),
+        Bug::FailedDetachIgnored => Some((Operation::Csi, Invariant::OneAttachment)),
+        Bug::WrongMachineDeleted => Some((Operation::Machines, Invariant::NoMachineDeletedWithData)),
+        Bug::FailedDeliveryIgnored => Some((Operation::NodeLoss, Invariant::NoLostNotification)),
+        _ => None,
+    }
+}
+
 fn assert_caught(bug: Bug) {
+    if let Some((operation, expected)) = operation_of(bug) {
+        let cases = Case::all(operation);
+        let _injected = InjectedBug::enable(bug);
+        let violation = cases.iter().find_map(|case| case.run(false).violation);
+        return assert_eq!(violation.as_ref().map(|violation| violation.invariant), Some(expected), "{violation:?}");
+    }
+
     match find_detecting_seed(bug) {
         Some((seed, invariant, text)) => eprintln!("{bug:?}: seed {seed}, {invariant:?}: {text}"),
         None => panic!("{bug:?} went unnoticed in {MAX_SEEDS} seeds from {}: a gap in the simulation's coverage", first_seed(bug)),
@@ -95,4 +113,8 @@ injected_bug_tests! {
     new_leader_expects_no_heartbeats: NewLeaderSkipsHeartbeatTimers,
     failed_evaluation_is_done: NackedEvaluationCompleted,
     new_leader_drops_evaluations: NewLeaderDropsEvaluations,
+    final_copy_skipped: FinalCopySkipped,
+    failed_detach_ignored: FailedDetachIgnored,
+    wrong_machine_deleted: WrongMachineDeleted,
+    failed_delivery_ignored: FailedDeliveryIgnored,
 }

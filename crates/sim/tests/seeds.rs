@@ -7,6 +7,8 @@
 //! | `FLOE_SIM_FIRST` | the first new seed |
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod operations;
+
 use floe_sim::Report;
 use std::{
     collections::BTreeMap,

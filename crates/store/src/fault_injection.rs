@@ -3,7 +3,7 @@
 //! They are compiled in only with the feature `planted-bugs`, which only floe-sim enables; the binary refuses to build with it. Without the
 //! feature, [`is_on`] is a constant `false` and the buggy code is optimized away.
 
-/// An injectable bug. Each is of a kind that was found in a real consensus system.
+/// An injectable bug. Each is of a kind that occurs in real systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bug {
     /// Entries are acknowledged before they are durable.
@@ -70,11 +70,19 @@ pub enum Bug {
     NackedEvaluationCompleted,
     /// A new leader does not resume unfinished evaluations.
     NewLeaderDropsEvaluations,
+    /// A move does not copy what was written during its first copy.
+    FinalCopySkipped,
+    /// A CSI volume counts as detached although the call failed.
+    FailedDetachIgnored,
+    /// Another machine than the drained one is deleted.
+    WrongMachineDeleted,
+    /// A notification counts as delivered although the call failed.
+    FailedDeliveryIgnored,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Bug; 32] = [
+    pub const ALL: [Bug; 36] = [
         Bug::AckBeforeFsync,
         Bug::VoteNotSynced,
         Bug::TruncationNotWritten,
@@ -107,6 +115,10 @@ impl Bug {
         Bug::NewLeaderSkipsHeartbeatTimers,
         Bug::NackedEvaluationCompleted,
         Bug::NewLeaderDropsEvaluations,
+        Bug::FinalCopySkipped,
+        Bug::FailedDetachIgnored,
+        Bug::WrongMachineDeleted,
+        Bug::FailedDeliveryIgnored,
     ];
 }
 

@@ -88,6 +88,12 @@ struct Output {
 
 impl Repository {
     pub(super) async fn run_once(&self, call: &Call<'_>) -> Result<Outcome, Error> {
+        if let Some(stand_in) = self.stand_in {
+            let output = stand_in(call.args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect()).await;
+            let stdout = output.map_err(|message| Error::new(ErrorKind::Unreachable, message))?.into_bytes();
+            let failure = Error::new(ErrorKind::Other, String::new());
+            return Ok(Outcome { code: Some(0), stdout, summary: None, errors: Errors::default(), failure });
+        }
         let (program, environment) = self.prepare().await?;
         let name = call.args.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         let broken = |error: io::Error| Error::new(ErrorKind::Other, format!("run restic {name}: {error}"));

@@ -3,6 +3,7 @@
 use super::{Controller, HOUR, Next, Pass, Term, idle_unless};
 use crate::core::{Environment, Server, csi};
 use floe_api::rpc::CsiOperation;
+use floe_consensus::fault_injection::{self, Bug};
 use floe_errors::Backoff;
 use floe_model::{
     NodeId,
@@ -72,7 +73,8 @@ async fn advance(server: &Server, env: &dyn Environment, key: &CsiKey, node: Nod
     let operation = if attachment.state == AttachmentState::Detaching { CsiOperation::Detach } else { CsiOperation::Attach };
     let result =
         async { csi::call(env, &state, &csi::with_secrets(server, &state, volume).await?, operation(attachment.clone())).await }.await;
-    let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    let is_ignored = fault_injection::is_on(Bug::FailedDetachIgnored) && attachment.state == AttachmentState::Detaching;
+    let error = result.as_ref().err().filter(|_| !is_ignored).map(ToString::to_string).unwrap_or_default();
     if error.is_empty() || error != attachment.error {
         let (create_index, context) = (attachment.create_index, result.unwrap_or_default().context);
         propose(CsiAction::Report { node, create_index, state: attachment.state, context, error: error.clone() }).await?;

@@ -10,6 +10,7 @@ use floe_api::{
     rpc::{StepBackup, StepCommand, StepStatus, VolumeStep},
     types::VolumeProgress,
 };
+use floe_consensus::fault_injection::{self, Bug};
 use floe_control::volumes::{
     facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
     operation::{Action, Response, Results, Run, Step},
@@ -109,6 +110,7 @@ impl Driver {
             Action::OpenRepository => {
                 let server = &self.server.clone();
                 tokio::select! {
+                    biased;
                     response = self.open(op) => Some(response),
                     () = canceled(server, &op.id) => None,
                 }
@@ -219,6 +221,7 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
         Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
         Step::Swap => VolumeStep::Swap,
         Step::CopyLive => VolumeStep::CopyLive,
+        Step::CopyFinal if fault_injection::is_on(Bug::FinalCopySkipped) => VolumeStep::CopyLive,
         Step::CopyFinal => VolumeStep::CopyFinal,
         Step::Undo => VolumeStep::Undo,
         Step::Finish => VolumeStep::Finish,

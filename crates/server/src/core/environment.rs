@@ -9,6 +9,8 @@ use floe_api::{
 };
 use floe_consensus::{Peer, ServerId};
 use floe_model::{Node, NodeId, StringMap};
+use floe_notify::{Attempt, Delivery, Transport};
+use floe_problems::message::Message;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 
@@ -26,4 +28,17 @@ pub trait Environment: Send + Sync {
     fn has_acls(&self) -> bool;
     /// What the federation port serves.
     fn federation_router(&self, server: &Server) -> Router;
+    /// Sends a notification.
+    fn deliver<'a>(&'a self, transport: &'a Transport, message: &'a Message, attempt: &'a Attempt) -> BoxFuture<'a, Delivery> {
+        Box::pin(transport.deliver(message, attempt))
+    }
+    /// A new machine's join token, and its hash.
+    fn join_token(&self, server: &Server) -> Result<(String, String), String> {
+        let handler = server.join_handler().ok_or("this cluster runs without TLS, so no machine can join it")?;
+        handler.generate_token(&server.view()).map(|(token, hash)| (token.text().to_string(), hash)).map_err(|(_, reason)| reason)
+    }
+    /// In the simulation, replaces the program of an `exec` scaling target.
+    fn simulate_target(&self, _operation: &str, _machine: &str, _input: &str) -> Option<BoxFuture<'static, Result<String, String>>> {
+        None
+    }
 }

@@ -48,14 +48,14 @@ async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -
 }
 
 /// Returns a variable's decrypted items, or the reason why this server cannot decrypt them.
-pub(crate) async fn read_items(server: &Server, row: &Variable) -> Result<StringMap, String> {
+pub async fn read_items(server: &Server, row: &Variable) -> Result<StringMap, String> {
     let root = wait_for_key(server, |_| Some(row.items.key.clone())).await.map_err(Failure::into_message)?;
     let plaintext = root.decrypt(&row.key.context(), &row.items).map_err(|error| format!("variable {}: {error}", row.key))?;
     variable::unpack(&plaintext).ok_or_else(|| format!("variable {}: its content is corrupt", row.key))
 }
 
 /// Writes a variable on the server's own behalf, if its index is still `check_index`.
-pub(crate) async fn store_items(server: &Server, key: VariableKey, items: &StringMap, check_index: u64) -> Result<(), String> {
+pub async fn store_items(server: &Server, key: VariableKey, items: &StringMap, check_index: u64) -> Result<(), String> {
     check_items(items).map_err(|error| error.to_string())?;
     let items = encrypt(server, &key, items).await.map_err(Failure::into_message)?;
     let change = VariableChange::Put { key, items, check_index: Some(check_index) };

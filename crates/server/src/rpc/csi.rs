@@ -37,7 +37,7 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
     encode(&CsiAnswer::Claims(claims))
 }
 
-async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label: String) -> Result<CsiAnswer, Failure> {
+pub(crate) async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label: String) -> Result<CsiAnswer, Failure> {
     let alloc = state.alloc(&id).filter(|alloc| alloc.node_id == *node && alloc.holds_resources());
     let usage = alloc.and_then(|alloc| CsiUse::of(group_of(alloc)?.volumes.get(&label)?, &alloc.namespace, &alloc.name));
     let usage = usage.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;

@@ -7,7 +7,7 @@ mod bootstrap;
 mod ca;
 mod catalog;
 mod connect;
-mod csi;
+pub(crate) mod csi;
 mod desired;
 mod disks;
 mod enroll;

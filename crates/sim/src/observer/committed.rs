@@ -111,6 +111,7 @@ impl Observer {
                 crate::periodic::check_launch(world, (term, &state), (&entry.command, &outcome), earlier);
                 crate::rollouts::check(world, (&before, &state), &outcome);
                 check_restore(world, &before, &state, (&entry.command, &outcome));
+                world.on_committed((&before, &state), &entry);
                 value = written_value(&entry.command).map(str::to_owned);
             }
             Content::Membership(found) => {

@@ -64,6 +64,9 @@ impl Observer {
         }
         tracked.committed = committed;
         let (Some(log), Some(at)) = (&host.log, &status.committed) else { return };
+        if committed < tracked.compared_until {
+            return;
+        }
         // Skip the check if the log lacks the committed entry. While a snapshot is replacing the log, the remaining entries need not be the
         // committed ones.
         if log.read(at.index..at.index + 1).unwrap_or_default().first().is_none_or(|record| record.position.term != at.term) {
@@ -155,7 +158,8 @@ impl Observer {
             return world.violated(Invariant::AppliedIsCommitted, text);
         }
         let is_restored = view.restored().index > 0 && view.restored().index == view.index();
-        if is_first || is_restored || index.is_multiple_of(COMPARE_INTERVAL) || world.faults_ended.get() {
+        let is_converging = world.faults_ended.get() && !world.scenario.has_operations();
+        if is_first || is_restored || index.is_multiple_of(COMPARE_INTERVAL) || is_converging {
             let expected = self.committed.state_digest(index);
             if expected.is_some_and(|expected| expected != digest(&view.encode())) {
                 let text = format!("the state of {} at {index} differs from a replay of the log", host.name);

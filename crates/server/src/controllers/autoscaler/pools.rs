@@ -8,6 +8,7 @@ use crate::{
     controllers::{Controller, DAY, Next, Pass, Term, blocking},
     core::Server,
 };
+use floe_consensus::fault_injection::{self, Bug};
 use floe_control::autoscaler::{
     CheckResult,
     machines::{Listing, Round, Step},
@@ -100,7 +101,7 @@ pub(crate) struct PoolAutoscaler {
 
 impl PoolAutoscaler {
     pub(crate) fn new(term: &Term, config: &AutoscalerConfig, policy: &PoolPolicy) -> Self {
-        let target = Target::new(policy, config.hcloud.as_ref());
+        let target = Target::new(policy, config.hcloud.as_ref(), term.env.clone());
         let pool = target.map_err(|reason| note(policy, format!("cannot use the target: {reason}"), true)).map(|target| Pool {
             server: term.server.clone(),
             sources: MetricSources::new(term, config),
@@ -334,18 +335,17 @@ impl Pool {
 
     async fn create(&mut self, limit: usize, reason: &str) {
         let (server, started) = (&self.server.clone(), self.server.now());
-        let handler = server.join_handler().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
-        let (token, token_hash) = match handler.and_then(|handler| handler.generate_token(&server.view()).map_err(|(_, reason)| reason)) {
+        let (join_token, token_hash) = match self.sources.env.join_token(server) {
             Ok(generated) => generated,
             Err(reason) => return self.report_target_error(format!("cannot create a join token: {reason}")).await,
         };
-        let suffix: String = uuid::Uuid::new_v4().simple().to_string().chars().take(12).collect();
-        let name = format!("{}-{suffix}", self.policy.pool.replace('_', "-").to_ascii_lowercase());
+        let suffix = server.consensus().random().0 >> 16;
+        let name = format!("{}-{suffix:012x}", self.policy.pool.replace('_', "-").to_ascii_lowercase());
         let reserve = MachineAction::Reserve { limit, token_hash, expires: started.plus(self.policy.join_timeout) };
         if !self.record_change(&name, reserve, format!("creating: {reason}"), false).await {
             return;
         }
-        let request = CreateRequest { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
+        let request = CreateRequest { name: name.clone(), join_token, servers: server.rpc_addresses() };
         let redact = |reason: String| reason.replace(&request.join_token, "***");
         match self.target.create(&request, || server.is_leader() && server.now().since(started) < SEND_DEADLINE).await {
             Ok(created) => {
@@ -372,7 +372,8 @@ impl Pool {
     }
 
     async fn delete(&mut self, id: String) {
-        let server = self.listing.iter().flat_map(|listing| &listing.servers).find(|server| server.id == id).cloned();
+        let is_chosen = |other: &str| (other == id) != fault_injection::is_on(Bug::WrongMachineDeleted);
+        let server = self.listing.iter().flat_map(|listing| &listing.servers).find(|server| is_chosen(&server.id)).cloned();
         let Some(server) = server.filter(|_| self.deleted.insert(id.clone())) else { return };
         if let Err(reason) = self.target.delete(&server).await {
             self.report_target_error(format!("cannot delete server {id} of {}: {reason}", server.machine)).await;

@@ -1,10 +1,11 @@
 //! The targets that create and delete machines, and the protocol of the `exec` target.
 
 use super::{HcloudConfig, hcloud::Hcloud};
+use crate::core::Environment;
 use floe_control::autoscaler::machines::ListedServer;
 use floe_model::scaling::{self, PoolPolicy};
 use serde_json::json;
-use std::{process::Stdio, time::Duration};
+use std::{process::Stdio, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::Command,
@@ -44,13 +45,13 @@ pub(super) enum Target {
 }
 
 impl Target {
-    pub(super) fn new(policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) -> Result<Self, String> {
+    pub(super) fn new(policy: &PoolPolicy, hcloud: Option<&HcloudConfig>, env: Arc<dyn Environment>) -> Result<Self, String> {
         Ok(match &policy.target {
             scaling::Target::Hcloud(target) => {
                 Self::Hcloud(Box::new(Hcloud::new(hcloud.ok_or("autoscaler.hcloud is missing")?, &policy.pool, target)?))
             }
             scaling::Target::Exec { command, args } => {
-                Self::Exec(Program { command: command.clone(), args: args.clone(), pool: policy.pool.clone() })
+                Self::Exec(Program { command: command.clone(), args: args.clone(), pool: policy.pool.clone(), env })
             }
         })
     }
@@ -100,11 +101,15 @@ pub(super) struct Program {
     command: String,
     args: Vec<String>,
     pool: String,
+    env: Arc<dyn Environment>,
 }
 
 impl Program {
     /// Runs the program and returns its standard output.
     async fn run(&self, operation: &str, machine: Option<&str>, input: &str) -> Result<String, CreateError> {
+        if let Some(output) = self.env.simulate_target(operation, machine.unwrap_or_default(), input) {
+            return output.await.map_err(CreateError::Failed);
+        }
         let describe = |reason: String| format!("{} {operation}: {reason}", self.command);
         let mut command = Command::new(&self.command);
         command.args(&self.args).args([operation, &self.pool]).args(machine).kill_on_drop(true);

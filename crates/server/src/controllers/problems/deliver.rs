@@ -11,6 +11,7 @@ use crate::{
     },
 };
 use floe_api::client::escape;
+use floe_consensus::fault_injection::{self, Bug};
 use floe_model::{
     problem::{Notification, NotificationStatus, ObjectType, PENDING_RECIPIENTS_SINCE, Problem},
     service::ingress::certificate_host,
@@ -85,7 +86,10 @@ impl Monitor<'_> {
     async fn send(&self, config: &NotificationConfig, receiver: &Receiver, outbox: &mut Outbox, attempt: &Attempt) {
         let name = receiver.route.receiver.as_str();
         let message = self.compose(self.server.view(), config, receiver, &attempt.queued).await;
-        let delivery = receiver.transport.deliver(&message, attempt).await;
+        let mut delivery = self.env.deliver(&receiver.transport, &message, attempt).await;
+        if fault_injection::is_on(Bug::FailedDeliveryIgnored) {
+            delivery.failures.clear();
+        }
         let pending = outbox.record(attempt, &delivery.failures, Instant::now().into_std());
         self.record(name, outbox.errors(name));
         let Some(pending) = pending else { return };
