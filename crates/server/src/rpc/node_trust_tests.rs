@@ -1,9 +1,8 @@
 //! Tests that a client cannot choose its name, or make itself an ingress node.
 #![allow(clippy::unwrap_used)]
 use super::{decode, encode, tests::start_server_at_version};
-use crate::core::node_trust::TRUSTED_CLIENTS_WARNING;
+use crate::core::Server;
 use axum::{Extension, Router, body::Body, extract::Request, http::StatusCode};
-use floe_api::REQUESTED_NAME_ATTRIBUTE;
 use floe_api::rpc::{self, IngressState, RegisterNode, SyncIngress};
 use floe_model::{Node, service::ingress::INGRESS_PORT};
 use floe_model::{NodeId, Timestamp};
