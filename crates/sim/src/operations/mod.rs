@@ -27,11 +27,12 @@ use crate::{
 };
 use floe_model::{NodeId, volume_operation::HoldReason};
 use floe_server::Server;
-use floe_state::{Command, Outcome, State};
+use floe_state::{Command, Outcome, State, ca::CaState};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
@@ -84,8 +85,8 @@ pub(crate) struct Site {
     data: RefCell<disks::Data>,
     services: RefCell<services::Services>,
     pub(crate) steps: RefCell<steps::Steps>,
-    /// The CA certificates that each agent trusts, its signer first, and their round.
-    trust: RefCell<BTreeMap<String, (u64, Vec<Vec<u8>>)>>,
+    /// The CAs that each agent has taken over.
+    trust: RefCell<BTreeMap<String, Arc<CaState>>>,
     committed: RefCell<State>,
 }
 

@@ -202,9 +202,9 @@ impl World {
 
     /// Lets an agent take over the CAs of `view`, and report that.
     pub(super) async fn follow_rotation(&self, agent: &str, view: &State) {
-        let known = self.site.trust.borrow().get(agent).map_or(0, |(round, _)| *round);
+        let known = self.site.trust.borrow().get(agent).map_or(0, |cas| cas.round);
         let Some(cas) = view.ca_state().filter(|cas| cas.round >= known) else { return };
-        self.site.trust.borrow_mut().insert(agent.to_owned(), (cas.round, cas.trusted().into_iter().map(<[u8]>::to_vec).collect()));
+        self.site.trust.borrow_mut().insert(agent.to_owned(), cas.clone());
         if cas.rotation.as_ref().is_some_and(|rotation| !rotation.done.contains(agent)) {
             // After a failure, the agent's next poll records it.
             self.propose_once(Command::NoteRotation { round: cas.round, id: agent.to_owned() }).await;

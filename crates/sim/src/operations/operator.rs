@@ -346,8 +346,8 @@ impl World {
         let (state, trust) = (self.committed(), self.site.trust.borrow());
         let is_steady = matches!(self.scenario, super::Scenario::Case(_));
         for node in state.nodes().filter(|_| is_steady) {
-            let signer = trust.get(node.id.as_str()).and_then(|(_, cas)| cas.first());
-            self.require(signer == Some(&next), format_args!("the old CA was retired while {} had its certificate", node.id));
+            let signer = trust.get(node.id.as_str()).and_then(|cas| cas.trusted().first().copied());
+            self.require(signer == Some(next.as_slice()), format_args!("the old CA was retired while {} had its certificate", node.id));
         }
     }
 
