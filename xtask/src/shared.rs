@@ -16,7 +16,8 @@ const RULES: &[(&str, &[&str], &str)] = &[
 
 /// Reports the copies in one file. `path` is relative to the workspace.
 pub(crate) fn check(path: &str, text: &str) -> Vec<String> {
-    if !path.starts_with("crates/") || path.starts_with("crates/sim/") || path.contains("/tests/") || path.ends_with("tests.rs") {
+    let is_product = path.starts_with("crates/") && path.contains("/src/") && !path.starts_with("crates/sim/");
+    if !is_product || path.contains("/tests/") || path.ends_with("tests.rs") {
         return Vec::new();
     }
     let mut violations = Vec::new();
@@ -35,7 +36,7 @@ mod tests {
     fn copies_are_reported_outside_owners_and_tests() {
         let text = "path.with_extension(\"new\");\nmod tests {\nPoisonError";
         assert_eq!(check("crates/a/src/b.rs", text), ["crates/a/src/b.rs:1: `extension(\"new\")`: use floe_os::write_atomic"]);
-        for path in ["crates/os/src/files.rs", "crates/a/tests/b.rs", "crates/a/src/tests.rs"] {
+        for path in ["crates/os/src/files.rs", "crates/a/tests/b.rs", "crates/a/examples/b.rs", "crates/a/src/tests.rs"] {
             assert_eq!(check(path, text), Vec::<String>::new(), "{path}");
         }
     }

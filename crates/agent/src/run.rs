@@ -220,7 +220,7 @@ impl Agent {
         };
         let (router, acceptor) = (http::refuse_browsers(router), Acceptor::new(shared.security.clone()));
         self.listeners.push(match &self.server {
-            Some(server) => floe_server::serve_rpc(rpc_listener, router, acceptor, server),
+            Some(server) => floe_server::serve_rpc(rpc_listener, router, acceptor, server.consensus().clone()),
             None => serve(rpc_listener, router, acceptor),
         });
         self.spawn_maintenance(shared, &peers, &servers);

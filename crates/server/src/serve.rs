@@ -134,8 +134,8 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
 
 /// As [`serve`], for a server's RPC port. While there are other servers, new connections from clients get a runtime of their own. A single
 /// server has no Raft heartbeats to protect, and under load the second runtime gets too little CPU time for the nodes' heartbeats.
-pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, server: &crate::core::Server) -> Serving {
-    serve_on(listener, router, acceptor, Some(server.consensus().clone()))
+pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, consensus: floe_consensus::Consensus) -> Serving {
+    serve_on(listener, router, acceptor, Some(consensus))
 }
 
 fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, consensus: Option<floe_consensus::Consensus>) -> Serving {
