@@ -53,8 +53,9 @@ pub(crate) fn list(dir: &Path, schedule: &Schedule, cluster_id: &str) -> Result<
 /// Writes a backup atomically and durably, then reads it back and verifies it. Deletes the file if verification fails.
 pub(crate) fn store(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DirError> {
     let (path, temporary) = (dir.join(name), dir.join(format!(".{name}.tmp")));
-    let written = floe_os::write_atomic_via(&temporary, &path, bytes, 0o600, floe_os::Durability::SyncFileAndDir);
-    written.map_err(io_error("write", &temporary)).and_then(|()| verify(&path, bytes).inspect_err(|_| drop(fs::remove_file(&path))))
+    floe_os::write_atomic_via(&temporary, &path, bytes, 0o600, floe_os::Durability::SyncFile).map_err(io_error("write", &path))?;
+    let stored = floe_os::sync(dir).map_err(io_error("sync directory", dir)).and_then(|()| verify(&path, bytes));
+    stored.inspect_err(|_| drop(fs::remove_file(&path)))
 }
 
 fn verify(path: &Path, bytes: &[u8]) -> Result<(), DirError> {
