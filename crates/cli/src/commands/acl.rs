@@ -63,9 +63,10 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
                 (nomad_only("CreateIndex"), found.create_index),
                 (either("Modify Index", "ModifyIndex"), found.modify_index)
             ];
+            header.print();
             let scope = found.job_acl.map(serde_json::from_value).transpose()?.map(|acl| View::line(describe_scope(&acl)));
             let scope = scope.unwrap_or_default().titled_if_any(either("Attached to", "Associated Workload"));
-            Ok(header.then(scope).then(View::line(found.rules.trim_end()).titled("Rules")))
+            Ok(scope.then(View::line(found.rules.trim_end()).titled("Rules")))
         }
         PolicyCommand::Delete { name } => {
             client.delete(&path(name), &[]).await?;
