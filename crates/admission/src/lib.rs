@@ -30,6 +30,7 @@ mod prefill;
 mod preserve;
 mod propagation;
 mod request;
+pub mod rules;
 mod scope;
 mod secrets;
 mod spec;

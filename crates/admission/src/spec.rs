@@ -1,6 +1,6 @@
 //! Job defaults and checks that need no cluster state.
 
-use floe_model::{Job, Task, canonical, change, group::Constraint, node::store_attribute, support, validate};
+use floe_model::{Job, Task, canonical, change, group::Constraint, node::store_attribute, support};
 use floe_template::{Delimiters, Store, TemplateError};
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub(crate) fn canonicalize_and_check(job: &mut Job, unknown: &[String]) -> Resul
     canonical::canonicalize(job);
     let mut problems = Vec::new();
     let mut warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field {path} was ignored")).collect();
-    match validate::validate(job) {
+    match crate::rules::validate(job) {
         Ok(found) => warnings.extend(found.0),
         Err(found) => problems.extend(found.0),
     }

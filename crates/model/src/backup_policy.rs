@@ -98,7 +98,7 @@ impl BackupPolicy {
 }
 
 /// Whether an entry of `volumes` refers to `volume`.
-pub(crate) fn selects(entry: &str, group: &TaskGroup, alloc_name: &str, volume: &DataVolume) -> bool {
+pub fn selects(entry: &str, group: &TaskGroup, alloc_name: &str, volume: &DataVolume) -> bool {
     if volume.is_named {
         return entry == volume.name;
     }
@@ -106,7 +106,7 @@ pub(crate) fn selects(entry: &str, group: &TaskGroup, alloc_name: &str, volume: 
 }
 
 /// Parses `keep`: a whole number and a unit.
-pub(crate) fn parse_keep(text: &str) -> Result<Nanos, String> {
+pub fn parse_keep(text: &str) -> Result<Nanos, String> {
     let hours = KEEP_UNITS.iter().find_map(|(unit, hours)| Some(i64::from(text.strip_suffix(*unit)?.parse::<u32>().ok()?) * hours));
     hours.filter(|hours| (1..=MAX_KEEP_HOURS).contains(hours)).map(Nanos::from_hours).ok_or_else(|| {
         format!(

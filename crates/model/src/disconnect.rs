@@ -135,7 +135,7 @@ pub(crate) fn upgrade_legacy_fields(group: &mut TaskGroup) {
 }
 
 /// The legacy fields of a canonical group that contradict its `disconnect` block, each paired with the name of its equivalent in the block.
-pub(crate) fn legacy_conflicts(group: &TaskGroup) -> impl Iterator<Item = (&'static str, &'static str)> {
+pub fn legacy_conflicts(group: &TaskGroup) -> impl Iterator<Item = (&'static str, &'static str)> {
     let is_set = |duration: Option<Nanos>| duration.is_some_and(|s| s != Nanos::ZERO);
     let fields = [
         is_set(group.max_client_disconnect).then_some(("max_client_disconnect", "lost_after")),

@@ -21,10 +21,10 @@
 //! | [`disconnect`] | what happens to an allocation whose node is unreachable |
 //! | [`upload`] | pushed images and Nix closures |
 //! | [`canonical`] | fills in the defaults |
-//! | [`validate`] | job validation |
+//! | [`validate`] | the limits of a job |
 //! | [`support`] | rejects job features that floe does not support yet, by name |
 //! | [`change`] | which updates need a new allocation |
-//! | [`diff`] | differences between two versions of a job |
+//! | [`diff`] | the types of a job diff |
 //! | [`scaling`] | autoscaling policies and scaling events |
 //! | [`declared`] | jobs managed by a directory of job files, and the steps that reconcile a cluster with it |
 #![forbid(unsafe_code)]
@@ -71,7 +71,8 @@ pub mod network;
 pub mod node;
 mod packed;
 pub mod problem;
-mod report;
+#[doc(hidden)]
+pub mod report;
 pub mod resources;
 pub mod rollout;
 pub mod scaling;

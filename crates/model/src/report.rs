@@ -7,7 +7,7 @@ const MAX_QUOTED: usize = 64;
 
 /// Errors and warnings, each with its location, in the order found.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub struct Report {
     path: Vec<String>,
     lines: Vec<String>,
     omitted: usize,
@@ -16,24 +16,24 @@ pub(crate) struct Report {
 
 impl Report {
     /// Runs `f` with `segment` appended to the current location.
-    pub(crate) fn within(&mut self, segment: impl Into<String>, f: impl FnOnce(&mut Self)) {
+    pub fn within(&mut self, segment: impl Into<String>, f: impl FnOnce(&mut Self)) {
         self.path.push(segment.into());
         f(self);
         self.path.pop();
     }
 
     /// The current location as text; `job` at the top level.
-    pub(crate) fn location(&self) -> String {
+    pub fn location(&self) -> String {
         if self.path.is_empty() { "job".to_owned() } else { self.path.join(" -> ") }
     }
 
     /// Whether the current location is the job itself.
-    pub(crate) fn at_top(&self) -> bool {
+    pub fn at_top(&self) -> bool {
         self.path.is_empty()
     }
 
     /// Adds an error line without a location prefix.
-    pub(crate) fn push_line(&mut self, text: String) {
+    pub fn push_line(&mut self, text: String) {
         if self.lines.len() < MAX_LINES {
             self.lines.push(text);
         } else {
@@ -42,13 +42,13 @@ impl Report {
     }
 
     /// Adds an error at the current location.
-    pub(crate) fn error(&mut self, message: impl std::fmt::Display) {
+    pub fn error(&mut self, message: impl std::fmt::Display) {
         let line = format!("{}: {message}", self.location());
         self.push_line(line);
     }
 
     /// Adds a warning at the current location, for something that is allowed but probably unintended.
-    pub(crate) fn warn(&mut self, message: impl std::fmt::Display) {
+    pub fn warn(&mut self, message: impl std::fmt::Display) {
         let line = format!("{}: {message}", self.location());
         if self.warnings.len() < MAX_LINES {
             self.warnings.push(line);
@@ -56,12 +56,12 @@ impl Report {
     }
 
     /// Removes and returns the warnings.
-    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+    pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
     /// The error lines, followed by a count of any omitted ones.
-    pub(crate) fn into_lines(mut self) -> Vec<String> {
+    pub fn into_lines(mut self) -> Vec<String> {
         if self.omitted > 0 {
             self.lines.push(format!("and {} more", self.omitted));
         }
@@ -70,7 +70,7 @@ impl Report {
 }
 
 /// Quotes user text for a message, escaping control characters and truncating it.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED) {
         Some((end, _)) => format!("{:?}...", text.get(..end).unwrap_or_default()),
         None => format!("{text:?}"),
@@ -78,7 +78,7 @@ pub(crate) fn quoted(text: &str) -> String {
 }
 
 /// The location segment of a labelled block: `task "server"`. An unnamed block is identified by its position.
-pub(crate) fn labelled(block: &str, label: &str, index: usize) -> String {
+pub fn labelled(block: &str, label: &str, index: usize) -> String {
     if label.is_empty() { format!("{block} {}", index + 1) } else { format!("{block} {}", quoted(label)) }
 }
 

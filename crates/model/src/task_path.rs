@@ -8,14 +8,14 @@ pub const RESERVED_ENTRIES: [&str; 2] = ["private", "image"];
 const MOUNTED_DIRS: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
 
 /// The path's top-level entry, if an isolated task can see it only through an explicit mount.
-pub(crate) fn unmounted_entry(path: &str) -> Option<&str> {
+pub fn unmounted_entry(path: &str) -> Option<&str> {
     let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
     // `/tmp` counts as unmounted, because a container image has its own.
     (!first.contains("${") && (!MOUNTED_DIRS.contains(&first) || path.starts_with("/tmp"))).then_some(first)
 }
 
 /// The warning for a destination that the task does not see.
-pub(crate) fn mount_hint(path: &str) -> String {
+pub fn mount_hint(path: &str) -> String {
     let relative = crate::report::quoted(path.trim_start_matches('/'));
     format!("the destination is {relative} in the task's directory, which an isolated task does not see; mount it, or write below local/")
 }

@@ -1,43 +1,19 @@
-//! Job validation. Checks a canonical job and reports all problems at once.
-//!
-//! Each problem gives its location in job file terms, and how to fix it. Whether floe supports a field is decided by `support`, and whether
-//! a node can run the job by the scheduler.
-//! Consul Connect blocks that `support` rejects, such as gateways, have no validation rules.
+//! The limits of a job, and the checks that the types themselves need. floe-admission has the rest of a job's rules.
 
-mod artifact;
-mod backup;
 mod bounds;
-mod compose;
-mod constraint;
-mod credentials;
-mod csi;
-mod driver;
-mod exposure;
+#[doc(hidden)]
+pub mod constraint;
+#[doc(hidden)]
+pub mod driver;
+#[doc(hidden)]
+pub mod names;
+
 pub use crate::deprecated::validate::*;
-pub(crate) use driver::runs_images;
-pub use driver::{BUILTIN_DRIVERS, port_number};
-mod group;
-mod job;
-mod multiregion;
-mod names;
-mod network;
-mod order;
-mod policy;
-mod resources;
-mod rollout;
-mod service;
-mod task;
-mod template;
-mod volume;
-
+pub use driver::{BUILTIN_DRIVERS, port_number, runs_images};
 pub use names::SIGNALS;
-pub use volume::mount_path;
 
-use crate::{
-    Job,
-    group::{Affinity, Constraint},
-    report::Report,
-};
+use crate::{group::Constraint, report::Report};
+use std::path::{Component, Path, PathBuf};
 
 /// Maximum length of a job ID or name, in bytes.
 pub const MAX_JOB_ID_BYTES: usize = 256;
@@ -69,39 +45,6 @@ pub const MAX_DEVICES: usize = 16;
 /// Maximum `count` of a `device` block; more than any machine has.
 pub const MAX_DEVICE_COUNT: u64 = 128;
 
-/// Warnings about settings that are allowed but probably unintended, one line each.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Warnings(pub Vec<String>);
-
-/// All problems of a job, one line each; at most 100 and a count of the rest.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the job is not valid:\n* {}", .0.join("\n* "))]
-pub struct ValidationErrors(pub Vec<String>);
-
-/// Checks a canonical job (see `canonical`) against all rules.
-///
-/// # Errors
-/// Every problem that was found, in the order of the job file.
-pub fn validate(job: &Job) -> Result<Warnings, ValidationErrors> {
-    let mut report = Report::default();
-    let (size, patterns) = (encoded_size(job), count_patterns(job));
-    // Skip all other checks if one of these limits is exceeded, so that rejecting any job stays cheap.
-    if size > MAX_JOB_BYTES {
-        report.error(format_args!(
-            "the job must be at most {MAX_JOB_BYTES} bytes of JSON (it is {size}); move large texts into files that tasks fetch"
-        ));
-    } else if patterns > MAX_PATTERNS {
-        report.error(format_args!(
-            "at most {MAX_PATTERNS} regular expressions are allowed in constraints and affinities (there are {patterns}); use set_contains_any"
-        ));
-    } else {
-        job::job(&mut report, job);
-    }
-    let warnings = Warnings(report.take_warnings());
-    let problems = report.into_lines();
-    if problems.is_empty() { Ok(warnings) } else { Err(ValidationErrors(problems)) }
-}
-
 /// Validates constraints outside a job, which may only refer to nodes. Returns the problems.
 pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     let mut report = Report::default();
@@ -112,36 +55,33 @@ pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     report.into_lines()
 }
 
-/// Counts the regular expressions in the constraints and affinities of the job, its groups, their tasks and their devices.
-fn count_patterns(job: &Job) -> usize {
-    let count_in = |constraints: &[Constraint], affinities: &[Affinity]| {
-        let operators = constraints.iter().map(|c| &c.operand).chain(affinities.iter().map(|a| &a.operand));
-        operators.filter(|o| *o == constraint::REGEXP).count()
-    };
-    let groups = job.task_groups.iter();
-    let tasks = groups.clone().flat_map(|g| &g.tasks);
-    let devices = tasks.clone().filter_map(|t| t.resources.as_ref()).flat_map(|r| &r.devices);
-    count_in(&job.constraints, &job.affinities)
-        + groups.map(|g| count_in(&g.constraints, &g.affinities)).sum::<usize>()
-        + tasks.map(|t| count_in(&t.constraints, &t.affinities)).sum::<usize>()
-        + devices.map(|d| count_in(&d.constraints, &d.affinities)).sum::<usize>()
-}
+/// Directories that every task already has.
+const RESERVED_DIRS: &[&str] = &["/", "/alloc", "/local", "/secrets"];
 
-/// The size of the job's JSON, in bytes. Encoding cannot fail: all keys are strings and all numbers finite.
-fn encoded_size(job: &Job) -> usize {
-    struct ByteCounter(usize);
-    impl std::io::Write for ByteCounter {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0 += bytes.len();
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
+/// Kernel file systems.
+const KERNEL_DIRS: &[&str] = &["/dev", "/proc", "/sys"];
+
+/// Resolves a mount destination to an absolute path inside the task. A relative destination starts at the task's root.
+///
+/// # Errors
+/// The problem and its fix, worded to follow the destination in a sentence.
+pub fn mount_path(destination: &str) -> Result<PathBuf, &'static str> {
+    let mut mount_path = PathBuf::from("/");
+    for part in Path::new(destination).components() {
+        match part {
+            Component::Normal(name) => mount_path.push(name),
+            Component::RootDir | Component::CurDir => {}
+            Component::ParentDir | Component::Prefix(_) => return Err("must not contain \"..\"; use the resolved path"),
         }
     }
-    let mut count = ByteCounter(0);
-    match serde_json::to_writer(&mut count, job) {
-        Ok(()) => count.0,
-        Err(_) => usize::MAX,
+    let path = || mount_path.as_path();
+    if destination.contains('\0') {
+        Err("must not contain NUL; remove it")
+    } else if RESERVED_DIRS.iter().any(|reserved| path() == Path::new(reserved)) {
+        Err("is a directory that every task has; choose another, or one below it")
+    } else if KERNEL_DIRS.iter().any(|kernel| path().starts_with(kernel)) {
+        Err("is a kernel file system; choose another")
+    } else {
+        Ok(mount_path)
     }
 }

@@ -29,6 +29,7 @@ mod cores;
 mod dependencies;
 mod descriptions;
 mod devices;
+pub mod diff;
 mod draft;
 pub mod explain;
 pub mod explanation;

@@ -3,6 +3,7 @@
 //! The real state machine and scheduler are used, and the copy is discarded. A preview therefore matches a registration against the same
 //! state; the result may differ if another entry is applied first.
 
+use crate::diff::{annotate, diff};
 use crate::{
     Decision, Request, descriptions,
     explanation::{Explanation, GroupChanges},
@@ -11,7 +12,7 @@ use crate::{
 use floe_model::{
     EvalId, Evaluation, Job, JobType, Timestamp,
     alloc::AllocationMetric,
-    diff::{DesiredUpdates, JobDiff, annotate, diff},
+    diff::{DesiredUpdates, JobDiff},
 };
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,

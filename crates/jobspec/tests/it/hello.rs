@@ -1,7 +1,8 @@
 //! The example job is equivalent in all three syntaxes.
 
+use floe_admission::rules::validate;
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};
-use floe_model::{Job, canonical::canonicalize, validate::validate};
+use floe_model::{Job, canonical::canonicalize};
 
 const PAGE: &str = include_str!("../../../../examples/hello/index.html.tmpl");
 

@@ -20,7 +20,7 @@ enum Operator {
 }
 
 /// The operator that compares with a regular expression.
-pub(super) const REGEXP: &str = "regexp";
+pub const REGEXP: &str = "regexp";
 
 const OPERATORS: &[(&str, Operator)] = &[
     ("=", Operator::Compare),
@@ -44,7 +44,7 @@ const OPERATORS: &[(&str, Operator)] = &[
     ("distinct_property", Operator::DistinctProperty),
 ];
 
-pub(super) fn constraints(report: &mut Report, list: &[Constraint]) {
+pub fn constraints(report: &mut Report, list: &[Constraint]) {
     if report.check_len("constraints", list.len()) {
         for (i, Constraint { l_target, r_target, operand }) in list.iter().enumerate() {
             report.within(format!("constraint {}", i + 1), |r| _ = comparison(r, l_target, operand, r_target));
@@ -53,14 +53,14 @@ pub(super) fn constraints(report: &mut Report, list: &[Constraint]) {
 }
 
 /// Validates a task's constraints. `distinct_*` constraints belong to the group, which is placed as a whole.
-pub(super) fn task_constraints(report: &mut Report, list: &[Constraint]) {
+pub fn task_constraints(report: &mut Report, list: &[Constraint]) {
     constraints(report, list);
     for c in list.iter().filter(|c| c.operand.starts_with("distinct_")) {
         report.error(format_args!("constraint {} is not allowed in a task; move it to the group", quoted(&c.operand)));
     }
 }
 
-pub(super) fn affinities(report: &mut Report, list: &[Affinity]) {
+pub fn affinities(report: &mut Report, list: &[Affinity]) {
     if !report.check_len("affinities", list.len()) {
         return;
     }
@@ -79,7 +79,7 @@ pub(super) fn affinities(report: &mut Report, list: &[Affinity]) {
     }
 }
 
-pub(super) fn spreads(report: &mut Report, list: &[Spread]) {
+pub fn spreads(report: &mut Report, list: &[Spread]) {
     if report.check_len("spreads", list.len()) {
         for (i, s) in list.iter().enumerate() {
             report.within(format!("spread {}", i + 1), |r| spread(r, s));

@@ -33,12 +33,12 @@ const MAX_OOM_SCORE_ADJ: i64 = 1_000;
 pub const BUILTIN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm.spin", "docker", "podman", "oci"];
 
 /// Whether a driver runs container images.
-pub(crate) fn runs_images(driver: &str) -> bool {
+pub fn runs_images(driver: &str) -> bool {
     IMAGE_DRIVERS.contains(&driver)
 }
 
 /// Warns if the driver name looks like a typo of a built-in driver. This is not an error, since an external driver may have any name.
-pub(super) fn name(report: &mut Report, driver: &str) {
+pub fn name(report: &mut Report, driver: &str) {
     // Names of up to three letters are within edit distance of any three-letter driver name, so skip them.
     let suggestion = nearest(driver, BUILTIN_DRIVERS).filter(|suggestion| *suggestion != driver && driver.len() > 3);
     if let Some(suggestion) = suggestion {
@@ -49,7 +49,7 @@ pub(super) fn name(report: &mut Report, driver: &str) {
     }
 }
 
-pub(super) fn config(report: &mut Report, driver: &str, config: &BTreeMap<String, Value>) {
+pub fn config(report: &mut Report, driver: &str, config: &BTreeMap<String, Value>) {
     let Some(known) = keys::for_driver(driver) else { return };
     report.within("config", |r| {
         for (key, value) in config {
@@ -129,7 +129,7 @@ fn command(report: &mut Report, value: Option<&Value>) {
 }
 
 /// Checks `memory_hard_limit` of container tasks. Rejecting it here avoids a failure on the node after the old allocation has stopped.
-pub(super) fn memory(report: &mut Report, task: &Task) {
+pub fn memory(report: &mut Report, task: &Task) {
     let limit = task.config.get("memory_hard_limit").and_then(Value::as_i64).filter(|mb| runs_images(&task.driver) && *mb != 0);
     let reserved = task.resources.as_ref().map_or(DEFAULT_MEMORY_MB, Resources::memory_mb);
     if let Some(limit) = limit.filter(|mb| *mb < reserved) {

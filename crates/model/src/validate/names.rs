@@ -44,16 +44,16 @@ pub const SIGNALS: &[&str] = &[
 ];
 
 /// Maximum length of an RFC 1123 host name label.
-pub(super) const MAX_DNS_LABEL: usize = 63;
+pub const MAX_DNS_LABEL: usize = 63;
 /// Maximum length of an RFC 1123 host name.
 const MAX_DNS_NAME: usize = 253;
 
 /// Checks that a user-chosen name is non-empty, not too long and free of control characters.
-pub(super) fn name(report: &mut Report, field: &str, value: &str) {
+pub fn name(report: &mut Report, field: &str, value: &str) {
     bounded_name(report, field, value, MAX_NAME_BYTES);
 }
 
-pub(super) fn bounded_name(report: &mut Report, field: &str, value: &str, max_bytes: usize) {
+pub fn bounded_name(report: &mut Report, field: &str, value: &str, max_bytes: usize) {
     if value.is_empty() {
         report.error(format_args!("{field} is missing; give it a name"));
     } else if value.len() > max_bytes {
@@ -65,7 +65,7 @@ pub(super) fn bounded_name(report: &mut Report, field: &str, value: &str, max_by
 }
 
 /// Checks that a name is safe in paths and URLs: only letters, digits, dashes and underscores.
-pub(super) fn identifier(report: &mut Report, field: &str, value: &str) {
+pub fn identifier(report: &mut Report, field: &str, value: &str) {
     name(report, field, value);
     if !value.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c.is_control()) {
         report.error(format_args!("{field} {} may only contain letters, digits, - and _; rename it", quoted(value)));
@@ -73,7 +73,7 @@ pub(super) fn identifier(report: &mut Report, field: &str, value: &str) {
 }
 
 /// Checks that sibling names are unique.
-pub(super) fn unique<'a>(report: &mut Report, kind: &str, names: impl Iterator<Item = &'a str>) {
+pub fn unique<'a>(report: &mut Report, kind: &str, names: impl Iterator<Item = &'a str>) {
     let mut seen = BTreeSet::new();
     let mut reported = BTreeSet::new();
     for n in names.filter(|n| !n.is_empty()) {
@@ -84,7 +84,7 @@ pub(super) fn unique<'a>(report: &mut Report, kind: &str, names: impl Iterator<I
 }
 
 /// Checks that a value is empty or a Linux signal name.
-pub(super) fn signal(report: &mut Report, field: &str, value: &str) {
+pub fn signal(report: &mut Report, field: &str, value: &str) {
     if value.is_empty() || SIGNALS.contains(&value) {
         return;
     }
@@ -94,7 +94,7 @@ pub(super) fn signal(report: &mut Report, field: &str, value: &str) {
 }
 
 /// A label of RFC 1123: letters, digits and inner dashes, at most 63.
-pub(super) fn is_dns_label(text: &str) -> bool {
+pub fn is_dns_label(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= MAX_DNS_LABEL
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
@@ -103,17 +103,17 @@ pub(super) fn is_dns_label(text: &str) -> bool {
 }
 
 /// A host name: labels joined by dots.
-pub(super) fn is_dns_name(text: &str) -> bool {
+pub fn is_dns_name(text: &str) -> bool {
     text.len() <= MAX_DNS_NAME && text.split('.').all(is_dns_label)
 }
 
 /// Whether the text contains `${`. The client interpolates it, so it cannot be validated here.
-pub(super) fn is_interpolated(text: &str) -> bool {
+pub fn is_interpolated(text: &str) -> bool {
     text.contains("${")
 }
 
 /// Replaces each `${...}` with a harmless letter, so that the rest of the text can be validated.
-pub(super) fn without_placeholders(text: &str) -> String {
+pub fn without_placeholders(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
@@ -131,7 +131,7 @@ pub(super) fn without_placeholders(text: &str) -> String {
 }
 
 /// Validates `meta` or `env`. Each pair becomes one `KEY=value` entry of the task's environment.
-pub(super) fn environment(report: &mut Report, field: &str, map: &StringMap) {
+pub fn environment(report: &mut Report, field: &str, map: &StringMap) {
     if map.len() > MAX_LIST {
         report.error(format_args!("{field} may have at most {MAX_LIST} entries (there are {}); pass a file instead", map.len()));
         return;

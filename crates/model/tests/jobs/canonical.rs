@@ -1,11 +1,11 @@
 //! Canonicalization, which fills in defaults.
 
 use crate::generate::{self, canonical, set};
+use floe_admission::rules::validate;
 use floe_model::{
     Job, JobType, Nanos,
     canonical::{canonicalize, combined_meta, default_migrate, default_reschedule, default_restart, default_update},
     support::unsupported,
-    validate::validate,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};

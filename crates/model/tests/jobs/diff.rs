@@ -5,8 +5,9 @@ use floe_model::{
     Job, JobType,
     canonical::canonicalize,
     change::{needs_replacement, spec_changed},
-    diff::{DesiredUpdates, DiffType, FieldDiff, JobDiff, ObjectDiff, annotate, diff},
+    diff::{DesiredUpdates, DiffType, FieldDiff, JobDiff, ObjectDiff},
 };
+use floe_scheduler::diff::{annotate, diff};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

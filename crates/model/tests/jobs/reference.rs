@@ -99,7 +99,7 @@ fn field_type(pointer: &str, sample: &Value) -> String {
 /// Whether a value of an enumeration is accepted in this field.
 fn is_usable(pointer: &str, variant: &str) -> bool {
     let job = job_with_field(pointer, json!(variant)).unwrap();
-    let is_invalid = pointer.ends_with("/HealthCheck") && floe_model::validate::validate(&job).is_err();
+    let is_invalid = pointer.ends_with("/HealthCheck") && floe_admission::rules::validate(&job).is_err();
     !is_invalid && unsupported_reason(&job).is_none()
 }
 

@@ -10,7 +10,8 @@ mod policies;
 mod tasks;
 
 use crate::generate::job_with;
-use floe_model::{Job, validate::validate};
+use floe_admission::rules::validate;
+use floe_model::Job;
 use serde_json::Value;
 
 fn problems(job: &Job) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Multiregion rollouts: one state machine and scheduler per region, and the leaders' decisions between them.
 
 use crate::support::{World, key, service, with_new_env};
+use floe_admission::rules::validate;
 use floe_control::{
     garbage::{Thresholds, collect},
     multiregion::{active, progress},
@@ -9,12 +10,12 @@ use floe_model::{
     AllocClientStatus, Deployment, Job, JobType, NodeStatus,
     canonical::canonicalize,
     deployment::DeploymentStatus::{self, Blocked, Failed, Pending, Running, Successful},
-    diff::{DiffType, diff},
+    diff::DiffType,
     group::UpdateStrategy,
     job::{Multiregion, MultiregionRegion, MultiregionStrategy},
     multiregion::{MAX_JOB_REGIONS, MULTIREGION_SINCE, Progress},
-    validate::validate,
 };
+use floe_scheduler::diff::diff;
 use floe_state::{
     Command, Outcome,
     command::RegisterJob,

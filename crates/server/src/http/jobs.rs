@@ -285,7 +285,7 @@ pub(super) async fn versions(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         let index = versions.first()?.modify_index;
         let earlier = base.iter().cycle().chain(versions.iter().skip(1));
         let successive = versions.iter().zip(earlier).filter(|_| with_diffs);
-        let diffs = successive.map(|(new, old)| floe_model::diff::diff(Some(old), Some(new))).collect();
+        let diffs = successive.map(|(new, old)| floe_scheduler::diff::diff(Some(old), Some(new))).collect();
         Some((index, JobVersionsResponse { versions: versions.iter().map(|j| (**j).clone()).collect(), diffs }))
     })
     .await

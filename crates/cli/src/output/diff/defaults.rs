@@ -5,8 +5,9 @@
 use floe_model::{
     Job, JobType,
     canonical::{canonicalize, mark_default_disks},
-    diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, diff},
+    diff::{DiffType, FieldDiff, JobDiff, ObjectDiff},
 };
+use floe_scheduler::diff::diff;
 use serde_json::{Value, json};
 
 /// Blocks that default to a block of the enclosing job or group, each with the name that it has there.

@@ -2,12 +2,13 @@
 
 use super::problems;
 use crate::generate::{self, canonical, job_with, set};
+use floe_admission::rules::validate;
 use floe_model::{
     JobType,
     canonical::canonicalize,
     validate::{
         MAX_AMOUNT, MAX_ARGUMENT_BYTES, MAX_GROUPS, MAX_JOB_BYTES, MAX_JOB_COUNT, MAX_JOB_ID_BYTES, MAX_LIST, MAX_NAME_BYTES, MAX_PATTERNS,
-        MAX_TASKS, MAX_UI_DESCRIPTION_CHARS, validate,
+        MAX_TASKS, MAX_UI_DESCRIPTION_CHARS,
     },
 };
 use proptest::prelude::*;

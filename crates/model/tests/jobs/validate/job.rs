@@ -2,9 +2,10 @@
 
 use super::{assert_invalid, assert_valid, problems};
 use crate::generate::{self, canonical, job_with, set};
+use floe_admission::rules::validate;
 use floe_model::{
     JobType,
-    validate::{MAX_DEVICE_COUNT, MAX_DEVICES, validate},
+    validate::{MAX_DEVICE_COUNT, MAX_DEVICES},
 };
 use serde_json::{Value, json};
 

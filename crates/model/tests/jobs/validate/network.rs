@@ -2,7 +2,7 @@
 
 use super::{assert_valid, problems};
 use crate::generate::job_with;
-use floe_model::validate::validate;
+use floe_admission::rules::validate;
 use serde_json::{Value, json};
 
 #[test]

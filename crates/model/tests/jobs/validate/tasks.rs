@@ -2,7 +2,8 @@
 
 use super::{assert_valid, problems};
 use crate::generate::job_with;
-use floe_model::validate::{MAX_AMOUNT, SIGNALS, validate};
+use floe_admission::rules::validate;
+use floe_model::validate::{MAX_AMOUNT, SIGNALS};
 use serde_json::{Value, json};
 
 #[test]

@@ -1,6 +1,6 @@
 //! Validates the `update`, `migrate`, `restart`, `reschedule` and `disconnect` blocks.
 
-use crate::{
+use floe_model::{
     JobType, Nanos,
     group::{
         DelayFunction, DisconnectStrategy, HealthCheck, MigrateStrategy, ReschedulePolicy, RestartMode, RestartPolicy, UpdateStrategy,

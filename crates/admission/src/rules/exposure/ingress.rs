@@ -1,7 +1,7 @@
 //! Validates a service's `ingress` block. All services share one proxy configuration, so a valid block must never cause the proxy to reject
 //! it.
 
-use crate::{
+use floe_model::{
     StringMap,
     report::{Report, labelled, quoted},
     service::{

@@ -1,7 +1,7 @@
 //! Validates a task group.
 
 use super::{MAX_TASKS, constraint, job::reject_system_preferences, names, network, order, policy, service, task};
-use crate::{
+use floe_model::{
     Job, JobType, Nanos, TaskGroup,
     group::EphemeralDisk,
     host_volume::AccessMode,
@@ -59,7 +59,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     super::rollout::group(report, job, group);
     migrate.iter().for_each(|m| report.within("migrate", |r| policy::migrate(r, job_type, m)));
     disconnect.iter().for_each(|d| report.within("disconnect", |r| policy::disconnect(r, job_type, d)));
-    for (old, new) in crate::disconnect::legacy_conflicts(group) {
+    for (old, new) in floe_model::disconnect::legacy_conflicts(group) {
         report.error(format_args!("{old} contradicts disconnect.{new}, which replaces it; remove {old}"));
     }
     ephemeral_disk.iter().for_each(|d| report.within("ephemeral_disk", |r| disk(r, d)));
@@ -80,7 +80,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     group_tasks(report, job_type, group, tasks);
 }
 
-fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&crate::job::ScalingPolicy>) {
+fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&floe_model::job::ScalingPolicy>) {
     report.between("count", count, 0, super::MAX_JOB_COUNT, "");
     if job_type.is_system() && count > 1 {
         report.error(format_args!("count must be at most 1 in a job of type {job_type} (it is {count}): each node runs one; remove it"));
@@ -138,7 +138,7 @@ fn volume(report: &mut Report, job_type: JobType, v: &VolumeRequest) {
     report.one_of("attachment_mode", attachment_mode, &["file-system", "block-device"]);
 }
 
-fn group_tasks(report: &mut Report, job_type: JobType, group: &TaskGroup, tasks: &[crate::Task]) {
+fn group_tasks(report: &mut Report, job_type: JobType, group: &TaskGroup, tasks: &[floe_model::Task]) {
     if !report.check_max_len("tasks", tasks.len(), MAX_TASKS) {
         return;
     }

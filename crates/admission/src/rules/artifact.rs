@@ -1,7 +1,7 @@
 //! Validates artifacts.
 
 use super::template::{TASK_DIRECTORIES, escapes};
-use crate::{
+use floe_model::{
     artifact::{self, SourceError},
     report::{Report, labelled, quoted},
     task::TaskArtifact,

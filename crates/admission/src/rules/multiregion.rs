@@ -1,7 +1,7 @@
 //! Validates the `multiregion` block.
 
 use super::{MAX_JOB_COUNT, names};
-use crate::{
+use floe_model::{
     JobType,
     job::{Multiregion, MultiregionRegion, MultiregionStrategy},
     multiregion::MAX_JOB_REGIONS,

@@ -1,16 +1,12 @@
 //! Validates a task's volume mounts.
 
-use crate::{
+use floe_model::validate::mount_path;
+use floe_model::{
     Task, TaskGroup,
     report::{Report, labelled, quoted},
     volume::VolumeMount,
 };
-use std::path::{Component, Path, PathBuf};
-
-/// Directories that every task already has.
-const RESERVED_DIRS: &[&str] = &["/", "/alloc", "/local", "/secrets"];
-/// Kernel file systems.
-const KERNEL_DIRS: &[&str] = &["/dev", "/proc", "/sys"];
+use std::path::PathBuf;
 
 pub(super) fn mounts(report: &mut Report, group: &TaskGroup, task: &Task) {
     if !report.check_len("volume mounts", task.volume_mounts.len()) {
@@ -33,7 +29,7 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
     if destination.is_empty() || destination.contains("${") {
         return;
     }
-    if group.volumes.get(volume).is_some_and(|request| request.volume_type == crate::csi::CSI && request.is_block_device()) {
+    if group.volumes.get(volume).is_some_and(|request| request.volume_type == floe_model::csi::CSI && request.is_block_device()) {
         if !destination.starts_with("/dev/") || destination.contains("..") {
             r.error(format_args!("destination {} of a block device must be below /dev, such as /dev/data", quoted(destination)));
         }
@@ -45,31 +41,6 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
             r.error(format_args!("destination {} has a volume already; choose another", quoted(destination)));
         }
         Ok(mount_path) => seen.push(mount_path),
-    }
-}
-
-/// Resolves a mount destination to an absolute path inside the task. A relative destination starts at the task's root.
-///
-/// # Errors
-/// The problem and its fix, worded to follow the destination in a sentence.
-pub fn mount_path(destination: &str) -> Result<PathBuf, &'static str> {
-    let mut mount_path = PathBuf::from("/");
-    for part in Path::new(destination).components() {
-        match part {
-            Component::Normal(name) => mount_path.push(name),
-            Component::RootDir | Component::CurDir => {}
-            Component::ParentDir | Component::Prefix(_) => return Err("must not contain \"..\"; use the resolved path"),
-        }
-    }
-    let path = || mount_path.as_path();
-    if destination.contains('\0') {
-        Err("must not contain NUL; remove it")
-    } else if RESERVED_DIRS.iter().any(|reserved| path() == Path::new(reserved)) {
-        Err("is a directory that every task has; choose another, or one below it")
-    } else if KERNEL_DIRS.iter().any(|kernel| path().starts_with(kernel)) {
-        Err("is a kernel file system; choose another")
-    } else {
-        Ok(mount_path)
     }
 }
 

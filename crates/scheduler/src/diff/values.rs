@@ -1,9 +1,7 @@
 //! Compares two JSON values: scalars become field diffs, objects become object diffs, and list items are matched by name.
 
-use super::{
-    pairs::{identity, matched_indexes, pairs},
-    types::{DiffType, FieldDiff, ObjectDiff},
-};
+use super::pairs::{identity, matched_indexes, pairs};
+use floe_model::diff::{DiffType, FieldDiff, ObjectDiff};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Validates a task's `identity`, `vault` and `secret` blocks.
 
 use super::{MAX_NAME_BYTES, names};
-use crate::{
+use floe_model::{
     Nanos, Task,
     identity::{API_AUDIENCE, DEFAULT_NAME, MAX_PER_TASK, MAX_TTL, MIN_TTL, VAULT_NAME},
     report::{Report, labelled, quoted},
@@ -135,7 +135,8 @@ fn secret(report: &mut Report, task: &Task, secret: &Secret) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use crate::{Job, canonical::canonicalize, identity::MAX_PER_TASK, validate::validate, wire};
+    use floe_admission::rules::validate;
+    use floe_model::{Job, canonical::canonicalize, identity::MAX_PER_TASK, wire};
     use serde_json::{Value, json};
 
     /// Validates a task with this field, and returns its warnings or errors.

@@ -1,7 +1,7 @@
 //! Validates job-level fields.
 
 use super::{MAX_GROUPS, MAX_JOB_COUNT, MAX_JOB_ID_BYTES, MAX_UI_DESCRIPTION_CHARS, constraint, group, names, policy};
-use crate::{
+use floe_model::{
     Job, JobType,
     job::{JobUiConfig, MAX_PRIORITY, ParameterizedJobConfig, PeriodicConfig},
     report::{Report, labelled, quoted},
@@ -54,7 +54,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
     names::identifier(report, "region", region);
     names::identifier(report, "namespace", namespace.as_str());
     names::identifier(report, "node_pool", node_pool);
-    report.between("priority", priority.unwrap_or(crate::job::DEFAULT_PRIORITY), 1, MAX_PRIORITY, "");
+    report.between("priority", priority.unwrap_or(floe_model::job::DEFAULT_PRIORITY), 1, MAX_PRIORITY, "");
     if report.check_len("datacenters", datacenters.len()) {
         datacenters.iter().for_each(|d| names::name(report, "a datacenter", d));
     }
@@ -79,7 +79,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
     groups(report, job, task_groups);
 }
 
-fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
+fn groups(report: &mut Report, job: &Job, groups: &[floe_model::TaskGroup]) {
     if groups.is_empty() {
         report.error("a job needs at least one group; add a group with a task");
     }

@@ -1,7 +1,7 @@
 //! Validates a task's resources.
 
 use super::{MAX_AMOUNT, MAX_DEVICE_COUNT, MAX_DEVICES, constraint, names};
-use crate::{
+use floe_model::{
     device::DeviceName,
     report::{Report, labelled, quoted},
     resources::{MIN_CPU_MHZ, MIN_MEMORY_MB, NumaResource, RequestedDevice, Resources},

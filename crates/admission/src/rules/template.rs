@@ -1,7 +1,7 @@
 //! Validates templates.
 
 use super::{names, task::change_action};
-use crate::{
+use floe_model::{
     Nanos,
     report::{Report, labelled, quoted},
     task::{ChangeMode, Template, WaitConfig},
@@ -98,7 +98,7 @@ fn source(report: &mut Report, path: &str) {
 
 /// Whether the path is in a directory that the task can see.
 fn is_visible(path: &str) -> bool {
-    crate::task_path::unmounted_entry(path).is_none()
+    floe_model::task_path::unmounted_entry(path).is_none()
 }
 
 /// A destination must be a file inside the task's directory, or under one of [`TASK_DIRECTORIES`].
@@ -106,7 +106,7 @@ fn destination(report: &mut Report, path: &str) {
     report.required("destination", path, "write for example \"local/app.conf\"");
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
     if inner.is_none() && path.starts_with('/') && !is_visible(path) {
-        report.warn(crate::task_path::mount_hint(path));
+        report.warn(floe_model::task_path::mount_hint(path));
     }
     if escapes(inner.unwrap_or(path)) {
         report.error(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));

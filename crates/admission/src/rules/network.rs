@@ -1,7 +1,7 @@
 //! Validates a group's networks and ports.
 
 use super::names::{self, is_dns_name, is_interpolated};
-use crate::{
+use floe_model::{
     TaskGroup,
     container::moved_ports::{MovedPort, moved_ports},
     network::{CniConfig, DnsConfig, NetworkMode, NetworkResource, Port},
@@ -53,9 +53,9 @@ fn container_ports(report: &mut Report, group: &TaskGroup) {
     }
     let mut listeners = BTreeMap::new();
     for task in group.tasks.iter().filter(|task| super::runs_images(&task.driver)) {
-        for port in crate::container::config_strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
+        for port in floe_model::container::config_strings(task, "ports").into_iter().filter_map(|label| remapped.get(label)) {
             let (name, to) = (quoted(&task.name), port.to);
-            if !crate::container_network::is_isolated(group, task) {
+            if !floe_model::container_network::is_isolated(group, task) {
                 if to != port.value {
                     report
                         .warn(format_args!("task {name} is in the node's network, so port {} is not mapped to {to}", quoted(&port.label)));
@@ -87,7 +87,7 @@ fn network(report: &mut Report, n: &NetworkResource) {
     } = n;
     match n.network_mode() {
         NetworkMode::Cni("") => report.error("mode \"cni/\" names no configuration; write \"cni/<name>\""),
-        NetworkMode::Cni(name) if !crate::container::is_valid_name(name) => {
+        NetworkMode::Cni(name) if !floe_model::container::is_valid_name(name) => {
             report.error(format_args!("mode {} is not a CNI network name; use letters, digits, '_', '.' and '-'", quoted(mode)));
         }
         NetworkMode::Unknown(_) => {

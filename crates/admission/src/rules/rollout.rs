@@ -1,6 +1,6 @@
 //! Validates `depends_on`, and update settings that depend on the rest of their group.
 
-use crate::{Job, JobType, TaskGroup, canonical::default_update, dependency, report::Report, rollout::UpdateOrder};
+use floe_model::{Job, JobType, TaskGroup, canonical::default_update, dependency, report::Report, rollout::UpdateOrder};
 
 pub(super) fn job(report: &mut Report, job: &Job) {
     if let Some(cycle) = dependency::find_cycle(job, |_| None) {

@@ -1,7 +1,7 @@
 //! Catches `volumes` and `ports` entries that are written as in a Docker Compose file, but mean something else in a job.
 
 use super::runs_images;
-use crate::{
+use floe_model::{
     Task, TaskGroup,
     bind_mount::BindMount,
     container::{config_strings, image_setting, is_valid_name},

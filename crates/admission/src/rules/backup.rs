@@ -1,6 +1,6 @@
 //! Validates a group's `backup` block. Admission parses its schedule.
 
-use crate::{
+use floe_model::{
     Job, Nanos, TaskGroup,
     backup_policy::{BackupPolicy, parse_keep, selects},
     data_volume::DataVolume,

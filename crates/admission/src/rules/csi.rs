@@ -1,7 +1,7 @@
 //! Validates `csi_plugin` blocks and CSI volume requests.
 
 use super::{mount_path, names};
-use crate::{
+use floe_model::{
     Nanos,
     csi::CsiAccessMode,
     report::{Report, quoted},

@@ -3,7 +3,7 @@
 mod ingress;
 
 use super::names::{is_dns_label, is_interpolated};
-use crate::{
+use floe_model::{
     Task, TaskGroup,
     container_network::is_isolated,
     network::{NetworkMode, NetworkResource},

@@ -1,6 +1,6 @@
 //! Validates the start order of a group's tasks: lifecycle hooks, the leader, and `after`. Every dependency must be satisfiable.
 
-use crate::{
+use floe_model::{
     JobType, Task, TaskGroup,
     report::{Report, labelled, quoted},
     task::{AfterState, LifecycleHook, TaskAfter},

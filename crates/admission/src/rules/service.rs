@@ -1,7 +1,7 @@
 //! Validates services and their checks.
 
 use super::names::{self, is_dns_label, is_interpolated, without_placeholders};
-use crate::{
+use floe_model::{
     Nanos, Task, TaskGroup,
     report::{Report, labelled, quoted},
     service::{PROVIDER_CONSUL, PROVIDER_NATIVE, Service, ServiceCheck},
@@ -110,7 +110,7 @@ fn port_exists(report: &mut Report, group: &TaskGroup, label: &str) {
     if let Ok(number) = label.parse::<i64>() {
         report.between("port", number, 1, super::network::MAX_PORT, "");
     } else {
-        let suggestion = crate::wire::nearest(label, &labels).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
+        let suggestion = floe_model::wire::nearest(label, &labels).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
         report.error(format_args!("port {} is not a port of the group; {suggestion}add it to the group's network", quoted(label)));
     }
 }
@@ -191,7 +191,7 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
 }
 
 fn require_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
-    if address_mode == "alloc_ipv6" && crate::container_network::namespace_mode(group) == crate::network::NetworkMode::Host {
+    if address_mode == "alloc_ipv6" && floe_model::container_network::namespace_mode(group) == floe_model::network::NetworkMode::Host {
         report.error("address_mode \"alloc_ipv6\" needs the allocation's own network; set the network's mode to \"bridge\"");
     }
 }

@@ -1,7 +1,7 @@
 //! Validates a task.
 
 use super::{artifact, constraint, credentials, driver, names, policy, resources, service, template, volume};
-use crate::{
+use floe_model::{
     Nanos, Task, TaskGroup,
     report::{Report, labelled, quoted},
     task::{ChangeMode, LogConfig},
