@@ -135,7 +135,7 @@ fn secret(report: &mut Report, task: &Task, secret: &Secret) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use floe_admission::rules::validate;
+    use crate::rules::validate;
     use floe_model::{Job, canonical::canonicalize, identity::MAX_PER_TASK, wire};
     use serde_json::{Value, json};
 

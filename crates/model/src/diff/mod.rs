@@ -1,6 +1,7 @@
 //! The types of a job diff. floe-scheduler computes it.
 
-mod annotate;
+// The record of the released interface names `UpdateKind` by this path too.
+pub mod annotate;
 mod types;
 
 pub use annotate::UpdateKind;
