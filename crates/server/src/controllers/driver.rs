@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 const PANIC_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), STABLE_TIME);
 /// An instance that has run for this long ends the backoff.
 const STABLE_TIME: Duration = Duration::from_secs(30);
+/// How often a lasting error is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs one instance in each term.
 pub(crate) fn one<C: Controller>(context: &C::Context, new: impl Fn(&C::Context) -> C + Clone + Send + Sync + 'static) {
@@ -123,7 +125,7 @@ async fn run_keys<C: Controller, K: Clone + PartialEq>(
 async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
     let mut changes = subscribe::<C>(context);
     let status = context.server().supervisor().statuses.add(C::NAME, C::DEADLINE, C::HAS_OWN_PROBLEM);
-    let (mut backoff, mut logged) = (controller.backoff(), None);
+    let (mut backoff, mut logged) = (controller.backoff(), None::<(String, Instant)>);
     if !C::DELAY.is_zero() {
         sleep(C::DELAY).await;
     }
@@ -132,12 +134,16 @@ async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
         status.begin_pass();
         let result = controller.pass(context).await;
         status.end_pass(result.is_err());
-        if result.is_ok() {
-            backoff.reset();
-        }
-        let previous = std::mem::replace(&mut logged, result.as_ref().err().cloned());
-        if let Some(error) = logged.as_ref().filter(|_| logged != previous) {
-            tracing::warn!(controller = C::NAME, error, "a pass failed; retrying");
+        match &result {
+            Ok(_) if logged.take().is_some() => {
+                tracing::info!(controller = C::NAME, "a pass succeeded again");
+                backoff.reset();
+            }
+            Err(error) if logged.as_ref().is_none_or(|(last, time)| last != error || time.elapsed() >= LOG_INTERVAL) => {
+                tracing::warn!(controller = C::NAME, error, "a pass failed; retrying");
+                logged = Some((error.clone(), Instant::now()));
+            }
+            _ => {}
         }
         let (limit, watches_topics) = match result.unwrap_or_else(|_| Next::After(backoff.advance())) {
             Next::Idle => (C::PERIOD, true),
