@@ -122,6 +122,8 @@ pub struct Disk {
 pub struct SnapshotTarget {
     /// The kind of storage.
     pub label: String,
+    /// When the running attempt began.
+    pub started: Option<Timestamp>,
     /// The configured time between snapshots.
     pub interval: Nanos,
     /// When the newest snapshot was saved, if that is known.

@@ -96,7 +96,8 @@ fn missing_uploads(observed: &Observations) -> impl Iterator<Item = Finding> {
 fn snapshots(target: &SnapshotTarget, now: Timestamp) -> Option<Finding> {
     let (label, is_failing) = (&target.label, !target.error.is_empty());
     let limit = target.interval.saturating_add(if is_failing { target.interval } else { target.interval.max(SNAPSHOT_TIME) });
-    let finding = if target.last.map_or(is_failing, |last| now.since(last) > limit) {
+    let overdue = target.started.filter(|started| now.since(*started) > limit);
+    let finding = if target.last.map_or(is_failing || overdue.is_some(), |last| now.since(last) > limit) {
         Finding::new(cluster(label), Kind::SnapshotStale, Severity::Critical, &format!("There is no recent snapshot ({label})"))
     } else if is_failing {
         Finding::new(cluster(label), Kind::SnapshotFailed, Severity::Warning, &format!("Scheduled snapshots fail ({label})"))
@@ -106,7 +107,8 @@ fn snapshots(target: &SnapshotTarget, now: Timestamp) -> Option<Finding> {
     };
     let next = "Repair the storage, or correct the snapshot block of the servers. Meanwhile, save a snapshot by hand.";
     let newest = target.last.map(|last| format!("The newest was saved at {}.", time(last)));
-    Some(finding.cause(&target.error).causes(newest).next(next, "floe operator snapshot save floe.snap"))
+    let unfinished = overdue.map(|started| format!("The attempt that began at {} has not ended.", time(started)));
+    Some(finding.cause(&target.error).causes(newest).causes(unfinished).next(next, "floe operator snapshot save floe.snap"))
 }
 
 fn different_receivers(observed: &Observations) -> Option<Finding> {
@@ -127,4 +129,21 @@ pub fn no_leader(since: Timestamp) -> Problem {
         .cause("This server cannot reach a majority of the voters. Tasks keep running, but nothing is scheduled, changed or notified.")
         .next(next, "floe operator raft list-peers -stale");
     Problem { start_time: since, ..finding.problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hung_attempt_is_reported_although_no_snapshot_is_known() {
+        let is_reported = |started, minutes| {
+            let target =
+                SnapshotTarget { label: "repository".to_owned(), started, interval: Nanos::from_mins(1), last: None, error: String::new() };
+            snapshots(&target, Timestamp(1).plus(Nanos::from_mins(minutes))).is_some()
+        };
+        assert!(is_reported(Some(Timestamp(1)), 12));
+        assert!(!is_reported(Some(Timestamp(1)), 10));
+        assert!(!is_reported(None, 12));
+    }
 }

@@ -85,7 +85,10 @@ impl Controller for SnapshotAgent {
     async fn pass(&mut self, server: &Server) -> Pass {
         let is_repository = matches!(self.target, Destination::Repository(_));
         self.seen = is_repository.then(|| Landmarks::of(server));
-        let delay = self.save_if_due().await.map_err(|error| {
+        self.status.update(|s| s.started = Some(server.now()));
+        let result = self.save_if_due().await;
+        self.status.update(|s| s.started = None);
+        let delay = result.map_err(|error| {
             let error = floe_errors::chain(&error);
             self.status.update(|s| (s.failures, s.error) = (s.failures + 1, error.clone()));
             format!("failed to save a snapshot to {}: {error}", self.target)
@@ -107,7 +110,7 @@ impl Controller for SnapshotAgent {
     }
 
     async fn end(server: &Server) {
-        Self::targets(server).iter().for_each(|assignment| assignment.status.update(|s| s.last = None));
+        Self::targets(server).iter().for_each(|assignment| assignment.status.update(|s| (s.last, s.started) = (None, None)));
     }
 }
 

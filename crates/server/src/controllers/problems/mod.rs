@@ -152,8 +152,13 @@ impl Monitor<'_> {
         });
         let interval = self.server.snapshot_interval();
         let snapshots = self.server.snapshots().into_iter();
-        let snapshots =
-            snapshots.map(|(label, status)| SnapshotTarget { label: label.to_owned(), interval, last: status.last, error: status.error });
+        let snapshots = snapshots.map(|(label, status)| SnapshotTarget {
+            label: label.to_owned(),
+            interval,
+            started: status.started,
+            last: status.last,
+            error: status.error,
+        });
         let (servers, snapshots, floating_ip) = (servers.collect(), snapshots.collect(), self.server.observed().floating_ip.lock().clone());
         let expired_clients = (self.server.join_handler().into_iter().flat_map(crate::core::join::JoinHandler::expired_peers))
             .filter(|peer| peer.role == floe_pki::Role::Client)

@@ -48,6 +48,8 @@ impl fmt::Display for Destination {
 pub(crate) struct SnapshotStatus {
     /// Creation time of the newest backup. Known only on the leader.
     pub(crate) last: Option<Timestamp>,
+    /// When the running attempt began.
+    pub(crate) started: Option<Timestamp>,
     /// Size of the last backup that this server saved; zero before the first.
     pub(crate) bytes: u64,
     /// Number of retained backups.
