@@ -27,6 +27,7 @@ impl Controller for Membership {
     type Context = Server;
     const NAME: &str = "autopilot";
     const PERIOD: Duration = Duration::from_secs(1);
+    const BACKOFF: Backoff = Backoff::new(Self::PERIOD, Self::PERIOD);
 
     async fn pass(&mut self, server: &Server) -> Pass {
         if self.last_pass.elapsed() > STALL_THRESHOLD {
@@ -44,10 +45,6 @@ impl Controller for Membership {
         };
         self.last_pass = Instant::now();
         result
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(Self::PERIOD, Self::PERIOD)
     }
 
     async fn end(server: &Server) {

@@ -26,6 +26,7 @@ impl Controller for BackupSchedule {
     type Context = Term;
     const NAME: &str = "backup-schedule";
     const PERIOD: Duration = Duration::from_secs(2);
+    const BACKOFF: Backoff = Backoff::new(Self::PERIOD, Self::PERIOD);
     const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DELAY: Duration = Self::PERIOD;
 
@@ -36,10 +37,6 @@ impl Controller for BackupSchedule {
             errors.extend(started.err().map(|error| format!("failed to start a scheduled backup of {volume}: {error}")));
         }
         idle_unless(&errors)
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(Self::PERIOD, Self::PERIOD)
     }
 }
 

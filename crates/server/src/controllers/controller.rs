@@ -43,6 +43,8 @@ pub(crate) trait Controller: Send + 'static {
     /// The name in logs, metrics and problems.
     const NAME: &'static str;
     const PERIOD: Duration;
+    /// The pause after an error.
+    const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
     const TOPICS: &'static [Table] = &[];
     /// The cluster version from which it runs.
     const SINCE: u32 = 0;
@@ -57,9 +59,9 @@ pub(crate) trait Controller: Send + 'static {
 
     fn pass(&mut self, context: &Self::Context) -> impl Future<Output = Pass> + Send;
 
-    /// The pause after an error.
+    /// For a backoff that depends on the configuration.
     fn backoff(&self) -> Backoff {
-        Backoff::new(Duration::from_secs(1), Duration::from_secs(30))
+        Self::BACKOFF
     }
 
     /// Ends any pause, for an event that is not a topic.

@@ -26,6 +26,7 @@ impl Controller for Attacher {
     type Context = Term;
     const NAME: &str = "csi";
     const PERIOD: Duration = Duration::from_secs(2);
+    const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
     const TOPICS: &[Table] = &[Table::CsiVolumes];
     const DEADLINE: Duration = HOUR;
     const HAS_OWN_PROBLEM: bool = true;
@@ -39,10 +40,6 @@ impl Controller for Attacher {
             errors.extend(advance(server, &**env, key, node).await.err());
         }
         idle_unless(&errors).map(|_| next).map_err(|error| format!("failed to attach or detach CSI volume {}: {error}", key.1))
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(Duration::from_millis(250), Duration::from_secs(30))
     }
 }
 

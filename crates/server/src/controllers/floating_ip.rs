@@ -94,6 +94,7 @@ impl Controller for Assigner {
     type Context = Term;
     const NAME: &str = "floating-ip";
     const PERIOD: Duration = TICK;
+    const BACKOFF: Backoff = RETRY_BACKOFF;
     const HAS_OWN_PROBLEM: bool = true;
 
     async fn pass(&mut self, _: &Term) -> Pass {
@@ -105,10 +106,6 @@ impl Controller for Assigner {
         }
         self.logged = problem;
         Ok(Next::Idle)
-    }
-
-    fn backoff(&self) -> Backoff {
-        RETRY_BACKOFF
     }
 
     async fn end(term: &Term) {

@@ -17,6 +17,8 @@ impl Controller for GarbageCollector {
     type Context = Server;
     const NAME: &str = "gc";
     const PERIOD: Duration = NEVER;
+    /// Long, because each pass reads the whole state.
+    const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
     const DEADLINE: Duration = HOUR;
 
     async fn pass(&mut self, server: &Server) -> Pass {
@@ -27,10 +29,5 @@ impl Controller for GarbageCollector {
             }
         }
         Ok(Next::After(thresholds.interval().to_std()))
-    }
-
-    /// Long, because each pass reads the whole state.
-    fn backoff(&self) -> Backoff {
-        Backoff::new(Duration::from_secs(10), Duration::from_secs(300))
     }
 }

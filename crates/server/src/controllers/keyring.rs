@@ -29,6 +29,8 @@ impl Controller for Maintainer {
     type Context = Server;
     const NAME: &str = "keyring";
     const PERIOD: Duration = POLL_INTERVAL;
+    /// Long, so that key providers are not flooded with wrap requests.
+    const BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, RETRY_INTERVAL);
 
     async fn pass(&mut self, server: &Server) -> Pass {
         let state = server.view();
@@ -47,11 +49,6 @@ impl Controller for Maintainer {
         }
         errors.extend(add_signing_keys(server).await.err().map(|error| error.to_string()));
         idle_unless(&errors).map_err(|error| format!("root key maintenance failed: {error}"))
-    }
-
-    /// Long, so that key providers are not flooded with wrap requests.
-    fn backoff(&self) -> Backoff {
-        Backoff::new(RETRY_INTERVAL, RETRY_INTERVAL)
     }
 }
 

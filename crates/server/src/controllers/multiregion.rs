@@ -29,6 +29,7 @@ impl Controller for Rollouts {
     type Context = Term;
     const NAME: &str = "multiregion";
     const PERIOD: Duration = NEVER;
+    const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, POLL_INTERVAL);
     const TOPICS: &[Table] = &[Table::Deployments];
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
@@ -44,10 +45,6 @@ impl Controller for Rollouts {
         }
         // A rollout begins with a new deployment, so an idle server has nothing to poll.
         Ok(if self.is_idle { Next::Idle } else { Next::After(POLL_INTERVAL) })
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(POLL_INTERVAL, POLL_INTERVAL)
     }
 }
 

@@ -31,6 +31,7 @@ impl Controller for Links {
     type Context = Term;
     const NAME: &str = "region-links";
     const PERIOD: Duration = NEVER;
+    const BACKOFF: Backoff = Backoff::new(INTERVAL, INTERVAL);
     const TOPICS: &[Table] = &[Table::RegionLinks, Table::RegionTokens];
     const IS_ON_EVERY_SERVER: bool = true;
     const HAS_OWN_PROBLEM: bool = true;
@@ -54,10 +55,6 @@ impl Controller for Links {
         let written = timeout(WRITE_TIMEOUT, writes).await.unwrap_or_else(|_| Err("the cluster accepts no writes".to_owned()));
         written.map_err(|error| format!("failed to maintain the links with other regions: {error}"))?;
         Ok(if is_active { Next::Within(INTERVAL) } else { Next::Idle })
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(INTERVAL, INTERVAL)
     }
 
     async fn woken(&mut self, term: &Term) {

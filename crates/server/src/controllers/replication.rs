@@ -29,6 +29,7 @@ impl Controller for Replication {
     type Context = Term;
     const NAME: &str = "replication";
     const PERIOD: Duration = NEVER;
+    const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE);
     const TOPICS: &[Table] = &[Table::RegionLinks];
     const HAS_OWN_PROBLEM: bool = true;
 
@@ -48,10 +49,6 @@ impl Controller for Replication {
                 server.observed().replication_error.lock().insert(error)
             )),
         }
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(RETRY_PAUSE, RETRY_PAUSE)
     }
 
     async fn end(term: &Term) {

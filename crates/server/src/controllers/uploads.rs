@@ -12,6 +12,7 @@ impl Controller for Sweeper {
     type Context = Term;
     const NAME: &str = "uploads";
     const PERIOD: Duration = INTERVAL;
+    const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), RETRY_INTERVAL);
     const TOPICS: &[Table] = &[Table::Uploads];
     const DEADLINE: Duration = DAY;
     const IS_ON_EVERY_SERVER: bool = true;
@@ -20,10 +21,6 @@ impl Controller for Sweeper {
         let uploads = term.server.uploads().map_err(|error| error.to_string())?;
         uploads.maintain(self).await.map_err(|error| format!("failed to check the stored uploads: {error}"))?;
         Ok(if uploads.problem().is_some() { Next::Within(RETRY_INTERVAL) } else { Next::Idle })
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(Duration::from_secs(1), RETRY_INTERVAL)
     }
 
     async fn woken(&mut self, term: &Term) {

@@ -29,6 +29,7 @@ impl Controller for Order {
     type Context = Term;
     const NAME: &str = "volume-marks";
     const PERIOD: Duration = NEVER;
+    const BACKOFF: Backoff = Backoff::new(PAUSE.saturating_mul(5), PAUSE.saturating_mul(5));
     const TOPICS: &[Table] = &[Table::VolumeMarks];
     const SINCE: u32 = VOLUME_BACKUPS_SINCE;
 
@@ -46,9 +47,5 @@ impl Controller for Order {
             marked.map_err(|error| format!("failed to mark {volume}: {error}"))?;
         }
         Ok(Next::After(PAUSE))
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(PAUSE * 5, PAUSE * 5)
     }
 }

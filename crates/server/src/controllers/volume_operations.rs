@@ -49,6 +49,7 @@ impl Controller for Driver {
     type Context = Term;
     const NAME: &str = "volume-operations";
     const PERIOD: Duration = NEVER;
+    const BACKOFF: Backoff = Backoff::new(PAUSE, PAUSE);
     const TOPICS: &[Table] = &[Table::DataOperations];
     const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DEADLINE: Duration = DAY;
@@ -62,10 +63,6 @@ impl Controller for Driver {
         let action = self.run.step(op, &facts, self.response.take(), Nanos::from_std(self.started.elapsed()));
         self.response = self.perform(&state, op, action).await;
         Ok(Next::Now)
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(PAUSE, PAUSE)
     }
 }
 

@@ -26,6 +26,7 @@ impl Controller for Preflight {
     type Context = Term;
     const NAME: &str = "floating-ip-preflight";
     const PERIOD: Duration = INTERVAL;
+    const BACKOFF: Backoff = RETRY_BACKOFF;
     const HAS_OWN_PROBLEM: bool = true;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
@@ -36,10 +37,6 @@ impl Controller for Preflight {
         let warning = |text: &String| format!("floating IP {}: {text}", config.address).replace(char::is_control, " ");
         server.observed().floating_ip.lock().obstacles = found.iter().map(warning).collect();
         idle_unless(&found).map_err(|problems| format!("the floating IP may not fail over: {problems}"))
-    }
-
-    fn backoff(&self) -> Backoff {
-        RETRY_BACKOFF
     }
 
     async fn end(term: &Term) {

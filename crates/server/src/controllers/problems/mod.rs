@@ -97,6 +97,7 @@ impl Controller for Checker {
     type Context = Term;
     const NAME: &str = "problems";
     const PERIOD: Duration = TICK;
+    const BACKOFF: Backoff = Backoff::new(TICK, TICK);
     const DELAY: Duration = TICK;
     const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -128,10 +129,6 @@ impl Controller for Checker {
             monitor.shared().checked_at = Some(Instant::now());
         }
         idle_unless(&errors)
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(TICK, TICK)
     }
 
     async fn end(term: &Term) {
