@@ -64,6 +64,7 @@ use std::path::PathBuf;
 #[derive(Debug, Parser)]
 #[command(name = "floe", version = crate::VERSION, disable_help_subcommand = true, arg_required_else_help = true, after_help = EXAMPLES)]
 #[command(mut_subcommands = template::add_flag)]
+#[cfg_attr(not(feature = "agent"), command(after_help = crate::agent::HELP))]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -116,8 +117,10 @@ pub(crate) struct Global {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run an agent: a server, a client, or both
+    #[command(hide = !cfg!(feature = "agent"))]
     Agent(AgentArgs),
     /// Run jobs on a temporary local node, and clean up on Ctrl-C
+    #[command(hide = !cfg!(feature = "agent"))]
     Up(UpArgs),
     /// Build a flake's jobs, upload the missing store paths, show the plan and follow the rollout
     Deploy(deploy::DeployArgs),
@@ -264,12 +267,14 @@ pub(crate) enum SystemCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Validate agent configuration without starting the agent; secret files need not exist
+    #[command(hide = !cfg!(feature = "agent"))]
     Validate {
         /// HCL or JSON files, or directories of them; later files override earlier ones
         #[arg(required = true, value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
     /// Write agent configuration and a join token from the user data of an autoscaled machine
+    #[command(hide = !cfg!(feature = "agent"))]
     UserData(crate::agent::UserDataArgs),
     /// Reload a running agent's configuration, as SIGHUP does, and report what changed
     Reload {
@@ -547,6 +552,7 @@ pub(crate) enum OperatorCommand {
     /// Recover from permanent loss of quorum, or of all servers; run on a server whose agent is stopped
     Recover(RecoverArgs),
     /// Let a damaged, removed or revoked machine rejoin: stop its tasks and move its identity and state aside, keeping host volumes
+    #[command(hide = !cfg!(feature = "agent"))]
     Reset(ResetArgs),
 }
 

@@ -1,5 +1,7 @@
 //! Takes the place of floe-agent in a build without the `agent` feature.
 
+pub(crate) const HELP: &str = "This is floe-cli, which has no agent. To connect to a cluster:\n  floe context add prod ssh://root@HOST";
+
 /// Accepts any arguments, so that the user sees [`refuse`] instead of a usage error.
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true)]

@@ -39,10 +39,14 @@ const REASONS: &[(&str, &str)] = &[
     ("sentinel", ENTERPRISE),
 ];
 
-/// Returns an explanation if the command line starts with an unsupported Nomad command.
+/// Returns an explanation if the command line starts with an unsupported Nomad command, or one that this build lacks.
 pub(crate) fn reason(line: &[OsString]) -> Option<String> {
     let starts_with =
         |command: &str| command.split(' ').zip(1..).all(|(word, position)| line.get(position).is_some_and(|given| given == word));
+    #[cfg(not(feature = "agent"))]
+    if ["up", "config validate", "operator reset"].into_iter().any(starts_with) {
+        return crate::agent::refuse::<()>().err().map(|error| error.to_string());
+    }
     REASONS.iter().find(|(command, _)| starts_with(command)).map(|(command, reason)| format!("not supported: floe {command}: {reason}"))
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn agent(client: &ApiClient) -> CheckResult {
             let parts = [("client", client), ("server", server)].into_iter().filter_map(|(name, part)| Some((name, part?)));
             parts.filter(|(_, part)| part.message != "ok").map(|(name, part)| finding(format!("{name}: {}", part.message), logs)).collect()
         }
+        Err(error) if !cfg!(feature = "agent") => vec![finding(error.to_string(), "see floe context list, or run floe context add")],
         Err(error) => vec![finding(error.to_string(), logs)],
     })
 }
