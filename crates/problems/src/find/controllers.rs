@@ -16,6 +16,6 @@ pub fn check(id: &str, name: &str, tags: &StringMap) -> Option<Finding> {
     Some(
         finding
             .causes(faults.lines())
-            .next("That server's log has the cause. If the work is stuck, restart its agent.", "journalctl -u floe"),
+            .next("That server's log has the cause. If the work is stuck or has ended, restart its agent.", "journalctl -u floe"),
     )
 }

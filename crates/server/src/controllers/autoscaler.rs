@@ -6,7 +6,7 @@ mod target;
 
 pub use crate::controllers::hcloud::HcloudConfig;
 
-use super::{Controller, HOUR, Next, Pass, Term};
+use super::{Controller, HOUR, Next, Pass, Term, idle_unless};
 use crate::core::{Environment, Server};
 use bytes::Bytes;
 use floe_api::node::AllocResourceUsage;
@@ -14,6 +14,7 @@ use floe_control::{
     Autoscaler,
     autoscaler::{CheckResult, Decision, DuePolicy},
 };
+use floe_errors::Backoff;
 use floe_https::service::{Service, ServiceOptions};
 use floe_model::{
     AllocClientStatus, Allocation, Node,
@@ -97,11 +98,12 @@ impl Controller for GroupAutoscaler {
     type Context = Term;
     const NAME: &str = "autoscaler";
     const PERIOD: Duration = TICK;
+    const BACKOFF: Backoff = Backoff::new(TICK, TICK);
     const DEADLINE: Duration = HOUR;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
         let (scaler, sources, started) = (&mut self.scaler, &self.sources, Instant::now());
-        let view = server.view();
+        let (view, mut errors) = (server.view(), Vec::new());
         let due = scaler.due(&view, server.now());
         let checks = due.into_iter().map(|due| async {
             let results = sources.run_checks(&view, &due).await;
@@ -110,10 +112,10 @@ impl Controller for GroupAutoscaler {
         let mut checks = stream::iter(checks).buffer_unordered(MAX_CONCURRENT_GROUPS);
         while let Some((due, results)) = checks.next().await {
             let decision = scaler.evaluate(&server.view(), &due, &results, server.now());
-            apply_decision(server, &due, decision).await;
+            errors.extend(apply_decision(server, &due, decision).await.err());
         }
         server.observed().scaling_errors.lock().jobs = scaler.query_errors();
-        Ok(Next::After(TICK.saturating_sub(started.elapsed())))
+        idle_unless(&errors).map(|_| Next::After(TICK.saturating_sub(started.elapsed())))
     }
 
     async fn end(term: &Term) {
@@ -121,9 +123,9 @@ impl Controller for GroupAutoscaler {
     }
 }
 
-async fn apply_decision(server: &Server, due: &DuePolicy, decision: Decision) {
+async fn apply_decision(server: &Server, due: &DuePolicy, decision: Decision) -> Result<(), String> {
     let (count, message) = match decision {
-        Decision::Keep => return,
+        Decision::Keep => return Ok(()),
         Decision::Scale { count, reason } => (Some(count), reason),
         Decision::ChecksFailed(reason) => (None, reason),
     };
@@ -141,9 +143,8 @@ async fn apply_decision(server: &Server, due: &DuePolicy, decision: Decision) {
         meta: BTreeMap::new(),
         enforce_index: Some(due.job.job_modify_index),
     };
-    if let Err(error) = server.propose(Command::ScaleJob(Box::new(request))).await {
-        tracing::warn!(%job, group, %error, "failed to change a group's count");
-    }
+    let proposed = server.propose(Command::ScaleJob(Box::new(request))).await;
+    proposed.map(drop).map_err(|error| format!("failed to change the count of group {group:?} of job {job:?}: {error}"))
 }
 
 /// The metric sources for checks.

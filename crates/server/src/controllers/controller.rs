@@ -64,6 +64,11 @@ pub(crate) trait Controller: Send + 'static {
         Self::BACKOFF
     }
 
+    /// For a controller of which only some errors raise a more specific problem.
+    fn has_own_problem(_context: &Self::Context) -> bool {
+        Self::HAS_OWN_PROBLEM
+    }
+
     /// Ends any pause, for an event that is not a topic.
     fn woken(&mut self, _context: &Self::Context) -> impl Future<Output = ()> + Send {
         std::future::pending()

@@ -124,7 +124,7 @@ async fn run_keys<C: Controller, K: Clone + PartialEq>(
 
 async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
     let mut changes = subscribe::<C>(context);
-    let status = context.server().supervisor().statuses.add(C::NAME, C::DEADLINE, C::HAS_OWN_PROBLEM);
+    let status = context.server().supervisor().statuses.add(C::NAME, C::DEADLINE);
     let (mut backoff, mut logged) = (controller.backoff(), None::<(String, Instant)>);
     if !C::DELAY.is_zero() {
         sleep(C::DELAY).await;
@@ -133,7 +133,7 @@ async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
         tokio::task::coop::consume_budget().await;
         status.begin_pass();
         let result = controller.pass(context).await;
-        status.end_pass(result.is_err());
+        status.end_pass(result.is_err(), C::has_own_problem(context));
         match &result {
             Ok(_) if logged.take().is_some() => {
                 tracing::info!(controller = C::NAME, "a pass succeeded again");

@@ -34,7 +34,6 @@ impl Controller for Links {
     const BACKOFF: Backoff = Backoff::new(INTERVAL, INTERVAL);
     const TOPICS: &[Table] = &[Table::RegionLinks, Table::RegionTokens];
     const IS_ON_EVERY_SERVER: bool = true;
-    const HAS_OWN_PROBLEM: bool = true;
 
     async fn pass(&mut self, Term { server, env }: &Term) -> Pass {
         let (Self { peers, tasks }, federation) = (self, server.federation());
@@ -55,6 +54,10 @@ impl Controller for Links {
         let written = timeout(WRITE_TIMEOUT, writes).await.unwrap_or_else(|_| Err("the cluster accepts no writes".to_owned()));
         written.map_err(|error| format!("failed to maintain the links with other regions: {error}"))?;
         Ok(if is_active { Next::Within(INTERVAL) } else { Next::Idle })
+    }
+
+    fn has_own_problem(term: &Term) -> bool {
+        term.server.federation().port_error().is_some()
     }
 
     async fn woken(&mut self, term: &Term) {

@@ -13,7 +13,7 @@ use floe_rpc::{Channels, Security, Servers};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -33,6 +33,7 @@ struct Rig {
     server: Server,
     calls: mpsc::UnboundedSender<Call>,
     key: Arc<AtomicU64>,
+    has_own_problem: Arc<AtomicBool>,
 }
 
 impl Context for Rig {
@@ -57,13 +58,22 @@ impl Controller for Scripted {
         rig.calls.send((self.0, self.1, sender)).unwrap();
         result.await.expect("a scripted panic")
     }
+
+    fn has_own_problem(rig: &Rig) -> bool {
+        rig.has_own_problem.load(Relaxed)
+    }
 }
 
 async fn start() -> (Rig, impl AsyncFnMut() -> Call, tempfile::TempDir) {
     let (dir, address) = (tempfile::tempdir().unwrap(), ServerAddress::new("one".to_owned(), "127.0.0.1:1".to_owned()));
     let consensus = Consensus::open(Config::single("one".to_owned().into(), DataDir::open(dir.path()).unwrap(), address)).await.unwrap();
     let (calls, mut received) = mpsc::unbounded_channel();
-    let rig = Rig { server: Server::start(ServerConfig::default(), consensus, None), calls, key: Arc::default() };
+    let rig = Rig {
+        server: Server::start(ServerConfig::default(), consensus, None),
+        calls,
+        key: Arc::default(),
+        has_own_problem: Arc::default(),
+    };
     driver::each(&rig, |rig: &Rig| vec![rig.key.load(Relaxed)], |_, key| Scripted(key, 0));
     (rig, async move || timeout(PATIENCE, received.recv()).await.unwrap().unwrap(), dir)
 }
@@ -114,11 +124,25 @@ async fn lasting_errors_and_long_passes_are_faults_until_they_end() {
     let (_, number, result) = next().await;
     assert!(number == 2 && failed.elapsed() >= Duration::from_secs(1));
     assert_eq!([0, 6, 11].map(|minutes| fault_in(&rig, minutes)), [None, Some("keeps failing"), Some("is stuck")]);
+    rig.has_own_problem.store(true, Relaxed);
+    assert!(result.send(Err("reported elsewhere".to_owned())).is_ok());
+    let (_, _, result) = next().await;
+    assert_eq!(fault_in(&rig, 6), None);
+    rig.has_own_problem.store(false, Relaxed);
     assert!(result.send(Ok(Next::Now)).is_ok());
     let (_, _, running) = next().await;
     assert_eq!(fault_in(&rig, 6), None);
     rig.server.stop().await;
     assert!(running.is_closed() && fault_in(&rig, 11).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_of_a_task_with_a_queue_is_a_lasting_fault() {
+    let (rig, _next, _dir) = start().await;
+    rig.server.supervisor().spawn("queue", async { panic!("a scripted panic") });
+    rig.server.stop().await;
+    let faults = rig.server.supervisor().statuses.faults(Instant::now() + super::DAY);
+    assert_eq!(faults, ["controller queue panicked and needs a restart of its agent"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,13 @@
 //! Batches node reports. All reports that arrive while one log entry is in flight go into the next, so a thousand nodes cost one write per
 //! round. Statuses that the state already has are left out, because nodes repeat all of theirs after an outage.
 
+use super::supervisor::Supervisor;
 use floe_api::rpc::Report;
-use floe_consensus::{Consensus, ProposeError, config::MAX_ENTRY_BYTES, executor};
+use floe_consensus::{Consensus, ProposeError, config::MAX_ENTRY_BYTES};
 use floe_model::{AllocId, NodeId};
 use floe_state::{Command, State, command::AllocUpdate};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Capacity of the report queue. A node's request waits while it is full.
 const QUEUE_CAPACITY: usize = 4_096;
@@ -49,15 +49,14 @@ impl Reports {
     }
 }
 
-pub(crate) fn start(consensus: Consensus, stop: &CancellationToken, tasks: &TaskTracker) -> Reports {
+pub(crate) fn start(consensus: Consensus, supervisor: &Supervisor) -> Reports {
     let (queue, mut inbox) = mpsc::channel(QUEUE_CAPACITY);
-    let stop = stop.clone();
-    let write = async move {
+    let stop = supervisor.stop.clone();
+    supervisor.spawn("reports", async move {
         while let Some(Some(first)) = stop.run_until_cancelled(inbox.recv()).await {
             write_batch(&consensus, first, &mut inbox).await;
         }
-    };
-    drop(executor::spawn(tasks.track_future(write)));
+    });
     Reports { queue, free_bytes: Arc::new(Semaphore::new(MAX_QUEUED_BYTES)) }
 }
 

@@ -155,11 +155,10 @@ impl Server {
     /// Starts the server's tasks, except the controllers.
     pub(crate) fn new(config: ServerConfig, consensus: Consensus, join_handler: Option<JoinHandler>) -> Self {
         let supervisor = Supervisor::default();
-        let Supervisor { stop, tasks, .. } = &supervisor;
-        let events = events::start(consensus.clone(), stop.clone(), tasks);
+        let events = events::start(consensus.clone(), &supervisor);
         let leader = LeaderHandle::new(&config);
-        let reports = reports::start(consensus.clone(), stop, tasks);
-        let workers = RwLock::new(worker::Pool::start((config.workers.max(1), JobType::ALL.into()), &consensus, &leader, stop, tasks));
+        let reports = reports::start(consensus.clone(), &supervisor);
+        let workers = RwLock::new(worker::Pool::start((config.workers.max(1), JobType::ALL.into()), &consensus, &leader, &supervisor));
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
         let (root_keys, plan_permits) = (RootKeys::default(), Semaphore::new(MAX_PLANS));
         let inner = Inner {
@@ -338,10 +337,10 @@ impl Server {
         self.inner.workers.read().clone()
     }
     pub(crate) fn replace_workers(&self, count: usize, types: Arc<[JobType]>) {
-        let Inner { leader, supervisor: Supervisor { stop, tasks, .. }, workers, .. } = &*self.inner;
+        let Inner { leader, supervisor, workers, .. } = &*self.inner;
         let mut pool = workers.write();
         pool.stop.cancel();
-        *pool = worker::Pool::start((count, types), &self.consensus, leader, stop, tasks);
+        *pool = worker::Pool::start((count, types), &self.consensus, leader, supervisor);
     }
     pub(crate) fn join_handler(&self) -> Option<&JoinHandler> {
         self.inner.join_handler.as_ref()

@@ -1,7 +1,8 @@
 //! How the controllers are doing. Faults are derived on each read, so no controller has to work for them to be seen.
 
+use floe_consensus::executor;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -20,6 +21,8 @@ pub(crate) struct Status {
     pub(crate) errors: u64,
     pub(crate) panics: u64,
     last_panic: Option<Instant>,
+    /// A task of [`Supervisor::spawn`] has panicked.
+    has_ended: bool,
     instances: BTreeMap<u64, Deadlines>,
 }
 
@@ -34,7 +37,8 @@ impl Status {
     pub(crate) fn fault(&self, now: Instant) -> Option<&'static str> {
         let is_past = |deadline: fn(&Deadlines) -> Option<Instant>| self.instances.values().filter_map(deadline).any(|time| time <= now);
         let panicked = self.last_panic.filter(|time| now < *time + PANIC_TIME).map(|_| "panicked and is restarted");
-        is_past(|d| d.stuck).then_some("is stuck").or(panicked).or(is_past(|d| d.failing).then_some("keeps failing"))
+        let ended = self.has_ended.then_some("panicked and needs a restart of its agent");
+        ended.or(is_past(|d| d.stuck).then_some("is stuck")).or(panicked).or(is_past(|d| d.failing).then_some("keeps failing"))
     }
 }
 
@@ -52,11 +56,11 @@ impl Statuses {
         self.update(name, |status| (status.panics, status.last_panic) = (status.panics + 1, Some(Instant::now())));
     }
 
-    pub(crate) fn add(&self, name: &'static str, deadline: Duration, has_own_problem: bool) -> Instance<'_> {
+    pub(crate) fn add(&self, name: &'static str, deadline: Duration) -> Instance<'_> {
         self.update(name, |status| {
             let id = status.instances.last_key_value().map_or(0, |(id, _)| id + 1);
             status.instances.insert(id, Deadlines::default());
-            Instance { statuses: self, name, id, deadline, has_own_problem }
+            Instance { statuses: self, name, id, deadline }
         })
     }
 
@@ -71,7 +75,6 @@ pub(crate) struct Instance<'a> {
     name: &'static str,
     id: u64,
     deadline: Duration,
-    has_own_problem: bool,
 }
 
 impl Instance<'_> {
@@ -79,11 +82,11 @@ impl Instance<'_> {
         self.statuses.update(self.name, |status| status.instances.entry(self.id).or_default().stuck = Some(Instant::now() + self.deadline));
     }
 
-    pub(crate) fn end_pass(&self, has_failed: bool) {
+    pub(crate) fn end_pass(&self, has_failed: bool, has_own_problem: bool) {
         self.statuses.update(self.name, |status| {
             (status.passes, status.errors) = (status.passes + 1, status.errors + u64::from(has_failed));
             let own = status.instances.entry(self.id).or_default();
-            let failing = own.failing.or(Some(Instant::now() + FAILING_TIME)).filter(|_| has_failed && !self.has_own_problem);
+            let failing = own.failing.or(Some(Instant::now() + FAILING_TIME)).filter(|_| has_failed && !has_own_problem);
             *own = Deadlines { stuck: None, failing };
         });
     }
@@ -100,7 +103,20 @@ impl Drop for Instance<'_> {
 pub(crate) struct Supervisor {
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    pub(crate) statuses: Statuses,
+    pub(crate) statuses: Arc<Statuses>,
     /// Signals a new configuration.
     pub(crate) reloaded: watch::Sender<()>,
+}
+
+impl Supervisor {
+    /// Runs a task that serves a queue, and so cannot be started again like a controller. Its panic is a lasting fault.
+    pub(crate) fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let statuses = self.statuses.clone();
+        drop(executor::spawn(self.tasks.track_future(async move {
+            if executor::catch_panic(work).await.is_none() {
+                tracing::error!(controller = name, "a controller panicked; restart this agent");
+                statuses.update(name, |status| (status.panics, status.has_ended) = (status.panics + 1, true));
+            }
+        })));
+    }
 }

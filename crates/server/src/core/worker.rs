@@ -1,7 +1,7 @@
 //! Scheduler workers. A worker dequeues an evaluation, runs the scheduler, proposes the plan, and retries if part of the plan no longer
 //! fits.
 
-use super::leader::LeaderHandle;
+use super::{leader::LeaderHandle, supervisor::Supervisor};
 use floe_consensus::{Consensus, ProposeError, executor};
 use floe_control::{Delivery, blocked::still_blocked};
 use floe_model::{Evaluation, JobType, Timestamp};
@@ -14,7 +14,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 /// How long a worker waits before it retries, while this server is not the leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -44,14 +44,13 @@ impl Pool {
         (count, types): (usize, Arc<[JobType]>),
         consensus: &Consensus,
         leader: &LeaderHandle,
-        stop: &CancellationToken,
-        tasks: &TaskTracker,
+        supervisor: &Supervisor,
     ) -> Arc<Self> {
         let is_busy = (0..count).map(|_| Arc::default()).collect();
-        let pool = Self { types, started: consensus.now(), is_busy, stop: stop.child_token() };
+        let pool = Self { types, started: consensus.now(), is_busy, stop: supervisor.stop.child_token() };
         for is_busy in &pool.is_busy {
             let worker = run(consensus.clone(), leader.clone(), pool.types.clone(), is_busy.clone(), pool.stop.clone());
-            drop(executor::spawn(tasks.track_future(worker)));
+            supervisor.spawn("scheduler", worker);
         }
         Arc::new(pool)
     }

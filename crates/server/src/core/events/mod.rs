@@ -5,13 +5,13 @@ mod log;
 
 pub(crate) use log::{EventLog, Item, Reader, Selection, Start};
 
+use super::supervisor::Supervisor;
 use bytes::Bytes;
 pub(crate) use derive::to_api_token;
-use floe_consensus::{Consensus, EventError, executor};
+use floe_consensus::{Consensus, EventError};
 use floe_model::{Allocation, Namespace, Value};
 use floe_state::Change;
 use std::sync::{Arc, OnceLock};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// An event. It is serialized only when a stream needs it, once for all streams.
 pub(crate) struct Event {
@@ -87,12 +87,12 @@ impl Event {
 }
 
 /// Starts the task that fills the log.
-pub(super) fn start(consensus: Consensus, stop: CancellationToken, tasks: &TaskTracker) -> EventLog {
+pub(super) fn start(consensus: Consensus, supervisor: &Supervisor) -> EventLog {
     let mut entries = consensus.events();
     let mut before = consensus.view();
     let log = EventLog::after(before.index());
-    let writer = log.clone();
-    drop(executor::spawn(tasks.track_future(async move {
+    let (writer, stop) = (log.clone(), supervisor.stop.clone());
+    supervisor.spawn("events", async move {
         while let Some(entry) = stop.run_until_cancelled(entries.next()).await {
             match entry {
                 Ok(entry) if entry.index <= before.log_index() => {}
@@ -111,6 +111,6 @@ pub(super) fn start(consensus: Consensus, stop: CancellationToken, tasks: &TaskT
                 Err(EventError::Closed) => return,
             }
         }
-    })));
+    });
     log
 }
