@@ -28,12 +28,13 @@ pub async fn grpc(
     let frame = Bytes::from([&[0][..], &u32::try_from(message.len())?.to_be_bytes(), message].concat());
     let request = request.header(header::CONTENT_TYPE, "application/grpc").header(header::TE, "trailers").body(Full::new(frame))?;
     let (mut sender, connection) = conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    // The task ends when `sender` is dropped.
-    tokio::spawn(connection);
-    let (mut head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, max_response_bytes).collect().await?;
-    head.headers.extend(body.trailers().cloned().unwrap_or_default());
-    Ok(Response::from_parts(head, body.to_bytes()))
+    let exchange = async {
+        let (mut head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, max_response_bytes).collect().await?;
+        head.headers.extend(body.trailers().cloned().unwrap_or_default());
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    drive(connection, exchange).await
 }
 
 /// Drives `connection` until `exchange` completes. The end of the connection is ignored here, so that the exchange can read the remaining
