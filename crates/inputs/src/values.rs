@@ -117,7 +117,6 @@ impl Values {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        // A panic while the lock was held cannot leave the table inconsistent, because each use is a single change.
         self.table.lock()
     }
 

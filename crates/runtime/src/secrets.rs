@@ -25,7 +25,6 @@ static MOUNT_LOCK: Mutex<()> = Mutex::new(());
 /// If the mount fails.
 pub fn make_private_mount(dir: &Path) -> Result<(), SystemError> {
     let dir = dir.canonicalize().context(|| format!("find {}", dir.display()))?;
-    // A panic in another holder leaves no partial state.
     let _guard = MOUNT_LOCK.lock();
     if is_private_mount(&dir)? {
         return Ok(());

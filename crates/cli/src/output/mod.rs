@@ -110,11 +110,6 @@ pub(crate) fn bold(text: &str) -> String {
     format!("{BOLD}{text}{BOLD:#}")
 }
 
-/// Prints a section title.
-pub(crate) fn title(text: &str) {
-    View::title(text).print();
-}
-
 /// Colours a status by its severity.
 pub(crate) fn status(word: &str) -> String {
     let style = match word {

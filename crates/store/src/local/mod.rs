@@ -225,14 +225,6 @@ impl Transaction<'_> {
         self.rows.put(TASK_HANDLES, (id.as_str(), task), handle)
     }
 
-    /// Removes a task's handle.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub fn remove_task_handle(&mut self, id: &AllocId, task: &str) -> Result<(), LocalError> {
-        self.rows.remove(TASK_HANDLES, (id.as_str(), task))
-    }
-
     /// Stores a task's rendered-template record.
     ///
     /// # Errors

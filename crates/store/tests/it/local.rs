@@ -93,8 +93,8 @@ fn remove_allocation_removes_exactly_its_rows() {
     assert_eq!(local.network::<String>(&"a".into()).unwrap(), None);
     assert_eq!((local.statuses().unwrap().len(), local.networks::<String>().unwrap().len()), (3, 3));
     assert_eq!(local.task_handles::<Handle>(&"aa".into()).unwrap().len(), 2);
-    local.transaction(|t| t.remove_task_handle(&"b".into(), "side").and_then(|()| t.remove_network(&"b".into()))).unwrap();
-    assert_eq!(local.task_handles::<Handle>(&"b".into()).unwrap().len(), 1);
+    local.transaction(|t| t.remove_network(&"b".into())).unwrap();
+    assert_eq!(local.network::<String>(&"b".into()).unwrap(), None);
 }
 
 #[test]

@@ -125,7 +125,7 @@ impl<'a> Comparison<'a> {
             return self.file.clone();
         }
         if !self.is_json {
-            output::title(&format!("Region {region}"));
+            output::View::title(&format!("Region {region}")).print();
         }
         format!("region {region} of {}", self.file)
     }

@@ -12,7 +12,7 @@ use floe_restic::{Repository, Snapshot, Source};
 use floe_state::{Command, State, volume_operations::DataChange};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
@@ -181,7 +181,7 @@ pub(super) struct Staging(PathBuf);
 impl Staging {
     /// Blocks.
     pub(super) fn create(path: PathBuf) -> Result<Self, TargetError> {
-        let created = remove(&path).and_then(|()| fs::DirBuilder::new().mode(0o700).create(&path));
+        let created = floe_os::remove_dir_all(&path).and_then(|()| fs::DirBuilder::new().mode(0o700).create(&path));
         match created {
             Ok(()) => Ok(Self(path)),
             Err(source) => Err(TargetError::Staging { path, source }),
@@ -196,15 +196,8 @@ impl Staging {
 impl Drop for Staging {
     // Not on another thread, where it could delete the next attempt's directory. That holds only links and one file.
     fn drop(&mut self) {
-        if let Err(error) = remove(&self.0) {
+        if let Err(error) = floe_os::remove_dir_all(&self.0) {
             tracing::warn!(path = %self.0.display(), %error, "failed to remove a snapshot's staging directory");
         }
-    }
-}
-
-fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
     }
 }

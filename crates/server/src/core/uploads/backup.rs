@@ -4,8 +4,7 @@ use super::{StoreError, Uploads, maintenance::file_names};
 use floe_state::State;
 use std::{
     collections::{BTreeSet, HashMap},
-    fs::{self, File},
-    io,
+    fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -85,9 +84,9 @@ impl Uploads {
             if !fs::symlink_metadata(&path)?.is_file() {
                 return Err(io::ErrorKind::NotFound.into());
             }
-            File::open(&path)?.sync_all()?;
+            floe_os::sync(&path)?;
             fs::rename(path, self.files.dir.join(name))
         })?;
-        File::open(&self.files.dir)?.sync_all().map(|()| missing)
+        floe_os::sync(&self.files.dir).map(|()| missing)
     }
 }

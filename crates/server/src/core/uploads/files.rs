@@ -93,7 +93,7 @@ impl BlobFiles {
             }
             file.sync_all()?;
             fs::rename(&partial, self.dir.join(name))?;
-            File::open(&self.dir)?.sync_all()?;
+            floe_os::sync(&self.dir)?;
         }
         Ok(end)
     }

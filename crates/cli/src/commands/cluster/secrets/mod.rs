@@ -33,8 +33,6 @@ use floe_inventory::{DeclaredCluster, Host, SecretDelivery};
 use floe_pki::{BootstrapSecret, HostSecret, Role};
 use std::{
     collections::BTreeSet,
-    fs,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -205,7 +203,7 @@ impl SecretStore {
     }
 
     fn write(&self, kind: SecretKind<'_>, host: &str, text: &str) -> anyhow::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
+        floe_os::create_private_dir(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
         // Overwrite only host secrets: replacing any other secret would lose data.
         files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == SecretKind::Host)
     }
