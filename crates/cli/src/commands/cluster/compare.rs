@@ -125,7 +125,7 @@ impl<'a> Comparison<'a> {
             return self.file.clone();
         }
         if !self.is_json {
-            output::View::title(&format!("Region {region}")).print();
+            output::View::title(format!("Region {region}")).print();
         }
         format!("region {region} of {}", self.file)
     }

@@ -142,7 +142,7 @@ pub(super) fn plan(file: &str, is_first_start: bool, plan: &Plan) {
 }
 
 fn show_step(number: usize, step: &Step) {
-    output::View::title(&format!("{number}. {}", step.title)).print();
+    output::View::title(format!("{number}. {}", step.title)).print();
     if !step.why.is_empty() {
         output::line(format!("   {}", step.why));
     }
