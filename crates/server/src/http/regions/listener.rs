@@ -39,7 +39,8 @@ impl Connection {
         if let Some((link, _)) = verified.as_ref().filter(|(link, _)| is_current(link)) {
             return Ok(PeerRegion { name: link.name.clone() });
         }
-        let not_linked = || format!("region {:?} has no link with the caller's cluster: leave it, and join again", server.config().region);
+        let not_linked =
+            || format!("region {:?} has no link with the caller's cluster: if this lasts, leave it and join again", server.config().region);
         let link = find_link(server, &self.chain)?.ok_or_else(not_linked)?;
         activity.authenticate();
         let watcher = tokio::spawn(close_when_revoked(server.clone(), self.chain.clone(), activity.clone()));
