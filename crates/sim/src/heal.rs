@@ -54,9 +54,13 @@ impl World {
     /// Checks that the current cluster's servers accept a write and converge in time.
     pub(crate) async fn expect_convergence(self: &Rc<Self>) {
         if timeout(CONVERGE_TIMEOUT, self.converge()).await.is_err() {
-            let servers: Vec<String> = self.hosts.borrow().values().map(describe).collect();
-            self.violated(Invariant::Live, format!("{CONVERGE_TIMEOUT:?} after the last fault:\n    {}", servers.join("\n    ")));
+            self.violated(Invariant::Live, format!("{CONVERGE_TIMEOUT:?} after the last fault:{}", self.describe_servers()));
         }
+    }
+
+    /// One indented line for each server.
+    pub(crate) fn describe_servers(&self) -> String {
+        self.hosts.borrow().values().map(|host| format!("\n    {}", describe(host))).collect()
     }
 
     /// Checks that one server can join and another can be removed. Skipped if any server is damaged or down, since changes may then be

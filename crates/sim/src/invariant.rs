@@ -56,6 +56,7 @@ pub enum Invariant {
     NoLostNotification,
     OperationsEnd,
     Live,
+    RunEnds,
 }
 
 impl Invariant {
@@ -118,6 +119,7 @@ impl Invariant {
             Self::NoLostNotification => "a message leaves its queue only after the receiver has it",
             Self::OperationsEnd => "an operation ends in bounded time, has done what it reports, and leaves nothing behind",
             Self::Live => "after faults end, the servers accept a write and converge within ten seconds",
+            Self::RunEnds => "a run ends within ten simulated minutes",
         }
     }
 }

@@ -51,6 +51,7 @@ mod world;
 pub use invariant::{Invariant, Violation};
 pub use operations::{Case, Operation, Step, StepFault};
 pub use periodic::FIRST_PERIODIC_SEED;
+pub use plan::{FIRST_MEMBERSHIP_SEED, FIRST_RESTORE_SEED, FIRST_TRUNCATION_SEED};
 pub use rollouts::FIRST_ROLLOUT_SEED;
 
 use floe_consensus::DataDir;

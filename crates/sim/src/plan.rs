@@ -143,6 +143,13 @@ impl Fault {
     }
 }
 
+/// The first of the seeds that only isolate servers, and cut the power after rare events such as a truncation.
+pub const FIRST_TRUNCATION_SEED: u64 = 10_000_000_000;
+/// The first of the seeds that only cut off the leader in a restore.
+pub const FIRST_RESTORE_SEED: u64 = 11_000_000_000;
+/// The first of the seeds that only replace two members at once.
+pub const FIRST_MEMBERSHIP_SEED: u64 = 12_000_000_000;
+
 /// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -190,6 +197,21 @@ impl Plan {
             keys: 1 + rng.below(5),
             disk_ms: 1 + rng.below(8),
         }
+    }
+
+    /// Narrows the plan to one fault, for the seeds that look for a bug which a mix of faults rarely shows.
+    pub(crate) fn focus(self, seed: u64) -> Self {
+        let fault = match seed {
+            0..FIRST_TRUNCATION_SEED => return self,
+            FIRST_TRUNCATION_SEED..FIRST_RESTORE_SEED => Fault::Isolation,
+            FIRST_RESTORE_SEED..FIRST_MEMBERSHIP_SEED => Fault::CutInRestore,
+            FIRST_MEMBERSHIP_SEED.. => Fault::TwoReplaced,
+        };
+        let truncates = fault == Fault::Isolation;
+        // A snapshot would replace the log instead of truncating it.
+        let snapshot_entries = if truncates { 400 } else { self.snapshot_entries };
+        let faults = vec![(fault, 1)];
+        Self { servers: 3, nodes: 0, snapshot_entries, faults, crashes_after_events: truncates, loses_quorum: false, ..self }
     }
 
     /// Whether this fault kind is enabled.

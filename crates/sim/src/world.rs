@@ -23,7 +23,10 @@ use std::{
     rc::Rc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Bounds the waits that have no deadline of their own, in simulated time.
+const MAX_RUN_TIME: Duration = Duration::from_secs(600);
 
 /// Everything that one seed simulates.
 pub(crate) struct World {
@@ -71,7 +74,7 @@ pub(crate) fn current() -> Rc<World> {
 impl World {
     fn new(seed: u64, scenario: Scenario, verbose: bool, data: DataDir) -> Rc<Self> {
         let mut rng = SeededRng::new(seed);
-        let plan = scenario.adapt(Plan::generate(&mut rng));
+        let plan = scenario.adapt(Plan::generate(&mut rng).focus(seed));
         let executor = Executor::new(rng.next_u64());
         Rc::new(Self {
             net: Net::new(SeededRng::new(rng.next_u64())),
@@ -143,7 +146,11 @@ impl World {
             self.executor.spawn(Owner::WORLD, Rc::clone(&self).start(name.clone()));
         }
         match &self.scenario {
-            Scenario::Cluster => self.run_cluster().await,
+            Scenario::Cluster => {
+                if timeout(MAX_RUN_TIME, self.run_cluster()).await.is_err() {
+                    self.violated(Invariant::RunEnds, format!("the run has not ended after {MAX_RUN_TIME:?}:{}", self.describe_servers()));
+                }
+            }
             Scenario::Operations => self.run_operations().await,
             Scenario::Case(case) => self.run_case(case.operation).await,
         }

@@ -23,10 +23,10 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::FailedSyncIgnored | Bug::SnapshotStateNotInstalled => 11,
         Bug::InterruptedReportedAsRejected | Bug::LostLogVotes => 14,
         Bug::NewLeaderSkipsHeartbeatTimers => 15,
-        Bug::ChangeUsesStaleMembership => 76,
+        Bug::ChangeUsesStaleMembership => floe_sim::FIRST_MEMBERSHIP_SEED,
         Bug::DuplicateProposalApplied => 20,
-        Bug::LostRestoreReportedComplete => 35,
-        Bug::TruncationNotWritten => 1_122,
+        Bug::LostRestoreReportedComplete => floe_sim::FIRST_RESTORE_SEED,
+        Bug::TruncationNotWritten => floe_sim::FIRST_TRUNCATION_SEED,
         _ => 1,
     }
 }
@@ -38,6 +38,7 @@ fn find_detecting_seed(bug: Bug) -> Option<(u64, Invariant, String)> {
     let seeds = if start_override.is_some() { u64::MAX } else { MAX_SEEDS };
     (start_override.unwrap_or_else(|| first_seed(bug))..).take(usize::try_from(seeds).unwrap_or(usize::MAX)).find_map(|seed| {
         let violation = floe_sim::run(seed, false).violation?;
+        assert_ne!(violation.invariant, Invariant::RunEnds, "seed {seed}: {}", violation.text);
         Some((seed, violation.invariant, violation.text))
     })
 }
@@ -62,7 +63,11 @@ fn assert_caught(bug: Bug) {
     }
 
     match find_detecting_seed(bug) {
-        Some((seed, invariant, text)) => eprintln!("{bug:?}: seed {seed}, {invariant:?}: {text}"),
+        Some((seed, invariant, text)) => {
+            eprintln!("{bug:?}: seed {seed}, {invariant:?}: {text}");
+            let without_bug = floe_sim::run(seed, false);
+            assert!(without_bug.violation.is_none(), "the seed fails without the bug too: {without_bug}");
+        }
         None => panic!("{bug:?} went unnoticed in {MAX_SEEDS} seeds from {}: a gap in the simulation's coverage", first_seed(bug)),
     }
 }

@@ -67,6 +67,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (21, "a write interrupted by a shutdown was reported as refused"),
     (27, "a write interrupted by a failed sync was reported as refused"),
     (16, "two evaluations of a job ran at once: one was canceled while its plan was in flight"),
+    (37, "simulation bug: the final job needed a cluster version that a server without its log held back"),
     (83, "a lost snapshot chunk blocked every server waiting for a snapshot for a minute"),
     (20_044, "a finished allocation was revived by a restore, kept by a plan, and never replaced"),
     (20_068, "simulation bug: an entry acknowledged by a server that then lost its log was reported as lacking a quorum"),
