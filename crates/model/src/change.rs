@@ -32,6 +32,7 @@ pub fn clear_server_fields(job: &mut Job) {
     job.modify_index = blank.modify_index;
     job.job_modify_index = blank.job_modify_index;
     job.version_tag = blank.version_tag;
+    job.release = blank.release;
     job.leave_rollout();
     for scaling in job.task_groups.iter_mut().filter_map(|group| group.scaling.as_mut()) {
         let ScalingPolicy { policy_type, min, max, policy, enabled, .. } = std::mem::take(scaling);

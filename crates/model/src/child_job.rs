@@ -48,6 +48,7 @@ impl Job {
         let id = format!("{}{suffix}", self.id);
         let mut child = Job { id: id.as_str().into(), name: id, parent_id: self.id.to_string(), ..self.clone() };
         crate::change::clear_server_fields(&mut child);
+        child.release.clone_from(&self.release);
         child.dispatch_idempotency_token.clear();
         child.meta.remove(OWNER_KEY);
         child

@@ -74,6 +74,9 @@ wire! {
         "ModifyIndex" modify_index: u64,
         "JobModifyIndex" job_modify_index: u64,
         "VersionTag" version_tag: Option<JobVersionTag>,
+        /// floe extension: the job's app and release.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Release" release: Option<crate::release::JobRelease>,
     }
 
     /// A tag that names a job version and keeps it from being pruned.

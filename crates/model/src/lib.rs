@@ -26,6 +26,7 @@
 //! | [`change`] | which updates need a new allocation |
 //! | [`diff`] | the types of a job diff |
 //! | [`scaling`] | autoscaling policies and scaling events |
+//! | [`release`] | the deploys and rollbacks of an app's jobs |
 //! | [`declared`] | jobs managed by a directory of job files, and the steps that reconcile a cluster with it |
 #![forbid(unsafe_code)]
 
@@ -71,6 +72,7 @@ pub mod network;
 pub mod node;
 mod packed;
 pub mod problem;
+pub mod release;
 #[doc(hidden)]
 pub mod report;
 pub mod resources;

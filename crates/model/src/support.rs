@@ -70,6 +70,7 @@ fn check(job: &Job) -> Report {
         modify_index: _,
         job_modify_index: _,
         version_tag: _,
+        release: _,
         // Checked below.
         task_groups,
         payload,

@@ -17,7 +17,7 @@ use crate::{
 pub use floe_model::alloc::AllocUpdate;
 use floe_model::{
     AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId,
-    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission,
+    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, release::RELEASES_SINCE,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -289,6 +289,8 @@ pub enum Command {
     Regions(Box<crate::regions::RegionChange>),
     /// Changes the copies of the authoritative region's objects.
     Replication(Box<crate::replication::ReplicationChange>),
+    /// Starts or advances a release.
+    Release(Box<crate::releases::ReleaseChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -321,6 +323,8 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::Release(_) => RELEASES_SINCE,
+            Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,
@@ -447,6 +451,7 @@ impl Command {
             Command::Replication(_) => "replication",
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
+            Command::Release(_) => "release",
             Command::Regions(_) => "regions",
             Command::VolumeData(_) => "volume-data",
             Command::MarkRestarting { .. } => "mark-restarting",
@@ -678,4 +683,7 @@ pub enum Refusal {
     /// A change to a region link or a federation token was refused.
     #[error(transparent)]
     Region(#[from] crate::regions::RegionRefusal),
+    /// The app's latest release changed after the command was decided.
+    #[error("the releases of app {0:?} changed meanwhile: try again")]
+    ReleaseChanged(String),
 }

@@ -70,11 +70,30 @@ impl State {
         required
     }
 
+    /// Whether all work of a batch job's current version has succeeded.
+    pub fn has_completed(&self, job: &Job) -> bool {
+        !job.stop && job.task_groups.iter().all(|group| self.group_unmet_reason(job, group, Condition::Complete, false).is_none())
+    }
+
+    /// The allocations of a job's current version.
+    pub fn current_allocs<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Allocation> {
+        self.allocs_of_job(&job.key()).map(|alloc| &**alloc).filter(|alloc| runs_version(alloc, job))
+    }
+
+    /// The registered batch jobs whose completion `job` waits for.
+    pub fn migrations_of<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Job> {
+        let ids: BTreeSet<&str> = job.job_dependencies().map(|dependency| dependency.job.as_str()).collect();
+        ids.into_iter().filter_map(|id| self.sibling_job(job, id)).filter(|other| other.is_migration() || job.awaits_completion_of(other))
+    }
+
     fn awaits_first_alloc(&self, job: &Job, group: &TaskGroup) -> bool {
         !job.stop && group.count() > 0 && !self.allocs_of_job(&job.key()).any(|a| a.task_group == group.name && runs_version(a, job))
     }
 
     fn unmet_reason(&self, job: &Job, dependency: &Dependency) -> Option<String> {
+        if job.release.iter().flat_map(|release| &release.awaited).any(|id| *id == *dependency.job) {
+            return None;
+        }
         let Some(target) = self.dependency_target(job, dependency) else { return Some("the job is not registered".to_owned()) };
         if target.stop {
             return Some("the job is stopped".to_owned());

@@ -41,6 +41,7 @@
 //! | [`regions`] | links with other regions, and federation tokens |
 //! | [`replication`] | copies of the authoritative region's ACL objects, namespaces and node pools |
 //! | [`uploads`] | pushed images and Nix closures |
+//! | [`releases`] | the deploys and rollbacks of apps |
 //! | [`scaling`] | task group scaling |
 //! | [`machines`] | machines that the autoscaler created for node pools |
 //! | [`ca`] | trusted CAs and CA rotation progress |
@@ -77,6 +78,7 @@ mod node_trust;
 pub mod plan;
 pub mod problems;
 pub mod regions;
+pub mod releases;
 pub mod replication;
 mod repository_writers;
 pub mod requests;

@@ -169,7 +169,7 @@ impl<K: Ord, V> Rows<K, V> {
         self.rows.values().map(|r| &r.row)
     }
 
-    pub(crate) fn range<R: RangeBounds<K>>(&self, range: R) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn range<R: RangeBounds<K>>(&self, range: R) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.rows.range(range).map(|(k, r)| (k, &r.row))
     }
 

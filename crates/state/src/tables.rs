@@ -38,6 +38,7 @@ use floe_model::{
     job::JobSubmission,
     keyring::KeyId,
     problem::{Notification, Problem, Silence},
+    release::Release,
     scaling::{JobScalingEvents, PoolScaling},
     scheduler_config::SchedulerConfig,
     tenancy::{NamespaceSpec, NodePool},
@@ -322,6 +323,12 @@ tables! {
         #[rows(VolumeMark, key = |row| row.record.volume.key())]
         #[write(change = |row| Change::VolumeMark(row.record.volume.key()))]
         volume_marks: Rows<VolumeKey, Arc<VolumeMark>>,
+
+        #[table(since = 15, backup = Content, redact = |rows| edit(rows, Release::drop_specs))]
+        #[topic(Releases, Release(String))]
+        #[rows(Release, key = Release::key)]
+        #[write(change = |row| Change::Release(row.app.clone()), created = create_index)]
+        releases: Rows<(Namespace, String, u64), Arc<Release>>,
 
         // New tables go above this line.
     }

@@ -86,11 +86,12 @@ impl State {
         self.uploads.get(&(namespace.clone(), digest.to_owned()))
     }
 
-    /// Finds the users of all uploads: every stored job version, and the version of every allocation that has not ended.
+    /// Finds the users of all uploads: every stored job version, those of releases, and the version of every allocation that has not ended.
     pub fn upload_users(&self) -> UploadUsers {
         let running = self.allocs().filter(|alloc| !alloc.client_status.is_terminal()).filter_map(|alloc| alloc.job.as_ref());
         let (mut users, mut seen) = (UploadUsers::new(), BTreeSet::<*const Job>::new());
-        for job in self.jobs().chain(self.job_versions.values()).chain(running).filter(|job| seen.insert(Arc::as_ptr(job))) {
+        let stored = self.jobs().chain(self.job_versions.values()).chain(running).filter(|job| seen.insert(Arc::as_ptr(job)));
+        for job in stored.map(|job| &**job).chain(self.releases_in_use().flat_map(|release| release.specs())) {
             let id = if job.parent_id.is_empty() { job.id.clone() } else { job.parent_id.as_str().into() };
             for digest in references(job).filter_map(|reference| reference.digest) {
                 users.entry((job.namespace.clone(), digest.to_owned())).or_default().insert(id.clone());

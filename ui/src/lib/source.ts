@@ -36,6 +36,7 @@ const SET_BY_SERVER = [
   "Stable",
   "Version",
   "VersionTag",
+  "Release",
   "SubmitTime",
   "CreateIndex",
   "ModifyIndex",

@@ -1,9 +1,8 @@
 //! Reads and parses job files, with their variable values.
 
-mod order;
 mod shared;
 
-pub(super) use order::depends_on;
+pub(super) use floe_model::release::depends_on;
 pub(super) use shared::{Role, SharedFiles};
 
 use super::deploy::{self, BuildOptions, BuildRequest, Store, Transfer};
@@ -155,7 +154,7 @@ impl<'a> SourceFile<'a> {
             variable_flags: self.variables.flags.clone(),
             variables: self.variables.files.iter().map(|f| f.text.as_str()).collect::<Vec<_>>().join("\n"),
         });
-        order::dependencies_first(parsed.jobs)
+        floe_model::release::dependencies_first(parsed.jobs)
             .into_iter()
             .map(|job| Source { job, submission: submission.clone(), is_built, plan_warnings: Default::default() })
             .collect()

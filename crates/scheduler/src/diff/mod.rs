@@ -38,6 +38,7 @@ const NOT_COMPARED: &[&str] = &[
     "ModifyIndex",
     "JobModifyIndex",
     "VersionTag",
+    "Release",
 ];
 const GROUPS: &str = "TaskGroups";
 const TASKS: &str = "Tasks";

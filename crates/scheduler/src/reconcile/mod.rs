@@ -165,7 +165,7 @@ pub(crate) fn reconcile<'a>(
     let mut holders = IndexHolders::default();
     let mut to_replace: Vec<&Allocation> = Vec::new();
     let superseded = superseded(&allocs);
-    for alloc in allocs {
+    for alloc in allocs.iter().copied() {
         if superseded.contains(&alloc.id) {
             continue;
         }
@@ -198,6 +198,11 @@ pub(crate) fn reconcile<'a>(
         // Place nothing: the current version may not run yet, and there is no earlier version to fall back to.
         result.place.clear();
         result.reschedule_now.clear();
+        result.surplus.append(&mut result.migrating);
+    }
+    if inputs.job.is_migration() {
+        // A migration that was lost or interrupted may have done part of its work. Only its reschedule policy or a new version repeats it.
+        result.place.retain(|(index, _)| !allocs.iter().any(|a| is_current(a, inputs.job) && a.index() == Some(*index)));
         result.surplus.append(&mut result.migrating);
     }
     result

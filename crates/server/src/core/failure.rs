@@ -129,6 +129,7 @@ fn from_refusal(refusal: &Refusal) -> Failure {
         Refusal::VolumeData(DataRefusal::Forbidden(_)) => Failure::text(StatusCode::FORBIDDEN, refusal.to_string()),
         Refusal::VolumeData(DataRefusal::Busy { .. } | DataRefusal::Stale(_)) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),
         Refusal::VolumeData(DataRefusal::Ambiguous { .. } | DataRefusal::Invalid(_)) => Failure::bad(refusal),
+        Refusal::ReleaseChanged(_) => Failure::text(StatusCode::CONFLICT, refusal.to_string()),
         Refusal::NodeNotFound(_) => Failure::not_found("node"),
         Refusal::AllocNotFound(_) => Failure::not_found("alloc"),
         Refusal::DeploymentNotFound(_) => Failure::not_found("deployment"),

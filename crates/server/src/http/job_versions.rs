@@ -40,6 +40,11 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     ctx.check_mounts(&job)?;
     let mut warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?;
     warnings.extend(super::volumes::second_writers(ctx, &job).await?);
+    // A stable version has had its migrations, so it does not wait for those of later versions.
+    let awaited: Vec<_> = state.migrations_of(&job).map(|migration| migration.id.clone()).collect();
+    if job.stable && !awaited.is_empty() && state.cluster_version() >= floe_model::release::RELEASES_SINCE {
+        job.release.get_or_insert_default().awaited = awaited;
+    }
     // Version numbers and stable versions may differ between regions, so each region is reverted on its own.
     job.leave_rollout();
     if job.regions().nth(1).is_some() {

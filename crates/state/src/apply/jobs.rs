@@ -10,6 +10,11 @@ use std::sync::Arc;
 
 impl Writer<'_> {
     pub(super) fn register_job(&mut self, request: &RegisterJob) -> Result<Outcome, Refusal> {
+        self.register_version(request, false)
+    }
+
+    /// With `is_forced`, an unchanged job gets a new version too.
+    pub(super) fn register_version(&mut self, request: &RegisterJob, is_forced: bool) -> Result<Outcome, Refusal> {
         let mut job = (*request.job).clone();
         let key = job.key();
         let current = self.state.job(&key).cloned();
@@ -30,7 +35,7 @@ impl Writer<'_> {
         let joins_rollout = |old: &Job| job.rollout_id().is_some_and(|id| old.rollout_id() != Some(id));
         let unchanged =
             |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old) && !joins_rollout(old);
-        let job = match current.as_ref().filter(unchanged) {
+        let job = match current.as_ref().filter(|_| !is_forced).filter(unchanged) {
             // Registering an unchanged job only re-evaluates it. Its modify index stays, so that earlier reads remain current.
             Some(old) => old.clone(),
             None => {
@@ -81,6 +86,7 @@ impl Writer<'_> {
                 job.create_index = old.create_index;
                 job.status = old.status;
                 job.version = shared_version.max(old.version + 1);
+                self.stay_in_app(job, old);
             }
         }
     }

@@ -27,6 +27,7 @@ mod plans;
 mod preemption;
 mod problems;
 mod regions;
+mod releases;
 mod replication;
 mod restore;
 mod rollout;
@@ -142,6 +143,7 @@ impl Writer<'_> {
             Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),
             Command::VolumeData(change) => Ok(self.change_volume_data(change)?),
             Command::Regions(change) => Ok(self.change_regions(change).map(|()| Outcome::Done)?),
+            Command::Release(change) => self.change_release(change),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),

@@ -82,6 +82,8 @@ impl Writer<'_> {
         }
         let uploads: Vec<_> = self.state.uploads_in(name).map(|upload| upload.key()).collect();
         uploads.iter().for_each(|key| drop(self.remove::<floe_model::upload::Upload>(key)));
+        let releases: Vec<_> = self.state.releases().filter(|release| release.namespace == *name).map(|release| release.key()).collect();
+        releases.iter().for_each(|key| drop(self.remove::<floe_model::release::Release>(key)));
         self.remove_volume_history(name);
         self.remove::<NamespaceSpec>(name);
         Ok(())
