@@ -14,6 +14,7 @@
 //! | [`clock::ClockWatch`] | state, wall and monotonic time | wall-clock jumps that require adjusting stored timers |
 //! | [`deadline::expired`] | state, time | deployments past their progress deadline |
 //! | [`multiregion::Rollout`] | state, the other regions' progress | when to start, unblock or fail a multiregion deployment |
+//! | [`releases`] | state, requests, time | the jobs to submit or stop next, and how a release ends |
 //! | [`drain::steps`] | state, time | allocations to migrate next, and completed drains |
 //! | [`rolling::UpdateSlots`] | allocations waiting to apply a change, time | the allocations that may apply it now |
 //! | [`autoscaler::Autoscaler`] | state, check results, time | policies to evaluate, new group counts |
@@ -50,6 +51,7 @@ pub mod heartbeat;
 pub mod keyring;
 pub mod multiregion;
 pub mod periodic;
+pub mod releases;
 pub mod rolling;
 pub mod rotation;
 pub mod snapshots;

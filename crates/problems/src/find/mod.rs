@@ -17,6 +17,7 @@ mod pinned;
 mod placement;
 mod ports;
 mod regions;
+mod releases;
 mod replication;
 mod repository;
 mod scaling;
@@ -103,6 +104,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(replication::check(state, observed));
     found.extend(repository::check(state, observed));
     found.extend(scaling::check(state, &observed.scaling));
+    found.extend(releases::check(state, now));
     found.extend(csi::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));

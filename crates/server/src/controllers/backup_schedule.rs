@@ -3,7 +3,7 @@
 use super::{Controller, Pass, Term, idle_unless};
 use crate::core::{
     Server, ServerError,
-    volume_operations::{backup_of, propose, repository, steps, with_rest_of_set},
+    volume_operations::{backup_of, propose, start_backup},
 };
 use floe_control::{cron::Schedule, volumes::schedule::due_backup};
 use floe_errors::Backoff;
@@ -14,9 +14,8 @@ use floe_model::{
 };
 use floe_state::{
     State,
-    command::Refusal,
     known_volumes::VolumePolicy,
-    volume_operations::{DataChange, DataRefusal, MAX_RUNNING_OPERATIONS},
+    volume_operations::{DataChange, MAX_RUNNING_OPERATIONS},
 };
 use std::time::Duration;
 
@@ -55,21 +54,8 @@ fn due(state: &State, now: Timestamp) -> Vec<(VolumeRef, VolumePolicy, Timestamp
 
 /// Starts a backup, or records why it cannot start, which makes it a problem and delays the next attempt.
 async fn start(server: &Server, volume: &VolumeRef, policy: &VolumePolicy, scheduled_for: Timestamp) -> Result<(), ServerError> {
-    let state = server.view();
-    let operations = with_rest_of_set(&state, DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) });
-    if operations.iter().any(|operation| state.operation_on(&operation.volume.key()).is_some()) {
+    let Some(error) = start_backup(server, DataOperation { scheduled_for, ..backup_of(volume, Some(policy)) }).await? else {
         return Ok(());
-    }
-    let possible = repository::configured(server).and_then(|_| steps::capable_node(&state, volume, true).map(drop));
-    let possible = possible.and_then(|()| floe_scheduler::volumes::check_restart(&state, &operations, server.now()));
-    let error = if let Err(error) = possible {
-        error
-    } else {
-        match propose(server, DataChange::start(operations, false)).await {
-            Ok(_) | Err(ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_) | DataRefusal::Busy { .. }))) => return Ok(()),
-            Err(ServerError::Refused(refusal)) => refusal.to_string(),
-            Err(error) => return Err(error),
-        }
     };
     tracing::warn!(%volume, error, "a scheduled backup cannot start");
     propose(server, DataChange::RecordFailure { volume: volume.clone(), scheduled_for, error }).await.map(drop)

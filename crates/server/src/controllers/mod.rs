@@ -15,6 +15,7 @@ mod keyring;
 mod multiregion;
 mod problems;
 mod region_links;
+mod releases;
 mod replication;
 mod repository_comparison;
 mod repository_maintenance;
@@ -69,6 +70,7 @@ impl Server {
         one(term, region_links::Links::new);
         one(term, |_| replication::Replication::default());
         one(term, |_| multiregion::Rollouts::default());
+        one(term, |_| releases::Releases);
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);
         each(term, problems::deliver::Queue::receivers, problems::deliver::Queue::new);

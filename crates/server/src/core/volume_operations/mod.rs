@@ -14,7 +14,12 @@ use floe_model::{
 };
 use floe_problems::RepositoryComparison;
 use floe_restic::Repository;
-use floe_state::{Command, Outcome, State, known_volumes::VolumePolicy, volume_operations::DataChange};
+use floe_state::{
+    Command, Outcome, State,
+    command::Refusal,
+    known_volumes::VolumePolicy,
+    volume_operations::{DataChange, DataRefusal},
+};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -88,6 +93,24 @@ impl Backups {
 
 pub(crate) async fn propose(server: &Server, change: DataChange) -> Result<(u64, Outcome), ServerError> {
     server.propose(Command::VolumeData(Box::new(change))).await
+}
+
+/// Starts a backup with the rest of its set, unless a volume is busy. Returns the reason if it cannot start.
+pub(crate) async fn start_backup(server: &Server, first: DataOperation) -> Result<Option<String>, ServerError> {
+    let state = server.view();
+    let possible = repository::configured(server).and_then(|_| steps::capable_node(&state, &first.volume, true).map(drop));
+    let operations = with_rest_of_set(&state, first);
+    if operations.iter().any(|operation| state.operation_on(&operation.volume.key()).is_some()) {
+        return Ok(None);
+    }
+    if let Err(reason) = possible.and_then(|()| floe_scheduler::volumes::check_restart(&state, &operations, server.now())) {
+        return Ok(Some(reason));
+    }
+    match propose(server, DataChange::start(operations, false)).await {
+        Ok(_) | Err(ServerError::Refused(Refusal::VolumeData(DataRefusal::Stale(_) | DataRefusal::Busy { .. }))) => Ok(None),
+        Err(ServerError::Refused(refusal)) => Ok(Some(refusal.to_string())),
+        Err(error) => Err(error),
+    }
 }
 
 /// `first`, and the same backup of each volume that is saved with its volume.

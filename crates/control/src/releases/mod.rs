@@ -1,0 +1,117 @@
+//! Decides the steps of releases.
+//!
+//! ```text
+//! backups --> the jobs that migrations depend on --> migrations --> all other jobs, in one entry
+//! ```
+//!
+//! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started.
+
+mod history;
+mod order;
+mod outcome;
+mod start;
+
+pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
+pub use outcome::START_DEADLINE;
+pub use start::{Deploy, begin, cancel, deploy, retry, rollback};
+
+use floe_model::{
+    Timestamp,
+    release::{Release, ReleaseJob, ReleaseStatus, StepStatus},
+    volume_operation::{DataOperation, OperationKind, OperationStatus, VolumeRef},
+};
+use floe_state::{
+    State,
+    releases::{ReleaseChange, ReleaseStep},
+};
+
+/// The person of a rollback that `auto_revert` caused.
+pub const AUTOMATIC: &str = "auto_revert";
+
+/// Steps for an app whose latest release is `latest`.
+fn change(latest: &Release, steps: Vec<ReleaseStep>) -> ReleaseChange {
+    ReleaseChange { namespace: latest.namespace.clone(), app: latest.app.clone(), check_index: latest.modify_index, steps }
+}
+
+/// The next steps of a running release; `None` while it waits.
+pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<ReleaseChange> {
+    if release.modify_index < state.restored().index {
+        return Some(after_restore(release));
+    }
+    let mut steps = Vec::new();
+    for backup in release.backups.iter().filter(|backup| backup.snapshot_id.is_empty()) {
+        let volume = &backup.volume;
+        match backup_operation(state, release, volume).filter(|operation| operation.status != OperationStatus::Running) {
+            Some(done) if done.status == OperationStatus::Complete => {
+                steps.push(ReleaseStep::BackedUp(volume.clone(), done.snapshot_id.clone()))
+            }
+            Some(ended) => return Some(fail_backup(release, volume, &format!("{} {}{}", ended.status, ended.error, ended.outage))),
+            None => {}
+        }
+    }
+    steps.extend(release.jobs.iter().filter(|job| job.status.is_active()).flat_map(|job| outcome::observe(state, release, job, now)));
+    if steps.is_empty() {
+        steps = match release.jobs.iter().find(|job| job.status.is_failure()) {
+            // Another migration is left to finish.
+            Some(_) if running_migration(state, release).is_some() => Vec::new(),
+            Some(failed) => fail(state, release, failed),
+            None if release.jobs.iter().all(|job| job.status.is_done()) && order::is_backed_up(release) => {
+                vec![ReleaseStep::End(ReleaseStatus::Successful, String::new())]
+            }
+            None => order::due_steps(state, release),
+        };
+    }
+    (!steps.is_empty()).then(|| change(release, steps))
+}
+
+/// A volume whose backup the release needs now.
+pub fn due_backup<'r>(state: &State, release: &'r Release) -> Option<&'r VolumeRef> {
+    let mut missing = release.backups.iter().filter(|backup| backup.snapshot_id.is_empty()).map(|backup| &backup.volume);
+    missing.find(|volume| backup_operation(state, release, volume).is_none() && state.operation_on(&volume.key()).is_none())
+}
+
+/// Ends a release whose backup failed, or cannot start.
+pub fn fail_backup(release: &Release, volume: &VolumeRef, reason: &str) -> ReleaseChange {
+    change(release, vec![ReleaseStep::End(ReleaseStatus::Failed, format!("no backup of {volume}: {}", reason.trim_end()))])
+}
+
+/// The first backup of the volume that began after the release.
+fn backup_operation<'s>(state: &'s State, release: &Release, volume: &VolumeRef) -> Option<&'s DataOperation> {
+    let later = state.data_operations().filter(|op| op.kind == OperationKind::Backup && op.create_index > release.create_index);
+    later.filter(|op| op.volume.key() == volume.key()).min_by_key(|op| op.create_index).map(|op| &**op)
+}
+
+/// A migration of the release that has been placed, and has no result yet.
+fn running_migration<'r>(state: &State, release: &'r Release) -> Option<&'r ReleaseJob> {
+    let is_placed = |job: &ReleaseJob| state.job(&release.job_key(&job.id)).is_some_and(|job| state.current_allocs(job).next().is_some());
+    release.jobs.iter().find(|job| job.is_migration() && job.status.is_active() && is_placed(job))
+}
+
+/// Ends a release early. Its migrations are stopped, so that none starts later.
+fn end(release: &Release, status: ReleaseStatus, description: String) -> Vec<ReleaseStep> {
+    let migrations = release.jobs.iter().filter(|job| job.is_migration() && job.status.is_active());
+    let stops = migrations.flat_map(|job| {
+        [ReleaseStep::Stop(job.id.clone()), ReleaseStep::Progress(job.id.clone(), StepStatus::Failed, "it was stopped".to_owned())]
+    });
+    stops.chain([ReleaseStep::End(status, description)]).collect()
+}
+
+/// Fails the release. If `auto_revert` has taken a job back, the others follow.
+fn fail(state: &State, release: &Release, failed: &ReleaseJob) -> Vec<ReleaseStep> {
+    let description = format!("{} {:?}: {}", if failed.is_migration() { "migration" } else { "job" }, failed.id, failed.description);
+    let mut steps = end(release, ReleaseStatus::Failed, description);
+    let is_reverted = release.restores == 0 && release.jobs.iter().any(|job| outcome::was_reverted(state, release, job));
+    if let Some(target) = rollback_target(state, &release.namespace, &release.app).filter(|_| is_reverted) {
+        steps.extend(start::create(state, Release { person: AUTOMATIC.to_owned(), ..rollback(state, target) }));
+    }
+    steps
+}
+
+/// A snapshot does not tell what the release did after it was taken.
+fn after_restore(release: &Release) -> ReleaseChange {
+    let reason = "a snapshot from the middle of the release was restored";
+    let mut steps = end(release, ReleaseStatus::Failed, reason.to_owned());
+    let unfinished = release.jobs.iter().filter(|job| job.is_migration() && !job.status.is_done());
+    steps.extend(unfinished.map(|job| ReleaseStep::Progress(job.id.clone(), StepStatus::Unknown, reason.to_owned())));
+    change(release, steps)
+}

@@ -1,0 +1,87 @@
+//! Decides whose turn it is among the jobs of a release.
+
+use floe_model::{
+    AllocClientStatus, Job, JobId,
+    release::{Release, ReleaseAction, ReleaseJob, StepStatus},
+};
+use floe_state::{State, releases::ReleaseStep};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn is_backed_up(release: &Release) -> bool {
+    release.backups.iter().all(|backup| !backup.snapshot_id.is_empty())
+}
+
+/// Stops and submits the waiting jobs whose turn has come.
+pub(super) fn due_steps(state: &State, release: &Release) -> Vec<ReleaseStep> {
+    if !is_backed_up(release) || release.jobs.iter().all(|job| job.status != StepStatus::Waiting) {
+        return Vec::new();
+    }
+    let order = Order { state, release, needs: release.jobs.iter().map(|job| (&job.id, needs(release, job))).collect() };
+    let mut steps = Vec::new();
+    for job in release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job)) {
+        let id = || job.id.clone();
+        let is_live = |status| matches!(status, AllocClientStatus::Pending | AllocClientStatus::Running);
+        if job.action == ReleaseAction::Stop {
+            steps.extend([ReleaseStep::Progress(id(), StepStatus::Complete, String::new()), ReleaseStep::Stop(id())]);
+        } else if job.is_migration() && state.allocs_of_job(&release.job_key(&job.id)).any(|alloc| is_live(alloc.client_status)) {
+            let reason = "an earlier run has not ended";
+            steps.extend((job.description != reason).then(|| ReleaseStep::Progress(id(), StepStatus::Waiting, reason.to_owned())));
+        } else {
+            steps.push(ReleaseStep::Submit(id(), job.spec.iter().flat_map(|spec| awaited(state, release, spec)).collect()));
+        }
+    }
+    steps
+}
+
+/// The migrations that `spec` need not wait for.
+fn awaited(state: &State, release: &Release, spec: &Job) -> BTreeSet<JobId> {
+    let has_run = |id: &JobId| match (release.job(id.as_str()), state.job(&release.job_key(id))) {
+        (Some(own), _) if own.is_migration() => own.status.is_done(),
+        (Some(own), _) if own.action == ReleaseAction::Run => false,
+        (_, stored) => stored.is_some_and(|job| job.runs_once() && (release.restores != 0 || state.has_completed(job))),
+    };
+    spec.job_dependencies().map(|dependency| JobId::new(&dependency.job)).filter(has_run).collect()
+}
+
+/// The jobs of the release that `job` depends on, directly or not.
+fn needs<'r>(release: &'r Release, job: &'r ReleaseJob) -> BTreeSet<&'r JobId> {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![job]);
+    while let Some(next) = pending.pop() {
+        let direct = next.spec.iter().flat_map(Job::job_dependencies).filter_map(|dependency| release.job(&dependency.job));
+        pending.extend(direct.filter(|other| found.insert(&other.id)));
+    }
+    found
+}
+
+struct Order<'a> {
+    state: &'a State,
+    release: &'a Release,
+    needs: BTreeMap<&'a JobId, BTreeSet<&'a JobId>>,
+}
+
+impl Order<'_> {
+    fn needs(&self, job: &ReleaseJob, other: &ReleaseJob) -> bool {
+        self.needs.get(&job.id).is_some_and(|needed| needed.contains(&other.id))
+    }
+
+    fn is_due(&self, job: &ReleaseJob) -> bool {
+        let unfinished = || self.release.jobs.iter().filter(|other| other.id != job.id && !other.status.is_done());
+        if job.is_migration() {
+            return !unfinished().any(|other| self.needs(job, other) && !self.needs(other, job));
+        }
+        let migrations = || unfinished().filter(|other| other.is_migration());
+        let is_prerequisite = migrations().any(|migration| self.needs(migration, job));
+        migrations().all(|migration| match (self.needs(migration, job), self.needs(job, migration)) {
+            // One group of the job is the database, and another is the app. The job waits if its registered version can serve the migration.
+            (true, true) => !self.can_run_on_registered_jobs(migration),
+            (_, waits) => is_prerequisite && !waits,
+        })
+    }
+
+    fn can_run_on_registered_jobs(&self, migration: &ReleaseJob) -> bool {
+        let Some(spec) = &migration.spec else { return false };
+        spec.job_dependencies().all(|dependency| {
+            self.state.dependency_target(spec, dependency).is_some_and(|job| !job.stop && dependency.unsatisfiable_reason(job).is_none())
+        })
+    }
+}

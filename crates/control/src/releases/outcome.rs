@@ -1,0 +1,194 @@
+//! Finds out what has become of a job that a release submitted.
+
+use floe_model::{
+    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskState, Timestamp,
+    alloc::{BatchOutcome, TaskPhase, event},
+    deployment::DeploymentStatus,
+    release::{
+        Release, ReleaseJob,
+        StepStatus::{self, Complete, Failed, Running, Unknown, Unplaced},
+    },
+};
+use floe_state::{State, releases::ReleaseStep};
+
+/// How long a migration may take to start, and any job to be placed.
+pub const START_DEADLINE: Nanos = Nanos::from_mins(30);
+/// An instance that crashes this often before it is healthy fails the release.
+const CRASHES: u64 = 3;
+/// Quick restarts count only after this time, because a task may be waiting for another that started with it.
+const CRASH_GRACE: Nanos = Nanos::from_secs(20);
+
+type Verdict = (StepStatus, String);
+
+/// The steps that bring the release's record of an active job up to date.
+pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: Timestamp) -> Vec<ReleaseStep> {
+    let is_ours = |job: &&Job| job.release.as_ref().is_some_and(|mark| mark.app == release.app && mark.number == release.number);
+    let stored = state.job(&release.job_key(&own.id)).map(|job| &**job).filter(is_ours);
+    let mut steps = Vec::new();
+    let (status, description) = match (failed_deployment(state, release, own), stored) {
+        (Some(failed), _) => (Failed, failed.status_description.clone()),
+        (None, None) => (Failed, "it was changed or purged outside the release".to_owned()),
+        (None, Some(job)) if job.stop && own.spec.as_ref().is_some_and(|spec| !spec.stop) => (Failed, "it was stopped".to_owned()),
+        (None, Some(job)) if job.stop || job.is_template() => (Complete, String::new()),
+        (None, Some(job)) => {
+            let submitted = Submitted { state, job, own, now };
+            if own.is_migration() { submitted.migration(&mut steps) } else { submitted.rollout(&mut steps) }
+        }
+    };
+    if (status, &description) != (own.status, &own.description) {
+        steps.push(ReleaseStep::Progress(own.id.clone(), status, description));
+    }
+    steps
+}
+
+/// Whether `auto_revert` has undone the release's version of the job.
+pub(super) fn was_reverted(state: &State, release: &Release, own: &ReleaseJob) -> bool {
+    failed_deployment(state, release, own).is_some_and(|failed| failed.status_description.contains(" - rolling back to"))
+}
+
+fn failed_deployment<'s>(state: &'s State, release: &Release, own: &ReleaseJob) -> Option<&'s Deployment> {
+    let (key, version) = (release.job_key(&own.id), own.version?);
+    let created = state.job(&key)?.create_index;
+    let is_failure = |d: &Deployment| d.status == DeploymentStatus::Failed && d.job_create_index == created && d.job_version >= version;
+    let id = state.deployments_of_job(&key).find(|d| is_failure(d))?.id.clone();
+    state.deployment(&id).map(|found| &**found)
+}
+
+struct Submitted<'a> {
+    state: &'a State,
+    job: &'a Job,
+    own: &'a ReleaseJob,
+    now: Timestamp,
+}
+
+impl Submitted<'_> {
+    fn allocs(&self) -> impl Iterator<Item = &Allocation> {
+        self.state.current_allocs(self.job)
+    }
+
+    fn unreplaced(&self) -> impl Iterator<Item = &Allocation> {
+        self.allocs().filter(|alloc| alloc.next_allocation.is_empty())
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.now.since(self.own.submit_time) >= START_DEADLINE
+    }
+
+    fn migration(&self, steps: &mut Vec<ReleaseStep>) -> Verdict {
+        if self.state.has_completed(self.job) {
+            return (Complete, String::new());
+        }
+        if let Some(lost) = self.unreplaced().find(|alloc| has_unknown_result(alloc)) {
+            return (Unknown, format!("its result is unknown, because node {} failed or was cut off", lost.node_name));
+        }
+        if self.job.status == JobStatus::Dead {
+            return (Failed, self.unreplaced().find_map(failure).unwrap_or_else(|| "it did not run".to_owned()));
+        }
+        let (status, reason) = self.obstacle().unwrap_or((Running, String::new()));
+        let has_started = |alloc: &Allocation| alloc.task_states.unpack().values().any(|task| !task.started_at.is_never());
+        if self.is_overdue() && !self.allocs().any(has_started) {
+            steps.push(ReleaseStep::Stop(self.own.id.clone()));
+            return (Failed, format!("it did not start within {START_DEADLINE}; {reason}").trim_end_matches("; ").to_owned());
+        }
+        (status, reason)
+    }
+
+    fn rollout(&self, steps: &mut Vec<ReleaseStep>) -> Verdict {
+        let (key, version) = (self.job.key(), (self.job.create_index, self.job.version));
+        let deployment = self.state.latest_deployment(&key).filter(|d| (d.job_create_index, d.job_version) == version);
+        let active = deployment.filter(|deployment| deployment.is_active());
+        if let Some(reason) = active.and_then(|_| self.crash_loop()) {
+            // A job's first deployment goes on trying: there is no earlier version to protect, and the cause may pass.
+            if self.state.job_versions(&key).iter().any(|version| version.stable) {
+                steps.push(ReleaseStep::FailDeployment(self.own.id.clone(), format!("Failed because {reason}")));
+            }
+            return (Failed, reason);
+        }
+        let has_succeeded = deployment.is_some_and(|d| d.status == DeploymentStatus::Successful && d.modify_index > self.own.submit_index);
+        let mut wanted = self.unreplaced().filter(|alloc| !alloc.is_server_terminal() || alloc.create_index > self.own.submit_index);
+        if let Some(reason) = wanted.find_map(failure).filter(|_| active.is_none() && !has_succeeded) {
+            return (Failed, reason);
+        }
+        match self.obstacle() {
+            Some((Unplaced, reason)) if self.is_overdue() => return (Failed, reason),
+            Some((status, reason)) if status == Unplaced || !has_succeeded => return (status, reason),
+            _ => {}
+        }
+        let is_scheduling = self.state.open_evals_of_job(&key).any(|eval| eval.status == EvalStatus::Pending && eval.wait_until.is_never());
+        let is_starting = self.allocs().any(|alloc| !alloc.is_terminal() && alloc.client_status == AllocClientStatus::Pending);
+        if let Some(eval) = self.state.eval(&self.own.eval_id).filter(|eval| eval.status == EvalStatus::Failed) {
+            return (Failed, format!("its evaluation failed: {}", eval.status_description));
+        }
+        (if active.is_some() || is_scheduling || is_starting { Running } else { Complete }, String::new())
+    }
+
+    /// What keeps the job from starting.
+    fn obstacle(&self) -> Option<Verdict> {
+        let key = self.job.key();
+        let blocked = self.state.open_evals_of_job(&key).find(|eval| eval.status == EvalStatus::Blocked);
+        if let Some(group) = blocked.and_then(|eval| eval.failed_tg_allocs.keys().next()) {
+            // A later step of a rollout has the deployment's own deadline.
+            let is_first_step = self.state.eval(&self.own.eval_id).is_some_and(|eval| !eval.failed_tg_allocs.is_empty());
+            let status = if is_first_step || self.allocs().next().is_none() { Unplaced } else { Running };
+            return Some((status, format!("group {group:?} cannot be placed")));
+        }
+        if let Some(dependency) = self.job.task_groups.iter().find_map(|group| self.state.blocking_dependency(self.job, group)) {
+            // The later groups of a batch job may take hours to get their turn.
+            let is_awaited = !self.job.job_type.is_batch() || self.own.is_migration() || self.allocs().next().is_none();
+            return is_awaited.then(|| (Running, format!("it waits for {dependency}")));
+        }
+        let missing = |task: &TaskState| task.events.last().map(|e| e.display_message.clone()).filter(|text| text.contains("Missing: "));
+        let mut pending = self.allocs().filter(|alloc| !alloc.is_terminal() && alloc.client_status == AllocClientStatus::Pending);
+        let reason = pending.find_map(|alloc| alloc.task_states.unpack().values().find_map(missing));
+        reason.or_else(|| blocked.map(|_| String::new())).map(|reason| (Running, reason))
+    }
+
+    /// Describes a new instance that keeps crashing.
+    fn crash_loop(&self) -> Option<String> {
+        let new = || self.allocs().filter(|alloc| alloc.create_index > self.own.submit_index);
+        new().filter(|alloc| alloc.next_allocation.is_empty() && !alloc.is_healthy()).find_map(|alloc| {
+            let is_old = self.now.since(Timestamp(alloc.create_time)) >= CRASH_GRACE;
+            let (tasks, states) = (&self.job.group(&alloc.task_group)?.tasks, alloc.task_states.unpack());
+            tasks.iter().find_map(|task| {
+                // A lifecycle task may poll by exiting.
+                let is_restarting =
+                    |own: &TaskState| is_old && task.lifecycle.is_none() && own.state == TaskPhase::Pending && own.restarts > 0;
+                let own = states.get(&task.name).filter(|own| own.failed || is_restarting(own))?;
+                let count = |run: &Allocation| run.task_states.unpack().get(&task.name).map_or(0, |t| t.restarts + u64::from(t.failed));
+                let is_same =
+                    |run: &&Allocation| run.name == alloc.name && (!self.job.job_type.is_system() || run.node_id == alloc.node_id);
+                let crashes: u64 = new().filter(is_same).map(count).sum();
+                (crashes >= CRASHES).then(|| format!("task {:?} failed {crashes} times: {}", task.name, cause(own)))
+            })
+        })
+    }
+}
+
+/// Whether the allocation's node was lost or rebooted before it reported an exit.
+pub(super) fn has_unknown_result(alloc: &Allocation) -> bool {
+    let lost_a_task = || alloc.task_states.unpack().values().flat_map(|task| &task.events).any(|e| e.event_type == event::RESTORE_FAILED);
+    matches!(alloc.client_status, AllocClientStatus::Lost | AllocClientStatus::Unknown)
+        || (alloc.client_status == AllocClientStatus::Failed && lost_a_task())
+}
+
+/// Why a task ended, without what its restart policy made of that.
+fn cause(task: &TaskState) -> String {
+    let mut task = task.clone();
+    task.events.retain(|e| e.event_type != event::NOT_RESTARTING);
+    task.reason().unwrap_or_else(|| "no reason was reported".to_owned())
+}
+
+/// Why the allocation has failed, or cannot start.
+fn failure(alloc: &Allocation) -> Option<String> {
+    let tasks = alloc.task_states.unpack();
+    match alloc.batch_outcome() {
+        Some(BatchOutcome::Succeeded) => None,
+        Some(BatchOutcome::TimedOut) => Some("it exceeded its max_run_duration".to_owned()),
+        Some(BatchOutcome::Interrupted) => Some(format!("it was interrupted on node {}", alloc.node_name)),
+        None if alloc.client_status == AllocClientStatus::Failed => {
+            let failed = tasks.iter().find(|(_, task)| task.failed);
+            Some(failed.map_or_else(|| alloc.client_description.clone(), |(name, task)| format!("task {name:?} failed: {}", cause(task))))
+        }
+        None => tasks.values().find_map(TaskState::secret_error).map(str::to_owned),
+    }
+}

@@ -1,0 +1,199 @@
+//! Builds new releases, and decides whether one may take the place of the running one.
+
+use super::{change, end, history, order, outcome, running_migration};
+use floe_model::{
+    Job, JobId, JobStatus, Namespace,
+    change::{clear_server_fields, spec_changed},
+    declared::owner_of,
+    release::{Release, ReleaseAction, ReleaseBackup, ReleaseJob, ReleaseStatus, StepStatus},
+    service::{ingress::is_wildcard, routes},
+};
+use floe_state::{
+    State,
+    releases::{ReleaseChange, ReleaseStep},
+};
+use std::collections::BTreeSet;
+
+/// A request to deploy an app.
+#[derive(Clone, Debug, Default)]
+pub struct Deploy {
+    /// The namespace of the jobs.
+    pub namespace: Namespace,
+    /// The app.
+    pub app: String,
+    /// The admitted jobs, dependencies first.
+    pub jobs: Vec<Job>,
+    /// Those of them that are migrations.
+    pub migrations: BTreeSet<JobId>,
+    /// The jobs to stop.
+    pub removed: Vec<JobId>,
+    /// Runs the migrations even if they are unchanged, or their last result is unknown.
+    pub forces_migration: bool,
+}
+
+impl Deploy {
+    /// The live jobs of the app that the request leaves out, and that have the same owner as its own.
+    pub fn left_out<'s>(&'s self, state: &'s State) -> impl Iterator<Item = &'s Job> {
+        let owner = self.jobs.first().and_then(|job| owner_of(&job.meta));
+        let live = state.jobs_of_app(&self.namespace, &self.app).map(|job| &**job).filter(|job| !job.stop && job.status != JobStatus::Dead);
+        live.filter(move |job| owner_of(&job.meta) == owner && self.jobs.iter().all(|own| own.id != job.id))
+    }
+}
+
+fn entry(spec: &Job, action: ReleaseAction, status: StepStatus) -> ReleaseJob {
+    let mut spec = spec.clone();
+    let token = std::mem::take(&mut spec.nomad_token_id);
+    clear_server_fields(&mut spec);
+    spec.nomad_token_id = token;
+    ReleaseJob { id: spec.id.clone(), action, status, spec: Some(spec), ..ReleaseJob::default() }
+}
+
+fn stop(id: &JobId) -> ReleaseJob {
+    ReleaseJob { id: id.clone(), action: ReleaseAction::Stop, ..ReleaseJob::default() }
+}
+
+fn next_release(state: &State, namespace: &Namespace, app: &str, jobs: Vec<ReleaseJob>) -> Release {
+    let services = jobs.iter().filter_map(|job| job.spec.as_ref()).flat_map(routes::services);
+    let public = services.flat_map(|service| service.routes().filter(|(host, _)| service.hostnames.iter().any(|own| own == host)));
+    let urls: BTreeSet<_> =
+        public.filter(|(host, _)| !is_wildcard(host)).map(|(host, path)| format!("https://{host}{}", path.trim_end_matches('/'))).collect();
+    let number = state.latest_release(namespace, app).map_or(1, |latest| latest.number + 1);
+    Release { namespace: namespace.clone(), app: app.to_owned(), number, urls: urls.into_iter().collect(), jobs, ..Release::default() }
+}
+
+/// The release that a deploy makes.
+///
+/// # Errors
+/// If it would repeat a migration whose result is unknown, or start a job without its migration.
+pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
+    let last_good = state.releases_of(&request.namespace, &request.app).find(|release| release.status == ReleaseStatus::Successful);
+    let released = |id: &JobId| last_good.and_then(|release| release.job(id.as_str())?.spec.as_ref());
+    let mut jobs: Vec<_> = request.removed.iter().map(stop).collect();
+    for job in request.left_out(state).filter(|job| !request.removed.contains(&job.id)) {
+        jobs.push(entry(released(&job.id).unwrap_or(job), ReleaseAction::Keep, StepStatus::Skipped));
+    }
+    for job in &request.jobs {
+        let mut outside =
+            state.migrations_of(job).filter(|other| other.is_migration() && request.jobs.iter().all(|own| own.id != other.id));
+        if let Some(other) = outside.find(|other| !state.has_completed(other)) {
+            return Err(format!(
+                "job {:?} needs the migration {:?}, whose last run has not succeeded: deploy them together",
+                job.id, other.id
+            ));
+        }
+        if !request.migrations.contains(&job.id) {
+            jobs.push(entry(job, ReleaseAction::Run, StepStatus::Waiting));
+            continue;
+        }
+        // After a rollback the data may have been restored too, so the run of an undone release does not count.
+        let is_in_effect = released(&job.id).map_or(last_good.is_none_or(|good| good.restores == 0), |old| does_same_work(old, job));
+        let has_run =
+            is_in_effect && state.job(&job.key()).is_some_and(|stored| does_same_work(stored, job) && state.has_completed(stored));
+        if !request.forces_migration {
+            check_result_is_known(state, request, job)?;
+        }
+        let status = if has_run && !request.forces_migration { StepStatus::Skipped } else { StepStatus::Waiting };
+        jobs.push(entry(job, ReleaseAction::Migrate, status));
+    }
+    Ok(next_release(state, &request.namespace, &request.app, jobs))
+}
+
+/// Compares two versions of a migration without the limits that a release gives it.
+fn does_same_work(old: &Job, new: &Job) -> bool {
+    let [old, new] = [old, new].map(|job| {
+        let mut job = job.clone();
+        for group in &mut job.task_groups {
+            (group.restart_policy, group.reschedule_policy, group.max_run_duration) = (None, None, None);
+            group.tasks.iter_mut().for_each(|task| task.restart_policy = None);
+        }
+        job
+    });
+    !spec_changed(&old, &new)
+}
+
+fn check_result_is_known(state: &State, request: &Deploy, job: &Job) -> Result<(), String> {
+    let mut runs = state.releases_of(&request.namespace, &request.app).filter_map(|release| Some((release, release.job(job.id.as_str())?)));
+    let last = runs.find(|(_, run)| !matches!(run.status, StepStatus::Waiting | StepStatus::Skipped));
+    let Some((release, run)) = last.filter(|(_, run)| run.status == StepStatus::Unknown) else { return Ok(()) };
+    // A node that was only cut off reports the result when it returns.
+    let is_reported =
+        state.job(&job.key()).filter(|stored| run.version.is_some_and(|version| version <= stored.version)).is_some_and(|stored| {
+            let mut allocs = state.current_allocs(stored).peekable();
+            allocs.peek().is_some() && allocs.all(|alloc| alloc.client_status.is_terminal() && !outcome::has_unknown_result(alloc))
+        });
+    is_reported.then_some(()).ok_or_else(|| {
+        format!(
+            "the result of migration {:?} in release {} is unknown: check the data, and then run it again with floe deploy -migrate or floe \
+             releases retry",
+            job.id, release.number
+        )
+    })
+}
+
+/// The release that restores the jobs of `target`. It runs no batch job, and stops the jobs that the app has gained since.
+pub fn rollback(state: &State, target: &Release) -> Release {
+    let current = state.jobs_of_app(&target.namespace, &target.app).filter(|job| !job.stop && !job.runs_once());
+    let mut jobs: Vec<_> = current.filter(|job| target.specs().all(|spec| spec.id != job.id)).map(|job| stop(&job.id)).collect();
+    let is_own = |spec: &&Job| state.job(&spec.key()).and_then(|stored| stored.app()).is_none_or(|app| app == target.app);
+    for spec in floe_model::release::dependencies_first(target.specs().filter(is_own).cloned().collect()) {
+        jobs.push(match target.job(spec.id.as_str()).map(|old| old.action) {
+            Some(ReleaseAction::Migrate) => entry(&spec, ReleaseAction::Migrate, StepStatus::Skipped),
+            _ if spec.runs_once() => entry(&spec, ReleaseAction::Keep, StepStatus::Skipped),
+            _ => entry(&spec, ReleaseAction::Run, StepStatus::Waiting),
+        });
+    }
+    let (commit, submission) = (target.commit.clone(), target.submission.clone());
+    Release { restores: target.number, commit, submission, ..next_release(state, &target.namespace, &target.app, jobs) }
+}
+
+/// The release that repeats `failed`, with its backups and migrations.
+pub fn retry(state: &State, failed: &Release) -> Release {
+    let again = |job: &ReleaseJob| match &job.spec {
+        Some(spec) => entry(spec, job.action, if job.status == StepStatus::Skipped { job.status } else { StepStatus::Waiting }),
+        None => stop(&job.id),
+    };
+    Release {
+        commit: failed.commit.clone(),
+        submission: failed.submission.clone(),
+        backups: failed.backups.iter().map(|old| ReleaseBackup { volume: old.volume.clone(), ..ReleaseBackup::default() }).collect(),
+        ..next_release(state, &failed.namespace, &failed.app, failed.jobs.iter().map(again).collect())
+    }
+}
+
+/// Starts `new`, which supersedes the app's running release.
+///
+/// # Errors
+/// While a migration of that release runs.
+pub fn begin(state: &State, new: Release) -> Result<ReleaseChange, String> {
+    let latest = state.latest_release(&new.namespace, &new.app);
+    let mut started = change(latest.map_or(&new, |latest| latest), Vec::new());
+    if let Some(running) = latest.filter(|latest| latest.is_running()) {
+        // A result that the leader has yet to act on must not be lost either.
+        let unknown = || running.jobs.iter().find(|job| job.status == StepStatus::Unknown);
+        if let Some(migration) = running_migration(state, running).or_else(unknown) {
+            let (number, app, id) = (running.number, &running.app, &migration.id);
+            return Err(format!(
+                "release {number} of app {app:?} is running its migration {id:?}: wait for it, or stop it with floe releases cancel"
+            ));
+        }
+        started.steps = end(running, ReleaseStatus::Superseded, format!("release {} took its place", new.number));
+    }
+    started.steps.extend(create(state, new));
+    Ok(started)
+}
+
+/// Adds a release, and takes its first steps.
+pub(super) fn create(state: &State, new: Release) -> Vec<ReleaseStep> {
+    let unchanged = new.jobs.iter().filter(|job| job.is_migration() && job.status.is_done() && new.restores == 0);
+    let adoptions = unchanged.map(|job| ReleaseStep::Adopt(job.id.clone()));
+    let mut steps: Vec<_> = adoptions.chain(history::trim(state, &new)).chain(order::due_steps(state, &new)).collect();
+    steps.insert(0, ReleaseStep::Create(Box::new(new)));
+    steps
+}
+
+/// Ends a running release: stops its migrations, and fails its deployments.
+pub fn cancel(release: &Release) -> ReleaseChange {
+    let rolling = release.jobs.iter().filter(|job| job.status.is_active() && !job.is_migration());
+    let halts = rolling.map(|job| ReleaseStep::FailDeployment(job.id.clone(), "Failed because its release was cancelled".to_owned()));
+    change(release, halts.chain(end(release, ReleaseStatus::Cancelled, String::new())).collect())
+}

@@ -1,0 +1,40 @@
+//! Apps whose latest release has failed, or does not end.
+
+use crate::{Finding, Kind, finding::Object, text::job_command};
+use floe_model::{
+    Job, Nanos, Timestamp,
+    problem::Severity,
+    release::{Release, ReleaseStatus},
+};
+use floe_state::State;
+
+/// How long a release may run without a step.
+const STALL_TIME: Nanos = Nanos::from_mins(15);
+
+pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
+    let open = state.releases().filter(|release| matches!(release.status, ReleaseStatus::Running | ReleaseStatus::Failed));
+    let latest = open.filter(|release| state.latest_release(&release.namespace, &release.app).is_some_and(|r| r.number == release.number));
+    latest.filter_map(|release| check_latest(state, release, now)).collect()
+}
+
+fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Finding> {
+    // The problem belongs to a job, so that it can be silenced, and ends when the app is stopped.
+    let live = release.jobs.iter().filter_map(|job| state.job(&release.job_key(&job.id))).filter(|job| !job.stop);
+    let job = live.filter(|job| job.app().is_none_or(|app| app == release.app)).min_by_key(|job| job.id != *release.app)?;
+    let command =
+        job_command("releases status", &Job { namespace: release.namespace.clone(), id: release.app.as_str().into(), ..Job::default() });
+    let finding = |kind, symptom: &str| {
+        Finding::new(Object::job(job), kind, Severity::Warning, &format!("Release {} of app {:?} {symptom}", release.number, release.app))
+    };
+    if !release.is_running() {
+        return Some(finding(Kind::ReleaseFailed, "failed").cause(&release.description).next("Deploy again, or roll back.", command));
+    }
+    // A deployment reports its own delays.
+    let is_rolling = release.jobs.iter().any(|job| state.latest_deployment(&release.job_key(&job.id)).is_some_and(|d| d.is_active()));
+    let last_step = release.jobs.iter().map(|job| job.submit_time).fold(release.create_time, Timestamp::max);
+    (!is_rolling && now.since(last_step) > STALL_TIME).then(|| {
+        let unfinished = release.jobs.iter().filter(|job| !job.status.is_done());
+        let causes = unfinished.map(|job| format!("Job {:?} is {}. {}", job.id, job.status, job.description));
+        finding(Kind::ReleaseStuck, "makes no progress").causes(causes).next("See what it waits for, or cancel it.", command)
+    })
+}
