@@ -20,6 +20,7 @@ mod ingress;
 mod keys;
 mod legacy_ports;
 mod mentions;
+pub mod migration;
 mod mount_targets;
 mod network;
 mod node_features;

@@ -34,6 +34,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (CHECK, Stage::Advice(|job, cluster| crate::consul_provider::warnings(job, cluster.state))),
     (CHECK, Stage::Job(|job, _| Ok(crate::host_mode::warnings(job)))),
     (SUBMIT, Stage::Both(keep_service_names)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::migration::keep_defaults(job, cluster.stored(job))))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(crate::legacy_ports::qualify(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::group_defaults::mark(job, cluster.stored(job), cluster.state.cluster_version())))),
     (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::assume_new(job)))),

@@ -83,6 +83,8 @@ pub struct VariableAccess<'a> {
     pub has_acls: bool,
     /// `None` if the caller may not learn which variables and keys exist.
     pub keys: Option<KeyLister<'a>>,
+    /// The app that a release is about to put the job into.
+    pub app: Option<&'a str>,
 }
 
 impl<'a> Cluster<'a> {

@@ -200,7 +200,10 @@ impl TaskCheck<'_> {
 
     fn denial(&self, key: &VariableKey) -> Option<String> {
         let workload = self.workload();
-        let permissions = self.variables.has_acls.then(|| self.state.workload_permissions(&workload))?;
+        let permissions = self.variables.has_acls.then(|| match self.variables.app {
+            Some(app) => workload.permissions_in_app(Some(app), self.state.policies().map(|policy| &**policy)),
+            None => self.state.workload_permissions(&workload),
+        })?;
         (!permissions.allows_variable(key.namespace.as_str(), &key.path, VariableCapability::Read)).then(|| workload.denial(key))
     }
 

@@ -22,6 +22,7 @@ pub mod query;
 pub mod reason;
 pub mod recovery;
 pub mod regions;
+pub mod releases;
 pub mod route;
 pub mod rpc;
 pub mod search;

@@ -71,7 +71,7 @@ pub enum VariableError {
     /// The path is reserved.
     #[error(
         "the path {0:?} is reserved: below \"nomad/\" there are nomad/jobs, nomad/jobs/JOB, nomad/jobs/JOB/GROUP, nomad/jobs/JOB/GROUP/TASK, \
-         nomad/job-templates/NAME and nomad/kv/KEY"
+         nomad/apps/APP, nomad/job-templates/NAME and nomad/kv/KEY"
     )]
     Reserved(String),
     /// The path of a Consul key has a character that must be escaped.
@@ -111,7 +111,7 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
     }
     match parts.as_slice() {
         ["nomad", "jobs"] | ["nomad", "jobs", _] | ["nomad", "jobs", _, _] | ["nomad", "jobs", _, _, _] => Ok(()),
-        ["nomad", "job-templates", _] | ["nomad", "kv", _, ..] => Ok(()),
+        ["nomad", "job-templates" | "apps", _] | ["nomad", "kv", _, ..] => Ok(()),
         ["nomad", ..] => Err(VariableError::Reserved(path.to_owned())),
         _ => Ok(()),
     }

@@ -24,7 +24,8 @@ pub(crate) fn is_needed_by(command: &Command) -> bool {
 impl State {
     /// The permissions of a task.
     pub fn workload_permissions(&self, workload: &Workload) -> Permissions {
-        workload.permissions(self.policies().map(|policy| &**policy))
+        let job = self.job(&floe_model::JobKey { namespace: workload.namespace.clone(), id: workload.job.clone() });
+        workload.permissions_in_app(job.and_then(|job| job.app()), self.policies().map(|policy| &**policy))
     }
 
     /// The signing algorithm that a new root key inherits: that of the key which is active just before it.

@@ -63,6 +63,9 @@ impl Workload {
 
     /// The message for a variable that the task may not read.
     pub fn denial(&self, key: &VariableKey) -> String {
+        if let Some(app) = key.path.strip_prefix(crate::release::APP_VARIABLE_PREFIX).filter(|_| key.namespace == self.namespace) {
+            return format!("the task may not read the variable {:?} unless its job belongs to that app: floe deploy -app {app}", key.path);
+        }
         format!(
             "the task may not read the variable {:?} in namespace {:?}; by default it may read {}: put it there, or attach a policy to the job \
              (floe acl policy apply -namespace NAME -job ID)",
@@ -79,8 +82,15 @@ impl Workload {
 
     /// The task's permissions, given all policies of the cluster.
     pub fn permissions<'p>(&self, policies: impl Iterator<Item = &'p Policy>) -> Permissions {
+        self.permissions_in_app(None, policies)
+    }
+
+    /// Like [`Self::permissions`], for a task that also reads the variable of its job's app.
+    pub fn permissions_in_app<'p>(&self, app: Option<&str>, policies: impl Iterator<Item = &'p Policy>) -> Permissions {
+        let mut own = self.own_variables();
+        own.extend(app.map(|app| format!("{}{app}", crate::release::APP_VARIABLE_PREFIX)));
         let attached = policies.filter(|policy| self.has_policy(policy)).map(|policy| &policy.rules);
-        Permissions::from_rules(attached).with_own_variables(self.namespace.as_str(), self.own_variables())
+        Permissions::from_rules(attached).with_own_variables(self.namespace.as_str(), own)
     }
 }
 

@@ -61,7 +61,11 @@ impl Ctx {
             keyring_problem: server.keks().is_none().then_some(crate::core::keyring::NO_KEK),
             is_management: self.agent.access.is_enabled() && self.principal.is_operator(),
             has_backup_repository: server.backups().repository().is_some(),
-            variables: VariableAccess { has_acls: self.agent.access.is_enabled(), keys: if sees_keys { Some(&keys) } else { None } },
+            variables: VariableAccess {
+                has_acls: self.agent.access.is_enabled(),
+                keys: if sees_keys { Some(&keys) } else { None },
+                app: self.app.as_deref(),
+            },
             ingress_warnings: &|| server.ingress_warnings(state),
             server_api: &|| crate::core::agent_services::server_api(server),
         };

@@ -147,7 +147,7 @@ pub(super) fn register_response(
 }
 
 /// Warns about scaled groups whose current count differs from the count in the submitted job.
-fn scaled_count_warnings(requested: &Job, state: &State) -> Vec<String> {
+pub(super) fn scaled_count_warnings(requested: &Job, state: &State) -> Vec<String> {
     let Some(stored) = state.job(&requested.key()) else { return Vec::new() };
     let groups = requested.task_groups.iter().filter(|group| group.is_scaled());
     let kept =

@@ -58,6 +58,7 @@ mod problems;
 pub(crate) mod proxy;
 mod region_links;
 pub(crate) mod regions;
+mod releases;
 mod reply;
 mod request_id;
 mod roles;
@@ -194,6 +195,8 @@ pub(crate) struct Ctx {
     /// The namespace capability that the route requires.
     capability: Option<Capability>,
     namespace: TargetNamespace,
+    /// The app whose jobs the request releases.
+    app: Option<String>,
     /// When the request arrived. A blocking read's wait counts from then, even if the read is restarted.
     received: tokio::time::Instant,
 }
@@ -296,6 +299,7 @@ async fn dispatch(agent: Arc<Agent>, mut request: Request, record: &mut audit::R
         principal,
         capability,
         namespace,
+        app: None,
         received,
     };
     if let Some(response) = regions::route_by_content(&ctx, &route, &parts, record).await? {

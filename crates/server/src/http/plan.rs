@@ -37,10 +37,14 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 /// Plans a job in this region.
 pub(super) async fn plan_here(ctx: &Ctx, mut job: Job, diff: bool, unknown: &[String]) -> Result<JobPlanResponse, Failure> {
     let warnings = ctx.admit_submitted(Operation::Plan, &mut job, unknown).await?;
+    Ok(JobPlanResponse { warnings: warnings.join("\n"), ..plan_admitted(ctx, ctx.current_state().await?, job, diff).await? })
+}
+
+/// Plans an admitted job against `state`.
+pub(super) async fn plan_admitted(ctx: &Ctx, state: State, job: Job, diff: bool) -> Result<JobPlanResponse, Failure> {
     let server = ctx.server()?;
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, server.plan_permits().acquire()).await;
     let _permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
-    let state = ctx.current_state().await?;
     let meta = ctx.meta(state.index())?;
     let next_launch = floe_control::cron::next_launch(&job, server.now());
     let preview = preview(ctx, state.clone(), job).await?;
@@ -59,7 +63,7 @@ pub(super) async fn plan_here(ctx: &Ctx, mut job: Job, diff: bool, unknown: &[St
         created_evals: preview.evals,
         failed_tg_allocs: preview.failed,
         next_periodic_launch: next_launch.unwrap_or(Timestamp::NEVER),
-        warnings: warnings.join("\n"),
+        warnings: String::new(),
         index: meta.index,
         regions: Vec::new(),
     })

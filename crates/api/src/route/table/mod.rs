@@ -16,6 +16,8 @@ mod jobs;
 #[macro_use]
 mod job_versions;
 #[macro_use]
+mod releases;
+#[macro_use]
 mod scaling;
 #[macro_use]
 mod allocs;
@@ -69,6 +71,7 @@ collect! {[
     jobs
     job_versions
     scaling
+    releases
     allocs
     files
     evals

@@ -75,7 +75,7 @@ impl JobScan {
             let started = Instant::now();
             let mut found = checks.run(&state, now);
             let keys = |row: &Variable| server.variable_keys(row);
-            let variables = VariableAccess { has_acls, keys: Some(&keys) };
+            let variables = VariableAccess { has_acls, keys: Some(&keys), app: None };
             found.extend(state.jobs().filter_map(|job| find::secret_unusable(job, &unusable_secrets(job, &state, variables))));
             Self { checks, found, index: Self::index_of(&state), finished: Instant::now(), duration: started.elapsed() }
         })

@@ -102,13 +102,7 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     if !request.consistency.is_empty() {
         operation.consistency = request.consistency.parse().map_err(|error| Failure::bad(format!("Consistency: {error}")))?;
     }
-    if operation.consistency == Consistency::Stop || operation.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
-        ctx.check_capability(&namespace, Capability::AllocLifecycle)?;
-    }
-    let operations = with_rest_of_set(&state, operation.clone());
-    for member in operations.iter().filter(|member| member.volume.kind == VolumeKind::Static) {
-        select::check_mount(ctx, &member.volume, false)?;
-    }
+    let operations = authorized_set(ctx, &state, &namespace, operation.clone())?;
     if let Some(reply) = join(&state, &operation, &[]) {
         return reply;
     }
@@ -117,6 +111,23 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     rehearse(ctx, &state, &operations)?;
     check_restart(&state, &operations, ctx.server()?.now()).map_err(Failure::bad)?;
     submit(ctx, operations, &[]).await
+}
+
+/// A backup with the rest of its set, if the caller may do to the volumes and their tasks what it does.
+pub(in crate::http) fn authorized_set(
+    ctx: &Ctx,
+    state: &State,
+    namespace: &Namespace,
+    first: DataOperation,
+) -> Result<Vec<DataOperation>, Failure> {
+    if first.consistency == Consistency::Stop || first.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
+        ctx.check_capability(namespace, Capability::AllocLifecycle)?;
+    }
+    let operations = with_rest_of_set(state, first);
+    for member in operations.iter().filter(|member| member.volume.kind == VolumeKind::Static) {
+        select::check_mount(ctx, &member.volume, false)?;
+    }
+    Ok(operations)
 }
 
 /// A job that uses the volume in its namespace, preferably one that writes it.

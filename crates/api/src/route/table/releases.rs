@@ -1,0 +1,35 @@
+//! Routes: Releases.
+
+routes! {
+    releases "Releases";
+
+    /// List [releases](../reference/releases.md), newest first. `app` selects one app.
+    Releases: Get "/v1/releases", Namespace(Cap::ReadJob), Server,
+        () => Vec<model::release::Release>, [list, query("app")], releases::list().await;
+
+    /// Start a release. If one with the same jobs is running, that is returned. While another runs its migration, the status is 409.
+    StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES)],
+        releases::deploy::start().await;
+
+    /// Preview a release.
+    PlanRelease: Put "/v1/releases/plan", Namespace(Cap::PlanJob), Server,
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES)],
+        releases::deploy::plan().await;
+
+    /// Read the release with this `number`, or the app's latest.
+    Release(app): Get "/v1/release/{app}", Namespace(Cap::ReadJob), Server,
+        () => model::release::Release, [blocking, query("number:int")], releases::read(app).await;
+
+    /// Start a release that restores the jobs of a successful one. It runs no migration.
+    RollBack(app): Put "/v1/release/{app}/rollback", Namespace(Cap::RevertJob), Server,
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [], releases::rollback(app).await;
+
+    /// Repeat the app's last deploy, if it did not succeed, with its migrations.
+    RetryRelease(app): Put "/v1/release/{app}/retry", Namespace(Cap::RegisterJob), Server,
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [], releases::retry(app).await;
+
+    /// End the running release: stop its migrations, and fail its deployments.
+    CancelRelease(app): Put "/v1/release/{app}/cancel", Namespace(Cap::RegisterJob), Server,
+        () => crate::releases::ReleaseResponse, [], releases::cancel(app).await;
+}
