@@ -22,6 +22,7 @@ mod node;
 pub(crate) mod problems;
 pub(crate) mod proxy;
 pub(crate) mod region;
+pub(crate) mod release;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
@@ -122,8 +123,12 @@ pub(crate) enum Command {
     /// Run jobs on a temporary local node, and clean up on Ctrl-C
     #[command(hide = !cfg!(feature = "agent"))]
     Up(UpArgs),
-    /// Build a flake's jobs, upload the missing store paths, show the plan and follow the rollout
+    /// Release an app: build and upload its jobs, run its migration, and follow the rollout
     Deploy(deploy::DeployArgs),
+    /// List an app's releases, or show, cancel or retry one
+    Releases(release::ReleasesArgs),
+    /// Take all jobs of an app back to its last good release
+    Rollback(release::RollbackArgs),
     /// Save and select clusters, reached over SSH or HTTPS
     #[command(subcommand)]
     Context(context::ContextCommand),

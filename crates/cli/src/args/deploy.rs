@@ -13,6 +13,18 @@ pub(crate) struct DeployArgs {
     pub(crate) jobs: Vec<String>,
     #[command(flatten)]
     pub(crate) variables: VariableArgs,
+    /// Name of the app [default: the one that the jobs belong to, or the ID of the main job]
+    #[arg(long, value_name = "NAME", value_parser = |name: &str| floe_model::release::check_app(name).map(|()| name.to_owned()))]
+    pub(crate) app: Option<String>,
+    /// Back up the volumes with a backup block before anything changes
+    #[arg(long)]
+    pub(crate) backup: bool,
+    /// Run the migration even if it is unchanged, or its last result is unknown
+    #[arg(long)]
+    pub(crate) migrate: bool,
+    /// Stop the app's jobs that are no longer in the file
+    #[arg(long)]
+    pub(crate) prune: bool,
     /// Nix system to build for, such as aarch64-linux [default: that of most nodes]
     #[arg(long, value_name = "SYSTEM")]
     pub(crate) system: Option<String>,
@@ -22,13 +34,13 @@ pub(crate) struct DeployArgs {
     /// Build and show the plan, but upload and submit nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Return once the jobs are submitted
+    /// Return once the release has started; the servers finish it
     #[arg(long)]
     pub(crate) detach: bool,
     /// Keep the current task group counts
     #[arg(long)]
     pub(crate) preserve_counts: bool,
-    /// Show full IDs, and unchanged fields in the plan
+    /// Show the whole plan, every event and full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
 }

@@ -9,7 +9,7 @@ mod nomad;
 pub(super) use checks::checks;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
-pub(super) use logs::{CrashOutput, Run, logs};
+pub(super) use logs::{CrashOutput, LiveOutput, Run, logs};
 
 use super::{monitor, network_status, reasons, resolve, tenancy::namespace_column, usage};
 use crate::{

@@ -4,8 +4,9 @@ mod region;
 mod submit;
 mod unchanged;
 
-pub(super) use region::{ensure_same_region, job_client, own_region};
+pub(super) use region::{ensure_same_region, job_client, own_region, warn_of_own_region};
 pub(super) use submit::{message_prefix, submit_all};
+pub(super) use unchanged::image_hints;
 
 use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source, tenancy::namespace_column};
 use crate::{

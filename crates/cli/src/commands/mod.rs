@@ -34,6 +34,7 @@ mod proxy;
 mod reasons;
 mod reconcile;
 mod region;
+mod release;
 mod replicated;
 mod resolve;
 mod rollout;
@@ -93,6 +94,8 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "agent")]
         Command::Up(args) => up::command(&args),
         Command::Deploy(args) => deploy::command(global, &args),
+        Command::Releases(args) => block_on(release::command(&client(global)?, &args)),
+        Command::Rollback(args) => block_on(release::rollback(global, &args)),
         Command::Job { command } => run_job(global, command),
         Command::Alloc { command } => match command {
             AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),

@@ -20,6 +20,8 @@ use std::{
 
 /// Maximum wait of each blocking query.
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
+/// For how long after the start of its tasks a brief monitor expects checks to fail.
+const START_TIME: Nanos = Nanos::from_secs(30);
 
 /// The outcome of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,30 +43,30 @@ pub(super) fn exit_code(has_succeeded: bool) -> ExitCode {
     if has_succeeded { ExitCode::SUCCESS } else { ExitCode::from(2) }
 }
 
+/// What a monitor has printed.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// Keys of the messages, by allocation or deployment ID.
+    printed: BTreeMap<String, BTreeSet<String>>,
+    crashes: CrashOutput,
+}
+
 /// Monitors one submission.
 pub(super) struct Monitor<'a> {
     client: &'a ApiClient,
     job: String,
     verbose: bool,
     progress: &'a mut Progress,
-    /// Keys of the messages already printed, by allocation or deployment ID.
-    printed: BTreeMap<String, BTreeSet<String>>,
-    crashes: CrashOutput,
+    pub(super) seen: Seen,
+    /// Whether only the failures of allocations are printed.
+    pub(super) is_brief: bool,
     /// Put in front of reported lines.
     prefix: String,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self {
-            client,
-            job: job.to_owned(),
-            verbose,
-            progress,
-            printed: BTreeMap::new(),
-            crashes: CrashOutput::default(),
-            prefix: String::new(),
-        }
+        Self { client, job: job.to_owned(), verbose, progress, seen: Seen::default(), is_brief: false, prefix: String::new() }
     }
 
     pub(super) fn with_prefix(self, prefix: String) -> Self {
@@ -85,19 +87,32 @@ impl<'a> Monitor<'a> {
         let evals = self.client.job_evaluations(&self.job).await?;
         for eval in evals.iter().filter(|eval| eval.deployment_id == deployment.id) {
             for (group, metric) in &eval.failed_tg_allocs {
-                if self.printed.entry(deployment.id.to_string()).or_default().insert(format!("unplaced {group}")) {
+                if self.seen.printed.entry(deployment.id.to_string()).or_default().insert(format!("unplaced {group}")) {
                     self.report(false, &format!("group {group:?}: allocations could not be placed:"));
                     self.progress.show(reasons::unplaced(metric, group, "    "));
                 }
             }
         }
+        self.print_alloc_updates(deployment.job_version, submit_index).await?;
+        self.print_next_step(deployment);
+        Ok(())
+    }
+
+    /// Prints what is new about a job version, without waiting.
+    pub(super) async fn print_version_updates(&mut self, version: u64, submit_index: u64) -> Result<(), ApiError> {
+        self.print_alloc_updates(version, submit_index).await?;
+        let deployment = self.client.job_deployment(&self.job).await?;
+        deployment.iter().filter(|deployment| deployment.is_active()).for_each(|deployment| self.print_next_step(deployment));
+        Ok(())
+    }
+
+    async fn print_alloc_updates(&mut self, version: u64, submit_index: u64) -> Result<(), ApiError> {
         let allocs = self.client.job_allocations(&self.job, 0, QUERY_WAIT).await?.value;
-        for alloc in allocs.iter().filter(|alloc| alloc.job_version == deployment.job_version && alloc.modify_index >= submit_index) {
+        for alloc in allocs.iter().filter(|alloc| alloc.job_version == version && alloc.modify_index >= submit_index) {
             for (task, run) in self.print_updates(alloc, submit_index) {
-                self.crashes.show(self.client, self.progress, alloc, &task, run).await;
+                self.seen.crashes.show(self.client, self.progress, alloc, &task, run).await;
             }
         }
-        self.print_next_step(deployment);
         Ok(())
     }
 
@@ -181,7 +196,7 @@ impl<'a> Monitor<'a> {
                 response.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
             for alloc in current.iter().filter(|a| a.create_index >= submit_index || a.eval_id == eval.id) {
                 for (task, run) in self.print_updates(alloc, submit_index) {
-                    self.crashes.show(self.client, self.progress, alloc, &task, run).await;
+                    self.seen.crashes.show(self.client, self.progress, alloc, &task, run).await;
                 }
             }
             // Ignore a deployment that had already succeeded before this submission.
@@ -223,7 +238,7 @@ impl<'a> Monitor<'a> {
             }
             _ => return,
         };
-        if self.printed.entry(id).or_default().insert(hint.clone()) {
+        if self.seen.printed.entry(id).or_default().insert(hint.clone()) {
             self.progress.println(&hint);
         }
     }
@@ -252,7 +267,7 @@ impl<'a> Monitor<'a> {
         if outdated > 0 {
             let region = output::region_flag(self.client.region());
             self.progress.failed(&format!("allocations still on an older version: {outdated}; see floe job status{region} {}", self.job));
-        } else if self.printed.is_empty() {
+        } else if self.seen.printed.is_empty() {
             self.progress.println("  no allocation was placed or updated");
         }
         if outdated > 0 && current.is_empty() { Outcome::Failure } else { Outcome::Success }
@@ -284,7 +299,8 @@ impl<'a> Monitor<'a> {
         }
         // A failed allocation fails the submission until it is replaced. That includes an allocation that this submission placed and that
         // is now stopped and waiting for its replacement.
-        let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.printed.contains_key(a.id.as_str());
+        let is_wanted =
+            |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.seen.printed.contains_key(a.id.as_str());
         let wanted: Vec<_> = allocs.iter().filter(|a| is_wanted(a) && a.next_allocation.is_empty()).collect();
         if let Some(failed) = wanted.iter().find(|a| a.client_status == AllocClientStatus::Failed) {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
@@ -310,7 +326,7 @@ impl<'a> Monitor<'a> {
     /// crashed or become unhealthy, with the runs in which they did.
     fn print_updates(&mut self, alloc: &AllocationListStub, submit_index: u64) -> BTreeSet<(String, Run)> {
         let id = self.id(alloc.id.as_str());
-        let printed = self.printed.entry(alloc.id.to_string()).or_default();
+        let printed = self.seen.printed.entry(alloc.id.to_string()).or_default();
         let (mut updates, mut failures) = (Vec::new(), BTreeSet::new());
         let is_new = printed.insert("placed".to_owned());
         if is_new {
@@ -353,7 +369,8 @@ impl<'a> Monitor<'a> {
             failures.clear();
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
-        for (key, check) in &alloc.checks {
+        let is_starting = self.is_brief && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
+        for (key, check) in alloc.checks.iter().filter(|_| !is_starting) {
             let passes = check.status == CheckStatus::Passing;
             // Skip checks that have no result yet: they are critical and have no output.
             if (passes || !check.output.is_empty()) && printed.insert(format!("check {key} {}", check.status)) {
@@ -361,6 +378,7 @@ impl<'a> Monitor<'a> {
                 updates.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
             }
         }
+        updates.retain(|(is_ok, _)| !is_ok || !self.is_brief);
         for (is_ok, message) in updates {
             self.report(is_ok, &message);
         }

@@ -43,6 +43,7 @@ fn describe(job: &Job, job_diff: Option<&JobDiff>, args: &JobVersionsArgs) -> Vi
         ("Version", job.version),
         ("Stable", job.stable),
         ("Submit Date", output::time(job.submit_time)),
+        ("Release", output::floe_only(maybe(job.release.as_ref().filter(|r| r.number > 0).map(|r| format!("{} of {}", r.number, r.app))))),
         ("Tag Name", maybe(job.version_tag.as_ref().map(|tag| &tag.name))),
         ("Tag Description", maybe(job.version_tag.as_ref().map(|tag| optional(&tag.description))))
     ];

@@ -4,12 +4,14 @@
 //! goes to standard output.
 
 mod crashes;
+mod live;
 mod merge;
 mod print;
 mod reader;
 mod scope;
 
 pub(crate) use crashes::{CrashOutput, Run};
+pub(crate) use live::LiveOutput;
 pub(super) use reader::last_lines;
 
 use super::resolve::{self, Target};

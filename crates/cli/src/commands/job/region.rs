@@ -19,6 +19,13 @@ pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
     }
 }
 
+/// Warns if the job's region overrides that of the flags.
+pub(crate) fn warn_of_own_region(client: &ApiClient, job: &Job) {
+    if let Some((own, selected)) = own_region(job).zip(client.region()).filter(|(own, selected)| own != selected) {
+        crate::output::warning(&format!("job {:?} goes to region {own:?}, which it names, and not to {selected:?}", job.id.as_str()));
+    }
+}
+
 /// Fails if `job` asks for another region than the one that serves the requests of `client`.
 pub(crate) async fn ensure_same_region(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
     let Some(wanted) = own_region(job) else { return Ok(()) };

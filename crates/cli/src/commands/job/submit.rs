@@ -1,6 +1,6 @@
 //! Submits the jobs of one file and follows them.
 
-use super::{INDEX_MISMATCH_PREFIX, job_client, own_region, unchanged};
+use super::{INDEX_MISMATCH_PREFIX, job_client, unchanged, warn_of_own_region};
 use crate::{
     args::JobRunArgs,
     commands::{
@@ -38,12 +38,7 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
         source::only(&sources, "-check-index")?;
     }
     for source in &mut sources {
-        if let Some((own, selected)) = own_region(&source.job).zip(client.region()).filter(|(own, selected)| own != selected) {
-            crate::output::warning(&format!(
-                "job {:?} goes to region {own:?}, which it names, and not to {selected:?}",
-                source.job.id.as_str()
-            ));
-        }
+        warn_of_own_region(client, &source.job);
         source.job = source.resolved_job(&job_client(client, &source.job), Transfer::Send).await?;
     }
     if sources.len() > 1 {

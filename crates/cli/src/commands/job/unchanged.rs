@@ -5,7 +5,7 @@ use floe_model::{AllocClientStatus, Job, Nanos, Task, Value, ids::DEFAULT_NAMESP
 use std::collections::BTreeSet;
 
 /// One hint for each of the job's images whose content can change while its name stays the same.
-pub(super) fn image_hints(client: &ApiClient, job: &Job) -> BTreeSet<String> {
+pub(crate) fn image_hints(client: &ApiClient, job: &Job) -> BTreeSet<String> {
     let is_default = job.namespace.is_empty() || job.namespace.as_str() == DEFAULT_NAMESPACE;
     let target = if is_default { job.id.to_string() } else { format!("-namespace {} {}", job.namespace, job.id) };
     let hint = |task: &Task| {

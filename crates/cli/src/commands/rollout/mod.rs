@@ -21,7 +21,7 @@ async fn follow(client: &ApiClient, job: &str, eval: &EvalId, options: FollowArg
     Ok(View::default().exit(Monitor::new(client, job, options.verbose, &mut Progress::new()).follow(eval.as_str()).await?))
 }
 
-fn confirm(question: &str) -> anyhow::Result<bool> {
+pub(super) fn confirm(question: &str) -> anyhow::Result<bool> {
     anyhow::ensure!(output::is_terminal(), "{question} Use -yes to confirm without a terminal");
     Ok(output::ask(question)?)
 }

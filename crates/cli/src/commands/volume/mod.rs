@@ -8,6 +8,9 @@ mod relocate;
 mod repository;
 mod text;
 
+pub(super) use operation::{EXIT_INTERRUPTED, patiently};
+pub(super) use text::namespace_flag;
+
 pub(super) use csi::plugin_command;
 pub(super) use operation::EXIT_INTERRUPTED;
 pub(super) use relocate::Moves;

@@ -123,7 +123,10 @@ async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> an
 }
 
 /// Repeats a read while the cluster is unavailable. `on_outage` is called at its start.
-pub(super) async fn patiently<T>(read: impl AsyncFn() -> Result<T, ApiError>, on_outage: impl FnOnce(&ApiError)) -> Result<T, ApiError> {
+pub(in crate::commands) async fn patiently<T>(
+    read: impl AsyncFn() -> Result<T, ApiError>,
+    on_outage: impl FnOnce(&ApiError),
+) -> Result<T, ApiError> {
     let (started, mut on_outage) = (Instant::now(), Some(on_outage));
     loop {
         match read().await {

@@ -14,7 +14,7 @@ pub(super) fn describe(volume: &VolumeLocation) -> String {
 }
 
 /// The flag and a trailing space, for a suggested command. Empty if the user chose no namespace.
-pub(super) fn namespace_flag(client: &ApiClient, namespace: &Namespace) -> String {
+pub(in crate::commands) fn namespace_flag(client: &ApiClient, namespace: &Namespace) -> String {
     let is_implied = namespace.is_empty() || client.namespace().is_none() && namespace.as_str() == floe_model::ids::DEFAULT_NAMESPACE;
     if is_implied { String::new() } else { format!("-namespace {} ", quote(namespace.as_str())) }
 }

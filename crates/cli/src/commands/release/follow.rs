@@ -1,0 +1,188 @@
+//! Follows a release. The servers carry it out, so nothing here changes it.
+
+use super::{hint, summary};
+use crate::{
+    commands::{
+        alloc::LiveOutput,
+        monitor::{Monitor, Seen, exit_code},
+        reasons,
+        volume::{EXIT_INTERRUPTED, patiently},
+    },
+    output::{self, Progress, View},
+};
+use anyhow::Context;
+use floe_api::{ApiClient, ApiError, route::endpoint};
+use floe_model::{
+    EvalStatus, JobId,
+    release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// How often the output and events of tasks are read.
+const POLL_INTERVAL: &str = "500ms";
+/// How long a job may stay unplaced, for example while a stopping one frees its port, before the command gives up.
+const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Which events of allocations are printed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::commands) enum Detail {
+    /// Only failures.
+    Brief,
+    All,
+    /// With full IDs.
+    Verbose,
+}
+
+/// Follows a release, and the rollback that `auto_revert` may start after it.
+pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, detail: Detail) -> anyhow::Result<ExitCode> {
+    let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
+    let (status, cancel) = (hint(client, "releases status -monitor", &release), hint(client, "releases cancel", &release));
+    let goes_on = format!("the servers go on with the release: follow it with `{status}`, or stop it with `{cancel}`");
+    let to_the_end = async {
+        let ended = Follower::new(client, detail).run(release).await?;
+        if ended.is_running() {
+            output::line(format!("Once there is capacity, {goes_on}"));
+        } else if ended.status != ReleaseStatus::Successful {
+            let latest = client.call(endpoint::Release(ended.app.clone()), &[], &()).await?.value;
+            if latest.number == ended.number {
+                aftermath(client, &ended).print();
+            } else if ended.status == ReleaseStatus::Failed && latest.restores != 0 && latest.create_time == ended.end_time {
+                let restored = Follower::new(client, Detail::Brief).run(latest).await?.status == ReleaseStatus::Successful;
+                let result = if restored { "was rolled back. Data is not rolled back" } else { "its rollback did not succeed" };
+                output::line(format!("Release {} failed, and {result}.", ended.number));
+            }
+        }
+        Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))
+    };
+    tokio::select! {
+        code = to_the_end => code.with_context(|| goes_on.clone()),
+        _ = interrupt.recv() => {
+            output::note(&format!("\nInterrupted, but {goes_on}"));
+            Ok(ExitCode::from(EXIT_INTERRUPTED))
+        }
+    }
+}
+
+/// Where a release that did not succeed leaves the app, and what to do next.
+pub(super) fn aftermath(client: &ApiClient, release: &Release) -> View {
+    let waiting: Vec<_> = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting).map(|job| job.id.as_str()).collect();
+    let next = if release.jobs.iter().any(|job| job.status == StepStatus::Unknown) {
+        format!("Check the data. Then run the migration again with: {}", hint(client, "releases retry", release))
+    } else if release.jobs.iter().any(|job| job.is_migration() && !job.status.is_done()) || release.number == 1 {
+        "Fix the cause, and deploy again.".to_owned()
+    } else if release.restores != 0 {
+        format!("Deploy a corrected version, or restore another release with: {}", hint(client, "rollback -to N", release))
+    } else {
+        format!("Deploy a corrected version, or go back with: {}", hint(client, "rollback", release))
+    };
+    View::line(format!("Not changed: {}.", waiting.join(", "))).when(!waiting.is_empty()).then(View::line(next))
+}
+
+struct Follower<'a> {
+    client: &'a ApiClient,
+    detail: Detail,
+    progress: Progress,
+    output: LiveOutput<'a>,
+    events: BTreeMap<JobId, Seen>,
+    /// The status and description that each job was last reported with.
+    reported: BTreeMap<JobId, (StepStatus, String)>,
+    backups: BTreeSet<String>,
+}
+
+impl<'a> Follower<'a> {
+    fn new(client: &'a ApiClient, detail: Detail) -> Self {
+        let (events, reported, backups) = Default::default();
+        Self { client, detail, progress: Progress::new(), output: LiveOutput::new(client), events, reported, backups }
+    }
+
+    /// Returns the release once it has ended, or lacks capacity.
+    async fn run(mut self, mut release: Release) -> Result<Release, ApiError> {
+        self.progress.println(&summary::title(&release));
+        let (client, mut last_placed) = (self.client, Instant::now());
+        loop {
+            self.report(&release).await;
+            if release.jobs.iter().all(|job| job.status != StepStatus::Unplaced) {
+                last_placed = Instant::now();
+            }
+            if !release.is_running() || last_placed.elapsed() > PLACEMENT_PATIENCE {
+                break;
+            }
+            let query =
+                [("number", release.number.to_string()), ("index", release.modify_index.to_string()), ("wait", POLL_INTERVAL.to_owned())];
+            let read = async || client.call(endpoint::Release(release.app.clone()), &query, &()).await;
+            let next = patiently(read, |error| self.progress.println(&format!("  waiting for the cluster: {error}"))).await?.value;
+            release = next;
+        }
+        let (number, reason) = (release.number, &release.description);
+        match release.status {
+            ReleaseStatus::Running => {}
+            ReleaseStatus::Successful => {
+                self.progress.done(&format!("release {number} is successful"));
+                release.urls.iter().for_each(|url| self.progress.println(url));
+            }
+            ReleaseStatus::Failed => self.progress.failed(&format!("release {number} failed: {reason}")),
+            ReleaseStatus::Cancelled => self.progress.failed(&format!("release {number} was cancelled")),
+            ReleaseStatus::Superseded => self.progress.failed(&format!("release {number} was superseded: {reason}")),
+        }
+        Ok(release)
+    }
+
+    async fn report(&mut self, release: &Release) {
+        for backup in release.backups.iter().filter(|backup| !backup.snapshot_id.is_empty()) {
+            if self.backups.insert(backup.snapshot_id.clone()) {
+                self.progress.done(&format!("backup {} of {}", output::id(&backup.snapshot_id, false), backup.volume));
+            }
+        }
+        for job in &release.jobs {
+            let current = (job.status, job.description.clone());
+            let is_new = self.reported.insert(job.id.clone(), current.clone()) != Some(current);
+            let details = if job.submit_index > 0 && (is_new || job.status.is_active()) { self.details(job, is_new).await } else { Ok(()) };
+            // While the job is active, the next round reads them again.
+            if let Some(error) = details.err().filter(|_| is_new) {
+                self.progress.println(&format!("  cannot read the events of job {:?}: {error}", job.id));
+            }
+            match (job.status, job.action) {
+                _ if !is_new => {}
+                (StepStatus::Complete, ReleaseAction::Migrate) => self.progress.done(&format!("{}: migrated", job.id)),
+                (StepStatus::Complete, ReleaseAction::Stop) => self.progress.done(&format!("{}: stopped", job.id)),
+                (StepStatus::Complete, _) => self.progress.done(&format!("{}: version {} is ready", job.id, job.version.unwrap_or(0))),
+                (StepStatus::Waiting | StepStatus::Running, _) if !job.description.is_empty() => {
+                    self.progress.println(&format!("  {}: {}", job.id, job.description));
+                }
+                _ => {}
+            }
+        }
+        let active = release.jobs.iter().filter(|job| job.status.is_active()).map(|job| job.id.as_str());
+        let backup = release.backups.iter().any(|backup| backup.snapshot_id.is_empty()).then_some("the backup");
+        self.progress.waiting(format!("waiting for {}", active.chain(backup).collect::<Vec<_>>().join(", ")));
+    }
+
+    /// Prints why a job is unplaced, a migration's output, and another job's events.
+    async fn details(&mut self, job: &ReleaseJob, is_new: bool) -> Result<(), ApiError> {
+        let (id, version) = (job.id.as_str(), job.version.unwrap_or(0));
+        if is_new && job.status == StepStatus::Unplaced {
+            let evals = self.client.job_evaluations(id).await?;
+            for (group, metric) in evals.iter().filter(|eval| eval.status == EvalStatus::Blocked).flat_map(|eval| &eval.failed_tg_allocs) {
+                self.progress.failed(&format!("{id}: group {group:?} could not be placed:"));
+                self.progress.show(reasons::unplaced(metric, group, "    "));
+            }
+        }
+        if job.is_migration() {
+            return self
+                .output
+                .show(&mut self.progress, id, |alloc| alloc.job_version == version && alloc.create_index > job.submit_index)
+                .await;
+        }
+        let mut monitor = Monitor::new(self.client, id, self.detail == Detail::Verbose, &mut self.progress).with_prefix(format!("{id}: "));
+        monitor.is_brief = self.detail == Detail::Brief;
+        monitor.seen = self.events.remove(&job.id).unwrap_or_default();
+        let printed = monitor.print_version_updates(version, job.submit_index).await;
+        self.events.insert(job.id.clone(), monitor.seen);
+        printed
+    }
+}

@@ -1,0 +1,179 @@
+//! `floe releases` and `floe rollback`, and what `floe deploy` shares with them.
+
+mod follow;
+mod origin;
+mod summary;
+
+pub(super) use follow::{Detail, follow};
+pub(super) use origin::{commit, person};
+pub(super) use summary::{summarize, target};
+
+use super::{client, deploy, rollout::confirm, source, volume::namespace_flag};
+use crate::{
+    args::{
+        Global,
+        release::{AppArg, ReleasesArgs, ReleasesCommand, RollbackArgs},
+    },
+    output::{self, View, or_dash, pairs, row, table},
+};
+use anyhow::{Context, bail, ensure};
+use floe_api::{ApiClient, ApiError, Reason, releases::RepeatRequest, route::endpoint};
+use floe_model::release::{Release, ReleaseAction, ReleaseJob, StepStatus};
+use std::{collections::BTreeSet, process::ExitCode};
+
+/// Whether the servers are too old for releases.
+pub(super) fn is_unsupported(error: &ApiError) -> bool {
+    match error {
+        ApiError::Refused { reason: Some(Reason::AheadOfCluster), .. } => true,
+        ApiError::Refused { status: 404, message, .. } => message.starts_with("no such path"),
+        _ => false,
+    }
+}
+
+/// A command for the release's app, as in `floe rollback shop`.
+pub(super) fn hint(client: &ApiClient, command: &str, release: &Release) -> String {
+    format!("floe {command}{} {}{}", output::region_flag(client.region()), namespace_flag(client, &release.namespace), release.app)
+}
+
+pub(super) async fn command(client: &ApiClient, args: &ReleasesArgs) -> anyhow::Result<View> {
+    let Some(command) = &args.command else {
+        let mut releases = all(client).await?;
+        match find_app(&releases, &args.app)? {
+            Some(app) => releases.retain(|release| release.app == app),
+            None => {
+                let mut seen = BTreeSet::new();
+                releases.retain(|release| seen.insert((release.namespace.clone(), release.app.clone())));
+            }
+        }
+        return View::json_or(args.json, &releases, |releases| list(client, releases));
+    };
+    ensure!(args.app.app.is_none() && !args.json, "put the app and -json after the subcommand");
+    match command {
+        ReleasesCommand::Status { app, number, monitor, json } => {
+            let query = Vec::from_iter(number.map(|number| ("number", number.to_string())));
+            let release = client.call(endpoint::Release(require_app(client, app).await?), &query, &()).await?.value;
+            if *monitor {
+                Ok(View::default().exit(follow(client, release, Detail::Brief).await?))
+            } else {
+                View::json_or(*json, &release, describe)
+            }
+        }
+        ReleasesCommand::Cancel(app) => {
+            let release = client.call(endpoint::CancelRelease(require_app(client, app).await?), &[], &()).await?.value.release;
+            let cancelled = View::line(format!("Cancelled release {} of app {:?}.", release.number, release.app));
+            Ok(cancelled.then(follow::aftermath(client, &release)))
+        }
+        ReleasesCommand::Retry(app) => {
+            let request = RepeatRequest { person: person(), ..RepeatRequest::default() };
+            let started = client.call(endpoint::RetryRelease(require_app(client, app).await?), &[], &request).await?.value;
+            started.warnings.iter().for_each(|warning| output::warning(warning));
+            Ok(View::default().exit(follow(client, started.release, Detail::Brief).await?))
+        }
+    }
+}
+
+pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Result<ExitCode> {
+    let client = &client(global)?;
+    let app = require_app(client, &args.app).await?;
+    output::line(format!("Rolling back app {app:?} in {}", target(global, client)?));
+    let request = RepeatRequest { number: args.to.unwrap_or(0), person: person(), dry_run: true };
+    let planned = client.call(endpoint::RollBack(app.clone()), &[], &request).await?.value;
+    let number = planned.release.restores;
+    summarize(&planned).warnings(&planned.warnings).print();
+    output::line("Data is not rolled back: no migration runs, and volumes and variables stay as they are.");
+    ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
+    let release = client.call(endpoint::RollBack(app), &[], &RepeatRequest { number, dry_run: false, ..request }).await?.value.release;
+    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief).await }
+}
+
+/// What is printed in place of following a release.
+pub(super) fn detached(client: &ApiClient, release: &Release) -> View {
+    let submitted = release.jobs.iter().filter(|job| job.submit_index > 0).map(|job| {
+        let eval = View::line(format!("evaluation id: {}", job.eval_id)).when(!job.eval_id.is_empty());
+        View::line(format!("job {:?} submitted", job.id)).then(eval)
+    });
+    let next = format!("Follow it with: {}", hint(client, "releases status -monitor", release));
+    View::line(summary::title(release)).then(submitted.collect()).then(View::line(next))
+}
+
+/// The releases of the namespace, newest first.
+async fn all(client: &ApiClient) -> anyhow::Result<Vec<Release>> {
+    match client.call(endpoint::Releases, &[], &()).await {
+        Err(error) if is_unsupported(&error) => bail!("the servers are too old for releases: upgrade them, or use floe job revert"),
+        listed => Ok(listed?.value),
+    }
+}
+
+/// The named app, or the only one whose jobs the project's job file defines. The file is not evaluated, because it may be broken.
+fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>> {
+    if let Some(name) = &arg.app {
+        let found =
+            releases.iter().find(|release| release.app == *name).or_else(|| releases.iter().find(|release| release.job(name).is_some()));
+        return Ok(Some(found.with_context(|| format!("{name:?} has no release in this namespace{}", choices(releases)))?.app.clone()));
+    }
+    let Ok(file) = deploy::default_file() else { return Ok(None) };
+    let text = source::read_file(&file)?;
+    fn declared(release: &Release) -> impl Iterator<Item = &str> {
+        release.jobs.iter().filter(|job| matches!(job.action, ReleaseAction::Run | ReleaseAction::Migrate)).map(|job| job.id.as_str())
+    }
+    let mut defined: BTreeSet<&str> = releases.iter().flat_map(declared).collect();
+    defined.retain(|id| floe_jobspec::may_define_job(&text, id));
+    let matching = releases.iter().filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
+    let mut apps: BTreeSet<_> = matching.map(|release| release.app.clone()).collect();
+    Ok(apps.pop_first().filter(|_| apps.is_empty()))
+}
+
+async fn require_app(client: &ApiClient, arg: &AppArg) -> anyhow::Result<String> {
+    let releases = all(client).await?;
+    find_app(&releases, arg)?.with_context(|| format!("name the app{}", choices(&releases)))
+}
+
+fn choices(releases: &[Release]) -> String {
+    let apps: BTreeSet<&str> = releases.iter().map(|release| release.app.as_str()).collect();
+    match apps.is_empty() {
+        true => "; floe releases -namespace '*' lists those of all namespaces".to_owned(),
+        false => format!("; the apps are: {}", Vec::from_iter(apps).join(", ")),
+    }
+}
+
+fn note(release: &Release) -> String {
+    let restores = (release.restores != 0).then(|| format!("rollback to {}", release.restores));
+    restores.into_iter().chain(Some(release.description.clone()).filter(|text| !text.is_empty())).collect::<Vec<_>>().join("; ")
+}
+
+fn list(client: &ApiClient, releases: &[Release]) -> View {
+    let app = |r: &Release| if client.namespace() == Some("*") { format!("{}/{}", r.namespace, r.app) } else { r.app.clone() };
+    let rows = table(["App", "Release", "Status", "Commit", "Person", "Started", "Note"], releases, |r| {
+        let status = output::status(r.status.as_str());
+        row![app(r), r.number, status, or_dash(&origin::short(&r.commit)), or_dash(&r.person), output::age(r.create_time.0), note(r)]
+    });
+    rows.or("No releases; floe deploy makes one")
+}
+
+fn describe(release: &Release) -> View {
+    let keys = pairs![
+        ("App", release.app),
+        ("Namespace", release.namespace),
+        ("Release", release.number),
+        ("Status", output::status(release.status.as_str())),
+        ("Note", note(release)),
+        ("Commit", release.commit),
+        ("Person", release.person),
+        ("Token", release.token),
+        ("Started", output::time(release.create_time.0)),
+        ("Ended", output::time(release.end_time.0)),
+        ("URL", release.urls.join(" "))
+    ];
+    let status = |job: &ReleaseJob| match job.status {
+        StepStatus::Waiting if !release.is_running() => "not started",
+        status if status.is_active() && !release.is_running() => "submitted",
+        status => status.as_str(),
+    };
+    let jobs = table(["Job", "Action", "Version", "Status", "Note"], &release.jobs, |job| {
+        let version = job.version.map(|version| version.to_string()).unwrap_or_default();
+        row![job.id, job.action.as_str(), or_dash(&version), output::status(status(job)), job.description]
+    });
+    let backups =
+        table(["Volume", "Backup"], &release.backups, |b| row![b.volume.to_string(), or_dash(&output::id(&b.snapshot_id, false))]);
+    keys.without_empty_values().then(jobs.titled("Jobs")).then(backups.titled_if_any("Backups"))
+}
