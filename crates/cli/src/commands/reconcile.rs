@@ -3,6 +3,8 @@
 //! `floe_model::declared` chooses the steps. This module reads the files, queries the cluster, and applies each step only if the job's
 //! modify index has not changed since planning. One job's failure does not stop the others.
 
+mod apps;
+
 use super::{
     block_on, client, plan,
     source::{self, Role, SharedFiles},
@@ -159,11 +161,7 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
             args,
         };
         match run.steps().await {
-            Ok(steps) => {
-                for step in steps {
-                    run.step(step, &mut counts).await;
-                }
-            }
+            Ok(steps) => run.apply(steps, &mut counts).await,
             Err(error) => counts.record(Outcome::Failed, &format!("namespace {namespace}"), &error.to_string()),
         }
     }
@@ -321,10 +319,14 @@ impl Reconciler<'_> {
         Ok(plan_steps(&self.owner, &self.declared.order, &existing, prune_policy))
     }
 
+    fn label(&self, id: &JobId) -> String {
+        self.declared.jobs.get(id).map_or_else(|| id.to_string(), |(file, _)| format!("{id} ({file})"))
+    }
+
     /// Applies a step, replanning it after a concurrent modification.
     async fn step(&self, mut step: Step, counts: &mut OutcomeCounts) {
         let id = step.id().clone();
-        let label = self.declared.jobs.get(&id).map_or_else(|| id.to_string(), |(file, _)| format!("{id} ({file})"));
+        let label = self.label(&id);
         let mut attempts = 1;
         loop {
             let reason = match self.try_step(&step).await {

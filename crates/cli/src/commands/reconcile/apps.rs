@@ -1,0 +1,118 @@
+//! Finds the apps among the declared jobs, and releases each as `floe deploy` would.
+
+use super::{Outcome, OutcomeCounts, Reconciler};
+use crate::{
+    commands::{job::ensure_same_region, plan, release},
+    output::{self, diff},
+};
+use anyhow::{bail, ensure};
+use floe_api::{releases::ReleaseRequest, route::endpoint};
+use floe_model::{
+    Job, JobId,
+    declared::Step,
+    release::{APP_VARIABLE_PREFIX, ReleaseAction},
+};
+
+impl Reconciler<'_> {
+    /// The sets of jobs that share a file or a migration, if they have a migration or read an app's variable.
+    pub(super) fn apps(&self) -> Vec<Vec<&Job>> {
+        let mut sets: Vec<Vec<(&String, &Job)>> = Vec::new();
+        for (file, job) in self.declared.jobs.values().map(|(file, source)| (file, &source.job)) {
+            let is_related =
+                |(name, other): &(&String, &Job)| *name == file || job.awaits_completion_of(other) || other.awaits_completion_of(job);
+            let joined = sets.extract_if(.., |set| set.iter().any(is_related)).flatten().chain([(file, job)]).collect();
+            sets.push(joined);
+        }
+        let reads_app_variable = |job: &Job| {
+            job.has_task(|task| {
+                let mut texts = task.secrets.iter().map(|secret| &secret.path).chain(task.templates.iter().map(|t| &t.embedded_tmpl));
+                texts.any(|text| text.contains(APP_VARIABLE_PREFIX))
+            })
+        };
+        let is_app =
+            |set: &Vec<&Job>| set.iter().any(|job| reads_app_variable(job) || set.iter().any(|other| job.awaits_completion_of(other)));
+        sets.into_iter().map(|set| set.into_iter().map(|(_, job)| job).collect()).filter(is_app).collect()
+    }
+
+    /// Applies the steps: first those of single jobs, which apps may depend on, then the apps, and then what is left to prune.
+    pub(super) async fn apply(&self, mut steps: Vec<Step>, counts: &mut OutcomeCounts) {
+        let apps = self.apps();
+        let is_in_app = |step: &Step| apps.iter().flatten().any(|job| job.id == *step.id());
+        let is_single = |step: &mut Step| !is_in_app(step) && matches!(step, Step::Submit { .. } | Step::Refuse { .. });
+        for step in steps.extract_if(.., is_single).collect::<Vec<_>>() {
+            self.step(step, counts).await;
+        }
+        for jobs in &apps {
+            let mut ids: Vec<JobId> = jobs.iter().map(|job| job.id.clone()).collect();
+            match self.release(jobs, &steps, &mut ids, counts).await {
+                Ok(()) => {}
+                Err(error) if error.downcast_ref().is_some_and(release::is_unsupported) => continue,
+                Err(error) => {
+                    counts.record(Outcome::Failed, &ids.iter().map(JobId::as_str).collect::<Vec<_>>().join(", "), &format!("{error:#}"))
+                }
+            }
+            steps.retain(|step| !ids.contains(step.id()));
+        }
+        for step in steps {
+            self.step(step, counts).await;
+        }
+    }
+
+    /// Releases an app if it has changed. Adds the jobs that its release prunes to `ids`.
+    async fn release(&self, jobs: &[&Job], steps: &[Step], ids: &mut Vec<JobId>, counts: &mut OutcomeCounts) -> anyhow::Result<()> {
+        if let Some(Step::Refuse { id, reason }) = steps.iter().find(|step| matches!(step, Step::Refuse { id, .. } if ids.contains(id))) {
+            bail!("job {id:?} is refused: {reason}");
+        }
+        for job in jobs {
+            ensure_same_region(&self.client, job).await?;
+        }
+        let request = self.request(jobs, steps);
+        let mut planned = self.client.call(endpoint::PlanRelease, &[], &request).await?.value;
+        planned.warnings.iter().for_each(|warning| output::warning(warning));
+        let mut outcomes = Vec::new();
+        for job in planned.release.jobs.iter().filter(|job| job.action != ReleaseAction::Keep) {
+            let outcome = match planned.plans.get(job.id.as_str()) {
+                _ if job.action == ReleaseAction::Stop => Outcome::Pruned,
+                Some(plan) if plan.job_modify_index == 0 => Outcome::Created,
+                Some(plan) if job.is_migration() || plan::differs(plan) => Outcome::Changed,
+                _ => Outcome::Unchanged,
+            };
+            ids.extend((outcome == Outcome::Pruned).then(|| job.id.clone()));
+            outcomes.push((outcome, &job.id));
+        }
+        let mut detail = String::new();
+        if self.args.dry_run {
+            for job in jobs {
+                let Some(plan) = planned.plans.get_mut(job.id.as_str()).filter(|plan| plan::differs(plan)) else { continue };
+                plan::count_whole_rollouts(plan);
+                plan.diff.iter().for_each(|found| output::line(diff::job(found, job.job_type, false)));
+            }
+        } else if outcomes.iter().any(|(outcome, _)| *outcome != Outcome::Unchanged) {
+            let started = self.client.call(endpoint::StartRelease, &[], &request).await?.value;
+            let (made, retry) = (&started.release, release::hint(&self.client, "releases retry", &started.release));
+            detail = format!("release {} of app {:?}", made.number, made.app);
+            ensure!(!started.is_existing || made.is_running(), "{detail} had these jobs and ended as {}; {retry} repeats it", made.status);
+        }
+        for (outcome, id) in outcomes {
+            counts.record(outcome, &self.label(id), if outcome == Outcome::Unchanged { "" } else { &detail });
+        }
+        Ok(())
+    }
+
+    fn request(&self, jobs: &[&Job], steps: &[Step]) -> ReleaseRequest {
+        let is_pruned = |step: &&Step| matches!(step, Step::Prune { id, .. } if self.shared.skipped_file_defining(id.as_str()).is_none());
+        let kept = self.declared.jobs.keys().chain(steps.iter().filter(|step| !is_pruned(step)).map(Step::id));
+        let mut submissions = jobs.iter().map(|job| self.declared.jobs.get(&job.id).and_then(|(_, source)| source.submission.as_ref()));
+        let first = submissions.next().flatten();
+        ReleaseRequest {
+            jobs: jobs.iter().map(|job| (*job).clone()).collect(),
+            submission: first.filter(|_| submissions.all(|other| other == first)).cloned(),
+            person: self.owner.name().to_owned(),
+            prune: self.args.prune && self.declared.is_complete,
+            keep: kept.filter(|id| jobs.iter().all(|job| job.id != **id)).cloned().collect(),
+            // Every server reconciles, at each boot and after each failure.
+            no_retry: true,
+            ..ReleaseRequest::default()
+        }
+    }
+}
