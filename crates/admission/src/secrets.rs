@@ -118,6 +118,31 @@ pub fn unusable_secrets(job: &Job, state: &State, variables: VariableAccess<'_>)
     causes
 }
 
+/// How a group reads a variable.
+#[derive(Debug, Default)]
+pub struct VariableUse {
+    /// The keys that its `secret` blocks use.
+    pub secret_keys: BTreeSet<String>,
+    /// The keys that occur in the templates which name the variable; `None` without such a template.
+    pub template_keys: Option<BTreeSet<String>>,
+}
+
+/// Finds how a group reads a variable that has `keys`. Paths that only the node can compute are missed.
+pub fn variable_use(state: &State, (job, group): (&Job, &TaskGroup), variable: &VariableKey, keys: &BTreeSet<String>) -> VariableUse {
+    let mut found = VariableUse::default();
+    for task in &group.tasks {
+        let check = TaskCheck { job, group, task, state, variables: VariableAccess::default() };
+        for secret in task.secrets.iter().filter(|secret| check.variable_of(secret).as_ref() == Some(variable)) {
+            found.secret_keys.extend(References::of(job, group, task).keys_of(&secret.name).cloned());
+        }
+        if variable_names(task).into_iter().any(|name| check.key_of(name) == *variable) {
+            let words = task.templates.iter().flat_map(|t| t.embedded_tmpl.split(|c: char| !c.is_alphanumeric() && !"_-".contains(c)));
+            found.template_keys.get_or_insert_default().extend(words.filter(|word| keys.contains(*word)).map(str::to_owned));
+        }
+    }
+    found
+}
+
 fn literal_paths<'t>(task: &'t Task, functions: &[&str]) -> BTreeSet<&'t str> {
     delimited_templates(task).flat_map(|(text, delimiters)| literal_calls_of(functions, text, &delimiters)).map(|(_, path)| path).collect()
 }

@@ -30,6 +30,7 @@ pub mod snapshot_status;
 pub mod statuses;
 pub mod types;
 pub mod uploads;
+pub mod variable_keys;
 
 pub use client::{ApiClient, ApiError, Rows};
 pub use filter::{Filter, FilterError};

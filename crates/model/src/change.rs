@@ -33,6 +33,7 @@ pub fn clear_server_fields(job: &mut Job) {
     job.job_modify_index = blank.job_modify_index;
     job.version_tag = blank.version_tag;
     job.release = blank.release;
+    job.secret_indexes = blank.secret_indexes;
     job.leave_rollout();
     for scaling in job.task_groups.iter_mut().filter_map(|group| group.scaling.as_mut()) {
         let ScalingPolicy { policy_type, min, max, policy, enabled, .. } = std::mem::take(scaling);
@@ -52,6 +53,7 @@ pub fn spec_changed(old: &Job, new: &Job) -> bool {
 /// The reason names the first field that differs: `task "server": env changed`.
 pub fn needs_replacement(old: &Job, new: &Job, group: &str) -> Option<String> {
     match (old.group(group), new.group(group)) {
+        _ if new.secret_indexes.get(group) > old.secret_indexes.get(group) => Some("the value of a secret changed".to_owned()),
         (Some(a), Some(b)) => group_change(a, b).or_else(|| tasks_change(old, new, a, b)),
         _ => Some(format!("{} is not in both versions", labelled("group", group, 0))),
     }

@@ -77,6 +77,9 @@ wire! {
         /// floe extension: the job's app and release.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Release" release: Option<crate::release::JobRelease>,
+        /// floe extension: for each group, the index at which `var set` last changed a key of its `secret` blocks.
+        #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+        "SecretIndexes" secret_indexes: std::collections::BTreeMap<String, u64>,
     }
 
     /// A tag that names a job version and keeps it from being pruned.

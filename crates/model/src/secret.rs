@@ -69,6 +69,11 @@ impl References {
         Self(all)
     }
 
+    /// The keys that are used of `block`.
+    pub fn keys_of<'a>(&'a self, block: &'a str) -> impl Iterator<Item = &'a String> {
+        self.0.iter().filter(move |reference| reference.block == block).map(|reference| &reference.key)
+    }
+
     /// The error for the first reference to a block that the task lacks.
     pub fn undeclared(&self, task: &Task) -> Option<String> {
         let Reference { block, key } = self.0.iter().find(|reference| !declares(task, &reference.block))?;

@@ -71,6 +71,7 @@ fn check(job: &Job) -> Report {
         job_modify_index: _,
         version_tag: _,
         release: _,
+        secret_indexes: _,
         // Checked below.
         task_groups,
         payload,

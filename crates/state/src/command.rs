@@ -291,6 +291,13 @@ pub enum Command {
     Replication(Box<crate::replication::ReplicationChange>),
     /// Starts or advances a release.
     Release(Box<crate::releases::ReleaseChange>),
+    /// Writes a variable, and replaces the allocations that have its old values.
+    ChangeSecret {
+        /// The write.
+        change: Box<VariableChange>,
+        /// The jobs to roll, each with its groups.
+        readers: Vec<(JobKey, BTreeSet<String>)>,
+    },
 }
 
 /// See [`Command::ReportDigest`].
@@ -323,7 +330,7 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
-            Command::Release(_) => RELEASES_SINCE,
+            Command::Release(_) | Command::ChangeSecret { .. } => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
@@ -452,6 +459,7 @@ impl Command {
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
             Command::Release(_) => "release",
+            Command::ChangeSecret { .. } => "change-secret",
             Command::Regions(_) => "regions",
             Command::VolumeData(_) => "volume-data",
             Command::MarkRestarting { .. } => "mark-restarting",

@@ -37,6 +37,7 @@ const SET_BY_SERVER = [
   "Version",
   "VersionTag",
   "Release",
+  "SecretIndexes",
   "SubmitTime",
   "CreateIndex",
   "ModifyIndex",

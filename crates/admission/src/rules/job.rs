@@ -49,6 +49,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         job_modify_index: _,
         version_tag: _,
         release: _,
+        secret_indexes: _,
     } = job;
     job_id(report, id.as_str());
     names::bounded_name(report, "name", name, MAX_JOB_ID_BYTES);

@@ -7,6 +7,28 @@ use floe_model::Nanos;
 pub(crate) enum VarCommand {
     /// Create or replace a variable
     Put(VarPutArgs),
+    /// Set single keys of a variable, and roll the jobs that use them
+    Set {
+        /// Variable path, such as nomad/apps/shop
+        path: String,
+        /// KEY=VALUE, KEY=@FILE, or KEY=- for standard input without its final newline; @FILE or - reads a .env file or a JSON object
+        #[arg(value_name = "ITEM", required = true)]
+        items: Vec<String>,
+        /// Do not wait for the jobs
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Remove single keys of a variable
+    Unset {
+        /// Variable path
+        path: String,
+        /// Key to remove
+        #[arg(value_name = "KEY", required = true)]
+        keys: Vec<String>,
+        /// Also remove keys that jobs use
+        #[arg(long)]
+        force: bool,
+    },
     /// Show a variable and its items
     Get(VarGetArgs),
     /// List variables, without their items

@@ -1,6 +1,7 @@
 //! `floe var ...`: variables, which the servers store encrypted.
 
 mod file;
+mod keys;
 
 use crate::{
     args::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
@@ -12,6 +13,7 @@ pub(super) use file::read_spec;
 use floe_api::{
     ApiClient, ApiError, Rows,
     types::{Variable, VariableMetadata},
+    variable_keys::VariableEdit,
 };
 use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
@@ -23,6 +25,10 @@ const CONFLICT: u16 = 409;
 pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow::Result<View> {
     match command {
         VarCommand::Put(args) => put(client, args).await,
+        VarCommand::Set { path, items, detach } => keys::edit(client, path, &keys::to_set(path, items)?, *detach).await,
+        VarCommand::Unset { path, keys, force } => {
+            keys::edit(client, path, &VariableEdit { unset: keys.clone(), force: *force, ..VariableEdit::default() }, false).await
+        }
         VarCommand::Get(args) => get(client, args).await,
         VarCommand::List { prefix, filter, out } => list(client, prefix.as_deref().unwrap_or(""), filter.as_deref(), *out).await,
         VarCommand::Init { file, out } => init(file.as_deref(), out),
@@ -50,11 +56,12 @@ async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<View> {
     }
     let spec_index = (request.modify_index > 0).then_some(request.modify_index);
     let check_index = if args.force { None } else { args.check_index.or(spec_index) };
+    let warnings = keys::dropped_by(client, &request).await;
     let mut written = client.put_variable(&request, check_index).await.map_err(explain_conflict)?;
     if args.out.is_none() {
         written.items.values_mut().for_each(|value| *value = format!("(hidden, {} bytes)", value.len()));
     }
-    show(&written, args.out.unwrap_or(VarFormat::Table))
+    Ok(show(&written, args.out.unwrap_or(VarFormat::Table))?.warnings(warnings))
 }
 
 /// Rejects an invalid or out-of-date ingress certificate, because storing it would take its site down.

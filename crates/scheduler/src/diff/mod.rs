@@ -39,6 +39,7 @@ const NOT_COMPARED: &[&str] = &[
     "JobModifyIndex",
     "VersionTag",
     "Release",
+    "SecretIndexes",
 ];
 const GROUPS: &str = "TaskGroups";
 const TASKS: &str = "Tasks";

@@ -78,6 +78,7 @@ mod ui;
 mod unsupported;
 mod uploads;
 mod usage;
+mod variable_keys;
 mod variables;
 mod viewer;
 mod volume_backups;

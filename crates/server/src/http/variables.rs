@@ -106,10 +106,7 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     if lock.id.is_empty() && lock != VariableLock::default() {
         return Err(Failure::bad("Lock has no ID: to take a lock, add the query parameter lock-acquire"));
     }
-    check_items(&request.items).map_err(Failure::bad)?;
-    if key.path.starts_with(variable::kv::PREFIX) {
-        floe_template::keys::decode(&request.items).map_err(Failure::bad)?;
-    }
+    validate(&key, &request.items)?;
     let server = ctx.server()?;
     let items = encrypt(server, &key, &request.items).await?;
     let command = if lock.id.is_empty() {
@@ -118,6 +115,14 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         Command::Lock(Box::new(LockChange::Put(key.clone(), lock.id, items, check_index)))
     };
     commit(ctx, command, key, request.items, None).await
+}
+
+pub(super) fn validate(key: &VariableKey, items: &StringMap) -> Result<(), Failure> {
+    check_items(items).map_err(Failure::bad)?;
+    if key.path.starts_with(variable::kv::PREFIX) {
+        floe_template::keys::decode(items).map_err(Failure::bad)?;
+    }
+    Ok(())
 }
 
 /// Writes a variable and responds with it, or with the conflicting variable.
@@ -153,7 +158,7 @@ pub(super) async fn delete(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     Ok(Reply::Raw(response))
 }
 
-fn key(ctx: &Ctx, path: String) -> Result<VariableKey, Failure> {
+pub(super) fn key(ctx: &Ctx, path: String) -> Result<VariableKey, Failure> {
     check_path(&path).map_err(Failure::bad)?;
     let namespace = ctx.query.namespace();
     if namespace == "*" {

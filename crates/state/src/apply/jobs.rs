@@ -87,6 +87,7 @@ impl Writer<'_> {
                 job.status = old.status;
                 job.version = shared_version.max(old.version + 1);
                 self.stay_in_app(job, old);
+                job.secret_indexes.clone_from(&old.secret_indexes);
             }
         }
     }

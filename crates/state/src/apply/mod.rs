@@ -132,6 +132,7 @@ impl Writer<'_> {
             Command::CancelRotation { round } => self.cancel_rotation(*round),
             Command::Keyring(change) => self.keyring(change),
             Command::Variable(change) => self.variable(change),
+            Command::ChangeSecret { change, readers } => self.change_secret(change, readers),
             Command::Csi(change) => self.csi(change),
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),

@@ -6,8 +6,8 @@ use crate::{
     keyring::KeyState,
     variables::{MAX_ENCRYPTED_BYTES, MAX_TOTAL_ENCRYPTED_BYTES, MAX_VARIABLES, Reencrypted, VariableChange, VariableRefusal},
 };
-use floe_model::{KeyId, Sealed, Variable, VariableKey};
-use std::sync::Arc;
+use floe_model::{EvalTrigger, Job, JobKey, KeyId, Sealed, Variable, VariableKey};
+use std::{collections::BTreeSet, sync::Arc};
 
 impl Writer<'_> {
     pub(super) fn variable(&mut self, change: &VariableChange) -> Result<Outcome, Refusal> {
@@ -32,6 +32,27 @@ impl Writer<'_> {
                 Outcome::Done
             }
         })
+    }
+
+    /// Gives each reader a version that differs only in its secret indexes, and so rolls out like any other update.
+    pub(super) fn change_secret(&mut self, change: &VariableChange, readers: &[(JobKey, BTreeSet<String>)]) -> Result<Outcome, Refusal> {
+        self.variable(change)?;
+        let mut evals = Vec::new();
+        for (key, groups) in readers {
+            let Some(old) = self.state.job(key).filter(|job| !job.stop && !job.job_type.is_batch()).cloned() else { continue };
+            let mut job = Job { version: old.version + 1, version_tag: None, stable: false, ..(*old).clone() };
+            (job.job_modify_index, job.submit_time) = (self.index, self.now.0);
+            job.leave_rollout();
+            job.secret_indexes.extend(groups.iter().map(|group| (group.clone(), self.index)));
+            if let Some(source) = self.state.submission(key, old.version).cloned() {
+                self.state.submissions.insert((key.clone(), job.version), source);
+            }
+            let job = self.put_job(job);
+            self.cancel_blocked(key, "superseded by a newer version of the job", |_| true);
+            evals.push(self.new_eval(&job, EvalTrigger::JobRegister, |_| {}));
+            self.refresh_job_status(key);
+        }
+        Ok(Outcome::Evals(evals))
     }
 
     pub(super) fn put_items(&mut self, key: &VariableKey, items: &Sealed, check_index: Option<u64>) -> Result<Outcome, VariableRefusal> {

@@ -17,6 +17,14 @@ routes! {
         types::Variable => types::Variable,
         [idempotent, query("cas:int lock-acquire:bool lock-renew:bool lock-release:bool")], variables::put(path).await;
 
+    /// List a variable's keys, and the jobs that read it.
+    VariableKeys(path): Get "/v1/vars/keys/{path*}", Variable(VariableCapability::Read), Server,
+        () => crate::variable_keys::VariableKeys, [], variable_keys::read(path).await;
+
+    /// Set and remove single keys atomically, and roll the groups whose `secret` blocks use a changed key.
+    EditVariable(path): Put "/v1/vars/keys/{path*}", Variable(VariableCapability::Write), Server,
+        crate::variable_keys::VariableEdit => crate::variable_keys::VariableKeys, [], variable_keys::edit(path).await;
+
     /// Delete a variable. Parameter: `cas`.
     DeleteVariable(path): Delete "/v1/var/{path*}", Variable(VariableCapability::Destroy), Server,
         () => (), [idempotent, query("cas:int")], variables::delete(path).await;
