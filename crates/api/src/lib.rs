@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod client;
+pub mod console;
 pub mod events;
 pub mod filter;
 pub mod nixos;

@@ -40,7 +40,7 @@ pub(crate) use cluster::{
     ProjectArgs, SecretsArgs, SecretsTool,
 };
 pub(crate) use doctor::DoctorArgs;
-pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, SessionArgs};
+pub(crate) use exec::{AllocExecArgs, ConsoleArgs, Escape, JobActionArgs, SessionArgs};
 pub(crate) use fs::AllocFsArgs;
 pub(crate) use job::{
     JobCommand, JobFileArgs, JobInspectArgs, JobPlanArgs, JobReconcileArgs, JobRunArgs, JobStatusArgs, JobStopArgs, JobVersionsArgs,
@@ -129,6 +129,8 @@ pub(crate) enum Command {
     Releases(release::ReleasesArgs),
     /// Take all jobs of an app back to its last good release
     Rollback(release::RollbackArgs),
+    /// Run a shell or a command in a fresh instance of a job, and exit with its status
+    Console(ConsoleArgs),
     /// Save and select clusters, reached over SSH or HTTPS
     #[command(subcommand)]
     Context(context::ContextCommand),

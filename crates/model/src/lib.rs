@@ -43,6 +43,7 @@ pub mod change;
 pub mod child_job;
 mod compact_str;
 pub mod condition;
+pub mod console;
 pub mod consul;
 pub mod container;
 pub mod container_network;

@@ -44,6 +44,9 @@ pub struct ContainerOptions {
     /// Gives exec sessions the privileges that the task started with, even if its program is PID 1 and has dropped them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exec_as_started: bool,
+    /// The task's process waits for a signal instead of executing the program. The container is then only there for exec sessions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
 }
 
 /// A journald destination.

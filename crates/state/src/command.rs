@@ -298,6 +298,10 @@ pub enum Command {
         /// The jobs to roll, each with its groups.
         readers: Vec<(JobKey, BTreeSet<String>)>,
     },
+    /// Adds a console.
+    OpenConsole(Box<Job>),
+    /// Extends the lease of a console.
+    RenewConsole(JobKey),
 }
 
 /// See [`Command::ReportDigest`].
@@ -330,7 +334,7 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
-            Command::Release(_) | Command::ChangeSecret { .. } => RELEASES_SINCE,
+            Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
@@ -460,6 +464,8 @@ impl Command {
             Command::Uploads(_) => "uploads",
             Command::Release(_) => "release",
             Command::ChangeSecret { .. } => "change-secret",
+            Command::OpenConsole(_) => "open-console",
+            Command::RenewConsole(_) => "renew-console",
             Command::Regions(_) => "regions",
             Command::VolumeData(_) => "volume-data",
             Command::MarkRestarting { .. } => "mark-restarting",

@@ -81,6 +81,6 @@ impl State {
     pub fn children_of<'a>(&'a self, parent: &'a Job) -> impl Iterator<Item = &'a Arc<Job>> {
         // A child's ID is its parent's, a slash and a suffix. `0` is the character after the slash.
         let [first, end] = ['/', '0'].map(|next| JobKey::new(parent.namespace.clone(), format!("{}{next}", parent.id)));
-        self.jobs.range(first..end).map(|(_, job)| job).filter(|job| parent.id == *job.parent_id)
+        self.jobs.range(first..end).map(|(_, job)| job).filter(|job| parent.id == *job.parent_id && !job.is_console())
     }
 }

@@ -1,4 +1,4 @@
-//! `floe alloc exec` and `floe job action`.
+//! `floe alloc exec`, `floe console` and `floe job action`.
 
 use clap::Args;
 
@@ -51,6 +51,23 @@ pub(crate) struct AllocExecArgs {
     pub(crate) alloc: String,
     /// The command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<String>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ConsoleArgs {
+    #[command(flatten)]
+    pub(crate) talk: SessionArgs,
+    /// Task group, if the job has several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) group: Option<String>,
+    /// Task, if the group has several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) task: Option<String>,
+    /// Job ID or prefix
+    pub(crate) job: String,
+    /// The command and its arguments [default: bash, or else sh]
+    #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
 }
 

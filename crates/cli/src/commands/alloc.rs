@@ -1,12 +1,14 @@
 //! `floe alloc ...`.
 
 mod checks;
+mod console;
 mod exec;
 mod fs;
 mod logs;
 mod nomad;
 
 pub(super) use checks::checks;
+pub(super) use console::console;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
 pub(super) use logs::{CrashOutput, LiveOutput, Run, logs};

@@ -96,6 +96,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Deploy(args) => deploy::command(global, &args),
         Command::Releases(args) => block_on(release::command(&client(global)?, &args)),
         Command::Rollback(args) => block_on(release::rollback(global, &args)),
+        Command::Console(args) => block_on(alloc::console(&client(global)?, &args)),
         Command::Job { command } => run_job(global, command),
         Command::Alloc { command } => match command {
             AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),

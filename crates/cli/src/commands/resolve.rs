@@ -92,7 +92,7 @@ pub(super) async fn alloc_or_job(client: &ApiClient, name: &str, job_flag: &str)
 pub(super) async fn runs(client: &ApiClient, job: &str) -> anyhow::Result<Option<Vec<JobListStub>>> {
     let mut jobs = client.jobs(Rows::with_prefix(job)).await?;
     let is_parent = jobs.iter().any(|j| j.id == *job && j.parent_id.is_empty() && (j.periodic || j.parameterized_job));
-    jobs.retain(|j| j.parent_id == job);
+    jobs.retain(|j| j.parent_id == job && !floe_model::console::is_console(j.id.as_str(), job));
     jobs.sort_by_key(|j| j.create_index);
     Ok(is_parent.then_some(jobs))
 }

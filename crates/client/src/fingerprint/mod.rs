@@ -65,6 +65,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS.to_owned());
     set(floe_model::secret::CHECK_ATTRIBUTE, "true".to_owned());
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
+    set(floe_model::console::CONSOLE_ATTRIBUTE, "true".to_owned());
     set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
     let address = interfaces::address(config.advertise_ip, &config.network.bridge);

@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod command;
+mod console;
 mod container;
 mod csi;
 mod devices;
@@ -70,6 +71,7 @@ impl Steps {
             Box::new(volume_data::VolumeData { ledger: components.ledger.clone() }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(sandbox::Sandbox { host: host.clone() }),
+            Box::new(console::Console),
             Box::new(gc_roots::GcRoots { packages: packages.clone() }),
             Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
             // For the allocation. These come last so that its ports and addresses are released first, before any slow disk work.

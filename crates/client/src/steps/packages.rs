@@ -114,12 +114,25 @@ impl NixPackages {
                 let fetched = fetched.map_err(|_| failed(PackageError::Timeout(request.timeout).to_string(), false))?;
                 request.uploaded = fetched.map_err(|e| failed(e.to_string(), e.is_fatal()))?;
             }
+            if super::console::is_console(alloc) {
+                add_console_programs(&mut request, &nix.store).await;
+            }
             nix.prepare(&request, &progress_tx).await.map_err(|e| failed(floe_errors::chain(&e), e.is_fatal()))
         };
         let closure = with_progress(fetch, progress_rx, (events, &task.name), ("Fetching packages", "Packages")).await;
         crash::point("start: packages are put together");
         Ok((closure?, request.uploaded))
     }
+}
+
+/// Lets a console run all programs of its closure by name. On NixOS, it also gets the host's shell and core utilities.
+async fn add_console_programs(request: &mut PackageRequest, store: &str) {
+    request.packages.extend(request.named.iter().cloned());
+    for program in ["/bin/sh", "/usr/bin/env"] {
+        let Ok(path) = tokio::fs::canonicalize(program).await else { continue };
+        request.packages.extend(find_store_paths(store, &path.to_string_lossy()).map(str::to_owned));
+    }
+    request.packages.extend(request.uploaded.keys().map(|path| path.display().to_string()));
 }
 
 /// Builds the request from the task's `packages`, and the store paths in its command, arguments, environment and templates.

@@ -78,7 +78,7 @@ pub(super) fn start(
     }
     let spec = &spec;
     prepare_ulimits(spec)?;
-    let program = command::prepare(spec, |path| rootfs::probe(&root, path))?;
+    let program = if spec.options.idle { PathBuf::new() } else { command::prepare(spec, |path| rootfs::probe(&root, path))? };
     // Check in advance, because libcontainer gives no details about failures inside the container.
     if let Some(dir) = spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
         command::check_work_dir(dir, |path| rootfs::probe(&root, path))?;
@@ -191,6 +191,7 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
         drops_sys_admin: borrows_sys_admin(spec),
         filter: Filter::of(spec),
         terminal: spec.options.terminal,
+        idle: spec.options.idle,
         is_init: spec.image.as_ref().is_some_and(|image| image.is_init),
     })
 }

@@ -50,6 +50,8 @@ pub(super) struct Plan {
     pub(super) is_init: bool,
     /// Whether the standard streams are a terminal.
     pub(super) terminal: bool,
+    /// Whether the process waits for a signal instead of executing the program.
+    pub(super) idle: bool,
 }
 
 /// Makes libcontainer start init instead of the program itself. The environment is passed to the program exactly as planned:
@@ -141,6 +143,13 @@ fn exec_program(plan: &Plan) -> ! {
         send(plan.link, HELLO)?;
         receive_go(plan.link)?;
         reset_signals();
+        if plan.idle {
+            // An exec would close them, which tells the shim that the task has started.
+            close_all_but(2, 2)?;
+            loop {
+                nix::unistd::pause();
+            }
+        }
         execve(&plan.path, &plan.argv, &plan.envp).map(drop)
     };
     let errno = attempt().err().unwrap_or(Errno::EINVAL) as i32;

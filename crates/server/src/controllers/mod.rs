@@ -3,6 +3,7 @@
 mod autopilot;
 pub(crate) mod autoscaler;
 mod backup_schedule;
+mod consoles;
 mod control_loop;
 mod controller;
 mod csi;
@@ -71,6 +72,7 @@ impl Server {
         one(term, |_| replication::Replication::default());
         one(term, |_| multiregion::Rollouts::default());
         one(term, |_| releases::Releases);
+        one(term, |_| consoles::Consoles);
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);
         each(term, problems::deliver::Queue::receivers, problems::deliver::Queue::new);

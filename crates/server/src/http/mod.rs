@@ -20,6 +20,7 @@ mod browser;
 pub(crate) mod builds;
 mod checks;
 mod children;
+mod consoles;
 mod consul;
 mod consul_api;
 mod csi;

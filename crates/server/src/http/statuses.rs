@@ -43,7 +43,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     viewer.check(READ_JOB, if named.is_empty() { namespace.as_str() } else { "*" })?;
     let rows = |state: &State| {
         let mut children = BTreeMap::<_, Vec<_>>::new();
-        for job in state.jobs().filter(|job| !job.parent_id.is_empty()) {
+        for job in state.jobs().filter(|job| !job.parent_id.is_empty() && !job.is_console()) {
             children.entry((job.namespace.as_str(), job.parent_id.as_str())).or_default().push(job.status);
         }
         let mut rows = Vec::new();

@@ -1,4 +1,4 @@
-//! Creates the children of periodic and parameterized jobs.
+//! Creates child jobs: the runs of periodic and parameterized jobs, and consoles.
 
 use super::writer::Writer;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     command::{Outcome, Refusal},
 };
 use floe_model::{
-    EvalId, EvalTrigger, Job, Timestamp,
+    EvalId, EvalTrigger, Job, JobKey, Timestamp,
     child_job::{DISPATCH_INFIX, PERIODIC_INFIX},
     ids::short,
 };
@@ -30,6 +30,20 @@ impl Writer<'_> {
             LaunchCause::Force => self.add_child(periodic_child(&parent, self.now), EvalTrigger::PeriodicJob),
             LaunchCause::Dispatch(dispatch) => self.dispatch(&parent, dispatch),
         })
+    }
+
+    pub(super) fn open_console(&mut self, console: &Job) -> Result<Outcome, Refusal> {
+        self.state.require_namespace(&console.namespace)?;
+        Ok(self.add_child(console.clone(), EvalTrigger::JobRegister))
+    }
+
+    /// Watchers are not notified, because a renewal would look like a change of the job.
+    pub(super) fn renew_console(&mut self, key: &JobKey) -> Result<Outcome, Refusal> {
+        let old = self.state.job(key).filter(|job| job.is_console()).ok_or_else(|| Refusal::JobNotFound(key.clone()))?;
+        let job = std::sync::Arc::new(Job { submit_time: self.now.0, ..(**old).clone() });
+        self.state.job_versions.insert((key.clone(), job.version), job.clone());
+        self.state.set_job(job);
+        Ok(Outcome::Done)
     }
 
     fn launch_scheduled(&mut self, parent: &Job, time: Timestamp) -> Outcome {

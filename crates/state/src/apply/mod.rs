@@ -146,6 +146,8 @@ impl Writer<'_> {
             Command::Regions(change) => Ok(self.change_regions(change).map(|()| Outcome::Done)?),
             Command::Release(change) => self.change_release(change),
             Command::LaunchChild(launch) => self.launch_child(launch),
+            Command::OpenConsole(job) => self.open_console(job),
+            Command::RenewConsole(key) => self.renew_console(key),
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),
             Command::Machine(change) => self.machine(change),

@@ -18,6 +18,8 @@ mod job_versions;
 #[macro_use]
 mod releases;
 #[macro_use]
+mod consoles;
+#[macro_use]
 mod scaling;
 #[macro_use]
 mod allocs;
@@ -72,6 +74,7 @@ collect! {[
     job_versions
     scaling
     releases
+    consoles
     allocs
     files
     evals

@@ -62,7 +62,7 @@ pub(crate) async fn action(client: &ApiClient, args: &JobActionArgs) -> anyhow::
     run_session(client.run_action(&job, &query).await?, &args.talk, terminal).await
 }
 
-fn wants_terminal(args: &SessionArgs) -> anyhow::Result<bool> {
+pub(super) fn wants_terminal(args: &SessionArgs) -> anyhow::Result<bool> {
     let is_tty = stdin().is_terminal() && stdout().is_terminal();
     let terminal = args.tty.unwrap_or(is_tty && args.stdin);
     if terminal && !args.stdin {
@@ -72,7 +72,11 @@ fn wants_terminal(args: &SessionArgs) -> anyhow::Result<bool> {
 }
 
 /// Relays input and output until the command exits or the user types the escape sequence.
-async fn run_session((sender, receiver): (ExecSender, ExecReceiver), args: &SessionArgs, terminal: bool) -> anyhow::Result<ExitCode> {
+pub(super) async fn run_session(
+    (sender, receiver): (ExecSender, ExecReceiver),
+    args: &SessionArgs,
+    terminal: bool,
+) -> anyhow::Result<ExitCode> {
     let raw = if terminal && stdin().is_terminal() { Some(RawMode::enter()?) } else { None };
     let input = spawn_stdin_reader(args.stdin, if raw.is_some() { args.escape } else { Escape(None) });
     // Both directions run concurrently: a command may block on input until its output is read, and vice versa.

@@ -1,0 +1,27 @@
+//! Removes the consoles whose users have stopped renewing them.
+
+use super::{Controller, Next, Pass, Term};
+use floe_model::release::RELEASES_SINCE;
+use floe_state::Command;
+use std::time::Duration;
+
+pub(crate) struct Consoles;
+
+impl Controller for Consoles {
+    type Context = Term;
+    const NAME: &str = "consoles";
+    const PERIOD: Duration = Duration::from_secs(5);
+    const SINCE: u32 = RELEASES_SINCE;
+    /// No lease could be renewed while there was no leader.
+    const DELAY: Duration = Duration::from_secs(15);
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let (state, now) = (server.view(), server.now());
+        let expired: Vec<_> = state.jobs().filter(|job| job.is_console() && job.lease_end() < now).map(|job| job.key()).collect();
+        for key in expired {
+            let removed = server.propose(Command::DeregisterJob { key: key.clone(), purge: true, no_shutdown_delay: true }).await;
+            removed.map_err(|error| format!("failed to remove console {}: {error}", key.id))?;
+        }
+        Ok(Next::Idle)
+    }
+}
