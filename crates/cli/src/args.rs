@@ -26,6 +26,7 @@ pub(crate) mod release;
 pub(crate) mod rollout;
 mod scaling;
 mod snapshot;
+pub(crate) mod stage;
 pub(crate) mod template;
 pub(crate) mod tenancy;
 pub(crate) mod ui;
@@ -92,6 +93,9 @@ pub(crate) struct Global {
     /// Target namespace [env: FLOE_NAMESPACE, NOMAD_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
+    /// Act on a stage, such as staging: a copy of the app with its own namespace, host names and volumes
+    #[arg(long, global = true, value_name = "NAME", conflicts_with = "namespace", value_parser = stage::parse_name)]
+    pub(crate) stage: Option<String>,
     /// Target region; defaults to the agent's own [env: FLOE_REGION, NOMAD_REGION]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) region: Option<String>,
@@ -131,6 +135,9 @@ pub(crate) enum Command {
     Rollback(release::RollbackArgs),
     /// Run a shell or a command in a fresh instance of a job, and exit with its status
     Console(ConsoleArgs),
+    /// Create, list and remove stages; deploy to one with -stage
+    #[command(subcommand)]
+    Stage(stage::StageCommand),
     /// Save and select clusters, reached over SSH or HTTPS
     #[command(subcommand)]
     Context(context::ContextCommand),

@@ -23,7 +23,8 @@ pub(crate) const ALIASES: &[(&str, &[&str])] = &[
 ];
 
 /// Global, `alloc exec` and `var lock` flags that take the next argument as their value.
-const VALUE_FLAGS: &[&str] = &["task", "e", "context", "address", "namespace", "region", "token", "token-file", "ca-cert", "ttl", "delay"];
+const VALUE_FLAGS: &[&str] =
+    &["task", "e", "context", "address", "namespace", "stage", "region", "token", "token-file", "ca-cert", "ttl", "delay"];
 
 /// Rewrites `-json` to `--json`, and `run` to `job run`. Arguments after `--` and those of a nested command are left unchanged.
 pub(crate) fn normalise(raw: Vec<OsString>) -> Vec<OsString> {

@@ -84,6 +84,7 @@ pub mod secret;
 pub mod service;
 pub mod service_name;
 pub mod sockaddr;
+pub mod stage;
 pub mod support;
 pub mod task;
 pub mod task_path;

@@ -89,6 +89,9 @@ wire! {
         "TargetName" target_name: String,
         /// The target's node. The default is the node of the existing volume, or else the only node that is suitable.
         "TargetNode" target_node: String,
+        /// The namespace whose backup is restored, if it is not the request's. This needs the permissions for a restore in both.
+        #[serde(skip_serializing_if = "Namespace::is_empty")]
+        "SourceNamespace" source_namespace: Namespace,
         /// Further volumes to restore in the same stop, all or none.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "Together" together: Vec<VolumeRestorePart>,

@@ -43,6 +43,7 @@ mod scheduler_config;
 mod server;
 mod service;
 mod source;
+mod stage;
 mod status;
 mod tenancy;
 mod ui;
@@ -76,6 +77,7 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
+    anyhow::ensure!(global.stage.is_none() || !ignores_stage(&cli.command), "this command does not take -stage");
     match cli.command {
         #[cfg(feature = "agent")]
         Command::Agent(args) => crate::agent::command(&args),
@@ -97,6 +99,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Releases(args) => block_on(release::command(&client(global)?, &args)),
         Command::Rollback(args) => block_on(release::rollback(global, &args)),
         Command::Console(args) => block_on(alloc::console(&client(global)?, &args)),
+        Command::Stage(command) => block_on(stage::command(global, &command)),
         Command::Job { command } => run_job(global, command),
         Command::Alloc { command } => match command {
             AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),
@@ -125,7 +128,9 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Namespace(command) => block_on(tenancy::namespace(&client(global)?, &command)),
         Command::Scaling { command } => block_on(scaling::command(&client(global)?, &command)),
         Command::Var { command } => block_on(var::command(&client(global)?, &command)),
-        Command::Acl { command } => block_on(acl::command(&client(global)?, &command, global.namespace.as_deref())),
+        Command::Acl { command } => {
+            block_on(acl::command(&client(global)?, &command, global.stage.as_deref().or(global.namespace.as_deref())))
+        }
         Command::Login(args) => block_on(login::command(&client(global)?, &args)),
         Command::AgentInfo(output) => block_on(inspect::agent_info(&client(global)?, output.json)),
         Command::Check(args) => block_on(inspect::check(&client(global)?, &args)),
@@ -171,6 +176,17 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+fn ignores_stage(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Up(_)
+            | Command::Import(_)
+            | Command::Context(_)
+            | Command::Cluster { .. }
+            | Command::Job { command: JobCommand::Reconcile(_) }
+    )
 }
 
 /// `floe job`.

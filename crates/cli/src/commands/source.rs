@@ -51,8 +51,13 @@ impl Source {
 /// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built.
 /// Call it outside the async runtime.
 pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<BuildOptions<'_>>) -> anyhow::Result<Vec<Source>> {
-    let file = SourceFile::read(&args.file, args.json, &args.variables)?;
-    let sources = match file.with_input(floe_jobspec::parse_jobs)? {
+    let mut variables = args.variables.clone();
+    let of_stage = global.stage.as_ref().map(|stage| args.file.with_file_name(format!("{stage}.vars.json")));
+    variables.var_file.splice(..0, of_stage.filter(|path| path.exists()));
+    let mut file = SourceFile::read(&args.file, args.json, &variables)?;
+    // Like a variable from the environment, it need not be declared.
+    file.variables.environment.extend(global.stage.clone().map(|stage| ("stage".to_owned(), stage)));
+    let mut sources = match file.with_input(floe_jobspec::parse_jobs)? {
         Ok(parsed) => file.sources(parsed, false),
         Err(JobFileError::Invalid(errors)) => bail!("{errors}"),
         Err(JobFileError::NeedsNix(needs)) => {
@@ -66,6 +71,12 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
             file.sources(floe_jobspec::parse_rendered(&json, &file.name, &file.text).map_err(|errors| anyhow!("{errors}"))?, true)
         }
     };
+    if let Some(stage) = &global.stage {
+        let mut jobs: Vec<_> = sources.iter_mut().map(|source| &mut source.job).collect();
+        floe_model::stage::apply(stage, &mut jobs).map_err(|reason| anyhow!(reason))?;
+        // Run again from the web UI, the file would have the original's host names and volumes.
+        sources.iter_mut().for_each(|source| source.submission = None);
+    }
     select(sources, &args.jobs)
 }
 

@@ -130,7 +130,8 @@ pub(super) fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<
     if let Some(file) = global.ca_cert.clone().or_else(|| env("CACERT").map(PathBuf::from)) {
         servers.trust = Trust::File(file);
     }
-    let namespace = global.namespace.clone().or_else(|| env("NAMESPACE")).or(context.namespace);
+    ensure!(global.stage.is_none() || global.namespace.is_none(), "-stage and -namespace exclude each other: give one");
+    let namespace = global.stage.clone().or_else(|| global.namespace.clone()).or_else(|| env("NAMESPACE")).or(context.namespace);
     let client = servers.client((namespace, context.token), shared_failover)?.stale(global.stale);
     crate::output::choose_region(global.region.as_deref());
     let region = global.region.clone().or_else(|| EnvVars::Floe.get("REGION").filter(|_| is_env_used));

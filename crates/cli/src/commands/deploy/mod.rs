@@ -27,6 +27,7 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc};
 const DEFAULT_FILES: [&str; 2] = ["jobs.nix", "job.nix"];
 
 pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(args.from.is_none() || global.stage.is_some(), "-from needs -stage");
     let store = match &args.build_host {
         Some(destination) => Store::Remote(Arc::new(host::BuildHost::new(destination)?)),
         None => Store::Local,
@@ -54,6 +55,10 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         crate::output::line(format!("The file names its own target: {named}"));
     }
     block_on(async {
+        if let Some((stage, first)) = global.stage.as_ref().zip(sources.first()) {
+            let client = job::job_client(&client, &first.job);
+            super::stage::prepare(&client, stage, &mut sources, args).await?;
+        }
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
             attach_uploads(&client, &mut source.job, &store, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;

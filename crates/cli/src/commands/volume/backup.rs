@@ -77,6 +77,7 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
     let (first, rest) = args.volumes.split_first().context("name a volume")?;
     let mut request = VolumeRestoreRequest {
+        source_namespace: Default::default(),
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only,

@@ -8,12 +8,10 @@ mod relocate;
 mod repository;
 mod text;
 
-pub(super) use operation::{EXIT_INTERRUPTED, patiently};
-pub(super) use text::namespace_flag;
-
 pub(super) use csi::plugin_command;
-pub(super) use operation::EXIT_INTERRUPTED;
+pub(super) use operation::{EXIT_INTERRUPTED, patiently, started};
 pub(super) use relocate::Moves;
+pub(super) use text::namespace_flag;
 
 use super::{
     resolve,

@@ -70,7 +70,7 @@ pub(super) fn with_sets(operations: &[Operation]) -> Vec<Operation> {
 }
 
 /// Reports new operations, and follows them and their sets unless `wait.detach` is set. JSON is printed only for `operations`.
-pub(super) async fn started(client: &ApiClient, operations: &[Operation], wait: VolumeWaitArgs) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) async fn started(client: &ApiClient, operations: &[Operation], wait: VolumeWaitArgs) -> anyhow::Result<ExitCode> {
     let announce = |operation: &Operation| output::line(format!("Started {}: {}", label(operation), subject(operation)));
     match (wait.json, wait.detach) {
         (true, true) => operations.iter().try_for_each(output::json)?,

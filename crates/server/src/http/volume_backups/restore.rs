@@ -3,7 +3,7 @@
 use super::{
     list_repository, select,
     start::{begin, is_in_use, job_of, join, rehearse, submit},
-    views, visible_backups,
+    views,
 };
 use crate::{
     core::volume_operations::{
@@ -50,12 +50,14 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let requests = split(&request)?;
     // The caller could read the restored files with a job.
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
+    let source = source_namespace(ctx, &request, &namespace)?;
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
-    let (state, backups) = (linearizable(server).await?, visible_backups(ctx, &listing));
+    let (state, mut backups) = (linearizable(server).await?, floe_restic::volume_backups(&listing.snapshots));
+    backups.retain(|backup| backup.state == floe_restic::BackupState::Complete && source == *backup.labels.namespace);
     let catalog = Catalog::new(server, &earlier, &listing);
     let name = &request.volume.name;
     if backups.iter().all(|backup| backup.labels.name != *name)
-        && let Some(missing) = catalog.missing().into_iter().find(|(volume, _)| volume.namespace == namespace && volume.name == *name)
+        && let Some(missing) = catalog.missing().into_iter().find(|(volume, _)| volume.namespace == source && volume.name == *name)
     {
         return Err(Failure::text(StatusCode::NOT_FOUND, format!("{}: see `floe problems`", not_listed(missing))));
     }
@@ -73,6 +75,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         if let Some(lost) = current.filter(|volume| presence(&state, &volume.node_id) != Presence::Ready)
             && lost.node_name != target.node_name
             && request.target_name.is_empty()
+            && source == namespace
             && is_in_use(&state, &target)
         {
             return Err(Failure::bad(format!(
@@ -82,7 +85,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         Ok(DataOperation { bytes: backup.labels.bytes, ..operation })
     };
-    let named = choose_parts(&state, &namespace, requests, &backups, server.now())?;
+    let named = choose_parts(&state, &source, requests, &backups, server.now())?;
     let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
     if let Some(reply) = operations.first().filter(|_| request.together.is_empty()).and_then(|first| join(&state, first, &backups)) {
         return reply;
@@ -103,6 +106,16 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         super::accept::recreate(ctx, &state, worked_on(operation)).await?;
     }
     submit(ctx, operations, &backups).await
+}
+
+/// The namespace whose backups the request reads, if the caller could restore them there too.
+fn source_namespace(ctx: &Ctx, request: &VolumeRestoreRequest, own: &Namespace) -> Result<Namespace, Failure> {
+    let source = if request.source_namespace.is_empty() { own } else { &request.source_namespace };
+    if source != own && (request.in_place || *source == "*") {
+        return Err(Failure::bad("SourceNamespace names one namespace, whose backup is restored only into a new or empty volume"));
+    }
+    [Capability::HostVolumeCreate, Capability::SubmitJob].into_iter().try_for_each(|needed| ctx.check_capability(source, needed))?;
+    Ok(source.clone())
 }
 
 /// One request for each volume that `request` names.

@@ -1,0 +1,125 @@
+//! The volumes of a stage: created empty or from another namespace's backups, and deleted with it.
+
+use crate::{
+    args::VolumeWaitArgs,
+    commands::{source::Source, volume},
+    output,
+};
+use anyhow::{Context, ensure};
+use floe_api::{
+    ApiClient, ApiError,
+    route::endpoint,
+    types::{HostVolumeRequest, VolumeLocation, VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
+};
+use floe_model::{
+    HostVolume, NodeId,
+    console::equals,
+    data_volume::DataVolume,
+    host_volume::{AccessMode, Capability},
+    stage::{volume_prefix, written_volumes},
+    volume_operation::VolumeKind,
+};
+use std::process::ExitCode;
+
+/// The namespace's own volumes. A static one belongs to its node.
+pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
+    let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
+    Ok(all.into_iter().filter(|found| found.volume.kind != VolumeKind::Static.as_str()).collect())
+}
+
+pub(super) async fn delete(client: &ApiClient, volume: &VolumeLocation) -> Result<(), ApiError> {
+    if !volume.volume_id.is_empty() {
+        return client.call(endpoint::DeleteHostVolume(volume.volume_id.to_string()), &[], &()).await.map(drop);
+    }
+    let volume = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
+    client.call(endpoint::PurgeVolume, &[], &VolumePurgeRequest { volume }).await.map(drop)
+}
+
+fn is_of_kind(wanted: &DataVolume, kind: &str) -> bool {
+    wanted.is_named == (kind == VolumeKind::Named.as_str())
+}
+
+fn find<'v>(all: &'v [VolumeOverview], wanted: &DataVolume) -> Option<&'v VolumeOverview> {
+    all.iter().find(|found| found.volume.name == wanted.name && is_of_kind(wanted, &found.volume.kind) && !found.moved)
+}
+
+/// Gives the stage each volume that its jobs write. One that exists keeps its data.
+pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Source], from: Option<&str>) -> anyhow::Result<()> {
+    let wanted = written_volumes(sources.iter().map(|source| &source.job));
+    if wanted.is_empty() {
+        ensure!(from.is_none(), "-from: the jobs write no volume");
+        return Ok(());
+    }
+    if let Some(from) = from {
+        restore_missing(client, stage, &wanted, from).await?;
+    }
+    let existing = list(client).await?;
+    // A group needs all its volumes on one node.
+    let mut node = wanted.iter().find_map(|volume| find(&existing, volume)).map(|found| found.volume.node_id.clone()).unwrap_or_default();
+    for volume in wanted.iter().filter(|volume| !volume.is_named && find(&existing, volume).is_none()) {
+        node = create(client, &volume.name, node, sources).await.with_context(|| format!("create {volume}"))?;
+    }
+    // Until a job has claimed a restored named volume, any other node would give it an empty one.
+    for group in sources.iter_mut().flat_map(|source| &mut source.job.task_groups) {
+        let named = DataVolume::of_group(group, "").into_iter().filter(|volume| volume.is_named);
+        let unclaimed = named.filter_map(|volume| find(&existing, &volume)).find(|found| found.jobs.is_empty());
+        group.constraints.extend(unclaimed.map(|found| equals("${node.unique.id}", found.volume.node_id.as_str())));
+    }
+    Ok(())
+}
+
+async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume], from: &str) -> anyhow::Result<()> {
+    let existing = list(client).await?;
+    let (kept, missing): (Vec<_>, Vec<_>) = wanted.iter().partition(|volume| find(&existing, volume).is_some());
+    kept.iter().for_each(|volume| output::line(format!("The {volume} keeps its data; remove the stage to start from a backup again")));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let backups = client.in_namespace(from).call(endpoint::VolumeBackups, &[], &()).await.context("-from")?.value;
+    let backup_of = |volume: &DataVolume| {
+        let original = volume.name.strip_prefix(&volume_prefix(stage)).filter(|_| !volume.is_named).unwrap_or(&volume.name);
+        let is_original = |name: &str| name == original || name.strip_prefix(&volume_prefix(from)) == Some(original);
+        backups.iter().find(|backup| is_original(&backup.name) && is_of_kind(volume, &backup.kind))
+    };
+    ensure!(wanted.iter().any(|volume| backup_of(volume).is_some()), "-from: namespace {from:?} has no backup of these jobs' volumes");
+    for volume in missing {
+        let Some(backup) = backup_of(volume) else {
+            output::warning(&format!("the {volume} starts empty, because namespace {from:?} has no backup of it"));
+            continue;
+        };
+        let kind = if volume.is_named { VolumeKind::Named.as_str() } else { "host" };
+        let request = VolumeRestoreRequest {
+            volume: VolumeSelector { name: backup.name.clone(), kind: kind.to_owned(), node: String::new() },
+            source_namespace: from.into(),
+            target_name: volume.name.clone(),
+            only: true,
+            ..VolumeRestoreRequest::default()
+        };
+        let operation = client.call(endpoint::RestoreVolume, &[], &request).await.with_context(|| format!("restore {volume}"))?.value;
+        let code = volume::started(client, &[operation], VolumeWaitArgs { detach: false, json: false }).await?;
+        ensure!(code == ExitCode::SUCCESS, "the {volume} is not restored, so nothing was deployed");
+    }
+    Ok(())
+}
+
+/// Creates a directory that any task can write, on a node that suits its first user. Returns the node.
+async fn create(client: &ApiClient, name: &str, node_id: NodeId, sources: &[Source]) -> Result<NodeId, ApiError> {
+    let modes = [AccessMode::Writer, AccessMode::MultiWriter];
+    let mut volume = HostVolume {
+        name: name.to_owned(),
+        node_id,
+        capabilities: modes.map(|access_mode| Capability { access_mode, ..Capability::default() }).into(),
+        parameters: [("mode".to_owned(), "0777".to_owned())].into(),
+        ..HostVolume::default()
+    };
+    let mut groups = sources.iter().flat_map(|source| source.job.task_groups.iter().map(|group| (&source.job, group)));
+    if let Some((job, group)) = groups.find(|(_, group)| group.volumes.values().any(|request| request.source == name)) {
+        volume.node_pool.clone_from(&job.node_pool);
+        volume.constraints =
+            job.constraints.iter().chain(&group.constraints).filter(|c| !c.operand.starts_with("distinct_")).cloned().collect();
+    }
+    let request = HostVolumeRequest { volume: Some(volume), ..HostVolumeRequest::default() };
+    let created = client.call(endpoint::CreateHostVolume, &[], &request).await?.value.volume;
+    output::line(format!("Created the empty volume {name:?}"));
+    Ok(created.node_id)
+}

@@ -1,0 +1,168 @@
+//! Stages: copies of an app, such as staging or a preview, that share no namespace, host name or data with the original.
+
+use crate::{
+    Job, Task, Value,
+    bind_mount::BindMount,
+    container::{blocks, config_strings},
+    data_volume::DataVolume,
+    ids::{DEFAULT_NAMESPACE, alloc_name},
+    service::{Service, ingress::claimed_hostnames},
+    validate::runs_images,
+    volume::HOST_VOLUME,
+};
+use std::collections::BTreeSet;
+
+/// The metadata key that marks a namespace as a stage.
+pub const STAGE_KEY: &str = "floe.stage";
+/// Maximum length of a stage's name.
+pub const MAX_STAGE_BYTES: usize = 40;
+
+/// Validates a stage's name, which becomes a namespace and a label of host names.
+///
+/// # Errors
+/// If it could not be both.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_label = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-') && name.trim_matches('-') == name;
+    let is_valid = is_label && (1..=MAX_STAGE_BYTES).contains(&name.len()) && name != DEFAULT_NAMESPACE;
+    is_valid
+        .then_some(())
+        .ok_or_else(|| format!("write 1 to {MAX_STAGE_BYTES} lower-case letters, digits and inner dashes, and not \"default\""))
+}
+
+/// What a stage puts before the name of a host volume. A node has one volume of each name, whatever its namespace.
+pub fn volume_prefix(stage: &str) -> String {
+    format!("{stage}_")
+}
+
+/// The host volumes and named volumes that the jobs write.
+pub fn written_volumes<'j>(jobs: impl IntoIterator<Item = &'j Job>) -> Vec<DataVolume> {
+    let groups = jobs.into_iter().flat_map(|job| job.task_groups.iter().map(move |group| (job, group)));
+    let mut all: Vec<_> =
+        groups.flat_map(|(job, group)| DataVolume::written(group, &alloc_name(&job.id, &group.name, 0))).map(|(v, _)| v).collect();
+    all.sort_by_key(|volume| (volume.is_named, volume.name.clone()));
+    all.dedup();
+    all
+}
+
+/// Moves the jobs of one file into a stage.
+///
+/// # Errors
+/// If a job would still share data with the original.
+pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
+    let requests = jobs.iter_mut().flat_map(|job| &mut job.task_groups).flat_map(|group| group.volumes.values_mut());
+    requests.filter(|volume| volume.volume_type.is_empty()).for_each(|volume| volume.volume_type = HOST_VOLUME.to_owned());
+    let written: BTreeSet<_> = written_volumes(jobs.iter().map(|job| &**job)).into_iter().filter(|v| !v.is_named).map(|v| v.name).collect();
+    let hosts: BTreeSet<_> = jobs.iter().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_ascii_lowercase()).collect();
+    for job in jobs {
+        obstacle(stage, job).map_or(Ok(()), |reason| Err(format!("job {:?} cannot be staged: {reason}", job.id)))?;
+        job.namespace = stage.into();
+        for group in &mut job.task_groups {
+            for volume in group.volumes.values_mut().filter(|volume| volume.volume_type == HOST_VOLUME && written.contains(&volume.source))
+            {
+                volume.source.insert_str(0, &volume_prefix(stage));
+            }
+            let services = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
+            services.for_each(|service| rename_hosts(stage, service, &hosts));
+        }
+    }
+    Ok(())
+}
+
+fn obstacle(stage: &str, job: &Job) -> Option<String> {
+    let mut paths = job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(written_host_paths);
+    if let Some(path) = paths.find(|path| !has_part(path, stage)) {
+        return Some(format!("it writes the host path {path}; use a volume, or put the variable `stage` into the path"));
+    }
+    let mut volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
+    match () {
+        () if job.multiregion.is_some() => Some("it has several regions".to_owned()),
+        () if volumes.any(|v| v.volume_type == HOST_VOLUME && v.per_alloc && !v.read_only) => {
+            Some("it writes a per_alloc volume".to_owned())
+        }
+        () => None,
+    }
+}
+
+fn written_host_paths(task: &Task) -> Vec<String> {
+    let short = config_strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok()).filter(|mount| !mount.read_only);
+    let long = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
+    let long = long.filter(|mount| mount.get("readonly") != Some(&Value::Bool(true))).filter_map(|mount| mount.get("source")?.as_str());
+    let is_on_host = |source: &String| source.starts_with(['/', '$']) && !source.starts_with("${NOMAD_");
+    short
+        .map(|mount| mount.source)
+        .chain(long.map(str::to_owned))
+        .filter(|source| runs_images(&task.driver) && is_on_host(source))
+        .collect()
+}
+
+/// Whether `part` occurs in `text` between separators.
+fn has_part(text: &str, part: &str) -> bool {
+    format!("-{}-", text.replace(['.', '/', '_'], "-")).contains(&format!("-{part}-"))
+}
+
+/// `shop.example.com` becomes `STAGE.shop.example.com`, unless the file has put the stage into the name's subdomains itself.
+fn staged_host(stage: &str, host: &str) -> String {
+    match host.strip_prefix("*.") {
+        _ if host.rsplitn(3, '.').nth(2).is_some_and(|subdomains| has_part(subdomains, stage)) => host.to_owned(),
+        Some(domain) => format!("*.{stage}.{domain}"),
+        None => format!("{stage}.{host}"),
+    }
+}
+
+fn rename_hosts(stage: &str, service: &mut Service, own: &BTreeSet<String>) {
+    let rename = |host: &mut String| *host = staged_host(stage, host);
+    service.hostnames.iter_mut().for_each(rename);
+    let Some(ingress) = &mut service.ingress else { return };
+    ingress.canary_hostnames.iter_mut().for_each(rename);
+    for redirect in &mut ingress.redirects {
+        Some(&mut redirect.host).filter(|host| !host.is_empty()).into_iter().for_each(rename);
+        let target = redirect.to.split_once("://").and_then(|(_, rest)| rest.split(['/', ':', '?']).next());
+        if let Some(host) = target.filter(|host| own.contains(&host.to_ascii_lowercase())) {
+            redirect.to = redirect.to.replacen(host, &staged_host(stage, host), 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+    use super::*;
+    use serde_json::json;
+
+    fn job(group: Value) -> Job {
+        crate::wire::from_value(json!({ "ID": "shop", "Namespace": "prod", "TaskGroups": [group] })).unwrap().value
+    }
+
+    #[test]
+    fn a_stage_shares_no_host_name_and_no_written_volume() {
+        let redirects = json!([{ "Host": "www.a.com", "To": "https://a.com/x" }, { "To": "https://b.com" }]);
+        let service =
+            json!({ "Hostnames": ["a.com", "*.a.com", "pr-1.b.com", "pr-12.b.com", "pr-1.com"], "Ingress": { "Redirects": redirects } });
+        let mut writer = job(json!({ "Services": [service], "Volumes": { "v": { "Type": "host", "Source": "data" } } }));
+        let read = |source| json!({ "Type": "host", "Source": source, "ReadOnly": true });
+        let mut reader = job(json!({ "Volumes": { "v": read("data"), "m": read("models") } }));
+        apply("pr-1", &mut [&mut writer, &mut reader]).unwrap();
+        let service = &writer.task_groups[0].services[0];
+        assert_eq!(service.hostnames, ["pr-1.a.com", "*.pr-1.a.com", "pr-1.b.com", "pr-1.pr-12.b.com", "pr-1.pr-1.com"]);
+        let redirects: Vec<_> = service.ingress.iter().flat_map(|i| &i.redirects).map(|r| format!("{} {}", r.host, r.to)).collect();
+        assert_eq!(redirects, ["pr-1.www.a.com https://pr-1.a.com/x", " https://b.com"]);
+        let sources: Vec<_> = [&writer, &reader].iter().flat_map(|job| job.task_groups[0].volumes.values()).map(|v| &*v.source).collect();
+        assert_eq!((sources, writer.namespace.as_str()), (vec!["pr-1_data", "models", "pr-1_data"], "pr-1"));
+    }
+
+    #[test]
+    fn a_shared_host_path_is_refused() {
+        let accepts =
+            |mount| apply("qa", &mut [&mut job(json!({ "Tasks": [{ "Driver": "docker", "Config": { "volumes": [mount] } }] }))]).is_ok();
+        assert_eq!(
+            ["/srv/db:/d", "/srv/aqa:/d", "/srv/db:/d:ro", "/srv/qa/db:/d", "local/x:/d"].map(accepts),
+            [false, false, true, true, true]
+        );
+    }
+
+    #[test]
+    fn a_name_is_one_label() {
+        assert!(check_name("pr-1").is_ok() && check_name(&"a".repeat(MAX_STAGE_BYTES)).is_ok());
+        assert!(["", "default", "A", "a.b", "-a", "*", &"a".repeat(MAX_STAGE_BYTES + 1)].iter().all(|name| check_name(name).is_err()));
+    }
+}
