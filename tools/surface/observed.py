@@ -45,7 +45,8 @@ def commands(floe: Path, words: tuple[str, ...] = ()) -> Iterator[str]:
             yield from (f"{subject} takes {value}" for value in listed("possible values", entry) + re.findall(r"(?m)^ +- ([\w-]+)", entry))
             yield from (f"{subject} env {value.partition('=')[0]}" for value in listed("env", entry))
             yield from (f"{subject} default {value.split()[-1]}" for value in listed("default", entry)[-1:])
-    for line in re.findall(r"(?m)^  \w.*(?:\n   .*)*", result.stdout.partition("Commands:\n")[2].partition("\n\n")[0]):
+    sections = re.findall(r"(?m)^(?:\w+ c|C)ommands:\n((?:.+\n)*)", result.stdout)
+    for line in re.findall(r"(?m)^  \w.*(?:\n   .*)*", "".join(sections)):
         for word in {line.split()[0], *listed("alias(?:es)?", line)} - {"help"}:
             yield from commands(floe, (*words, word))
 

@@ -12,6 +12,7 @@ mod doctor;
 pub(crate) mod events;
 mod exec;
 mod fs;
+pub(crate) mod help;
 pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod inspect;
@@ -77,11 +78,13 @@ pub(crate) struct Cli {
 const EXAMPLES: &str = "Examples:
   floe up examples/hello.nix        start a node here and run the job until Ctrl-C
   floe agent -dev                   start a server and a client on loopback
+  floe deploy                       release the app in this directory
   floe job run web.hcl              submit a job and watch it start
   floe logs -f web                  follow the output of a job's tasks";
 
 /// Flags of every command that talks to an agent.
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Saved cluster to use in place of the current one; see `floe context` [env: FLOE_CONTEXT]
     #[arg(long, global = true, value_name = "NAME")]

@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let usage_error = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_EXIT_ERROR) } else { ExitCode::FAILURE };
-    let matches = match args::Cli::command().try_get_matches_from(raw) {
+    let matches = match args::help::grouped(args::Cli::command()).try_get_matches_from(raw) {
         Ok(matches) => matches,
         Err(error) => {
             // Failing to print help to a closed pipe is not an error.

@@ -1,4 +1,4 @@
-//! Nomad commands that have no meaning in floe, each with the reason.
+//! Commands of Nomad and other tools that have no meaning in floe, each with the reason.
 
 use std::ffi::OsString;
 
@@ -39,6 +39,9 @@ const REASONS: &[(&str, &str)] = &[
     ("sentinel", ENTERPRISE),
 ];
 
+/// What users of other tools try first.
+const GUESSES: &[(&str, &str)] = &[("secrets", "secrets are variables: see floe var set"), ("restart", "use floe job restart JOB")];
+
 /// Returns an explanation if the command line starts with an unsupported Nomad command, or one that this build lacks.
 pub(crate) fn reason(line: &[OsString]) -> Option<String> {
     let starts_with =
@@ -47,7 +50,8 @@ pub(crate) fn reason(line: &[OsString]) -> Option<String> {
     if ["up", "config validate", "operator reset"].into_iter().any(starts_with) {
         return crate::agent::refuse::<()>().err().map(|error| error.to_string());
     }
-    REASONS.iter().find(|(command, _)| starts_with(command)).map(|(command, reason)| format!("not supported: floe {command}: {reason}"))
+    let found = REASONS.iter().chain(GUESSES).find(|(command, _)| starts_with(command));
+    found.map(|(command, reason)| format!("not supported: floe {command}: {reason}"))
 }
 
 #[cfg(test)]
@@ -63,6 +67,7 @@ mod tests {
             assert!(guide.contains(&format!("`{command}`")), "{command}");
             assert!(reason(&format!("floe {command} x").split(' ').map(OsString::from).collect::<Vec<_>>()).is_some());
         }
+        assert!(reason(&["floe", "secrets"].map(OsString::from)).is_some_and(|text| text.contains("var set")));
         assert_eq!(reason(&["floe", "server"].map(OsString::from)), None);
     }
 }
