@@ -23,6 +23,7 @@ mod preview;
 mod problems;
 mod properties;
 mod registrations;
+mod releases;
 mod rolling;
 mod rollouts;
 mod system_updates;

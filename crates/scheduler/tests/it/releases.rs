@@ -1,0 +1,294 @@
+//! Releases, with the real state, scheduler and leader logic.
+
+use crate::{
+    failed_updates::at_cluster_version,
+    rollouts::{tick, with_group_fields},
+    support::{World, job, key, service, with_new_env},
+};
+use floe_control::releases::{self, Deploy, KEPT_RECORDS, KEPT_SPECS};
+use floe_model::{
+    AllocClientStatus::{self, Complete, Failed, Running},
+    Job, JobType, NodeStatus,
+    canonical::canonicalize,
+    job::PeriodicConfig,
+    release::{JobRelease, Release, ReleaseStatus as Status, StepStatus, dependencies_first},
+};
+use floe_state::{Command, Outcome, command::RegisterJob, variables::VariableChange};
+use proptest::prelude::*;
+use serde_json::json;
+use std::{collections::BTreeSet, sync::Arc};
+
+fn after(job: &Job, other: &str) -> Job {
+    with_group_fields(job, json!({"DependsOn": [{"Job": other}]}))
+}
+
+/// A database that never changes, and this version of a migration, a site and a periodic job.
+fn app(version: &str) -> Vec<Job> {
+    let periodic = Some(PeriodicConfig { spec: "@daily".to_owned(), ..PeriodicConfig::default() });
+    let report = Job { periodic, ..job("report", JobType::Batch, 1) };
+    let own = [after(&service(2), "migrate"), after(&job("migrate", JobType::Batch, 1), "db"), report];
+    own.iter().map(|job| with_new_env(job, version)).chain([job("db", JobType::Service, 1)]).collect()
+}
+
+fn request(mut jobs: Vec<Job>) -> Deploy {
+    jobs.iter_mut().filter(|job| job.id == "migrate").for_each(|job| floe_admission::migration::apply_defaults(job, None));
+    jobs.iter_mut().for_each(canonicalize);
+    let (jobs, migrations) = (dependencies_first(jobs), ["migrate".into()].into());
+    Deploy { namespace: "default".into(), app: "shop".to_owned(), jobs, migrations, ..Deploy::default() }
+}
+
+fn latest(w: &World) -> Arc<Release> {
+    w.state.latest_release(&"default".into(), "shop").unwrap().clone()
+}
+
+/// Runs the leader and the scheduler until they wait for the nodes.
+fn settle(w: &mut World) {
+    for _ in 0..50 {
+        tick(w);
+        let next = Some(latest(w)).filter(|release| release.is_running()).and_then(|release| releases::advance(&w.state, &release, w.now));
+        let Some(change) = next else { return };
+        assert_eq!(w.run(change.into()), Outcome::Done);
+    }
+    panic!("the release keeps changing: {:?}", latest(w));
+}
+
+fn begin(w: &mut World, release: Release) -> Result<(), String> {
+    assert_eq!(w.run(releases::begin(&w.state, release)?.into()), Outcome::Done);
+    settle(w);
+    Ok(())
+}
+
+fn start(w: &mut World, request: &Deploy) -> Result<(), String> {
+    begin(w, releases::deploy(&w.state, request)?)
+}
+
+fn deploy(w: &mut World, version: &str) -> Result<(), String> {
+    start(w, &request(app(version)))
+}
+
+fn roll_back(w: &mut World) -> Result<(), String> {
+    let target = releases::rollback_target(&w.state, &"default".into(), "shop").ok_or("no target")?;
+    begin(w, releases::rollback(&w.state, target))
+}
+
+fn migrate(w: &mut World, status: AllocClientStatus) {
+    w.live_allocs("migrate").iter().for_each(|alloc| w.report_alloc(alloc, status, None));
+    settle(w);
+}
+
+/// Reports the health of the services' allocations that have none yet.
+fn report(w: &mut World, is_healthy: bool) {
+    let new = ["db", "web", "worker"].into_iter().flat_map(|id| w.live_allocs(id)).filter(|alloc| alloc.client_status != Running);
+    new.collect::<Vec<_>>().iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(is_healthy || alloc.job_id != "web")));
+    settle(w);
+}
+
+/// Lets everything succeed, and returns how the release ends.
+fn finish(w: &mut World) -> Status {
+    for _ in 0..8 {
+        w.advance_clock(5);
+        report(w, true);
+        migrate(w, Complete);
+    }
+    latest(w).status
+}
+
+fn released(versions: &[&str]) -> World {
+    let mut w = World::with_nodes(3).upgraded();
+    for version in versions {
+        deploy(&mut w, version).unwrap();
+        assert_eq!(finish(&mut w), Status::Successful, "{:?}", latest(&w).description);
+    }
+    w
+}
+
+fn version_of(job: &Job) -> String {
+    job.task_groups[0].tasks[0].env["V"].clone()
+}
+
+/// The versions of the site and of the periodic job.
+fn registered(w: &World) -> [String; 2] {
+    ["web", "report"].map(|id| version_of(w.state.job(&key(id)).unwrap()))
+}
+
+fn serving(w: &World) -> Vec<String> {
+    w.live_allocs("web").iter().map(|alloc| version_of(alloc.job.as_ref().unwrap())).collect()
+}
+
+fn runs(w: &World) -> usize {
+    w.state.allocs_of_job(&key("migrate")).count()
+}
+
+#[test]
+fn releases_wait_for_cluster_version_15() {
+    let w = at_cluster_version(1, 14);
+    let job = Box::new(Job { release: Some(JobRelease::default()), ..service(1) });
+    let change =
+        VariableChange::Delete { key: floe_model::VariableKey { namespace: "default".into(), path: "a".into() }, check_index: None };
+    for command in [
+        releases::begin(&w.state, releases::deploy(&w.state, &request(app("1"))).unwrap()).unwrap().into(),
+        Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }),
+        Command::ChangeSecret { change: Box::new(change), readers: Vec::new() },
+        Command::OpenConsole(Box::new(service(1))),
+        Command::RenewConsole(key("web")),
+    ] {
+        assert_eq!(command.since(), 15, "{command:?}");
+    }
+    let plain = serde_json::to_value(service(1)).unwrap();
+    assert_eq!((plain.get("Release"), plain.get("SecretIndexes")), (None, None));
+}
+
+#[test]
+fn each_job_is_registered_at_its_turn() {
+    let mut w = released(&[]);
+    let ids = |w: &World| w.state.jobs().map(|job| job.id.to_string()).collect::<Vec<_>>();
+    deploy(&mut w, "1").unwrap();
+    assert_eq!(ids(&w), ["db"]);
+    report(&mut w, true);
+    assert_eq!(ids(&w), ["db", "migrate"]);
+    migrate(&mut w, Complete);
+    assert_eq!((ids(&w).len(), latest(&w).status), (4, Status::Running));
+    report(&mut w, true);
+    assert_eq!(latest(&w).status, Status::Successful);
+
+    deploy(&mut w, "1").unwrap();
+    assert_eq!((latest(&w).status, runs(&w), w.state.job(&key("web")).unwrap().version), (Status::Successful, 1, 0));
+}
+
+#[test]
+fn failed_migration_changes_nothing_and_runs_once_per_deploy() {
+    let mut w = released(&["1"]);
+    for attempt in 1..=2 {
+        deploy(&mut w, "2").unwrap();
+        migrate(&mut w, Failed);
+        w.advance_clock(3600);
+        assert_eq!((finish(&mut w), runs(&w)), (Status::Failed, 1 + attempt));
+        assert_eq!(registered(&w), ["1", "1"]);
+    }
+    // The old version does not wait for the new migration when it needs a replacement.
+    let node = w.live_allocs("web")[0].node_id.clone();
+    w.set_node_status(node.as_str(), NodeStatus::Down);
+    finish(&mut w);
+    assert_eq!(serving(&w), ["1", "1"]);
+
+    deploy(&mut w, "2").unwrap();
+    assert_eq!(finish(&mut w), Status::Successful);
+    assert_eq!(serving(&w), ["2", "2"]);
+}
+
+#[test]
+fn lost_migration_is_repeated_only_on_request() {
+    let mut w = released(&["1"]);
+    deploy(&mut w, "2").unwrap();
+    migrate(&mut w, Running);
+    let node = w.live_allocs("migrate")[0].node_id.clone();
+    w.set_node_status(node.as_str(), NodeStatus::Down);
+    settle(&mut w);
+    assert_eq!((finish(&mut w), latest(&w).job("migrate").unwrap().status, runs(&w)), (Status::Failed, StepStatus::Unknown, 2));
+    roll_back(&mut w).unwrap();
+    assert!(deploy(&mut w, "2").unwrap_err().contains("is unknown"));
+    start(&mut w, &Deploy { forces_migration: true, ..request(app("2")) }).unwrap();
+    assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 3));
+}
+
+#[test]
+fn running_migration_is_never_superseded() {
+    let mut w = released(&["1"]);
+    deploy(&mut w, "2").unwrap();
+    for refused in [deploy(&mut w, "3"), roll_back(&mut w)] {
+        assert!(refused.unwrap_err().contains("is running its migration"));
+    }
+    migrate(&mut w, Complete);
+    roll_back(&mut w).unwrap();
+    assert_eq!(w.state.release(&"default".into(), "shop", 2).unwrap().status, Status::Superseded);
+    assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 2));
+    assert_eq!(serving(&w), ["1", "1"]);
+}
+
+#[test]
+fn each_rollback_goes_further_back_and_runs_no_migration() {
+    let mut w = released(&["1", "2", "2"]);
+    start(&mut w, &request([app("3"), vec![job("worker", JobType::Service, 1)]].concat())).unwrap();
+    finish(&mut w);
+    for version in ["2", "1"] {
+        roll_back(&mut w).unwrap();
+        assert_eq!((finish(&mut w), runs(&w), w.live_allocs("worker").len()), (Status::Successful, 3, 0));
+        assert_eq!([registered(&w).to_vec(), serving(&w)].concat(), [version; 4]);
+    }
+    assert!(roll_back(&mut w).is_err());
+}
+
+#[test]
+fn auto_revert_of_one_job_takes_all_back() {
+    let mut w = released(&["1"]);
+    let mut jobs = app("2");
+    jobs[0] = with_group_fields(&jobs[0], json!({"Update": {"AutoRevert": true}}));
+    start(&mut w, &request(jobs)).unwrap();
+    migrate(&mut w, Complete);
+    report(&mut w, false);
+    assert_eq!((finish(&mut w), latest(&w).restores, latest(&w).person.as_str()), (Status::Successful, 1, releases::AUTOMATIC));
+    assert_eq!([registered(&w).to_vec(), serving(&w)].concat(), ["1"; 4]);
+}
+
+#[test]
+fn unplaced_migration_does_not_start_after_its_release_has_ended() {
+    let mut w = released(&["1"]);
+    let mut jobs = app("2");
+    jobs[1].constraints.push(crate::support::constraint("${node.unique.name}", "=", "node-9"));
+    start(&mut w, &request(jobs)).unwrap();
+    assert_eq!(latest(&w).job("migrate").unwrap().status, StepStatus::Unplaced);
+    w.now = w.now.plus(releases::START_DEADLINE);
+    assert_eq!(finish(&mut w), Status::Failed);
+    w.add_node(crate::support::node(9));
+    w.process_blocked_evals();
+    assert_eq!(runs(&w), 1);
+}
+
+#[test]
+fn history_is_bounded_and_keeps_the_last_good_release() {
+    let mut w = released(&["1"]);
+    for _ in 0..KEPT_RECORDS + 5 {
+        deploy(&mut w, "2").unwrap();
+        migrate(&mut w, Failed);
+    }
+    let whole = w.state.releases().filter(|release| release.specs().count() > 0).count();
+    assert_eq!((w.state.releases().count(), whole), (KEPT_RECORDS + 1, KEPT_SPECS + 2));
+    roll_back(&mut w).unwrap();
+    assert_eq!((finish(&mut w), latest(&w).restores), (Status::Successful, 1));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn no_operator_starts_a_version_before_its_migration(actions in prop::collection::vec(0..12_u8, 1..30)) {
+        let (mut w, mut migrated, mut deploys, mut nodes) = (released(&["0"]), BTreeSet::from(["0".to_owned()]), 1, 3);
+        for (step, action) in actions.into_iter().enumerate() {
+            match action {
+                0..=2 => deploys += usize::from(deploy(&mut w, &(step / 2).to_string()).is_ok()),
+                3 | 4 => {
+                    migrated.extend(w.live_allocs("migrate").iter().map(|alloc| version_of(alloc.job.as_ref().unwrap())));
+                    migrate(&mut w, Complete);
+                }
+                5 => migrate(&mut w, Failed),
+                6..=8 => report(&mut w, action != 8),
+                9 => drop(roll_back(&mut w)),
+                10 if latest(&w).is_running() => drop(w.run(releases::cancel(&latest(&w)).into())),
+                _ => {
+                    nodes += 1;
+                    w.add_node(crate::support::node(nodes));
+                    w.set_node_status(&format!("n{}", nodes - 3), NodeStatus::Down);
+                }
+            }
+            w.advance_clock(1);
+            settle(&mut w);
+            prop_assert!(serving(&w).iter().chain(&registered(&w)).all(|version| migrated.contains(version)));
+            prop_assert!(runs(&w) <= deploys && w.live_allocs("migrate").len() <= 1);
+            prop_assert!(w.state.releases().filter(|release| release.is_running()).count() <= 1);
+        }
+        prop_assert_ne!(finish(&mut w), Status::Running);
+        start(&mut w, &Deploy { forces_migration: true, ..request(app("last")) }).unwrap();
+        prop_assert_eq!(finish(&mut w), Status::Successful, "{}", &latest(&w).description);
+        prop_assert_eq!(serving(&w), ["last"; 2]);
+    }
+}
