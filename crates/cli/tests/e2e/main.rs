@@ -32,6 +32,7 @@ mod world;
 
 mod access;
 mod addresses;
+mod apps;
 mod artifacts;
 mod backup;
 mod backup_block;

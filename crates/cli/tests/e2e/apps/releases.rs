@@ -1,0 +1,156 @@
+//! `floe deploy`, `releases` and `rollback`, and declared apps.
+
+use super::{Project, node};
+use crate::{
+    cluster::{leader, three_servers_with},
+    command::Running,
+    keyring::kek,
+    volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
+    world::world,
+};
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+const BAD_SQL: &str = "-var v=2 -var 'sql=echo bad SQL >&2; exit 3'";
+
+#[test]
+fn failed_migration_is_shown_and_changes_nothing() {
+    world(|world| {
+        let app = Project::deployed(world);
+        let first = app.serving("1 a");
+        assert_contains(&app.floe("deploy").ok(), &["unchanged, and has run"]);
+        app.floe("job plan jobs.nix").ok();
+        for runs in ["12", "122"] {
+            app.fails(&format!("deploy {BAD_SQL}"), &["| bad SQL", "migration \"migrate\"", "Not changed: report, web."]);
+            assert_eq!((app.runs().as_str(), app.version("report")), (runs, json!("1")));
+        }
+        app.agent.api().wait_problem_text("release-failed", Some("Release 4"));
+        app.floe("deploy -job web -var v=2").fails(1, &["whose last run has not succeeded"]);
+        app.floe("job revert migrate 0").ok();
+        assert_eq!((app.serving("1 a"), app.version("web")), (first, json!("1")));
+
+        app.floe("deploy -var v=3").ok();
+        app.serving("3 a");
+        app.agent.api().wait_problem_text("release-failed", None);
+        app.fails(&format!("deploy {BAD_SQL}"), &[]);
+        app.floe("job revert web 0").ok();
+        app.serving("1 a");
+    });
+}
+
+#[test]
+fn rollback_needs_no_source_and_takes_all_jobs() {
+    world(|world| {
+        let app = Project::deployed(world);
+        app.floe("rollback -yes").fails(1, &["no earlier"]);
+        assert_contains(&app.floe("deploy -var v=2 -var report=no").stderr, &["\"report\" is no longer in the file"]);
+        assert_contains(&app.floe("deploy -var v=3 -var report=no -prune").ok(), &["report: stopped"]);
+        app.floe("rollback").fails(1, &["-yes"]);
+        let reader = app.token("reader", "namespace \"default\" { policy = \"read\" }");
+        app.floe(&format!("{reader} rollback -yes")).fails(1, &["Permission denied"]);
+
+        std::fs::remove_file(world.dir().join("app/jobs.nix")).unwrap();
+        app.floe("system gc").ok();
+        app.agent.kill();
+        app.agent.start();
+        assert_contains(&app.floe("rollback -yes web").ok(), &["Data is not rolled back", "rollback to release 2"]);
+        app.serving("2 a");
+        assert_eq!((app.runs().as_str(), &app.agent.api().get("/v1/job/report")["Stop"]), ("123", &json!(false)));
+        let listed = app.floe(&format!("{reader} releases -json web")).json();
+        assert_eq!(["Number", "Restores", "Person"].map(|field| listed[0][field].clone()), [json!(4), json!(2), json!("ci")]);
+        assert!(!listed.to_string().contains("TaskGroups"));
+    });
+}
+
+#[test]
+fn release_outlives_the_command_and_the_leader() {
+    world(|world| {
+        let key = kek(world, "a.kek");
+        let servers = three_servers_with(world, |c| c["keyring"] = json!({ "file": { "path": key } }));
+        let old = leader(&servers, &servers[0]);
+        let other = servers.iter().find(|server| server.name() != old.name()).unwrap();
+        world.agent("n1").static_volume("data", &world.dir().join("data")).client_of(other).start();
+        let app = Project::new(world, other.clone());
+
+        let deploy = app.hold(1);
+        app.floe("deploy -var v=2").fails(1, &["is running its migration"]);
+        let same = Running::start(app.command("deploy"));
+        same.wait_for("already running");
+        deploy.signal(Signal::SIGINT);
+        assert_eq!(deploy.wait().code(), Some(130));
+        old.kill();
+        app.resume();
+        assert!(same.wait().success(), "{}", same.stdout());
+        app.serving("1 a");
+        assert_eq!(app.runs(), "1");
+        old.start();
+    });
+}
+
+#[test]
+fn hanging_migration_is_cancelled_and_retried() {
+    world(|world| {
+        let app = Project::deployed(world);
+        let deploy = app.hold(2);
+        app.floe("releases cancel").ok();
+        assert_eq!((deploy.wait().code(), app.version("web")), (Some(2), json!("1")));
+        app.resume();
+        app.floe("releases retry").ok();
+        app.serving("2 a");
+        assert_eq!(app.runs(), "122");
+    });
+}
+
+#[test]
+fn backup_precedes_the_migration() {
+    world(|world| {
+        let app =
+            Project::new(world, node(world).backs_up_to(&Repository::new(world)).static_volume("db", &world.dir().join("db")).start());
+        let db = writer("db", "db");
+        app.agent.api().submit(&db);
+        wait_for_start(&app.agent, &db, 1);
+        world.file("app/jobs.nix", include_str!("jobs.nix").replace("migrate.type", "migrate.depends_on.job = \"db\"; migrate.type"));
+        app.floe("deploy -backup").fails(1, &["covered by a backup block"]);
+
+        let block = json!({ "Schedule": "manual", "Before": ["/bin/sh", "-c", "test ! -e /data/broken"] });
+        app.agent.api().submit(&db.group(|g| g["Backup"] = block));
+        app.floe("deploy -backup").ok();
+        let recorded = app.floe("releases status -json").json()["Backups"][0]["SnapshotID"].clone();
+        assert_eq!(recorded, app.floe("volume backups -json db").json()[0]["ID"]);
+        world.file("db/broken", "");
+        app.fails("deploy -backup -var v=2", &["no backup of"]);
+        assert_eq!(app.runs(), "1");
+    });
+}
+
+#[test]
+fn declared_app_is_released_and_a_failure_is_not_repeated() {
+    world(|world| {
+        let app = Project::new(world, node(world).start());
+        let reconcile = || app.floe("job reconcile -owner me -prune .");
+        assert_contains(&reconcile().ok(), &["release 1 of app \"web\"", "3 created"]);
+        app.floe("releases status -monitor").ok();
+        assert_contains(&reconcile().ok(), &["3 unchanged"]);
+
+        world.file("app/jobs.nix", include_str!("jobs.nix").replace("v ? \"1\"", "v ? \"2\"").replace("sql ? \"true\"", "sql ? \"false\""));
+        reconcile().ok();
+        app.fails("releases status -monitor", &["release 2 failed"]);
+        let again = reconcile();
+        assert!(again.code != Some(0) && format!("{again:?}").contains("floe releases retry"), "{again:#?}");
+        assert_eq!((app.runs().as_str(), app.version("web"), app.version("report")), ("12", json!("1"), json!("1")));
+    });
+}
+
+mod slow {
+    use super::{Project, world};
+
+    #[test]
+    fn crash_loop_fails_the_release_and_the_old_version_serves() {
+        world(|world| {
+            let app = Project::deployed(world);
+            app.fails("deploy -var v=2 -var 'start=echo no module >&2; exit 1'", &["no module", "floe rollback web"]);
+            app.floe("rollback -yes").ok();
+            app.serving("1 a");
+        });
+    }
+}
