@@ -171,6 +171,12 @@ mod slow {
     }
 
     #[test]
+    fn releases() {
+        let sequences = ["static 1: deploy backup rename-group move rollback", "named 1: deploy backup deploy purge drain rollback"];
+        check_all(&sequences.map(Sequence::parse));
+    }
+
+    #[test]
     fn seeds() {
         check_all(&chosen());
     }

@@ -151,8 +151,14 @@ impl<'w> Operator<'w> {
         let job = self.job.id().to_owned();
         self.edits += 1;
         let edit = self.edits;
+        let update = |j: &mut Value| j["TaskGroups"][0]["Tasks"][0]["Env"] = json!({ "EDIT": edit.to_string() });
         Some(match action {
-            Action::Update => self.submit(|j| j["TaskGroups"][0]["Tasks"][0]["Env"] = json!({ "EDIT": edit.to_string() })),
+            Action::Update => self.submit(update),
+            Action::Deploy => {
+                self.write_job(update);
+                self.command(&["deploy", "-detach", "job.json"])
+            }
+            Action::Rollback => self.command(&["rollback", "-detach", "-yes", &job]),
             Action::RenameGroup => self.submit(|j| j["TaskGroups"][0]["Name"] = json!(format!("g{edit}"))),
             Action::RenameJob | Action::Resubmit => {
                 self.command(&["job", "stop", "-detach", &job]);
@@ -268,9 +274,13 @@ impl<'w> Operator<'w> {
         outcome
     }
 
-    fn submit(&mut self, edit: impl FnOnce(&mut Value)) -> bool {
+    fn write_job(&mut self, edit: impl FnOnce(&mut Value)) {
         self.job = self.job.clone().set(edit);
         self.cluster.world.file("job.json", json!({ "Job": self.job.json() }).to_string());
+    }
+
+    fn submit(&mut self, edit: impl FnOnce(&mut Value)) -> bool {
+        self.write_job(edit);
         self.command(&["job", "run", "-detach", "-json", "job.json"])
     }
 

@@ -22,6 +22,9 @@ pub(super) enum Target {
 pub(super) enum Action {
     /// Submits a new version with a count of 1, also of a stopped or purged job.
     Update,
+    /// The same, as a release.
+    Deploy,
+    Rollback,
     RenameGroup,
     /// Stops the job, and submits it under another name without waiting.
     RenameJob,
@@ -106,6 +109,8 @@ const ACTIONS: &[(&str, Action, usize)] = &[
     ("partition", Partition(Home), 3),
     ("partition-other", Partition(Other), 1),
     ("repair", Repair, 0),
+    ("deploy", Deploy, 0),
+    ("rollback", Rollback, 0),
 ];
 
 impl Action {
@@ -161,7 +166,12 @@ impl Sequence {
                 Update | RenameGroup | RenameJob | Resubmit => is_stopped = false,
                 _ => {}
             }
-            actions.push(action);
+            // Half of the updates and reverts are releases. That takes no draw, so that a seed keeps its other actions.
+            actions.push(match action {
+                Update if actions.len() % 2 == 0 => Deploy,
+                Revert if actions.len() % 2 == 0 && actions.contains(&Deploy) => Rollback,
+                _ => action,
+            });
         }
         Self { setup, actions }
     }
