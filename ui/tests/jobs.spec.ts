@@ -205,3 +205,13 @@ test("a background tab closes its stream, and catches up when it is shown", asyn
   await expect(page.getByRole("link", { name: "web" })).toBeVisible({ timeout: 10_000 });
   await expect(page.getByText("Live", { exact: true })).toBeVisible();
 });
+
+test("an app's releases are listed, and one is restored", async ({ page, agent }) => {
+  for (const version of ["one", "two"]) agent.cli("deploy", agent.file("web.hcl", job("web", { task: `env {\n V = "${version}"\n}` })));
+  await page.goto(`${agent.url}/ui/jobs/web@default/releases`);
+  await expect(page.getByRole("row", { name: "successful" })).toHaveCount(2);
+  await expect(page.getByRole("button", { name: "Roll back" })).toHaveCount(1);
+  await confirm(page, "Roll back to 1");
+  await expect(page.getByRole("row", { name: "rollback to 1" })).toContainText("successful");
+  expect((await agent.api("GET", "/v1/job/web")).TaskGroups[0].Tasks[0].Env.V).toBe("one");
+});

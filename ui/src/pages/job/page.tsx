@@ -14,10 +14,11 @@ import { JobActions } from "./actions";
 import { scope, useJobDetails } from "./details";
 import { Definition } from "./editor";
 import { JobLogs } from "./logs";
+import { Releases } from "./releases";
 import { JobSummary } from "./summary";
 import { Versions } from "./versions";
 
-const TABS = ["overview", "logs", "versions", "definition", "evaluations"];
+const TABS = ["overview", "logs", "releases", "versions", "definition", "evaluations"];
 
 function Evaluations({ evaluations }: { evaluations: Evaluation[] }): VNode {
   const outcome = ({ FailedTGAllocs, StatusDescription }: Evaluation): string =>
@@ -50,6 +51,8 @@ function Evaluations({ evaluations }: { evaluations: Evaluation[] }): VNode {
 export function JobPage({ job: key, tab = "overview" }: { job: JobKey; tab?: string }): VNode {
   const job = useResource("", () => get("/v1/job/{id}", scope(key)), { topics: ["Job"], about: key.ID });
   const [details, row] = useJobDetails(key);
+  const app = job.data?.Release?.App;
+  const tabs = TABS.filter((name) => app || name !== "releases");
   const parents: [string, string][] = [["Jobs", "/ui/jobs"]];
   if (job.data?.ParentID) parents.push([job.data.ParentID, links.job(job.data.ParentID, key.Namespace)]);
   return (
@@ -60,10 +63,11 @@ export function JobPage({ job: key, tab = "overview" }: { job: JobKey; tab?: str
       actions={job.data && <JobActions job={job.data} />}
       command={command(tab === "logs" ? "logs -f" : "job status", key.Namespace, key.ID)}
     >
-      <Tabs base={links.job(key.ID, key.Namespace)} tabs={TABS} current={TABS.includes(tab) ? tab : "overview"} />
+      <Tabs base={links.job(key.ID, key.Namespace)} tabs={tabs} current={tabs.includes(tab) ? tab : "overview"} />
       <Loaded resource={job}>
         {(loaded) => {
           if (tab === "logs") return <JobLogs job={loaded} />;
+          if (tab === "releases" && app) return <Releases job={loaded} app={app} />;
           if (tab === "versions") return <Versions job={loaded} />;
           if (tab === "definition") return <Definition job={loaded} />;
           if (tab !== "evaluations") return <JobSummary job={loaded} row={row} details={details} />;

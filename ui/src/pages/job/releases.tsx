@@ -1,0 +1,72 @@
+// The releases of a job's app, and rolling back.
+
+import type { VNode } from "preact";
+import { get, put } from "../../api/client";
+import type { Job, Schemas } from "../../api/types";
+import { Action } from "../../components/action";
+import { Ago, Badge, Card, Loaded } from "../../components/basics";
+import { Table } from "../../components/table";
+import { command } from "../../lib/format";
+import { useResource } from "../../state/resource";
+import { DeclaredNotice } from "./actions";
+
+type Release = Schemas["Release"];
+
+function RollBack({ job, release }: { job: Job; release: Release }): VNode {
+  const { App: app, Namespace: namespace, Number: number } = release;
+  return (
+    <Action
+      label={`Roll back to ${number}`}
+      question={`Roll ${app} back to release ${number}?`}
+      done="The rollback has started."
+      command={command(`rollback -to ${number}`, namespace, app)}
+      run={() => put("/v1/release/{app}/rollback", { app, namespace }, { Number: number, Person: "web UI" })}
+    >
+      <DeclaredNotice job={job} />
+      <p>All jobs of the app return to that release, and those added since are stopped.</p>
+      <p>
+        <strong>Data is not rolled back:</strong> no migration runs, and volumes and variables stay as they are.
+      </p>
+    </Action>
+  );
+}
+
+function note({ Restores, Status, StatusDescription, Jobs }: Release): string {
+  const active = (Jobs ?? []).filter((job) => Status === "running" && ["running", "unplaced"].includes(job.Status));
+  const steps = active.map((job) => `${job.ID}: ${job.StatusDescription || job.Status}`);
+  return [Restores > 0 && `rollback to ${Restores}`, StatusDescription, ...steps].filter(Boolean).join("; ");
+}
+
+const detailed = (main: VNode | string, detail: string): VNode => (
+  <>
+    {main}
+    <div class="detail">{detail}</div>
+  </>
+);
+
+export function Releases({ job, app }: { job: Job; app: string }): VNode {
+  const releases = useResource(app, () => get("/v1/releases", { app, namespace: job.Namespace }), { everyMs: 2000 });
+  return (
+    <Card title={`Releases of ${app}`}>
+      <Loaded resource={releases}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            id={(release) => String(release.Number)}
+            empty="The app has no releases."
+            columns={[
+              { title: "Release", cell: (release) => detailed(String(release.Number), release.Commit.replace(/^(\w{8})\w+/, "$1")) },
+              { title: "Status", cell: (release) => detailed(<Badge text={release.Status} />, note(release)) },
+              { title: "Started", cell: (release) => detailed(<Ago time={release.CreateTime} />, release.Person) },
+              {
+                title: "Action",
+                cell: (release) =>
+                  release !== rows[0] && release.Status === "successful" && !release.Expired && <RollBack job={job} release={release} />,
+              },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
