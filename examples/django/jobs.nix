@@ -1,0 +1,83 @@
+let
+  secret.app = {
+    provider = "nomad";
+    path = "nomad/apps/shop";
+  };
+  django = command: {
+    inherit secret;
+    driver = "docker";
+    config = {
+      image = "images.floe/shop";
+      command = "sh";
+      args = [
+        "-c"
+        "exec python3 -m ${command}"
+      ];
+    };
+    env = {
+      PGHOST = "db.service.floe";
+      PGUSER = "postgres";
+      PGPASSWORD = "\${secret.app.DB_PASSWORD}";
+      SECRET_KEY = "\${secret.app.SECRET_KEY}";
+    };
+  };
+  check = {
+    interval = "2s";
+    timeout = "2s";
+  };
+in
+{
+  job.db.group.db = {
+    network.mode = "bridge";
+    network.port.sql.to = 5432;
+    service = {
+      name = "db";
+      port = "sql";
+      check = check // {
+        type = "tcp";
+      };
+    };
+    backup.consistency = "stop";
+    task.postgres = {
+      inherit secret;
+      driver = "docker";
+      config = {
+        image = "postgres:17";
+        volume_driver = "local";
+        volumes = [ "db:/var/lib/postgresql/data" ];
+      };
+      env.POSTGRES_PASSWORD = "\${secret.app.DB_PASSWORD}";
+    };
+  };
+
+  job.migrate = {
+    type = "batch";
+    depends_on.job = "db";
+    group.migrate.task.django = django "django migrate";
+  };
+
+  job.shop = {
+    depends_on.job = "migrate";
+    group.web = {
+      count = 2;
+      network.mode = "bridge";
+      network.port.http.to = 8000;
+      service = {
+        name = "shop";
+        port = "http";
+        hostnames = [ "shop.example.com" ];
+        check = check // {
+          type = "http";
+          path = "/up";
+        };
+      };
+      task.django = django "gunicorn -b :8000 'django.core.wsgi:get_wsgi_application()'";
+    };
+  };
+
+  job.cleanup = {
+    type = "batch";
+    periodic.crons = [ "@daily" ];
+    group.cleanup.task.django = django "django clearsessions";
+  };
+}
