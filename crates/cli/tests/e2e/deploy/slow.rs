@@ -1,5 +1,7 @@
 //! Follows docs/guide/deploy.md with real Nix, sshd and Caddy.
 
+mod django;
+
 use super::workstation::{REPOSITORY, Workstation, nix_programs};
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -21,10 +23,10 @@ fn node<'w>(world: &'w World, name: &str, nix: &str) -> AgentBuilder<'w> {
 }
 
 /// Starts a server that is also an ingress node, and its Caddy.
-fn start_ingress(world: &World, nix: &str) -> (Arc<Agent>, Running) {
+fn start_ingress(world: &World, node: AgentBuilder<'_>) -> (Arc<Agent>, Running) {
     let start = json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } });
     let dir = world.file("caddy/start.json", start.to_string()).parent().unwrap().to_owned();
-    let agent = node(world, "n1", nix).set(|c| {
+    let agent = node.set(|c| {
         c["client"]["ingress"] = json!({ "directory": dir, "acme_directory": "https://127.0.0.1:14000/dir" });
         c["keyring"] = json!({ "file": { "path": crate::keyring::kek(world, "a.kek") } });
     });
@@ -33,14 +35,17 @@ fn start_ingress(world: &World, nix: &str) -> (Arc<Agent>, Running) {
     (agent.start(), Running::start(caddy))
 }
 
-/// Waits until the app's page, fetched from outside over verified HTTPS, contains `expected`.
-fn wait_page(world: &World, expected: &str) {
+/// A host's page, fetched from outside over verified HTTPS.
+fn page(world: &World, name: &str) -> String {
     let storage = eventually("Caddy has a storage directory", || fs::read_dir(world.dir().join("caddy/storage")).ok()?.next()?.ok());
     let ca = storage.path().join("pki/authorities/local/root.crt");
-    let (resolve, url) = (format!("{NAME}:443:{HOST}"), format!("https://{NAME}/"));
+    let (resolve, url) = (format!("{name}:443:{HOST}"), format!("https://{name}/"));
     let arguments = ["--silent", "--max-time", "10", "--cacert", ca.to_str().unwrap(), "--resolve", &resolve, &url];
-    let get = || world.outside(|| run(world.program("curl", &arguments))).stdout;
-    eventually(&format!("{url} shows {expected:?}"), || get().contains(expected).then_some(()));
+    world.outside(|| run(world.program("curl", &arguments))).stdout
+}
+
+fn wait_page(world: &World, expected: &str) {
+    eventually(&format!("the page shows {expected:?}"), || page(world, NAME).contains(expected).then_some(()));
 }
 
 fn running(agent: &Agent, job: &str) -> Vec<Value> {
@@ -57,9 +62,8 @@ fn assert_contains(output: &str, expected: &str) {
 fn guide_takes_an_app_from_source_to_https() {
     let nix = nix_programs();
     let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/deploy.md")).unwrap();
-    assert_contains(&guide, &fs::read_to_string(format!("{REPOSITORY}/examples/app/job.nix")).unwrap());
     world(|world| {
-        let (server, _caddy) = start_ingress(world, &nix);
+        let (server, _caddy) = start_ingress(world, node(world, "n1", &nix));
         let laptop = Workstation::new(world, &nix);
         let mut commands = guide.lines().filter(|line| line.starts_with("    floe ") || line.starts_with("    git "));
         let mut step = |line: &str| {
@@ -97,8 +101,7 @@ fn guide_takes_an_app_from_source_to_https() {
         wait_page(world, "Goodbye from floe");
 
         server.api().put("/v1/system/gc", &json!({}));
-        step("floe job history app");
-        step("floe job revert app 0");
+        step("floe rollback -yes");
         wait_page(world, "Hello from floe");
         assert_eq!(commands.next(), None, "the guide has a command that this test does not run");
 

@@ -1,0 +1,103 @@
+//! Follows docs/guide/app.md with real Django, PostgreSQL, restic, sshd and Caddy. A script stands in for Docker.
+
+use super::{NAME, REPOSITORY, Workstation, assert_contains, page, running, start_ingress, wait_page};
+use crate::{
+    api::id,
+    stack::slow::prepare_example,
+    volume_backups::fixtures::Repository,
+    world::{HOST, World, eventually, world},
+};
+use serde_json::json;
+use std::{fs, process::Command, thread, time::Duration};
+
+const IMAGES: &str = "/var/cache/floe-stack";
+
+/// Requests the page while `change` runs. Every request must succeed.
+fn under_traffic(world: &World, change: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let changing = scope.spawn(change);
+        while !changing.is_finished() {
+            assert_contains(&page(world, NAME), ": 1\n");
+            thread::sleep(Duration::from_millis(50));
+        }
+    });
+}
+
+#[test]
+fn guide_takes_django_through_a_week() {
+    let (example, tools) = (format!("{REPOSITORY}/examples/django"), format!("{REPOSITORY}/crates/cli/tests/e2e/deploy"));
+    let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/app.md")).unwrap();
+    assert_contains(&guide, &fs::read_to_string(format!("{example}/jobs.nix")).unwrap());
+    prepare_example();
+    assert!(Command::new(format!("{tools}/docker")).args(["prepare", &example]).status().unwrap().success());
+    world(|world| {
+        let node = world.agent("n1").backs_up_to(&Repository::new(world)).set(|c| {
+            c["client"]["advertise_ip"] = json!(HOST);
+            c["client"]["images"]["sources"] = json!([IMAGES]);
+        });
+        let (server, _caddy) = start_ingress(world, node);
+        let laptop = Workstation::new(world, &tools);
+        laptop.sh(&format!("rm -r ./*; cp -r {example}/. .")).ok();
+        laptop.edit("jobs.nix", "shop.example.com", NAME);
+        laptop.edit("jobs.nix", "postgres:17", &format!("docker-archive:{IMAGES}/django-db.tar"));
+        laptop.edit("jobs.nix", "service = {", "update.min_healthy_time = \"1s\"; service = {");
+        let commit =
+            laptop.sh("git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test; git rev-parse HEAD");
+
+        let prose: Vec<_> = guide.split("```").step_by(2).collect();
+        let mut blocks = prose.iter().flat_map(|text| text.split("\n\n")).filter(|block| block.starts_with("    "));
+        let mut next = |command: &str| blocks.next().inspect(|block| assert_contains(block, command)).unwrap();
+        let mut migrations = guide.split("```").filter_map(|block| block.strip_prefix("python\n"));
+        let mut add = |name: &str| fs::write(laptop.file(&format!("shop/migrations/{name}.py")), migrations.next().unwrap()).unwrap();
+        let instances = |job: &str| running(&server, job).iter().map(id).collect::<Vec<_>>();
+        let image = |job: &str| server.api().get(&format!("/v1/job/{job}"))["TaskGroups"][0]["Tasks"][0]["Config"]["image"].clone();
+
+        laptop.sh(next("var set")).ok();
+        let first = laptop.sh(next("floe deploy")).ok();
+        assert!(first.contains("Deploying to context prod") && first.ends_with(&format!("https://{NAME}\n")), "{first}");
+        assert_contains(&laptop.sh(next("-monitor")).ok(), &commit.ok()[..7]);
+        wait_page(world, "Products: 0");
+
+        add("0002_tea");
+        laptop.edit("shop/urls.py", "Products", "In stock");
+        assert_contains(&laptop.sh(next("-backup")).ok(), "Applying shop.0002_tea");
+        wait_page(world, "In stock: 1");
+        let (good, database) = (image("shop"), instances("db"));
+
+        under_traffic(world, || {
+            add("0003_price");
+            let failed = laptop.sh(next("floe deploy"));
+            assert_contains(&failed.stdout, "relation \"prodcut\" does not exist");
+            assert_eq!((failed.code, &image("shop"), &image("cleanup")), (Some(2), &good, &good));
+            laptop.edit("shop/migrations/0003_price.py", "prodcut", "product");
+            laptop.edit("shop/urls.py", "In stock", "Available");
+            laptop.sh(next("floe deploy")).ok();
+            wait_page(world, "Available");
+
+            laptop.sh(next("floe rollback")).ok();
+            wait_page(world, "In stock");
+            assert_eq!(image("cleanup"), good);
+
+            let before = instances("shop");
+            laptop.sh(next("SECRET_KEY")).ok();
+            eventually("the instances are replaced", || instances("shop").iter().all(|id| !before.contains(id)).then_some(()));
+            assert_contains(&laptop.sh(next("floe console")).ok(), "[X] 0002_tea");
+            assert_contains(&laptop.sh(next("floe exec")).ok(), "price");
+        });
+        assert_eq!(instances("db"), database);
+
+        // The backup has the first migration, and production has all three.
+        let staged = laptop.sh(next("-from default")).ok();
+        assert!(staged.contains("Applying shop.0002_tea") && !staged.contains("Applying shop.0001"), "{staged}");
+        eventually("staging serves", || page(world, &format!("staging.{NAME}")).contains("Available: 1").then_some(()));
+        laptop.sh(next("stage remove")).ok();
+        assert_contains(&page(world, NAME), "In stock: 1");
+
+        let token = laptop.sh(next("token create")).ok();
+        let secret = token.lines().find(|line| line.starts_with("Secret ID")).unwrap().split(' ').next_back().unwrap();
+        laptop.sh(&format!("export FLOE_TOKEN={secret} GITHUB_ACTOR=runner\n{}", next("floe deploy"))).ok();
+        let release = server.api().get("/v1/release/shop");
+        assert_eq!((&release["Person"], &release["Token"]), (&json!("runner"), &json!("ci")));
+        assert_eq!(blocks.next(), None, "the guide has commands that this test does not run");
+    });
+}
