@@ -3,7 +3,10 @@
 use crate::{
     Job, Task, Value,
     bind_mount::BindMount,
-    container::{blocks, config_strings},
+    container::{
+        blocks, config_strings,
+        network_volume::{NetworkVolume, is_writable, network_mounts},
+    },
     data_volume::DataVolume,
     ids::{DEFAULT_NAMESPACE, alloc_name},
     service::{Service, ingress::claimed_hostnames},
@@ -71,7 +74,7 @@ pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
 fn obstacle(stage: &str, job: &Job) -> Option<String> {
     let mut paths = job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(written_host_paths);
     if let Some(path) = paths.find(|path| !has_part(path, stage)) {
-        return Some(format!("it writes the host path {path}; use a volume, or put the variable `stage` into the path"));
+        return Some(format!("it writes the host path or share {path}; use a volume, or put the variable `stage` into the path"));
     }
     let mut volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
     match () {
@@ -88,10 +91,12 @@ fn written_host_paths(task: &Task) -> Vec<String> {
     let long = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
     let long = long.filter(|mount| mount.get("readonly") != Some(&Value::Bool(true))).filter_map(|mount| mount.get("source")?.as_str());
     let is_on_host = |source: &String| source.starts_with(['/', '$']) && !source.starts_with("${NOMAD_");
+    let shares = network_mounts(task).filter(|mount| is_writable(mount)).filter_map(|mount| Some(NetworkVolume::of(mount).ok()?.device));
     short
         .map(|mount| mount.source)
         .chain(long.map(str::to_owned))
         .filter(|source| runs_images(&task.driver) && is_on_host(source))
+        .chain(shares)
         .collect()
 }
 
@@ -158,6 +163,16 @@ mod tests {
             ["/srv/db:/d", "/srv/aqa:/d", "/srv/db:/d:ro", "/srv/qa/db:/d", "local/x:/d"].map(accepts),
             [false, false, true, true, true]
         );
+    }
+
+    #[test]
+    fn a_written_share_is_refused() {
+        let accepts = |device| {
+            let options = json!({ "driver_config": { "options": { "type": "nfs", "device": device, "o": "addr=10.0.0.1" } } });
+            let mount = json!({ "type": "volume", "source": "films", "target": "/f", "volume_options": options });
+            apply("qa", &mut [&mut job(json!({ "Tasks": [{ "Driver": "docker", "Config": { "mount": [mount] } }] }))]).is_ok()
+        };
+        assert_eq!([":/films", ":/qa/films"].map(accepts), [false, true]);
     }
 
     #[test]

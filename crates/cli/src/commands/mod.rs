@@ -77,7 +77,7 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
-    anyhow::ensure!(global.stage.is_none() || !ignores_stage(&cli.command), "this command does not take -stage");
+    stage::check_flag(global, &cli.command)?;
     match cli.command {
         #[cfg(feature = "agent")]
         Command::Agent(args) => crate::agent::command(&args),
@@ -176,17 +176,6 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
-}
-
-fn ignores_stage(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Up(_)
-            | Command::Import(_)
-            | Command::Context(_)
-            | Command::Cluster { .. }
-            | Command::Job { command: JobCommand::Reconcile(_) }
-    )
 }
 
 /// `floe job`.

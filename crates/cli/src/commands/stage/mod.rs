@@ -4,7 +4,7 @@ mod volumes;
 
 use super::{client, monitor::wait_until_stopped, release, rollout::confirm, source::Source};
 use crate::{
-    args::{Global, deploy::DeployArgs, stage::StageCommand},
+    args::{Command, Global, JobCommand, deploy::DeployArgs, stage::StageCommand},
     output::{self, Progress, View},
 };
 use anyhow::{Context, ensure};
@@ -22,6 +22,30 @@ pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::
         }
         StageCommand::Remove { name, .. } if !exists(&client, name).await? => Ok(View::line(format!("There is no stage {name:?}"))),
         StageCommand::Remove { name, yes } => remove(global, &client.in_namespace(name), name, *yes).await,
+    }
+}
+
+/// Refuses `-stage` where it would be ignored, or would write to something other than a stage.
+pub(super) fn check_flag(global: &Global, command: &Command) -> anyhow::Result<()> {
+    let Some(name) = &global.stage else { return Ok(()) };
+    match command {
+        Command::Up(_)
+        | Command::Import(_)
+        | Command::Context(_)
+        | Command::Cluster { .. }
+        | Command::Job { command: JobCommand::Reconcile(_) } => {
+            anyhow::bail!("this command does not take -stage")
+        }
+        Command::Job { command: JobCommand::Run(args) } if args.output => Ok(()),
+        Command::Job { command: JobCommand::Run(_) } | Command::Var { .. } | Command::Image(_) | Command::Rollback(_) => {
+            let client = client(global)?;
+            let checked = super::block_on(async {
+                ensure!(exists(&client, name).await?, "there is no stage {name:?}: run floe stage create {name}");
+                Ok(())
+            });
+            checked.map(drop)
+        }
+        _ => Ok(()),
     }
 }
 

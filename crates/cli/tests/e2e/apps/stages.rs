@@ -45,7 +45,7 @@ fn preview_starts_empty_each_time_and_a_namespace_is_no_stage() {
         }
         assert!(!world.dir().join("data/runs").exists());
         app.floe("namespace apply team").ok();
-        for line in ["deploy -stage team", "stage remove -yes team"] {
+        for line in ["deploy -stage team", "stage remove -yes team", "job run -stage team jobs.nix", "var set -stage team a b=c"] {
             app.floe(line).fails(1, &["is not a stage"]);
         }
     });
