@@ -29,5 +29,7 @@ wire! {
         "Template" has_template: bool,
         /// After an edit, the evaluation that rolls the job, if any.
         "EvalID" eval_id: EvalId,
+        /// After an edit, whether the job is not rolled because its last deployment failed.
+        "Held" is_held: bool,
     }
 }

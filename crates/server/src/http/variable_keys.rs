@@ -119,6 +119,7 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     };
     let groups =
         |reader: &Reader<'_>| reader.1.iter().filter(|(_, used)| must_roll(used)).map(|(name, _)| (*name).clone()).collect::<BTreeSet<_>>();
+    let is_held = |reader: &Reader<'_>| !groups(reader).is_empty() && state.has_abandoned_change(reader.0);
     let rolled = readers.iter().map(|reader| (reader.0.key(), groups(reader))).filter(|(_, groups)| !groups.is_empty()).collect();
     let check_index = Some(state.variable(key).map_or(0, |row| row.modify_index));
     let change = Box::new(VariableChange::Put { key: key.clone(), items: encrypt(server, key, &new).await?, check_index });
@@ -130,6 +131,7 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     let view = server.view();
     let eval_of =
         |job: &Job| evals.iter().find(|id| view.eval(id).is_some_and(|eval| eval.job_key() == job.key())).cloned().unwrap_or_default();
-    let readers = readers.iter().filter_map(|reader| Some(VariableReader { eval_id: eval_of(reader.0), ..reader.shown(ctx)? })).collect();
+    let shown = |reader: &Reader<'_>| Some(VariableReader { eval_id: eval_of(reader.0), is_held: is_held(reader), ..reader.shown(ctx)? });
+    let readers = readers.iter().filter_map(shown).collect();
     Reply::written(&VariableKeys { keys: changed, readers }, index).map(Some)
 }

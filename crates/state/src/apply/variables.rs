@@ -6,7 +6,7 @@ use crate::{
     keyring::KeyState,
     variables::{MAX_ENCRYPTED_BYTES, MAX_TOTAL_ENCRYPTED_BYTES, MAX_VARIABLES, Reencrypted, VariableChange, VariableRefusal},
 };
-use floe_model::{EvalTrigger, Job, JobKey, KeyId, Sealed, Variable, VariableKey};
+use floe_model::{EvalTrigger, JobKey, KeyId, Sealed, Variable, VariableKey};
 use std::{collections::BTreeSet, sync::Arc};
 
 impl Writer<'_> {
@@ -40,10 +40,20 @@ impl Writer<'_> {
         let mut evals = Vec::new();
         for (key, groups) in readers {
             let Some(old) = self.state.job(key).filter(|job| !job.stop && !job.job_type.is_batch()).cloned() else { continue };
-            let mut job = Job { version: old.version + 1, version_tag: None, stable: false, ..(*old).clone() };
+            let mut job = (*old).clone();
+            job.secret_indexes.extend(groups.iter().map(|group| (group.clone(), self.index)));
+            if self.state.has_abandoned_change(&old) {
+                // The next version inherits the indexes.
+                self.put_job(job);
+                continue;
+            }
+            (job.version, job.version_tag, job.stable) = (old.version + 1, None, false);
             (job.job_modify_index, job.submit_time) = (self.index, self.now.0);
             job.leave_rollout();
-            job.secret_indexes.extend(groups.iter().map(|group| (group.clone(), self.index)));
+            // The same code has had its migrations.
+            if self.state.migrations_of(&old).next().is_some() && old.stable {
+                job.release.get_or_insert_default().awaited = self.state.migrations_of(&old).map(|other| other.id.clone()).collect();
+            }
             if let Some(source) = self.state.submission(key, old.version).cloned() {
                 self.state.submissions.insert((key.clone(), job.version), source);
             }

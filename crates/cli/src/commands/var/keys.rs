@@ -54,6 +54,7 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
     output::line(format!("{verb} {} in {path}", edited.keys.join(", ")));
     for reader in edited.readers.iter().filter(|reader| reader.has_template || reader.keys.iter().any(|key| edited.keys.contains(key))) {
         let effect = match (reader.eval_id.is_empty(), reader.has_template) {
+            _ if reader.is_held => "keeps the old value, because its last deployment failed: deploy again, or roll back",
             (false, _) => "rolling out",
             (true, true) => "its template applies the change, by its change_mode",
             (true, false) if edit.set.is_empty() => "cannot start again without the key",
@@ -70,7 +71,7 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
     }
     Ok(View::line("The new value is stored, and any task that starts gets it: set a working one.")
         .when(!has_succeeded)
-        .exit(exit_code(has_succeeded)))
+        .exit(exit_code(has_succeeded && !edited.readers.iter().any(|reader| reader.is_held))))
 }
 
 /// Warnings about the keys that replacing a variable with `new` drops.

@@ -149,8 +149,9 @@ mod slow {
         world(|world| {
             let app = Project::deployed(world);
             app.fails("deploy -var v=2 -var 'start=echo no module >&2; exit 1'", &["no module", "floe rollback web"]);
+            app.fails("var set nomad/apps/web KEY=b", &["web: keeps the old value"]);
             app.floe("rollback -yes").ok();
-            app.serving("1 a");
+            app.serving("1 b");
         });
     }
 }
