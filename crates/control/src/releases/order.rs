@@ -3,6 +3,7 @@
 use floe_model::{
     AllocClientStatus, Job, JobId,
     release::{Release, ReleaseAction, ReleaseJob, StepStatus},
+    stage::written_volumes,
 };
 use floe_state::{State, releases::ReleaseStep};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +39,8 @@ fn awaited(state: &State, release: &Release, spec: &Job) -> BTreeSet<JobId> {
     let has_run = |id: &JobId| match (release.job(id.as_str()), state.job(&release.job_key(id))) {
         (Some(own), _) if own.is_migration() => own.status.is_done(),
         (Some(own), _) if own.action == ReleaseAction::Run => false,
-        (_, stored) => stored.is_some_and(|job| job.runs_once() && (release.restores != 0 || state.has_completed(job))),
+        (_, Some(job)) => job.runs_once() && (release.restores != 0 || state.has_completed(job)),
+        (_, None) => release.restores != 0,
     };
     spec.job_dependencies().map(|dependency| JobId::new(&dependency.job)).filter(has_run).collect()
 }
@@ -69,6 +71,9 @@ impl Order<'_> {
         if job.is_migration() {
             return !unfinished().any(|other| self.needs(job, other) && !self.needs(other, job));
         }
+        if job.action == ReleaseAction::Stop && self.release.jobs.iter().any(|new| self.takes_over_data(new, job) && self.is_due(new)) {
+            return true;
+        }
         let migrations = || unfinished().filter(|other| other.is_migration());
         let is_prerequisite = migrations().any(|migration| self.needs(migration, job));
         migrations().all(|migration| match (self.needs(migration, job), self.needs(job, migration)) {
@@ -76,6 +81,13 @@ impl Order<'_> {
             (true, true) => !self.can_run_on_registered_jobs(migration),
             (_, waits) => is_prerequisite && !waits,
         })
+    }
+
+    /// Whether `new` is `old` under another name. It inherits the volumes only if `old` is stopped first.
+    fn takes_over_data(&self, new: &ReleaseJob, old: &ReleaseJob) -> bool {
+        let live = |job: &ReleaseJob| self.state.job(&self.release.job_key(&job.id)).map(|job| &**job).filter(|job| !job.stop);
+        let is_shared = |volume| written_volumes(live(old)).contains(&volume);
+        new.action == ReleaseAction::Run && live(new).is_none() && written_volumes(&new.spec).into_iter().any(is_shared)
     }
 
     fn can_run_on_registered_jobs(&self, migration: &ReleaseJob) -> bool {

@@ -105,7 +105,9 @@ impl Submitted<'_> {
             return (Failed, reason);
         }
         let has_succeeded = deployment.is_some_and(|d| d.status == DeploymentStatus::Successful && d.modify_index > self.own.submit_index);
-        let mut wanted = self.unreplaced().filter(|alloc| !alloc.is_server_terminal() || alloc.create_index > self.own.submit_index);
+        // An unchanged batch job does not run again, so its earlier failure is not this release's.
+        let should_run = |alloc: &Allocation| !alloc.is_server_terminal() && !self.job.job_type.is_batch();
+        let mut wanted = self.unreplaced().filter(|alloc| should_run(alloc) || alloc.create_index > self.own.submit_index);
         if let Some(reason) = wanted.find_map(failure).filter(|_| active.is_none() && !has_succeeded) {
             return (Failed, reason);
         }

@@ -70,7 +70,11 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
     let released = |id: &JobId| last_good.and_then(|release| release.job(id.as_str())?.spec.as_ref());
     let mut jobs: Vec<_> = request.removed.iter().map(stop).collect();
     for job in request.left_out(state).filter(|job| !request.removed.contains(&job.id)) {
-        jobs.push(entry(released(&job.id).unwrap_or(job), ReleaseAction::Keep, StepStatus::Skipped));
+        jobs.push(entry(
+            released(&job.id).filter(|_| !job.stable && !job.is_template()).unwrap_or(job),
+            ReleaseAction::Keep,
+            StepStatus::Skipped,
+        ));
     }
     for job in &request.jobs {
         let mut outside =
@@ -86,9 +90,11 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
             continue;
         }
         // After a rollback the data may have been restored too, so the run of an undone release does not count.
-        let is_in_effect = released(&job.id).map_or(last_good.is_none_or(|good| good.restores == 0), |old| does_same_work(old, job));
-        let has_run =
-            is_in_effect && state.job(&job.key()).is_some_and(|stored| does_same_work(stored, job) && state.has_completed(stored));
+        let is_undone = |stored: &Job| {
+            let mut later = state.releases_of(&request.namespace, &request.app).filter(|r| r.create_index > stored.job_modify_index);
+            later.any(|release| release.restores != 0) && !released(&job.id).is_some_and(|old| does_same_work(old, job))
+        };
+        let has_run = state.job(&job.key()).is_some_and(|old| does_same_work(old, job) && state.has_completed(old) && !is_undone(old));
         if !request.forces_migration {
             check_result_is_known(state, request, job)?;
         }

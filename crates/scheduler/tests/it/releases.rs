@@ -78,7 +78,10 @@ fn migrate(w: &mut World, status: AllocClientStatus) {
 
 /// Reports the health of the services' allocations that have none yet.
 fn report(w: &mut World, is_healthy: bool) {
-    let new = ["db", "web", "worker"].into_iter().flat_map(|id| w.live_allocs(id)).filter(|alloc| alloc.client_status != Running);
+    let new = ["db", "web", "worker"]
+        .into_iter()
+        .flat_map(|id| w.live_allocs(id))
+        .filter(|alloc| alloc.deployment_status.as_ref().is_none_or(|status| status.healthy.is_none()));
     new.collect::<Vec<_>>().iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(is_healthy || alloc.job_id != "web")));
     settle(w);
 }
@@ -226,6 +229,7 @@ fn auto_revert_of_one_job_takes_all_back() {
     start(&mut w, &request(jobs)).unwrap();
     migrate(&mut w, Complete);
     report(&mut w, false);
+    w.advance_clock(3600);
     assert_eq!((finish(&mut w), latest(&w).restores, latest(&w).person.as_str()), (Status::Successful, 1, releases::AUTOMATIC));
     assert_eq!([registered(&w).to_vec(), serving(&w)].concat(), ["1"; 4]);
 }
@@ -257,6 +261,57 @@ fn history_is_bounded_and_keeps_the_last_good_release() {
     assert_eq!((finish(&mut w), latest(&w).restores), (Status::Successful, 1));
 }
 
+#[test]
+fn migration_of_a_failed_release_is_not_repeated_until_a_rollback() {
+    let mut w = released(&["1"]);
+    deploy(&mut w, "2").unwrap();
+    migrate(&mut w, Complete);
+    w.run(releases::cancel(&latest(&w)).into());
+    assert!(w.state.has_abandoned_change(w.state.job(&key("web")).unwrap()));
+    deploy(&mut w, "2").unwrap();
+    assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 2));
+    roll_back(&mut w).unwrap();
+    finish(&mut w);
+    deploy(&mut w, "2").unwrap();
+    assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 3));
+}
+
+#[test]
+fn rollback_keeps_a_job_that_was_upgraded_by_hand_and_needs_no_migration_job() {
+    let mut w = released(&["1"]);
+    w.register(&with_new_env(&job("db", JobType::Service, 1), "17"));
+    finish(&mut w);
+    for version in ["2", "3"] {
+        start(&mut w, &request(app(version)[..1].to_vec())).unwrap();
+        finish(&mut w);
+    }
+    w.deregister("migrate", true);
+    roll_back(&mut w).unwrap();
+    assert_eq!((finish(&mut w), version_of(w.state.job(&key("db")).unwrap()).as_str()), (Status::Successful, "17"));
+    assert_eq!(serving(&w), ["2", "2"]);
+}
+
+#[test]
+fn earlier_failure_of_an_unchanged_batch_job_fails_no_release() {
+    let mut w = released(&[]);
+    let seed = with_group_fields(&job("seed", JobType::Batch, 1), json!({"ReschedulePolicy": {"Attempts": 0}}));
+    crate::rollouts::submit(&mut w, &seed);
+    w.report("seed.g[0]", Failed);
+    start(&mut w, &request([app("1"), vec![seed]].concat())).unwrap();
+    assert_eq!(finish(&mut w), Status::Successful);
+}
+
+#[test]
+fn renamed_database_is_stopped_before_its_successor_starts() {
+    let mut w = released(&["1"]);
+    let database = |id| with_group_fields(&job(id, JobType::Service, 1), json!({"Volumes": {"v": {"Type": "host", "Source": "data"}}}));
+    w.register(&database("db"));
+    let jobs = app("2");
+    let renamed = request(vec![jobs[0].clone(), after(&jobs[1], "postgres"), database("postgres")]);
+    start(&mut w, &Deploy { removed: vec!["db".into(), "report".into()], ..renamed }).unwrap();
+    assert_eq!(["db", "postgres", "report"].map(|id| w.state.job(&key(id)).unwrap().stop), [true, false, false]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
@@ -286,6 +341,8 @@ proptest! {
             prop_assert!(runs(&w) <= deploys && w.live_allocs("migrate").len() <= 1);
             prop_assert!(w.state.releases().filter(|release| release.is_running()).count() <= 1);
         }
+        finish(&mut w);
+        w.advance_clock(3600);
         prop_assert_ne!(finish(&mut w), Status::Running);
         start(&mut w, &Deploy { forces_migration: true, ..request(app("last")) }).unwrap();
         prop_assert_eq!(finish(&mut w), Status::Successful, "{}", &latest(&w).description);

@@ -73,7 +73,8 @@ impl Writer<'_> {
         let found = release.job(id.as_str()).and_then(|job| Some((job.spec.clone()?, job.is_migration())));
         let (spec, is_migration) = found.ok_or_else(|| Refusal::JobNotFound(release.job_key(id)))?;
         let request = RegisterJob { job: Box::new(spec), submission: release.submission.clone(), enforce_index: None, eval_priority: None };
-        if let Outcome::Job { eval_id, .. } = self.register_version(&request, is_migration)? {
+        let is_retry = self.state.job(&release.job_key(id)).is_some_and(|old| self.state.has_failed_deployment(old));
+        if let Outcome::Job { eval_id, .. } = self.register_version(&request, is_migration || is_retry)? {
             edit(release, id, |job| {
                 (job.status, job.description) = (StepStatus::Running, String::new());
                 (job.eval_id, job.submit_index, job.submit_time) = (eval_id, self.index, self.now);
