@@ -173,6 +173,14 @@ impl Job {
         self.release.as_ref().map(|release| release.app.as_str()).filter(|app| !app.is_empty())
     }
 
+    /// The apps whose variables the job's `secret` blocks and templates name.
+    pub fn named_apps(&self) -> impl Iterator<Item = &str> {
+        let tasks = self.task_groups.iter().flat_map(|group| &group.tasks);
+        let texts = tasks.flat_map(|task| task.secrets.iter().map(|s| &s.path).chain(task.templates.iter().map(|t| &t.embedded_tmpl)));
+        let paths = texts.flat_map(|text| text.split(APP_VARIABLE_PREFIX).skip(1));
+        paths.filter_map(|rest| rest.split(|c| !is_app_character(c)).next()).filter(|name| !name.is_empty())
+    }
+
     /// Whether a release has made the job a migration.
     pub fn is_migration(&self) -> bool {
         self.release.as_ref().is_some_and(|release| release.is_migration)

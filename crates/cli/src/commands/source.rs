@@ -48,6 +48,12 @@ impl Source {
     }
 }
 
+/// The IDs of a file's jobs; `None` if it is invalid, or needs Nix or variables.
+pub(super) fn job_ids(path: &Path) -> anyhow::Result<Option<Vec<floe_model::JobId>>> {
+    let parsed = SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::parse_jobs)?;
+    Ok(parsed.ok().map(|parsed| parsed.jobs.into_iter().map(|job| job.id).collect()))
+}
+
 /// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built.
 /// Call it outside the async runtime.
 pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<BuildOptions<'_>>) -> anyhow::Result<Vec<Source>> {

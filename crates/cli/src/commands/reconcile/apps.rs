@@ -7,30 +7,23 @@ use crate::{
 };
 use anyhow::{bail, ensure};
 use floe_api::{releases::ReleaseRequest, route::endpoint};
-use floe_model::{
-    Job, JobId,
-    declared::Step,
-    release::{APP_VARIABLE_PREFIX, ReleaseAction},
-};
+use floe_model::{Job, JobId, declared::Step, release::ReleaseAction};
 
 impl Reconciler<'_> {
-    /// The sets of jobs that share a file or a migration, if they have a migration or read an app's variable.
+    /// The sets of jobs that share a file, a migration or an app's variable, if they have one of the last two.
     pub(super) fn apps(&self) -> Vec<Vec<&Job>> {
         let mut sets: Vec<Vec<(&String, &Job)>> = Vec::new();
         for (file, job) in self.declared.jobs.values().map(|(file, source)| (file, &source.job)) {
-            let is_related =
-                |(name, other): &(&String, &Job)| *name == file || job.awaits_completion_of(other) || other.awaits_completion_of(job);
+            let shares_variable = |other: &Job| only_app(&[job]).is_some_and(|app| only_app(&[other]) == Some(app));
+            let is_related = |(name, other): &(&String, &Job)| {
+                *name == file || shares_variable(other) || job.awaits_completion_of(other) || other.awaits_completion_of(job)
+            };
             let joined = sets.extract_if(.., |set| set.iter().any(is_related)).flatten().chain([(file, job)]).collect();
             sets.push(joined);
         }
-        let reads_app_variable = |job: &Job| {
-            job.has_task(|task| {
-                let mut texts = task.secrets.iter().map(|secret| &secret.path).chain(task.templates.iter().map(|t| &t.embedded_tmpl));
-                texts.any(|text| text.contains(APP_VARIABLE_PREFIX))
-            })
+        let is_app = |set: &Vec<&Job>| {
+            set.iter().any(|job| job.named_apps().next().is_some() || set.iter().any(|other| job.awaits_completion_of(other)))
         };
-        let is_app =
-            |set: &Vec<&Job>| set.iter().any(|job| reads_app_variable(job) || set.iter().any(|other| job.awaits_completion_of(other)));
         sets.into_iter().map(|set| set.into_iter().map(|(_, job)| job).collect()).filter(is_app).collect()
     }
 
@@ -105,6 +98,7 @@ impl Reconciler<'_> {
         let mut submissions = jobs.iter().map(|job| self.declared.jobs.get(&job.id).and_then(|(_, source)| source.submission.as_ref()));
         let first = submissions.next().flatten();
         ReleaseRequest {
+            app: only_app(jobs).unwrap_or_default(),
             jobs: jobs.iter().map(|job| (*job).clone()).collect(),
             submission: first.filter(|_| submissions.all(|other| other == first)).cloned(),
             person: self.owner.name().to_owned(),
@@ -115,4 +109,10 @@ impl Reconciler<'_> {
             ..ReleaseRequest::default()
         }
     }
+}
+
+/// The app whose variable the jobs read, if there is exactly one.
+fn only_app(jobs: &[&Job]) -> Option<String> {
+    let mut names = jobs.iter().flat_map(|job| job.named_apps());
+    names.next().filter(|first| names.all(|name| name == *first)).map(str::to_owned)
 }

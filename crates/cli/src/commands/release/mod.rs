@@ -104,7 +104,7 @@ async fn all(client: &ApiClient) -> anyhow::Result<Vec<Release>> {
     }
 }
 
-/// The named app, or the only one whose jobs the project's job file defines. The file is not evaluated, because it may be broken.
+/// The named app, or the only one whose jobs the project's job file defines. The text decides if the file is broken or needs Nix.
 fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>> {
     if let Some(name) = &arg.app {
         let found =
@@ -112,12 +112,12 @@ fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>
         return Ok(Some(found.with_context(|| format!("{name:?} has no release in this namespace{}", choices(releases)))?.app.clone()));
     }
     let Ok(file) = deploy::default_file() else { return Ok(None) };
-    let text = source::read_file(&file)?;
+    let (text, ids) = (source::read_file(&file)?, source::job_ids(&file)?);
     fn declared(release: &Release) -> impl Iterator<Item = &str> {
         release.jobs.iter().filter(|job| matches!(job.action, ReleaseAction::Run | ReleaseAction::Migrate)).map(|job| job.id.as_str())
     }
     let mut defined: BTreeSet<&str> = releases.iter().flat_map(declared).collect();
-    defined.retain(|id| floe_jobspec::may_define_job(&text, id));
+    defined.retain(|id| ids.iter().flatten().any(|own| own.as_str() == *id) || floe_jobspec::may_define_job(&text, id));
     let matching = releases.iter().filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
     let mut apps: BTreeSet<_> = matching.map(|release| release.app.clone()).collect();
     Ok(apps.pop_first().filter(|_| apps.is_empty()))

@@ -41,6 +41,10 @@ fn another_app_cannot_read_the_variable() {
         world.file("app/other.nix", other);
         app.fails("deploy -job other other.nix", &["nomad/apps/web"]);
 
+        // Nor does a project join an app because both have a job with the same name.
+        world.file("app/blog.nix", include_str!("jobs.nix").replace("web", "blog"));
+        assert_contains(&app.floe("deploy -dry-run blog.nix").stderr, &["it leaves app \"web\" for \"blog\""]);
+
         // A job cannot claim an app for itself.
         let job = crate::job::batch("claim", "true").set(|job| job["Release"] = serde_json::json!({ "App": "web" }));
         app.agent.api().submit(&job);

@@ -15,6 +15,7 @@ use floe_control::releases::{self, Deploy};
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
+    service::ingress::claimed_hostnames,
     volume_operation::VolumeRef,
 };
 use floe_state::{Command, State};
@@ -82,9 +83,11 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
             warnings.push(format!("job {:?} is no longer in the file of app {:?}, and keeps running; -prune stops it", key.id, deploy.app));
         }
     }
+    // The steps of a batch pipeline keep their retries, and may take long.
+    let is_pipeline = deploy.jobs.iter().all(Job::runs_once);
     for job in &mut deploy.jobs {
         let stored = state.job(&job.key()).map(|stored| &**stored);
-        if deploy.migrations.contains(&job.id) {
+        if deploy.migrations.contains(&job.id) && !is_pipeline {
             migration::apply_defaults(job, stored);
         }
         if request.preserve_counts {
@@ -120,7 +123,17 @@ fn authorized_jobs(ctx: &Ctx, namespace: &Namespace, jobs: Vec<Job>) -> Result<V
 
 fn choose_app(state: &State, request: &ReleaseRequest, jobs: &[Job]) -> Result<String, Failure> {
     let main = release::main_job(jobs);
-    let current = || main.into_iter().chain(jobs).find_map(|job| state.job(&job.key())?.app().map(str::to_owned));
+    let app_of = |job: &Job| state.job(&job.key())?.app().map(str::to_owned);
+    // With a new main job, this is either a renamed app, or another project that also has a job such as `migrate`.
+    let is_same_app = |namespace: &Namespace, app: &str| {
+        let is_missing = |old: &Job| !old.stop && !request.keep.contains(&old.id) && jobs.iter().all(|job| job.id != old.id);
+        let is_served = |host: &str| jobs.iter().flat_map(claimed_hostnames).any(|(own, _)| own.eq_ignore_ascii_case(host));
+        jobs.iter().flat_map(Job::named_apps).any(|named| named == app)
+            || state.jobs_of_app(namespace, app).any(|old| claimed_hostnames(old).any(|(host, _)| is_served(host)))
+            || !state.jobs_of_app(namespace, app).any(|old| is_missing(old))
+    };
+    let inherited = || jobs.iter().find_map(|job| app_of(job).filter(|app| is_same_app(&job.namespace, app)));
+    let current = || main.and_then(app_of).or_else(inherited);
     let given = Some(request.app.clone()).filter(|name| !name.is_empty());
     let name = given.or_else(current).or_else(|| main.map(|job| release::app_name(&job.id))).unwrap_or_default();
     release::check_app(&name).map(|()| name).map_err(Failure::bad)
