@@ -10,7 +10,7 @@ use floe_admission::Operation;
 use floe_api::types::{JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest};
 use floe_model::{Job, JobKey};
 use floe_state::{
-    Command,
+    Command, State,
     command::RegisterJob,
     rollout::{RolloutChange, RolloutRefusal, VersionAction},
 };
@@ -40,6 +40,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     ctx.check_mounts(&job)?;
     let mut warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?;
     warnings.extend(super::volumes::second_writers(ctx, &job).await?);
+    refuse_to_start_dependents(&state, &job)?;
     // A stable version has had its migrations, so it does not wait for those of later versions.
     let awaited: Vec<_> = state.migrations_of(&job).map(|migration| migration.id.clone()).collect();
     if job.stable && !awaited.is_empty() && state.cluster_version() >= floe_model::release::RELEASES_SINCE {
@@ -101,4 +102,15 @@ pub(super) async fn diff_base(ctx: &Ctx, key: &JobKey) -> Result<Option<Arc<Job>
     let is_base =
         |job: &Arc<Job>| Some(job.version) == version || job.version_tag.as_ref().is_some_and(|own| Some(own.name.as_str()) == tag);
     ctx.current_state().await?.job_versions(key).into_iter().find(is_base).map(Some).ok_or_else(|| Failure::bad(missing))
+}
+
+/// An old migration would succeed, and so start the version that waits for the new one.
+fn refuse_to_start_dependents(state: &State, migration: &Job) -> Result<(), Failure> {
+    let dependents = state.jobs().filter(|job| job.namespace == migration.namespace && job.awaits_completion_of(migration));
+    let mut updates = dependents.filter(|job| state.job_versions(&job.key()).iter().any(|version| version.stable));
+    let waiting = updates.find(|job| job.task_groups.iter().any(|group| state.blocking_dependency(job, group).is_some()));
+    waiting.map_or(Ok(()), |job| {
+        let (id, version) = (&job.id, job.version);
+        Err(Failure::bad(format!("version {version} of job {id:?} would start without its own migration: revert or stop {id:?} first")))
+    })
 }

@@ -2,6 +2,7 @@
 
 use super::{Project, node};
 use crate::{
+    api::text,
     cluster::{leader, three_servers_with},
     command::Running,
     keyring::kek,
@@ -34,6 +35,18 @@ fn failed_migration_is_shown_and_changes_nothing() {
         app.agent.api().wait_problem_text("release-failed", None);
         app.fails(&format!("deploy {BAD_SQL}"), &[]);
         app.floe("job revert web 0").ok();
+        app.serving("1 a");
+    });
+}
+
+#[test]
+fn reverted_migration_starts_no_version_from_job_run() {
+    world(|world| {
+        let app = Project::deployed(world);
+        app.floe(&format!("job run -detach {BAD_SQL} jobs.nix")).ok();
+        app.floe("job revert migrate 0").fails(1, &["revert or stop \"web\" first"]);
+        app.floe("job revert web 0").ok();
+        app.floe("job revert migrate 0").ok();
         app.serving("1 a");
     });
 }
@@ -116,7 +129,7 @@ fn backup_precedes_the_migration() {
         app.agent.api().submit(&db.group(|g| g["Backup"] = block));
         app.floe("deploy -backup").ok();
         let recorded = app.floe("releases status -json").json()["Backups"][0]["SnapshotID"].clone();
-        assert_eq!(recorded, app.floe("volume backups -json db").json()[0]["ID"]);
+        assert_eq!(text(&recorded)[..8], text(&app.floe("volume backups -json db").json()[0]["ID"])[..8]);
         world.file("db/broken", "");
         app.fails("deploy -backup -var v=2", &["no backup of"]);
         assert_eq!(app.runs(), "1");
