@@ -51,7 +51,7 @@ pub use job_file::{JobFile, JobFileError, NeedsNix};
 pub use limits::Limits;
 pub use outline::{BlockOutline, job_outline};
 pub use parse::{parse, parse_jobs, parse_rendered};
-pub use shared::{FileRole, file_role, may_define_job, referenced_files};
+pub use shared::{FileRole, file_role, may_define_job, names_job, referenced_files};
 pub use specification::{VolumeSpec, parse_any_volume, parse_namespace, parse_node_pools, parse_policy, parse_volume};
 pub use text::decode_text;
 

@@ -42,9 +42,14 @@ pub fn file_role(input: &ParseInput<'_>) -> FileRole {
 
 /// Whether the text of a shared file looks as if it defines the job `id`. A job file with a mistake can pass for a shared file.
 pub fn may_define_job(source: &str, id: &str) -> bool {
+    names_job(source, id) || SourceMap::scan(source).paths().any(|path| format!(".{path}").ends_with(&format!(".{id}.task")))
+}
+
+/// Whether the text of a Nix file has `id` where only a job's name can stand.
+pub fn names_job(source: &str, id: &str) -> bool {
     let unquoted = source.replace('"', "");
     let continues_name = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     let is_written = unquoted.split(&format!("job.{id}")).skip(1).any(|rest| !rest.starts_with(continues_name));
-    let (job, group, task) = (format!(".job.{id}"), format!(".{id}.group"), format!(".{id}.task"));
-    is_written || SourceMap::scan(source).paths().any(|path| [&job, &group, &task].iter().any(|end| format!(".{path}").ends_with(*end)))
+    let (job, group) = (format!(".job.{id}"), format!(".{id}.group"));
+    is_written || SourceMap::scan(source).paths().any(|path| [&job, &group].iter().any(|end| format!(".{path}").ends_with(*end)))
 }

@@ -117,8 +117,11 @@ fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>
         release.jobs.iter().filter(|job| matches!(job.action, ReleaseAction::Run | ReleaseAction::Migrate)).map(|job| job.id.as_str())
     }
     let mut defined: BTreeSet<&str> = releases.iter().flat_map(declared).collect();
-    defined.retain(|id| ids.iter().flatten().any(|own| own.as_str() == *id) || floe_jobspec::may_define_job(&text, id));
-    let matching = releases.iter().filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
+    defined.retain(|id| ids.as_ref().map_or_else(|| floe_jobspec::names_job(&text, id), |ids| ids.iter().any(|own| own.as_str() == *id)));
+    // A release from `-job migrate` alone would match any project.
+    let has_main_job = |release: &&Release| release.job(&release.app).is_none() || defined.contains(release.app.as_str());
+    let matching =
+        releases.iter().filter(has_main_job).filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
     let mut apps: BTreeSet<_> = matching.map(|release| release.app.clone()).collect();
     Ok(apps.pop_first().filter(|_| apps.is_empty()))
 }

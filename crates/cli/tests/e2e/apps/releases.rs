@@ -76,6 +76,19 @@ fn rollback_needs_no_source_and_takes_all_jobs() {
 }
 
 #[test]
+fn another_project_is_not_taken_for_the_app() {
+    world(|world| {
+        let app = Project::deployed(world);
+        app.floe("deploy -job web").ok();
+        for arguments in ["", "{ pkgs }:"] {
+            let task = r#"task.t = { driver = "exec"; config.command = "/bin/true"; };"#;
+            world.file("app/jobs.nix", format!("{arguments} {{ job.forum.group.web.{task} }}"));
+            app.floe("rollback -yes").fails(1, &["name the app"]);
+        }
+    });
+}
+
+#[test]
 fn release_outlives_the_command_and_the_leader() {
     world(|world| {
         let key = kek(world, "a.kek");
