@@ -9,7 +9,7 @@ use crate::{
     },
     scope, spec, uploads,
 };
-use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, service_name};
+use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, service_name, stage};
 
 /// Warnings, or the rejection that ends the pipeline.
 type Outcome = Result<Vec<String>, Rejection>;
@@ -53,6 +53,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(keep_disk_limits)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::keys::choose_source(job, cluster)))),
     (SUBMIT, Stage::Both(check_signing)),
+    (SUBMIT, Stage::Both(check_stage)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.state.cluster_version(), cluster.now).map(|()| Vec::new())?))),
     // A plan may come before the upload.
     (&[Plan], Stage::Both(|job, cluster| Ok(uploads::pin(job, cluster.state)?))),
@@ -146,6 +147,13 @@ pub fn needs_current_state(job: &Job) -> bool {
 
 fn check_registration_allowed(cluster: &Cluster<'_>) -> Outcome {
     if cluster.state.scheduler_config().reject_job_registration && !cluster.is_management { Err(Rejection::Closed) } else { Ok(Vec::new()) }
+}
+
+fn check_stage(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    if cluster.state.namespace(&job.namespace).is_some_and(|namespace| namespace.meta.contains_key(stage::STAGE_KEY)) {
+        stage::check(job)?;
+    }
+    Ok(Vec::new())
 }
 
 fn keep_service_names(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {

@@ -71,6 +71,18 @@ pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks a job in a stage's namespace, however it was submitted.
+///
+/// # Errors
+/// If it could have the original's data or host names.
+pub fn check(job: &Job) -> Result<(), String> {
+    let stage = job.namespace.as_str();
+    let volume = written_volumes([job]).into_iter().find(|volume| !volume.is_named && !volume.name.starts_with(&volume_prefix(stage)));
+    let host = claimed_hostnames(job).find(|(host, _)| !has_part(host, stage)).map(|(host, _)| format!("it has the host name {host}"));
+    let reason = volume.map(|volume| format!("it writes {volume}")).or(host).or_else(|| obstacle(stage, job));
+    reason.map_or(Ok(()), |reason| Err(format!("namespace {stage:?} is a stage, so submit the job with -stage {stage}: {reason}")))
+}
+
 fn obstacle(stage: &str, job: &Job) -> Option<String> {
     let mut paths = job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(written_host_paths);
     if let Some(path) = paths.find(|path| !has_part(path, stage)) {
@@ -147,6 +159,8 @@ mod tests {
         let read = |source| json!({ "Type": "host", "Source": source, "ReadOnly": true });
         let mut reader = job(json!({ "Volumes": { "v": read("data"), "m": read("models") } }));
         apply("pr-1", &mut [&mut writer, &mut reader]).unwrap();
+        assert_eq!(check(&writer), Ok(()));
+        assert!(check(&job(json!({ "Services": [{ "Hostnames": ["a.com"] }] }))).is_err());
         let service = &writer.task_groups[0].services[0];
         assert_eq!(service.hostnames, ["pr-1.a.com", "*.pr-1.a.com", "pr-1.b.com", "pr-1.pr-12.b.com", "pr-1.pr-1.com"]);
         let redirects: Vec<_> = service.ingress.iter().flat_map(|i| &i.redirects).map(|r| format!("{} {}", r.host, r.to)).collect();

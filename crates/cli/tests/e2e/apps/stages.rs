@@ -41,6 +41,9 @@ fn preview_starts_empty_each_time_and_a_namespace_is_no_stage() {
             app.floe("stage create pr-1").ok();
             app.floe("var set -stage pr-1 nomad/apps/web KEY=p").ok();
             assert_contains(&app.floe("deploy -stage pr-1").ok(), &["Created the empty volume", "Release 1 of"]);
+            for line in ["deploy -namespace pr-1", "job run -namespace pr-1 jobs.nix"] {
+                app.floe(line).fails(1, &["with -stage pr-1", "host volume \"data\""]);
+            }
             app.floe("stage remove -yes pr-1").ok();
         }
         assert!(!world.dir().join("data/runs").exists());
