@@ -78,7 +78,7 @@ pub(super) async fn prepare(client: &ApiClient, stage: &str, sources: &mut [Sour
 async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: bool) -> anyhow::Result<View> {
     let all = || Rows::with_prefix("");
     let (jobs, variables, volumes) = (client.jobs(all()).await?, client.variables(all()).await?, volumes::list(client).await?);
-    output::line(format!("Removing {}", release::target(global, client)?));
+    output::line(format!("Removing stage {name:?} in {}", release::target(global, client)?));
     let contents: [(&str, Vec<&str>); 3] = [
         ("jobs", jobs.iter().filter(|job| job.parent_id.is_empty()).map(|job| job.id.as_str()).collect()),
         ("volumes, with their data", volumes.iter().map(|found| found.volume.name.as_str()).collect()),

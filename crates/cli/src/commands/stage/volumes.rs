@@ -12,7 +12,7 @@ use floe_api::{
     types::{HostVolumeRequest, VolumeLocation, VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
 };
 use floe_model::{
-    HostVolume, NodeId,
+    HostVolume, NodeId, TaskGroup,
     console::equals,
     data_volume::DataVolume,
     host_volume::{AccessMode, Capability},
@@ -43,6 +43,10 @@ fn find<'v>(all: &'v [VolumeOverview], wanted: &DataVolume) -> Option<&'v Volume
     all.iter().find(|found| found.volume.name == wanted.name && is_of_kind(wanted, &found.volume.kind) && !found.moved)
 }
 
+fn uses(group: &TaskGroup, volume: &DataVolume) -> bool {
+    group.volumes.values().any(|request| request.source == volume.name) || DataVolume::of_group(group, "").contains(volume)
+}
+
 /// Gives the stage each volume that its jobs write. One that exists keeps its data.
 pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Source], from: Option<&str>) -> anyhow::Result<()> {
     let wanted = written_volumes(sources.iter().map(|source| &source.job));
@@ -54,10 +58,14 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
         restore_missing(client, stage, &wanted, from).await?;
     }
     let existing = list(client).await?;
-    // A group needs all its volumes on one node.
-    let mut node = wanted.iter().find_map(|volume| find(&existing, volume)).map(|found| found.volume.node_id.clone()).unwrap_or_default();
+    let mut nodes: Vec<_> = wanted.iter().filter_map(|volume| Some((volume, find(&existing, volume)?.volume.node_id.clone()))).collect();
     for volume in wanted.iter().filter(|volume| !volume.is_named && find(&existing, volume).is_none()) {
-        node = create(client, &volume.name, node, sources).await.with_context(|| format!("create {volume}"))?;
+        // A group needs all its volumes on one node.
+        let is_beside = |other: &DataVolume| {
+            sources.iter().flat_map(|source| &source.job.task_groups).any(|group| uses(group, volume) && uses(group, other))
+        };
+        let node = nodes.iter().find(|(other, _)| is_beside(other)).map(|(_, node)| node.clone()).unwrap_or_default();
+        nodes.push((volume, create(client, &volume.name, node, sources).await.with_context(|| format!("create {volume}"))?));
     }
     // Until a job has claimed a restored named volume, any other node would give it an empty one.
     for group in sources.iter_mut().flat_map(|source| &mut source.job.task_groups) {

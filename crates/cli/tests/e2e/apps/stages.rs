@@ -53,3 +53,17 @@ fn preview_starts_empty_each_time_and_a_namespace_is_no_stage() {
         }
     });
 }
+
+#[test]
+fn each_volume_is_created_on_a_node_that_suits_its_job() {
+    world(|world| {
+        let app = Project::new(world, node(world).start());
+        world.agent("n2").client_of(&app.agent).start();
+        let jobs = r#"let on = node: { type = "batch"; constraint = { attribute = "\${node.unique.name}"; value = node; }; group.g = {
+          volume.v = { type = "host"; source = node; };
+          task.t = { driver = "exec"; config.command = "/bin/true"; volume_mount = { volume = "v"; destination = "/v"; }; };
+        }; }; in { job.a = on "n1"; job.b = on "n2"; }"#;
+        world.file("app/jobs.nix", jobs);
+        assert_contains(&app.floe("deploy -stage qa").ok(), &["qa_n1", "qa_n2"]);
+    });
+}
