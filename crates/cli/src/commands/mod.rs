@@ -96,7 +96,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "agent")]
         Command::Up(args) => up::command(&args),
         Command::Deploy(args) => deploy::command(global, &args),
-        Command::Releases(args) => block_on(release::command(&client(global)?, &args)),
+        Command::Releases(args) => block_on(release::command(global, &args)),
         Command::Rollback(args) => block_on(release::rollback(global, &args)),
         Command::Console(args) => block_on(alloc::console(&client(global)?, &args)),
         Command::Stage(command) => block_on(stage::command(global, &command)),

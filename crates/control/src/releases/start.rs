@@ -152,10 +152,15 @@ pub fn rollback(state: &State, target: &Release) -> Release {
     Release { restores: target.number, commit, submission, ..next_release(state, &target.namespace, &target.app, jobs) }
 }
 
-/// The release that repeats `failed`, with its backups and migrations.
+/// The release that repeats `failed`, with its backups and the migrations that have not succeeded.
 pub fn retry(state: &State, failed: &Release) -> Release {
+    let is_latest = state.latest_release(&failed.namespace, &failed.app).is_some_and(|latest| latest.number == failed.number);
+    let has_run = |job: &ReleaseJob| {
+        let stored = state.job(&failed.job_key(&job.id)).filter(|stored| Some(stored.version) == job.version);
+        job.status == StepStatus::Skipped || (job.is_migration() && is_latest && stored.is_some_and(|stored| state.has_completed(stored)))
+    };
     let again = |job: &ReleaseJob| match &job.spec {
-        Some(spec) => entry(spec, job.action, if job.status == StepStatus::Skipped { job.status } else { StepStatus::Waiting }),
+        Some(spec) => entry(spec, job.action, if has_run(job) { StepStatus::Skipped } else { StepStatus::Waiting }),
         None => stop(&job.id),
     };
     Release {

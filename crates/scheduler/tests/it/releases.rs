@@ -267,6 +267,7 @@ fn migration_of_a_failed_release_is_not_repeated_until_a_rollback() {
     deploy(&mut w, "2").unwrap();
     migrate(&mut w, Complete);
     w.run(releases::cancel(&latest(&w)).into());
+    assert_eq!(releases::retry(&w.state, &latest(&w)).job("migrate").unwrap().status, StepStatus::Skipped);
     assert!(w.state.has_abandoned_change(w.state.job(&key("web")).unwrap()));
     deploy(&mut w, "2").unwrap();
     assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 2));

@@ -35,7 +35,8 @@ pub(super) fn hint(client: &ApiClient, command: &str, release: &Release) -> Stri
     format!("floe {command}{} {}{}", output::region_flag(client.region()), namespace_flag(client, &release.namespace), release.app)
 }
 
-pub(super) async fn command(client: &ApiClient, args: &ReleasesArgs) -> anyhow::Result<View> {
+pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Result<View> {
+    let client = &client(global)?;
     let Some(command) = &args.command else {
         let mut releases = all(client).await?;
         match find_app(&releases, &args.app)? {
@@ -64,6 +65,7 @@ pub(super) async fn command(client: &ApiClient, args: &ReleasesArgs) -> anyhow::
             Ok(cancelled.then(follow::aftermath(client, &release)))
         }
         ReleasesCommand::Retry(app) => {
+            output::line(format!("Deploying to {}", target(global, client)?));
             let request = RepeatRequest { person: person(), ..RepeatRequest::default() };
             let started = client.call(endpoint::RetryRelease(require_app(client, app).await?), &[], &request).await?.value;
             started.warnings.iter().for_each(|warning| output::warning(warning));
