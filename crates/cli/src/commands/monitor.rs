@@ -22,6 +22,8 @@ use std::{
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 /// For how long after the start of its tasks a brief monitor expects checks to fail.
 const START_TIME: Nanos = Nanos::from_secs(30);
+/// How many different outputs of a failing check are printed. The first is often from before the task listened.
+const MAX_CHECK_OUTPUTS: usize = 3;
 
 /// The outcome of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ pub(super) struct Monitor<'a> {
     verbose: bool,
     progress: &'a mut Progress,
     pub(super) seen: Seen,
-    /// Whether only the failures of allocations are printed.
+    /// Whether only the failures of allocations are printed, and a crash loop ends the wait.
     pub(super) is_brief: bool,
     /// Put in front of reported lines.
     prefix: String,
@@ -218,6 +220,10 @@ impl<'a> Monitor<'a> {
                 (index, has_ended) = (0, true);
                 continue;
             }
+            if self.is_brief && deployment.as_ref().is_some_and(Deployment::is_active) && keeps_crashing(job, &current, submit_index) {
+                self.report(false, "the new instances keep crashing");
+                return Ok(Outcome::Failure);
+            }
             match self.final_outcome(&current, deployment.as_ref()) {
                 Some(Outcome::Success) if deployment.is_none() && has_next_batch => {}
                 Some(Outcome::Success) if deployment.is_none() => return Ok(self.summarize(&current, &others)),
@@ -373,8 +379,10 @@ impl<'a> Monitor<'a> {
         for (key, check) in alloc.checks.iter().filter(|_| !is_starting) {
             let passes = check.status == CheckStatus::Passing;
             // Skip checks that have no result yet: they are critical and have no output.
-            if (passes || !check.output.is_empty()) && printed.insert(format!("check {key} {}", check.status)) {
-                let reason = if passes { String::new() } else { format!(": {}", check.output) };
+            let (result, reason) =
+                (format!("check {key} {}", check.status), if passes { String::new() } else { format!(": {}", check.output) });
+            let has_room = printed.iter().filter(|line| line.starts_with(&result)).count() < MAX_CHECK_OUTPUTS;
+            if (passes || !check.output.is_empty()) && has_room && printed.insert(result + &reason) {
                 updates.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
             }
         }
@@ -388,6 +396,18 @@ impl<'a> Monitor<'a> {
     fn id(&self, full: &str) -> String {
         output::id(full, self.verbose)
     }
+}
+
+/// Whether the main tasks of one new instance have crashed three times, counting its replacements.
+fn keeps_crashing(job: &Job, allocs: &[&AllocationListStub], submit_index: u64) -> bool {
+    let mut crashes = BTreeMap::<_, u64>::new();
+    for alloc in allocs.iter().filter(|alloc| alloc.create_index >= submit_index) {
+        let main = job.group(&alloc.task_group).into_iter().flat_map(|group| &group.tasks).filter(|task| task.lifecycle.is_none());
+        let down = main.filter_map(|task| alloc.task_states.get(&task.name)).filter(|task| task.state != TaskPhase::Running);
+        let instance = (&alloc.name, job.job_type.is_system().then_some(&alloc.node_id));
+        *crashes.entry(instance).or_default() += down.map(|task| task.restarts + u64::from(task.failed)).max().unwrap_or(0);
+    }
+    crashes.values().any(|count| *count >= 3)
 }
 
 /// Whether the event at `position` lies between a volume operation's request to restart the task and that restart.

@@ -12,6 +12,8 @@ use crate::{
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, route::endpoint, types::Variable, variable_keys::VariableEdit};
 use floe_model::service::ingress::certificate_host;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use std::io::{IsTerminal, stdin};
 
 /// Reads the items of `var set`. Errors never quote one, because it may be a secret.
 pub(super) fn to_set(path: &str, items: &[String]) -> anyhow::Result<VariableEdit> {
@@ -34,11 +36,24 @@ pub(super) fn to_set(path: &str, items: &[String]) -> anyhow::Result<VariableEdi
 }
 
 fn piped_value(key: &str) -> anyhow::Result<String> {
-    let text = read_stdin(MAX_SPEC_BYTES)?;
+    let text = if stdin().is_terminal() { typed_value(key).context("read the terminal")? } else { read_stdin(MAX_SPEC_BYTES)? };
     let value = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(&text);
     // The command before the pipe has probably failed.
     ensure!(!value.is_empty(), "standard input is empty; to store an empty value, write {key}=");
     Ok(value.to_owned())
+}
+
+/// Reads one line without showing it.
+fn typed_value(key: &str) -> std::io::Result<String> {
+    let (shown, mut line) = (tcgetattr(stdin())?, String::new());
+    let mut hidden = shown.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    tcsetattr(stdin(), OptionalActions::Now, &hidden)?;
+    output::note(&format!("Type the value of {key}, and press Enter:"));
+    let read = stdin().read_line(&mut line);
+    // The rest of a pasted text must not reach the shell.
+    tcsetattr(stdin(), OptionalActions::Flush, &shown)?;
+    read.map(|_| line)
 }
 
 pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, detach: bool) -> anyhow::Result<View> {
@@ -74,7 +89,7 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
         .exit(exit_code(has_succeeded && !edited.readers.iter().any(|reader| reader.is_held))))
 }
 
-/// Warnings about the keys that replacing a variable with `new` drops.
+/// Warnings about the keys that replacing a variable with `new` drops, and the tasks that it does not reach.
 pub(super) async fn dropped_by(client: &ApiClient, new: &Variable) -> Vec<String> {
     let old = match client.in_namespace(new.namespace.as_str()).call(endpoint::VariableKeys(new.path.clone()), &[], &()).await {
         Ok(old) => old.value,
@@ -87,5 +102,11 @@ pub(super) async fn dropped_by(client: &ApiClient, new: &Variable) -> Vec<String
         if users.is_empty() { key.clone() } else { format!("{key} (used by {})", users.join(", ")) }
     });
     let dropped = dropped.collect::<Vec<_>>().join(", ");
-    Vec::from_iter((!dropped.is_empty()).then(|| format!("dropped {dropped}; floe var set changes single keys")))
+    let stale = old.readers.iter().filter(|reader| !reader.has_template && reader.keys.iter().any(|key| old.keys.contains(key)));
+    let stale = stale.map(|reader| reader.job_id.as_str()).collect::<Vec<_>>().join(", ");
+    let warnings = [
+        (!dropped.is_empty()).then(|| format!("dropped {dropped}; floe var set changes single keys")),
+        (!stale.is_empty()).then(|| format!("running tasks of {stale} keep their old values until floe job restart")),
+    ];
+    warnings.into_iter().flatten().collect()
 }

@@ -28,7 +28,8 @@ fn changed_key_rolls_only_its_readers() {
         let second = app.serving("1 b");
         app.floe("deploy").ok();
         assert_eq!((app.serving("1 b"), app.runs().as_str()), (second, "1"));
-        app.floe("var put -force nomad/apps/web NEW=x").fails(0, &["dropped KEY (used by migrate, report, web), OTHER1"]);
+        app.floe("var put -force nomad/apps/web NEW=x")
+            .fails(0, &["dropped KEY (used by migrate, report, web), OTHER1", "keep their old values"]);
     });
 }
 
@@ -49,5 +50,17 @@ fn another_app_cannot_read_the_variable() {
         let job = crate::job::batch("claim", "true").set(|job| job["Release"] = serde_json::json!({ "App": "web" }));
         app.agent.api().submit(&job);
         assert_eq!(app.agent.api().get("/v1/job/claim").get("Release"), None);
+    });
+}
+
+#[test]
+fn bad_value_fails_early_and_a_good_one_recovers() {
+    world(|world| {
+        let app = Project::new(world, super::node(world).start());
+        world.file("app/jobs.nix", include_str!("jobs.nix").replace("web.update", "web.group.g.restart.delay = \"100ms\"; web.update"));
+        app.floe("deploy -var 'start=test $KEY != bad'").ok();
+        app.fails("var set nomad/apps/web KEY=bad", &["set a working one"]);
+        app.floe("var set nomad/apps/web KEY=c").ok();
+        app.serving("1 c");
     });
 }
