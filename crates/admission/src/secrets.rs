@@ -186,7 +186,9 @@ impl TaskCheck<'_> {
     fn block_fault(&self, secret: &Secret, references: &References) -> Option<Fault> {
         let key = self.variable_of(secret)?;
         if let Some(denial) = self.denial(&key) {
-            return Some(Fault::Warning(denial));
+            // A release would find out only after its migration.
+            let is_fatal = self.variables.app.is_some() && key.path.starts_with(floe_model::release::APP_VARIABLE_PREFIX);
+            return Some(if is_fatal { Fault::Fatal(denial) } else { Fault::Warning(denial) });
         }
         let list_keys = self.variables.keys?;
         let Some(variable) = self.state.variable(&key) else {

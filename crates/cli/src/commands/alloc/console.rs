@@ -29,6 +29,9 @@ pub(crate) async fn console(client: &ApiClient, args: &ConsoleArgs) -> anyhow::R
     let terminal = wants_terminal(&args.talk)?;
     let [group, task] = [&args.group, &args.task].map(|name| name.clone().unwrap_or_default());
     let request = ConsoleRequest { job_id: resolve::job(client, &args.job).await?.into(), group, task };
+    if request.job_id != *args.job {
+        output::note(&format!("Opening a console of job {:?}", request.job_id));
+    }
     let console = match client.call(endpoint::OpenConsole, &[], &request).await {
         Err(error) if is_unsupported(&error) => bail!("not all servers have consoles yet: upgrade them, or use floe exec"),
         opened => opened?.value,

@@ -161,6 +161,9 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
         world.file("app/jobs.nix", include_str!("jobs.nix").replace("v ? \"1\"", "v ? \"2\"").replace("sql ? \"true\"", "sql ? \"false\""));
         reconcile().ok();
         app.fails("releases status -monitor", &["release 2 failed"]);
+        for line in ["deploy -dry-run", "rollback -yes"] {
+            app.floe(line).fails(0, &["is declared by \"me\""]);
+        }
         let again = reconcile();
         assert!(again.code != Some(0) && format!("{again:?}").contains("floe releases retry"), "{again:#?}");
         assert_eq!((app.runs().as_str(), app.version("web"), app.version("report")), ("12", json!("1"), json!("1")));

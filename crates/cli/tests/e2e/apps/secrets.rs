@@ -40,7 +40,8 @@ fn another_app_cannot_read_the_variable() {
         let other =
             include_str!("jobs.nix").replace("periodic.report", "periodic.other").replace("periodic.crons = [ \"0 0 29 2 *\" ];", "");
         world.file("app/other.nix", other);
-        app.fails("deploy -job other other.nix", &["nomad/apps/web"]);
+        app.floe("deploy -job other other.nix").fails(1, &["nomad/apps/web"]);
+        app.fails("job run -job other other.nix", &["nomad/apps/web"]);
 
         // Nor does a project join an app because both have a job with the same name.
         world.file("app/blog.nix", include_str!("jobs.nix").replace("web", "blog"));

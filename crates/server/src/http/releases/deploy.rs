@@ -14,6 +14,7 @@ use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest};
 use floe_control::releases::{self, Deploy};
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
+    declared::owner_of,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
     service::ingress::claimed_hostnames,
     volume_operation::VolumeRef,
@@ -95,8 +96,10 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
         }
         let moved =
             stored.and_then(Job::app).filter(|old| *old != deploy.app).map(|old| format!("it leaves app {old:?} for {:?}", deploy.app));
+        let owner = stored.and_then(|old| owner_of(&old.meta)).filter(|_| owner_of(&job.meta).is_none());
+        let undeclared = owner.map(|owner| format!("it is declared by {owner:?}, which can no longer update it after this deploy"));
         let admitted = admit_job(ctx, operation, job, &mut ahead).await.map_err(|failure| in_job(job, &failure))?;
-        warnings.extend(moved.into_iter().chain(admitted).map(|warning| format!("job {:?}: {warning}", job.id)));
+        warnings.extend(moved.into_iter().chain(undeclared).chain(admitted).map(|warning| format!("job {:?}: {warning}", job.id)));
     }
     let backups = if request.backup { backups(&state, &deploy)? } else { Vec::new() };
     Ok(Admitted { request, deploy, backups, warnings })

@@ -116,6 +116,11 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
     let decide = |state: &State| {
         let latest = state.latest_release(&namespace, &app).ok_or_else(|| Failure::not_found("release"))?;
         let (new, mut warnings) = (build(state, latest, request.number).map_err(Failure::bad)?, Vec::new());
+        if new.specs().next().is_none() {
+            return Err(Failure::bad(format!("the jobs of app {app:?} now belong to another app: see floe releases")));
+        }
+        let owner = new.specs().find_map(|job| floe_model::declared::owner_of(&job.meta)).filter(|_| new.restores != 0);
+        warnings.extend(owner.map(|owner| format!("the app is declared by {owner:?}: revert that too, or it may be released again")));
         // The caller's permissions, the namespace's rules and the secrets must still allow the jobs.
         for mut job in new.jobs.iter().filter(|job| !job.status.is_done()).filter_map(|job| job.spec.clone()) {
             ctx.check_mounts(&job)?;
