@@ -5,6 +5,7 @@ use crate::{
     api::text,
     cluster::{leader, three_servers_with},
     command::Running,
+    job::{seconds, web},
     keyring::kek,
     volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
     world::world,
@@ -124,6 +125,20 @@ fn hanging_migration_is_cancelled_and_retried() {
         app.floe("releases retry").ok();
         app.serving("2 a");
         assert_eq!(app.runs(), "122");
+    });
+}
+
+#[test]
+fn failing_check_shows_its_current_cause() {
+    world(|world| {
+        let app = Project::new(world, node(world).start());
+        let job = web("site").script("sleep 2; exec busybox httpd -f -p 8080 -h /local").with_service("site", &[]);
+        let check = json!([{ "Type": "http", "Path": "/nope", "Interval": seconds(1), "Timeout": seconds(1) }]);
+        world.file("app/site.json", json!({ "Job": job.group(|g| g["Services"][0]["Checks"] = check).json() }).to_string());
+        let deploy = Running::start(app.command("deploy site.json"));
+        assert!(!deploy.wait_for("HTTP status 404").contains("Unhealthy"));
+        app.floe("releases cancel site").ok();
+        deploy.wait();
     });
 }
 
