@@ -47,6 +47,7 @@ pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, de
         let ended = Follower::new(client, detail).run(release).await?;
         if ended.is_running() {
             output::line(format!("Once there is capacity, {goes_on}"));
+            View::line(format!("To undo what it has changed: {}", hint(client, "rollback", &ended))).when(ended.number > 1).print();
         } else if ended.status != ReleaseStatus::Successful {
             let latest = client.call(endpoint::Release(ended.app.clone()), &[], &()).await?.value;
             if latest.number == ended.number {

@@ -143,6 +143,21 @@ fn failing_check_shows_its_current_cause() {
 }
 
 #[test]
+fn renamed_database_keeps_its_data_without_a_warning() {
+    world(|world| {
+        let app = Project::new(world, node(world).start());
+        for name in ["db", "pg"] {
+            world.file(&format!("app/{name}.json"), json!({ "Job": writer(name, "data").json() }).to_string());
+        }
+        let steps = [("deploy db.json", "db"), ("deploy -app db -prune pg.json", "pg"), ("rollback -yes db", "db")];
+        for (starts, (line, name)) in (1..).zip(steps) {
+            assert!(!app.floe(line).fails(0, &[]).contains("at the same time"), "{line}");
+            wait_for_start(&app.agent, &writer(name, "data"), starts);
+        }
+    });
+}
+
+#[test]
 fn backup_precedes_the_migration() {
     world(|world| {
         let app =

@@ -7,7 +7,6 @@ use crate::http::{
     jobs::{submitted_job, unknown_field_warnings},
     page::run_blocking,
     reply::{Failure, Reply},
-    volumes,
 };
 use floe_admission::{Operation, migration};
 use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest};
@@ -98,7 +97,7 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
             stored.and_then(Job::app).filter(|old| *old != deploy.app).map(|old| format!("it leaves app {old:?} for {:?}", deploy.app));
         let owner = stored.and_then(|old| owner_of(&old.meta)).filter(|_| owner_of(&job.meta).is_none());
         let undeclared = owner.map(|owner| format!("it is declared by {owner:?}, which can no longer update it after this deploy"));
-        let admitted = admit_job(ctx, operation, job, &mut ahead).await.map_err(|failure| in_job(job, &failure))?;
+        let admitted = admit_job(ctx, operation, job, &mut ahead).map_err(|failure| in_job(job, &failure))?;
         warnings.extend(moved.into_iter().chain(undeclared).chain(admitted).map(|warning| format!("job {:?}: {warning}", job.id)));
     }
     let backups = if request.backup { backups(&state, &deploy)? } else { Vec::new() };
@@ -142,12 +141,11 @@ fn choose_app(state: &State, request: &ReleaseRequest, jobs: &[Job]) -> Result<S
     release::check_app(&name).map(|()| name).map_err(Failure::bad)
 }
 
-async fn admit_job(ctx: &Ctx, operation: Operation, job: &mut Job, ahead: &mut State) -> Result<Vec<String>, Failure> {
+fn admit_job(ctx: &Ctx, operation: Operation, job: &mut Job, ahead: &mut State) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::from_iter(ctx.override_job_region(job));
     warnings.extend(ahead.job(&job.key()).into_iter().flat_map(|stored| crate::http::multiregion::removed_block(job, stored)));
     warnings.extend(ctx.admit(operation, Some(job), &[], ahead)?);
-    warnings.extend(volumes::data_left_behind(ctx, job).await?);
-    warnings.extend(volumes::second_writers(ctx, job).await?);
+    warnings.extend(super::volume_warnings(ctx, ahead, job)?);
     job.nomad_token_id = ctx.principal.token().map(|token| token.accessor.clone()).unwrap_or_default();
     rehearse(ctx, ahead, registration(job))?;
     warnings.extend(crate::http::jobs::scaled_count_warnings(job, ahead));

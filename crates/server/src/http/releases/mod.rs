@@ -5,11 +5,10 @@ pub(super) mod deploy;
 use super::{
     Ctx,
     blocking::linearizable,
-    page::{Key, Order, Row},
+    page::{Key, Order, Row, run_blocking},
     plan::plan_admitted,
     reply::{Failure, Reply},
     volume_backups::start::authorized_set,
-    volumes,
 };
 use crate::core::{
     ServerError,
@@ -25,8 +24,10 @@ use floe_control::releases;
 use floe_model::{
     Job, Namespace,
     acl::Capability,
+    data_volume::DataVolume,
     release::{JobRelease, RELEASES_SINCE, Release, ReleaseAction, ReleaseStatus, StepStatus::Skipped},
 };
+use floe_scheduler::volumes::{data_left_behind, second_writers};
 use floe_state::{
     Change, Command, Entry, Outcome, Stamp, State, Table,
     command::{Refusal, RegisterJob},
@@ -119,6 +120,9 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
         if new.specs().next().is_none() {
             return Err(Failure::bad(format!("the jobs of app {app:?} now belong to another app: see floe releases")));
         }
+        if new.restores != 0 && new.jobs.iter().all(|job| job.status.is_done()) {
+            return Err(Failure::bad(format!("app {app:?} has only batch jobs, and a rollback runs none: deploy the earlier commit")));
+        }
         let owner = new.specs().find_map(|job| floe_model::declared::owner_of(&job.meta)).filter(|_| new.restores != 0);
         warnings.extend(owner.map(|owner| format!("the app is declared by {owner:?}: revert that too, or it may be released again")));
         // The caller's permissions, the namespace's rules and the secrets must still allow the jobs.
@@ -136,10 +140,14 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
         Ok::<_, Failure>((new, warnings))
     };
     let (new, mut warnings) = decide(&state)?;
-    for job in &new.jobs {
-        if let Some(spec) = job.spec.as_ref().filter(|_| !job.status.is_done()) {
-            warnings.extend(volumes::data_left_behind(ctx, spec).await?);
-            warnings.extend(volumes::second_writers(ctx, spec).await?);
+    let mut ahead = state.clone();
+    for job in new.jobs.iter().filter(|job| !job.status.is_done()) {
+        match (&job.spec, new.job_key(&job.id)) {
+            (Some(spec), _) => warnings.extend(volume_warnings(ctx, &ahead, spec)?),
+            (None, key) if ahead.job(&key).is_some() => {
+                rehearse(ctx, &mut ahead, Command::DeregisterJob { key, purge: false, no_shutdown_delay: false })?
+            }
+            (None, _) => {}
         }
     }
     if request.dry_run {
@@ -231,6 +239,15 @@ fn rehearse(ctx: &Ctx, state: &mut State, command: Command) -> Result<(), Failur
         Outcome::Refused(refusal) => Err(ServerError::Refused(refusal).into()),
         _ => Ok(()),
     }
+}
+
+/// Warnings about data that is left behind or gets a second writer, in the cluster as the release's earlier steps leave it.
+fn volume_warnings(ctx: &Ctx, ahead: &State, job: &Job) -> Result<Vec<String>, Failure> {
+    if job.stop || job.task_groups.iter().all(|group| DataVolume::all(job, group, "").is_empty()) {
+        return Ok(Vec::new());
+    }
+    let consensus = ctx.server()?.consensus();
+    Ok(run_blocking(|| [data_left_behind(ahead, job, consensus.now(), consensus.random()), second_writers(ahead, job)].concat()))
 }
 
 fn registration(job: &Job) -> Command {
