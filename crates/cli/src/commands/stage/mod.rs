@@ -89,6 +89,9 @@ async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: b
         .filter(|(_, names)| !names.is_empty())
         .for_each(|(kind, names)| output::line(format!("  {kind}: {}", names.join(", "))));
     ensure!(is_confirmed || confirm(&format!("Delete stage {name:?}?"))?, "cancelled");
+    // Writing the namespace needs the same permission as the last step, so a token without it removes nothing.
+    let namespace = client.call(endpoint::ReadNamespace(name.to_owned()), &[], &()).await?.value;
+    client.call(endpoint::PutNamespace, &[], &namespace).await.context("nothing was removed")?;
     for running in client.call(endpoint::Releases, &[], &()).await?.value.into_iter().filter(|release| release.is_running()) {
         client.call(endpoint::CancelRelease(running.app), &[], &()).await?;
     }

@@ -26,6 +26,7 @@ fn stage_starts_from_a_backup_and_leaves_production_alone() {
         assert_eq!(app.floe("console -stage staging migrate -- sh -c 'echo $KEY $(cat /data/runs)'").ok(), "s 1 5\n");
         let copy = volume_path(&app.agent, "staging_data");
 
+        app.floe(&format!("{own} stage remove -yes staging")).fails(1, &["nothing was removed"]);
         app.floe("stage remove staging").fails(1, &["-yes"]);
         app.floe("stage remove -yes staging").ok();
         assert_eq!((copy.exists(), app.floe("stage list").ok().trim()), (false, ""));
