@@ -62,7 +62,11 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
         Err(error) if is_unsupported(&error) => bail!("not all servers can change single keys yet: upgrade them, or use floe var put"),
         edited => edited?.value,
     };
-    let (verb, unchanged) = if edit.set.is_empty() { ("Removed", "has no such key") } else { ("Set", "already has these values") };
+    let (verb, unchanged) = if edit.set.is_empty() {
+        ("Removed", "has no such key")
+    } else {
+        ("Set", "already has these values; after floe var put, floe job restart applies them")
+    };
     if edited.keys.is_empty() {
         return Ok(View::line(format!("Nothing changed: {path} {unchanged}")));
     }
@@ -106,7 +110,7 @@ pub(super) async fn dropped_by(client: &ApiClient, new: &Variable) -> Vec<String
     let stale = stale.map(|reader| reader.job_id.as_str()).collect::<Vec<_>>().join(", ");
     let warnings = [
         (!dropped.is_empty()).then(|| format!("dropped {dropped}; floe var set changes single keys")),
-        (!stale.is_empty()).then(|| format!("running tasks of {stale} keep their old values until floe job restart")),
+        (!stale.is_empty()).then(|| format!("any running tasks of {stale} keep their old values until floe job restart")),
     ];
     warnings.into_iter().flatten().collect()
 }
