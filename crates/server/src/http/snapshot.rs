@@ -105,7 +105,12 @@ fn recovery_failure(error: RecoverError) -> Failure {
 async fn warnings_after_restore(server: &Server, before: &State) -> Vec<String> {
     let tokens = backup::restored_tokens_warning(before, &server.view(), server.now());
     let keys = Some(undecryptable_keys_warning(server).await).filter(|warning| !warning.is_empty());
-    keys.into_iter().chain(tokens).collect()
+    let migrations = before.releases().filter(|release| release.is_running()).flat_map(|release| {
+        let active = release.jobs.iter().filter(|job| job.is_migration() && job.status.is_active());
+        active
+            .map(|job| format!("the restore interrupts migration {:?} of app {:?}: check its data before you deploy", job.id, release.app))
+    });
+    keys.into_iter().chain(tokens).chain(migrations).collect()
 }
 
 /// Returns a warning about restored root keys that this server cannot decrypt; empty if there are none.

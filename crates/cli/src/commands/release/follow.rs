@@ -61,7 +61,13 @@ pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, de
         Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))
     };
     tokio::select! {
-        code = to_the_end => code.with_context(|| goes_on.clone()),
+        code = to_the_end => match code {
+            Err(error) if error.is_not_found() => {
+                output::line("The release is gone: a snapshot was restored, or its namespace was removed. A migration may have run in part.");
+                Ok(exit_code(false))
+            }
+            code => code.with_context(|| goes_on.clone()),
+        },
         _ = interrupt.recv() => {
             output::note(&format!("\nInterrupted, but {goes_on}"));
             Ok(ExitCode::from(EXIT_INTERRUPTED))

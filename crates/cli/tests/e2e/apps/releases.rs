@@ -158,6 +158,18 @@ fn renamed_database_keeps_its_data_without_a_warning() {
 }
 
 #[test]
+fn restore_names_the_migration_that_it_interrupts() {
+    world(|world| {
+        let app = Project::deployed(world);
+        app.floe("operator snapshot save before.snap").ok();
+        let deploy = app.hold(2);
+        app.floe("operator snapshot restore before.snap").fails(0, &["interrupts migration \"migrate\""]);
+        assert_eq!(deploy.wait().code(), Some(2));
+        app.serving("1 a");
+    });
+}
+
+#[test]
 fn backup_precedes_the_migration() {
     world(|world| {
         let app =
