@@ -80,6 +80,7 @@ fn guide_takes_an_app_from_source_to_https() {
         step("git add .");
         assert_contains(&step("floe deploy"), "sent 3 of 3 store paths");
         wait_page(world, "Hello from floe");
+        assert_eq!(laptop.sh("echo 'echo $NOMAD_TASK_NAME' | floe console app").ok(), "server\n");
         assert!(laptop.file("flake.lock").exists());
         let command = server.api().get("/v1/job/app")["TaskGroups"][0]["Tasks"][0]["Config"]["command"].clone();
         assert!(text(&command).starts_with("/nix/store/") && !Path::new(text(&command)).exists(), "{command}");
