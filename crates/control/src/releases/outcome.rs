@@ -135,8 +135,9 @@ impl Submitted<'_> {
             return Some((status, format!("group {group:?} cannot be placed")));
         }
         if let Some(dependency) = self.job.task_groups.iter().find_map(|group| self.state.blocking_dependency(self.job, group)) {
-            // The later groups of a batch job may take hours to get their turn.
-            let is_awaited = !self.job.job_type.is_batch() || self.own.is_migration() || self.allocs().next().is_none();
+            // The later steps of a batch pipeline may take hours to get their turn.
+            let is_later_step = self.allocs().next().is_some() || self.state.migrations_of(self.job).any(|other| !other.is_migration());
+            let is_awaited = !self.job.job_type.is_batch() || self.own.is_migration() || !is_later_step;
             return is_awaited.then(|| (Running, format!("it waits for {dependency}")));
         }
         let missing = |task: &TaskState| task.events.last().map(|e| e.display_message.clone()).filter(|text| text.contains("Missing: "));

@@ -22,7 +22,10 @@ impl Reconciler<'_> {
             sets.push(joined);
         }
         let is_app = |set: &Vec<&Job>| {
-            set.iter().any(|job| job.named_apps().next().is_some() || set.iter().any(|other| job.awaits_completion_of(other)))
+            set.iter().any(|job| {
+                job.named_apps().next().is_some()
+                    || (!set.iter().all(|job| job.runs_once()) && set.iter().any(|other| job.awaits_completion_of(other)))
+            })
         };
         sets.into_iter().map(|set| set.into_iter().map(|(_, job)| job).collect()).filter(is_app).collect()
     }
@@ -74,13 +77,16 @@ impl Reconciler<'_> {
             outcomes.push((outcome, &job.id));
         }
         let mut detail = String::new();
+        let has_changes = outcomes.iter().any(|(outcome, _)| *outcome != Outcome::Unchanged);
         if self.args.dry_run {
+            let retry = release::hint(&self.client, "releases retry", &planned.release);
+            ensure!(!(has_changes && planned.is_existing), "the last release had these jobs and did not succeed; {retry} repeats it");
             for job in jobs {
                 let Some(plan) = planned.plans.get_mut(job.id.as_str()).filter(|plan| plan::differs(plan)) else { continue };
                 plan::count_whole_rollouts(plan);
                 plan.diff.iter().for_each(|found| output::line(diff::job(found, job.job_type, false)));
             }
-        } else if outcomes.iter().any(|(outcome, _)| *outcome != Outcome::Unchanged) {
+        } else if has_changes {
             let started = self.client.call(endpoint::StartRelease, &[], &request).await?.value;
             let (made, retry) = (&started.release, release::hint(&self.client, "releases retry", &started.release));
             detail = format!("release {} of app {:?}", made.number, made.app);

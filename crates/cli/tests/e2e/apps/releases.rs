@@ -170,6 +170,22 @@ fn restore_names_the_migration_that_it_interrupts() {
 }
 
 #[test]
+fn batch_pipeline_has_no_migration() {
+    world(|world| {
+        let app = Project::new(world, node(world).start());
+        let jobs = r#"let step = { type = "batch"; group.g.task.t = { driver = "exec"; config = { command = "sleep"; args = [ "10000" ]; }; }; };
+          in { job.extract = step; job.load = step // { depends_on.job = "extract"; }; }"#;
+        world.file("app/jobs.nix", jobs);
+        for _ in 0..2 {
+            app.floe("deploy").ok();
+        }
+        let api = app.agent.api();
+        assert_eq!(api.get("/v1/job/extract")["Release"]["Migration"], false);
+        assert_eq!((&api.get("/v1/job/load")["Version"], api.get("/v1/job/load/allocations")), (&json!(0), json!([])));
+    });
+}
+
+#[test]
 fn backup_precedes_the_migration() {
     world(|world| {
         let app =
@@ -206,6 +222,7 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
         for line in ["deploy -dry-run", "rollback -yes"] {
             app.floe(line).fails(0, &["is declared by \"me\""]);
         }
+        app.floe("job reconcile -owner me -dry-run .").fails(255, &[]);
         let again = reconcile();
         assert!(again.code != Some(0) && format!("{again:?}").contains("floe releases retry"), "{again:#?}");
         assert_eq!((app.runs().as_str(), app.version("web"), app.version("report")), ("12", json!("1"), json!("1")));

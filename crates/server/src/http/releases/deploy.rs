@@ -9,7 +9,7 @@ use crate::http::{
     reply::{Failure, Reply},
 };
 use floe_admission::{Operation, migration};
-use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest};
+use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse};
 use floe_control::releases::{self, Deploy};
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
@@ -26,8 +26,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     commit(ctx, admitted.warnings.clone(), |state| {
         let new = admitted.release(state)?;
         check_backups(ctx, state, &new)?;
-        let has_failed = |last: &&Release| last.status != ReleaseStatus::Successful && last.has_same_jobs(&new);
-        match last_deploy(state, &new).filter(|_| admitted.request.no_retry).filter(has_failed) {
+        match admitted.not_retried(state, &new) {
             Some(last) => Ok((shown(last), None)),
             None => begin(ctx, state, new, &admitted.request.person),
         }
@@ -38,7 +37,8 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
     let (admitted, state) = (admit(ctx, Operation::Plan).await?, ctx.server()?.view());
     let release = admitted.release(&state)?;
-    preview(ctx, state, &release, admitted.warnings).await
+    let is_existing = admitted.not_retried(&state, &release).is_some_and(|last| !last.is_running());
+    Reply::plain(&ReleaseResponse { is_existing, ..preview(ctx, state, &release, admitted.warnings).await? })
 }
 
 struct Admitted {
@@ -50,6 +50,11 @@ struct Admitted {
 }
 
 impl Admitted {
+    /// The release that `NoRetry` returns instead of `new`.
+    fn not_retried<'s>(&self, state: &'s State, new: &Release) -> Option<&'s Release> {
+        last_deploy(state, new).filter(|last| self.request.no_retry && last.status != ReleaseStatus::Successful && last.has_same_jobs(new))
+    }
+
     fn release(&self, state: &State) -> Result<Release, Failure> {
         let (commit, submission) = (label(&self.request.commit), self.request.submission.clone());
         Ok(Release { commit, submission, backups: self.backups.clone(), ..releases::deploy(state, &self.deploy).map_err(Failure::bad)? })
@@ -64,11 +69,13 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
     let state = linearizable(ctx.server()?).await?;
     let app = choose_app(&state, &request, &jobs)?;
     let ctx = &Ctx { app: Some(app.clone()), ..ctx.clone() };
+    // The steps of a batch pipeline are ordinary batch jobs, which are retried and replaced.
+    let is_pipeline = jobs.iter().all(Job::runs_once);
     let is_migration = |job: &&Job| {
         // With `-job`, the jobs that wait for it may be left out.
         let was_one =
             job.job_type == JobType::Batch && job.runs_once() && !job.stop && state.job(&job.key()).is_some_and(|old| old.is_migration());
-        jobs.iter().any(|other| other.awaits_completion_of(job)) || (was_one && !request.keep.is_empty())
+        (!is_pipeline && jobs.iter().any(|other| other.awaits_completion_of(job))) || (was_one && !request.keep.is_empty())
     };
     let migrations = jobs.iter().filter(is_migration).map(|job| job.id.clone()).collect();
     let mut deploy = Deploy { namespace, app, jobs, migrations, removed: Vec::new(), forces_migration: request.migrate };
@@ -83,11 +90,9 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
             warnings.push(format!("job {:?} is no longer in the file of app {:?}, and keeps running; -prune stops it", key.id, deploy.app));
         }
     }
-    // The steps of a batch pipeline keep their retries, and may take long.
-    let is_pipeline = deploy.jobs.iter().all(Job::runs_once);
     for job in &mut deploy.jobs {
         let stored = state.job(&job.key()).map(|stored| &**stored);
-        if deploy.migrations.contains(&job.id) && !is_pipeline {
+        if deploy.migrations.contains(&job.id) {
             migration::apply_defaults(job, stored);
         }
         if request.preserve_counts {

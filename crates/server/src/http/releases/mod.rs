@@ -151,7 +151,7 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
         }
     }
     if request.dry_run {
-        return preview(ctx, state, &new, warnings).await;
+        return Reply::plain(&preview(ctx, state, &new, warnings).await?);
     }
     commit(ctx, warnings, |state| begin(ctx, state, decide(state)?.0, &request.person)).await
 }
@@ -254,8 +254,8 @@ fn registration(job: &Job) -> Command {
     Command::RegisterJob(RegisterJob { job: Box::new(job.clone()), submission: None, enforce_index: None, eval_priority: None })
 }
 
-/// Responds with the plans of a release that is not started.
-async fn preview(ctx: &Ctx, mut state: State, release: &Release, warnings: Vec<String>) -> Result<Reply, Failure> {
+/// The plans of a release that is not started.
+async fn preview(ctx: &Ctx, mut state: State, release: &Release, warnings: Vec<String>) -> Result<ReleaseResponse, Failure> {
     let mut response = ReleaseResponse { release: shown(release), warnings, ..ReleaseResponse::default() };
     // A plan shows the values of jobs.
     let may_plan =
@@ -270,5 +270,5 @@ async fn preview(ctx: &Ctx, mut state: State, release: &Release, warnings: Vec<S
             rehearse(ctx, &mut state, registration(spec))?;
         }
     }
-    Reply::plain(&response)
+    Ok(response)
 }
