@@ -80,6 +80,9 @@ pub struct ExitStatus {
     /// Whether a failure to start is retryable.
     #[serde(default)]
     pub may_pass: bool,
+    /// The cgroup's last counters. Older shims record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Box<crate::TaskStats>>,
 }
 
 impl ExitStatus {
@@ -160,6 +163,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn an_exit_record_without_usage_opens() {
+        let old = r#"{"exit_code":3,"signal":0,"oom_killed":false,"finished_at_ns":0,"error":null}"#;
+        assert_eq!(serde_json::from_str::<ExitStatus>(old).unwrap(), ExitStatus { exit_code: 3, ..ExitStatus::default() });
+    }
 
     #[test]
     fn records_round_trip_and_are_private() {

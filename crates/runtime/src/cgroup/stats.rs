@@ -16,6 +16,9 @@ pub struct TaskStats {
     pub memory_rss_bytes: u64,
     /// Page cache.
     pub memory_cache_bytes: u64,
+    /// The part of the page cache that cannot be dropped: shared memory and tmpfs.
+    #[serde(default)]
+    pub memory_shared_bytes: u64,
     /// The highest value of `memory_bytes` so far.
     pub memory_peak_bytes: u64,
     /// Swap usage.
@@ -59,18 +62,20 @@ impl Cgroup {
 
     fn v1_stats(&self) -> TaskStats {
         let read = |controller: &str, file: &str| self.dir(controller).map_or(0, |dir| read_number(&dir.join(file)));
-        let read_keyed = |controller: &str, file: &str, key: &str| self.dir(controller).map_or(0, |dir| read_key(&dir.join(file), key));
+        let [memory, times, quota] = [("memory", "memory.stat"), ("cpuacct", "cpuacct.stat"), ("cpu", "cpu.stat")]
+            .map(|(controller, file)| self.dir(controller).and_then(|dir| fs::read_to_string(dir.join(file)).ok()).unwrap_or_default());
         TaskStats {
             memory_bytes: read("memory", "memory.usage_in_bytes"),
-            memory_rss_bytes: read_keyed("memory", "memory.stat", "total_rss"),
-            memory_cache_bytes: read_keyed("memory", "memory.stat", "total_cache"),
+            memory_rss_bytes: find_key(&memory, "total_rss"),
+            memory_cache_bytes: find_key(&memory, "total_cache"),
+            memory_shared_bytes: find_key(&memory, "total_shmem"),
             memory_peak_bytes: read("memory", "memory.max_usage_in_bytes"),
-            swap_bytes: read_keyed("memory", "memory.stat", "total_swap"),
+            swap_bytes: find_key(&memory, "total_swap"),
             cpu_ns: read("cpuacct", "cpuacct.usage"),
-            cpu_user_ns: read_keyed("cpuacct", "cpuacct.stat", "user").saturating_mul(NS_PER_TICK),
-            cpu_system_ns: read_keyed("cpuacct", "cpuacct.stat", "system").saturating_mul(NS_PER_TICK),
-            throttled_periods: read_keyed("cpu", "cpu.stat", "nr_throttled"),
-            throttled_ns: read_keyed("cpu", "cpu.stat", "throttled_time"),
+            cpu_user_ns: find_key(&times, "user").saturating_mul(NS_PER_TICK),
+            cpu_system_ns: find_key(&times, "system").saturating_mul(NS_PER_TICK),
+            throttled_periods: find_key(&quota, "nr_throttled"),
+            throttled_ns: find_key(&quota, "throttled_time"),
             pids: read("pids", "pids.current"),
             oom_kills: self.oom_kills(),
         }
@@ -78,17 +83,19 @@ impl Cgroup {
 }
 
 fn v2_stats(dir: &Path) -> TaskStats {
-    let microseconds = |key: &str| read_key(&dir.join("cpu.stat"), key).saturating_mul(1_000);
+    let [memory, cpu] = ["memory.stat", "cpu.stat"].map(|file| fs::read_to_string(dir.join(file)).unwrap_or_default());
+    let microseconds = |key: &str| find_key(&cpu, key).saturating_mul(1_000);
     TaskStats {
         memory_bytes: read_number(&dir.join("memory.current")),
-        memory_rss_bytes: read_key(&dir.join("memory.stat"), "anon"),
-        memory_cache_bytes: read_key(&dir.join("memory.stat"), "file"),
+        memory_rss_bytes: find_key(&memory, "anon"),
+        memory_cache_bytes: find_key(&memory, "file"),
+        memory_shared_bytes: find_key(&memory, "shmem"),
         memory_peak_bytes: read_number(&dir.join("memory.peak")),
         swap_bytes: read_number(&dir.join("memory.swap.current")),
         cpu_ns: microseconds("usage_usec"),
         cpu_user_ns: microseconds("user_usec"),
         cpu_system_ns: microseconds("system_usec"),
-        throttled_periods: read_key(&dir.join("cpu.stat"), "nr_throttled"),
+        throttled_periods: find_key(&cpu, "nr_throttled"),
         throttled_ns: microseconds("throttled_usec"),
         pids: read_number(&dir.join("pids.current")),
         oom_kills: read_key(&dir.join("memory.events"), "oom_kill"),
@@ -101,7 +108,10 @@ fn read_number(path: &Path) -> u64 {
 
 /// Looks up `key` in a file of `key value` lines.
 fn read_key(path: &Path, key: &str) -> u64 {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    find_key(&fs::read_to_string(path).unwrap_or_default(), key)
+}
+
+fn find_key(text: &str, key: &str) -> u64 {
     text.lines()
         .filter_map(|line| line.split_once(' '))
         .find(|(name, _)| *name == key)

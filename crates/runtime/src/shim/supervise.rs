@@ -70,7 +70,8 @@ pub(super) fn supervise(
     }
     cgroup.kill_all(TrackedProcesses::default(), reap_orphans)?;
     output.drain();
-    Ok(ExitStatus { oom_killed: status.oom_killed || cgroup.oom_kills() > 0, finished_at_ns, ..status })
+    let usage = cgroup.stats();
+    Ok(ExitStatus { oom_killed: status.oom_killed || usage.oom_kills > 0, finished_at_ns, usage: Some(Box::new(usage)), ..status })
 }
 
 fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Result<(), SystemError> {
