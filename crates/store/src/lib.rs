@@ -6,6 +6,7 @@
 //! | [`log`] | [`LogStore`]: the Raft log, the vote, and the committed and purged positions | `server/raft.redb` |
 //! | [`snapshot`] | [`SnapshotStore`]: the two newest state snapshots | `server/snapshots/<index>-<term>.snap` |
 //! | [`local`] | [`LocalState`]: client state that persists across restarts | `client/state.redb` |
+//! | [`rings`] | [`rings::Rings`]: a node's usage history | `client/history.redb` |
 //! | [`fault_injection`] | injected bugs for testing the simulation | |
 //! | [`fake_disk`] | an in-memory disk and directory with fault injection | |
 //!
@@ -28,6 +29,7 @@ pub mod local;
 pub mod log;
 mod panics;
 mod redb_file;
+pub mod rings;
 pub mod snapshot;
 
 pub use data_dir::{DataDir, DataDirError};
