@@ -2,10 +2,13 @@
 
 use floe_model::{
     Job, NodeStatus,
+    group::UpdateStrategy,
+    history::KEEPS_HISTORY,
     service::{
         ingress::INGRESS_PORT,
         routes::{INGRESS_ROUTES_SINCE, SERVES_ROUTES, apply_canary_default, services},
     },
+    traffic::TRAFFIC_SINCE,
 };
 use floe_state::State;
 
@@ -13,6 +16,7 @@ use floe_state::State;
 ///
 /// An older server would drop an `ingress` block, so until all servers are upgraded, the block is rejected and the default is not applied.
 pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
+    let warnings = check_traffic_features(job, state)?;
     // Version 0 is a new cluster before its first command.
     if (1..INGRESS_ROUTES_SINCE).contains(&state.cluster_version()) {
         let Some(service) = services(job).find(|service| service.uses_ingress_routes()) else { return Ok(Vec::new()) };
@@ -24,7 +28,26 @@ pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, state: &State
         let node = ingress_nodes.find(|node| !node.attributes.contains_key(SERVES_ROUTES))?;
         Some(format!("ingress node {:?} runs an older version, and may not serve service {:?}; upgrade it", node.name, service.name))
     });
-    Ok(outdated.into_iter().chain(apply_canary_default(job, stored)).collect())
+    Ok(outdated.into_iter().chain(apply_canary_default(job, stored)).chain(warnings).collect())
+}
+
+fn check_traffic_features(job: &Job, state: &State) -> Result<Vec<String>, String> {
+    const FIELDS: &str = "max_error_rate, compress and maintenance";
+    if !job.uses_traffic_features() {
+        return Ok(Vec::new());
+    }
+    if (1..TRAFFIC_SINCE).contains(&state.cluster_version()) {
+        return Err(format!("{FIELDS} need cluster version {TRAFFIC_SINCE}; upgrade all servers first"));
+    }
+    let nodes = state.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(INGRESS_PORT));
+    let outdated = nodes.filter(|node| !node.attributes.contains_key(KEEPS_HISTORY));
+    let outdated = outdated.map(|node| format!("ingress node {:?} runs an older version, which ignores {FIELDS}; upgrade it", node.name));
+    let limit = |update: &Option<UpdateStrategy>| update.as_ref()?.max_error_rate;
+    // A job's own limit is meant for those of its groups that have host names.
+    let inherited = limit(&job.update).filter(|_| job.task_groups.iter().any(|group| group.max_error_rate().is_some()));
+    let unused = job.task_groups.iter().filter(|group| ![group.max_error_rate(), inherited].contains(&limit(&group.update)));
+    let unused = unused.map(|group| format!("group {:?}: max_error_rate has no effect: no service of the group has hostnames", group.name));
+    Ok(outdated.chain(unused).collect())
 }
 
 #[cfg(test)]

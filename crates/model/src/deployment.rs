@@ -6,6 +6,11 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
+/// The status description of a healthy deployment that waits for the verdict of `max_error_rate`.
+pub const AWAITS_REQUESTS: &str = "Deployment is running pending a check of its requests";
+/// The start of the description after a bad verdict.
+pub const FAILED_BY_REQUESTS: &str = "Failed due to request errors";
+
 string_enum! {
     /// The status of a deployment.
     pub enum DeploymentStatus {

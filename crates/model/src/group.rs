@@ -118,6 +118,9 @@ wire! {
         "AutoPromote" auto_promote: Option<bool>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Order" order: Option<crate::rollout::UpdateOrder>,
+        /// By how many percentage points the new version's failed requests may exceed the old version's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "MaxErrorRate" max_error_rate: Option<i64>,
     }
 
     /// How allocations move off a draining node.

@@ -61,6 +61,7 @@ pub mod eval;
 #[doc(hidden)]
 pub mod fields;
 pub mod group;
+pub mod history;
 pub mod host_network;
 pub mod host_volume;
 pub mod identity;
@@ -91,6 +92,7 @@ pub mod task_path;
 pub mod tenancy;
 mod text;
 pub mod time;
+pub mod traffic;
 pub mod upload;
 pub mod validate;
 pub mod variable;

@@ -108,6 +108,7 @@ fn update(u: &UpdateStrategy) {
         auto_revert: _,
         auto_promote: _,
         order: _,
+        max_error_rate: _,
     } = u;
 }
 

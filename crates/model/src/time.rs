@@ -27,6 +27,15 @@ const UNITS: &[(&str, i64)] = &[
 ];
 
 impl Nanos {
+    /// Parses a duration, or whole days such as `2d`.
+    ///
+    /// # Errors
+    /// As [`Nanos::parse`].
+    pub fn parse_days(text: &str) -> Result<Nanos, ParseDurationError> {
+        let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+        days.map_or_else(|| Nanos::parse(text), |days| Ok(Nanos::from_hours(i64::from(days) * 24)))
+    }
+
     /// The zero duration.
     pub const ZERO: Nanos = Nanos(0);
     /// The longest duration.
@@ -189,6 +198,19 @@ pub struct Timestamp(pub i64);
 const GO_ZERO: &str = "0001-01-01T00:00:00Z";
 
 impl Timestamp {
+    /// Parses a time, or an age relative to `now`.
+    ///
+    /// # Errors
+    /// Describes both forms.
+    pub fn parse_past(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+        let time = match Nanos::parse_days(text) {
+            Ok(age) => (age.0 >= 0).then(|| Timestamp(now.0.saturating_sub(age.0))),
+            Err(_) => serde_json::from_value(text.into()).ok().filter(|_| !text.is_empty()),
+        };
+        let time = time.ok_or("expected a duration such as 10m or 2d, or a time with a zone such as 2026-01-31T06:00:00Z")?;
+        Ok(Timestamp(time.0.max(0)))
+    }
+
     /// The unset timestamp, meaning "never".
     pub const NEVER: Timestamp = Timestamp(0);
 

@@ -336,6 +336,8 @@ impl Command {
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
             Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
+            Command::RegisterJob(r) if r.job.uses_traffic_features() => floe_model::traffic::TRAFFIC_SINCE,
+            Command::Rollout(change) if change.judges_requests() => floe_model::traffic::TRAFFIC_SINCE,
             Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
             Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,

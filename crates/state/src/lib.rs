@@ -75,6 +75,7 @@ pub mod locks;
 pub mod machines;
 pub mod multiregion;
 mod node_trust;
+mod origin;
 pub mod plan;
 pub mod problems;
 pub mod regions;

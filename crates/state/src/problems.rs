@@ -11,6 +11,22 @@ use std::sync::Arc;
 /// Maximum number of queued notifications per receiver. Beyond it the oldest is dropped, and the next one reports that.
 pub const MAX_QUEUED_NOTIFICATIONS: usize = 200;
 
+/// How many ended problems are kept in all, and with one ID, so that a flapping one does not displace the others.
+pub const MAX_ENDED_PROBLEMS: (usize, usize) = (2_000, 100);
+
+/// A problem that is over.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EndedProblem {
+    pub(crate) problem: Problem,
+    pub(crate) modify_index: u64,
+}
+
+impl EndedProblem {
+    pub(crate) fn key(&self) -> (String, u64) {
+        (self.problem.id.clone(), self.problem.modify_index)
+    }
+}
+
 /// See [`crate::Command::Problems`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ProblemChange {
@@ -60,6 +76,11 @@ impl State {
     /// The open problems, and the ended ones whose recovery is not queued yet, in order of ID.
     pub fn problems(&self) -> impl Iterator<Item = &Arc<Problem>> {
         self.problems.values()
+    }
+
+    /// The problems that have left [`Self::problems`], in order of ID and then of time.
+    pub fn ended_problems(&self) -> impl Iterator<Item = &Problem> {
+        self.ended_problems.values().map(|row| &row.problem)
     }
 
     /// All silences, including expired ones that the leader has yet to remove.

@@ -64,6 +64,10 @@ pub enum DeploymentAction {
     SetHealth(Vec<(AllocId, bool)>),
     /// Advances a multiregion deployment.
     Region(crate::multiregion::RegionStep),
+    /// Completes a deployment that waits only for its requests. The text is added to its description.
+    PassRequests(String),
+    /// Fails a deployment for this reason, and reverts the job.
+    FailRequests(String),
 }
 
 /// What an operator does to a job version.
@@ -125,6 +129,11 @@ pub enum RolloutRefusal {
 }
 
 impl RolloutChange {
+    /// Whether the change needs [`floe_model::traffic::TRAFFIC_SINCE`].
+    pub(crate) fn judges_requests(&self) -> bool {
+        matches!(self, RolloutChange::Deployment(_, DeploymentAction::PassRequests(_) | DeploymentAction::FailRequests(_)))
+    }
+
     /// Whether the change needs [`floe_model::multiregion::MULTIREGION_SINCE`].
     pub(crate) fn is_multiregion(&self) -> bool {
         matches!(self, RolloutChange::Deployment(_, DeploymentAction::Region(_)))
@@ -132,6 +141,23 @@ impl RolloutChange {
 }
 
 impl State {
+    /// The deployment's job, if the deployment needs a verdict on its requests. A first version has nothing to be compared with, and a
+    /// rollback or a new count brings no code that could be reverted.
+    pub fn job_with_error_limit(&self, deployment: &floe_model::Deployment) -> Option<&Job> {
+        let key = deployment.job_key();
+        let job = self.job(&key).filter(|job| job.version == deployment.job_version)?;
+        let has_limit = deployment.task_groups.keys().any(|name| job.group(name).is_some_and(|group| group.max_error_rate().is_some()));
+        let mut stable = has_limit.then(|| self.job_versions(&key))?;
+        stable.retain(|old| old.stable && old.version < job.version);
+        let without_counts = |job: &Job| {
+            let mut job = job.clone();
+            job.task_groups.iter_mut().for_each(|group| group.count = None);
+            job
+        };
+        let spec = without_counts(job);
+        (!stable.is_empty() && stable.iter().all(|old| floe_model::change::spec_changed(&without_counts(old), &spec))).then_some(job)
+    }
+
     /// Whether the job's latest deployment is of this version and has failed.
     pub(crate) fn has_failed_deployment(&self, job: &Job) -> bool {
         self.latest_deployment(&job.key()).is_some_and(|deployment| {

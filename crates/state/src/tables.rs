@@ -20,6 +20,8 @@ use crate::{
     keyring::{EncryptedCa, WrappedKey, fingerprint},
     locks::Lock,
     node_trust::LegacyNodeTrust,
+    origin::Origin,
+    problems::EndedProblem,
     regions::{FederationServer, RegionLink, StoredRegionToken},
     replication::{self, FormerReplicas, Replica, ReplicationSource},
     repository_writers::RepositoryWriters,
@@ -329,6 +331,16 @@ tables! {
         #[rows(Release, key = Release::key)]
         #[write(change = |row| Change::Release(row.app.clone()), created = create_index)]
         releases: Rows<(Namespace, String, u64), Arc<Release>>,
+
+        #[table(since = 15, backup = Excluded, redact = clear)]
+        #[topic(EndedProblems, EndedProblems)]
+        #[rows(EndedProblem, key = EndedProblem::key)]
+        #[write(change = |_| Change::EndedProblems)]
+        ended_problems: Rows<(String, u64), Arc<EndedProblem>>,
+
+        #[table(since = 15, backup = Replaced, redact = keep)]
+        #[rows(Origin, key = |_| ())]
+        origin: Option<Arc<Origin>>,
 
         // New tables go above this line.
     }

@@ -38,6 +38,9 @@ static INGRESS: Schema = Schema {
     attrs: &[
         attr("paths", "Paths", Kind::TextList),
         attr("strip_path", "StripPath", Kind::Bool),
+        attr("compress", "Compress", Kind::Bool),
+        attr("maintenance", "Maintenance", Kind::Bool),
+        attr("maintenance_page", "MaintenancePage", Kind::Text),
         attr("protocol", "Protocol", Kind::Text),
         attr("allow", "Allow", Kind::TextList),
         attr("basic_auth", "BasicAuth", Kind::TextMap),

@@ -18,6 +18,7 @@ pub fn default_update() -> UpdateStrategy {
         auto_revert: Some(false),
         auto_promote: Some(false),
         order: None,
+        max_error_rate: None,
     }
 }
 
@@ -118,6 +119,7 @@ impl UpdateStrategy {
             auto_revert: self.auto_revert.or(parent.auto_revert),
             auto_promote: self.auto_promote.or(parent.auto_promote),
             order: self.order.or(parent.order),
+            max_error_rate: self.max_error_rate.or(parent.max_error_rate),
         }
     }
 }

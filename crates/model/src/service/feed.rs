@@ -81,6 +81,13 @@ impl From<&ServiceRegistration> for InstanceKey {
     }
 }
 
+impl InstanceKey {
+    /// The allocation, whose UUID is part of the ID.
+    pub fn alloc_id(&self) -> Option<AllocId> {
+        Some(self.id.strip_prefix("_nomad-task-")?.get(..36)?.into())
+    }
+}
+
 impl Instance {
     /// Converts a registration to the form that is sent to `node`.
     pub fn for_node(s: &ServiceRegistration, node: &NodeId) -> Self {

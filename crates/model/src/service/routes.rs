@@ -33,6 +33,14 @@ wire! {
         "CanaryTraffic" canary_traffic: bool,
         /// Host names that are routed only to canaries.
         "CanaryHostnames" canary_hostnames: Vec<String>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Compress" compress: bool,
+        /// Whether ingress responds with 503 and the maintenance page, in place of the instances.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Maintenance" maintenance: bool,
+        /// HTML. Empty selects a plain page.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "MaintenancePage" maintenance_page: String,
     }
 
     /// A rule that makes ingress nodes respond to matching requests with a redirect.

@@ -109,7 +109,8 @@ impl<'a> Placer<'a> {
         let keep = match is_lost {
             true if has_backup => "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`",
             false if node.is_some_and(|node| !node.is_schedulable()) => "; make the node eligible, or run `floe volume move`",
-            _ => "",
+            true => "; bring that node back",
+            false => "; make the job fit that node, or run `floe volume move`",
         };
         format!(
             "missing {} of claim {claim} (the data is on node {name}{state}{keep}; to start without it, run `floe volume claim delete {claim}`)",

@@ -114,7 +114,7 @@ pub(crate) fn new_deployment(id: DeploymentId, job: &Job, eval_priority: i64) ->
 /// A group's initial deployment state.
 pub(crate) fn initial_group_state(group: &TaskGroup, canaries: usize) -> DeploymentState {
     DeploymentState {
-        auto_revert: group.update.as_ref().is_some_and(|u| u.auto_revert == Some(true)),
+        auto_revert: group.auto_reverts(),
         auto_promote: group.update.as_ref().is_some_and(|u| u.auto_promote == Some(true)),
         desired_canaries: i64::try_from(canaries).unwrap_or(i64::MAX),
         progress_deadline: group.update.as_ref().and_then(|u| u.progress_deadline).unwrap_or_default(),

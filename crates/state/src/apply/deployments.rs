@@ -5,7 +5,11 @@ use crate::{
     command::{Outcome, Refusal},
     plan::SYSTEM_DEPLOYMENTS,
 };
-use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, JobType, deployment::DeploymentStatus, multiregion::BLOCKED};
+use floe_model::{
+    Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, JobType,
+    deployment::{AWAITS_REQUESTS, DeploymentStatus},
+    multiregion::BLOCKED,
+};
 
 pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
 
@@ -74,19 +78,32 @@ impl Writer<'_> {
 
     /// Writes an active deployment with updated counts, and marks it successful if it is complete, or blocked if it must wait for other
     /// regions. Returns whether it is complete.
-    pub(super) fn put_deployment_progress(&mut self, mut deployment: Deployment) -> bool {
+    pub(super) fn put_deployment_progress(&mut self, deployment: Deployment) -> bool {
+        self.put_judged_deployment(deployment, None)
+    }
+
+    /// As [`Self::put_deployment_progress`]. With `max_error_rate`, a deployment completes only with a `verdict` on its requests.
+    pub(super) fn put_judged_deployment(&mut self, mut deployment: Deployment, verdict: Option<&str>) -> bool {
         self.auto_promote(&mut deployment);
         let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
         // A drained allocation and its replacement both count as healthy until the former stops, so the deployment is not complete while
         // both are available.
         let complete =
             deployment.is_complete() && !self.has_duplicate_names(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
+        if complete && verdict.is_none() && self.state.job_with_error_limit(&deployment).is_some() {
+            if deployment.status == DeploymentStatus::Running {
+                AWAITS_REQUESTS.clone_into(&mut deployment.status_description);
+            }
+            self.put_deployment(deployment);
+            return false;
+        }
         let blocks = deployment.is_multiregion;
         if complete {
             let (status, description) =
                 if blocks { (DeploymentStatus::Blocked, BLOCKED) } else { (DeploymentStatus::Successful, SUCCESSFUL) };
             deployment.status = status;
             description.clone_into(&mut deployment.status_description);
+            deployment.status_description.extend(verdict.filter(|_| !blocks).into_iter().flat_map(|verdict| [" - ", verdict]));
         }
         self.put_deployment(deployment);
         if complete {

@@ -184,6 +184,7 @@ impl Writer<'_> {
             self.reassign_volumes();
         }
         self.state.keep_trusting_nodes_after_upgrade(current, self.now);
+        self.state.record_origin(current);
         self.upgrade_services(current);
         Ok(Outcome::Done)
     }

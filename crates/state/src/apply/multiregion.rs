@@ -61,6 +61,6 @@ impl Writer<'_> {
     /// Whether any group of the deployment's job has `auto_revert`. A deployment that has not started has no groups to tell.
     pub(super) fn job_has_auto_revert(&self, deployment: &Deployment) -> bool {
         let mut groups = self.state.job(&deployment.job_key()).into_iter().flat_map(|job| &job.task_groups);
-        groups.any(|group| group.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)))
+        groups.any(|group| group.auto_reverts())
     }
 }

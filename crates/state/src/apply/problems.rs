@@ -4,9 +4,13 @@ use super::writer::Writer;
 use crate::{
     Table,
     command::Outcome,
-    problems::{MAX_QUEUED_NOTIFICATIONS, ProblemChange, ProblemUpdate},
+    problems::{EndedProblem, MAX_ENDED_PROBLEMS, MAX_QUEUED_NOTIFICATIONS, ProblemChange, ProblemUpdate},
 };
-use floe_model::problem::{Notification, Problem, Silence};
+use floe_model::{
+    problem::{Notification, Problem, Silence},
+    traffic::TRAFFIC_SINCE,
+};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 impl Writer<'_> {
     pub(super) fn change_problems(&mut self, change: &ProblemChange) -> Outcome {
@@ -39,8 +43,32 @@ impl Writer<'_> {
             return;
         }
         put.iter().for_each(|problem| self.put(problem.clone()));
+        if self.state.cluster_version() >= TRAFFIC_SINCE && !remove.is_empty() {
+            self.keep_ended(remove);
+        }
         remove.iter().for_each(|id| drop(self.remove::<Problem>(id)));
         notify.iter().for_each(|notification| self.enqueue(notification));
+    }
+
+    /// Adds problems to the ended ones, and removes the oldest beyond the limits.
+    fn keep_ended(&mut self, ids: &[String]) {
+        for id in ids {
+            let Some(mut problem) = self.state.problem(id).map(|problem| Problem::clone(problem)) else { continue };
+            problem.end_time.get_or_insert(self.now);
+            problem.severity = problem.notified.iter().map(|notified| notified.severity).fold(problem.severity, Ord::max);
+            self.put(EndedProblem { problem, modify_index: 0 });
+        }
+        let mut rows: Vec<_> = self.state.ended_problems.values().cloned().collect();
+        rows.sort_by_key(|row| Reverse(row.modify_index));
+        let (mut kept, mut by_id) = (0, BTreeMap::new());
+        for row in &rows {
+            let newer = by_id.entry(&row.problem.id).or_insert(0);
+            if kept < MAX_ENDED_PROBLEMS.0 && *newer < MAX_ENDED_PROBLEMS.1 {
+                (kept, *newer) = (kept + 1, *newer + 1);
+            } else {
+                self.remove::<EndedProblem>(&row.key());
+            }
+        }
     }
 
     fn enqueue(&mut self, notification: &Notification) {

@@ -48,6 +48,7 @@ impl Writer<'_> {
         let restored = self.state.with_content_of(backup.state, request)?;
         let before = std::mem::replace(self.state, restored);
         self.state.keep_trusting_nodes_after_upgrade(backup.metadata.cluster_version, self.now);
+        self.state.record_origin(backup.metadata.cluster_version);
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         self.keep_volume_locations(&before);

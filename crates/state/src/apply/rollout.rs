@@ -10,7 +10,7 @@ use crate::{
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Evaluation, Job, JobKey, JobType, Timestamp,
     change, dependency,
-    deployment::{DeploymentState, DeploymentStatus},
+    deployment::{DeploymentState, DeploymentStatus, FAILED_BY_REQUESTS},
     multiregion::FAILED_BY_PEER,
 };
 use std::collections::BTreeSet;
@@ -84,6 +84,11 @@ impl Writer<'_> {
                 self.put_deployment_progress(deployment);
             }
             DeploymentAction::Fail => reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, FAILED_BY_OPERATOR),
+            DeploymentAction::PassRequests(_) | DeploymentAction::FailRequests(_) if deployment.status != DeploymentStatus::Running => {}
+            DeploymentAction::PassRequests(remark) => _ = self.put_judged_deployment(deployment, Some(remark)),
+            DeploymentAction::FailRequests(reason) => {
+                reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, &format!("{FAILED_BY_REQUESTS}: {reason}"));
+            }
             DeploymentAction::SetHealth(updates) => reverted_to = self.set_health(id, updates)?,
         }
         let job = self.state.job(&key).cloned();
@@ -215,6 +220,7 @@ impl Writer<'_> {
             deployment.is_multiregion && (description == FAILED_BY_OPERATOR || description.starts_with(FAILED_BY_PEER));
         let reverts = status == DeploymentStatus::Failed
             && (deployment.task_groups.values().any(|g| g.auto_revert && has_failed(g))
+                || description.starts_with(FAILED_BY_REQUESTS)
                 || (fails_whole_region && self.job_has_auto_revert(&deployment)));
         let version = (deployment.job_create_index, deployment.job_version);
         let job = self

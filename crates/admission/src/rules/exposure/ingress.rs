@@ -33,6 +33,9 @@ pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool
         redirects,
         canary_traffic: _,
         canary_hostnames: _,
+        compress: _,
+        maintenance: _,
+        maintenance_page: _,
     } = ingress;
     if s.all_hostnames().next().is_none() {
         report.error("the service has no host name; set hostnames");

@@ -98,7 +98,7 @@ impl<'a> RequestedRoutes<'a> {
 
 /// The job version that `auto_revert` would roll back to if the job's deployment failed.
 fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
-    let reverts = job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)));
+    let reverts = job.task_groups.iter().any(|group| group.auto_reverts());
     if job.stable || !reverts {
         return None;
     }
