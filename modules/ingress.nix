@@ -45,6 +45,11 @@ in
       example.dns-token = "/run/secrets/dns-token";
       description = "Secret files that Caddy reads as `/run/credentials/floe-ingress.service/NAME`. A missing one is empty until `floe-ingress` restarts, so that other sites keep working.";
     };
+    requestLog = mkOption {
+      type = types.nullOr types.bool;
+      default = null;
+      description = "Whether the request log has paths, client addresses and user agents. By default it does, unless the cluster was created before cluster version 15.";
+    };
     email = mkOption {
       type = types.nullOr types.str;
       default = null;
@@ -68,6 +73,7 @@ in
       inherit directory;
       trusted_proxies = lib.mkIf (ingress.trustedProxies != [ ]) ingress.trustedProxies;
       dns_provider = lib.mkIf (ingress.dnsProvider != { }) ingress.dnsProvider;
+      request_log = lib.mkIf (ingress.requestLog != null) ingress.requestLog;
       email = lib.mkIf (ingress.email != null) ingress.email;
       acme_directory = lib.mkIf (ingress.acmeDirectory != null) ingress.acmeDirectory;
     };

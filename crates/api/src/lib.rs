@@ -16,6 +16,7 @@ pub mod client;
 pub mod console;
 pub mod events;
 pub mod filter;
+pub mod history;
 pub mod nixos;
 pub mod node;
 pub mod problems;

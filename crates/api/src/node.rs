@@ -311,6 +311,11 @@ pub trait NodeApi: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(NodeError::Invalid("this node runs no volume operations".to_owned()))))
     }
 
+    /// Reads the node's usage history, request counts or request log.
+    fn read_records(&self, _request: crate::rpc::ReadRecords) -> BoxFuture<'static, Result<crate::rpc::Records, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::Invalid("it keeps no history".to_owned()))))
+    }
+
     /// Calls a CSI plugin that runs on the node.
     fn call_csi(&self, _call: crate::rpc::CsiCall) -> BoxFuture<'static, Result<crate::rpc::CsiReply, crate::rpc::CsiError>> {
         Box::pin(std::future::ready(Err(crate::rpc::CsiError::refused("this node runs no CSI plugins"))))

@@ -2,7 +2,9 @@
 //!
 //! It lists routes and certificates but no instances, which Caddy resolves through SRV records. A service update therefore needs no reload.
 
+mod pages;
 mod proxy;
+pub mod request_log;
 mod route;
 mod tls;
 
@@ -10,6 +12,7 @@ pub use tls::{Certificates, can_order};
 
 use crate::ingress::Routes;
 use floe_model::{Nanos, service::ingress::is_wildcard};
+use request_log::Logging;
 use serde_json::{Value, json};
 use std::{
     cmp::Reverse,
@@ -59,7 +62,7 @@ pub struct Features {
 }
 
 /// Everything that the configuration depends on, except certificates.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Inputs<'a> {
     /// The operator's settings.
     pub settings: &'a Settings,
@@ -73,6 +76,8 @@ pub struct Inputs<'a> {
     pub routes: &'a Routes,
     /// The HTTP address of the node that orders certificates, unless it is this node.
     pub issuer: Option<&'a str>,
+    /// What is logged about each request.
+    pub logging: Logging,
 }
 
 impl Inputs<'_> {
@@ -84,7 +89,8 @@ impl Inputs<'_> {
 /// Builds the complete configuration.
 pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let Settings { http_port, https_port, trusted_proxies, .. } = inputs.settings;
-    let not_found = json!({ "handle": [route::respond(404, "no service has this host name and path\n")] });
+    let not_found =
+        json!({ "handle": [{ "handler": "vars", "log_skip": true }, route::respond(404, "no service has this host name and path\n")] });
     let mut routes: Vec<_> = inputs.routes.iter().collect();
     routes.sort_by_key(|((host, path), _)| (is_wildcard(host), Reverse(path.len())));
     let proxied = routes.into_iter().map(|(key, route)| route::build(key, route, inputs));
@@ -102,6 +108,13 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     };
     let mut https = server(https_port, proxied.chain([not_found.clone()]).collect());
     set(&mut https, "tls_connection_policies", json!([{}]));
+    set(&mut https, "errors", pages::errors(inputs.logging));
+    // Exclude admin API requests from the log, because the agent polls the admin socket.
+    let mut logs = json!({ "default": { "exclude": ["admin.api", request_log::LOGGER] } });
+    if inputs.logging != Logging::Nothing {
+        set(&mut https, "logs", json!({}));
+        set(&mut logs, "requests", request_log::log());
+    }
     if inputs.trusts_proxies() {
         set(&mut https, "trusted_proxies", json!({ "source": "static", "ranges": trusted_proxies }));
         // Use strict mode. Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client controls.
@@ -110,8 +123,7 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let http = server(http_port, http_routes.chain([not_found]).collect());
     json!({
         "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
-        // Exclude admin API requests from the log, because the agent polls the admin socket.
-        "logging": { "logs": { "default": { "exclude": ["admin.api"] } } },
+        "logging": { "logs": logs },
         "storage": { "module": "file_system", "root": inputs.storage },
         "apps": {
             "http": { "http_port": http_port, "https_port": https_port, "servers": { "http": http, "https": https } },

@@ -4,18 +4,19 @@
 
 use crate::{Catalog, ServiceKey, dns::MAX_INSTANCES};
 use floe_model::{
-    Namespace,
+    AllocId, Namespace,
     service::{
         CheckStatus,
         feed::Instance,
         ingress::is_hostname,
         routes::{Ingress, ROOT},
     },
+    traffic::Site,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -113,6 +114,17 @@ impl Catalog {
         // Drop invalid host names, which Caddy could expand as placeholders.
         let valid = best.into_iter().filter(|((host, _), _)| is_hostname(host));
         valid.map(|((host, path), instance)| ((host.to_owned(), path.to_owned()), route(instance))).collect()
+    }
+
+    /// The instances that ingress sends requests to, by endpoint. Each has its allocation and its first site.
+    pub fn ingress_backends(&self) -> BTreeMap<SocketAddr, (AllocId, Site)> {
+        let instances = self.hosts.by_service.keys().flat_map(|(name, namespace)| self.instances(name, namespace));
+        let backend = |instance: &Instance| {
+            let (key, routing) = (&instance.key, instance.routing.as_ref()?);
+            let site = Site { namespace: key.namespace.clone(), hostname: hostnames(instance).first()?.clone(), service: key.name.clone() };
+            Some((SocketAddr::new(routing.address.parse().ok()?, routing.port), (key.alloc_id()?, site)))
+        };
+        instances.filter(|instance| instance.status == CheckStatus::Passing).filter_map(backend).collect()
     }
 
     /// The instances that declare a route, whatever their status. `labels` are those before `ingress.floe`.

@@ -129,7 +129,7 @@ pub(crate) fn hex(address: IpAddr) -> String {
     }
 }
 
-fn parse_hex(hex: &str) -> Option<IpAddr> {
+pub(crate) fn parse_hex(hex: &str) -> Option<IpAddr> {
     match hex.len() {
         8 => u32::from_str_radix(hex, 16).ok().map(|bits| Ipv4Addr::from_bits(bits).into()),
         32 => u128::from_str_radix(hex, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into()),

@@ -5,16 +5,19 @@
 
 mod certificates;
 mod loader;
+mod log_files;
 mod proxy;
+mod traffic;
 
 pub(crate) use proxy::is_running;
+pub use traffic::Traffic;
 
 use crate::settings::IngressSettings;
 use certificates::Certificates;
 use floe_api::rpc::{INGRESS, IngressState, SyncIngress};
 use floe_catalog::{
     Catalog,
-    caddy::{self, Features},
+    caddy::{self, Features, request_log::Logging},
     ingress::RouteTable,
 };
 use floe_model::{
@@ -51,6 +54,7 @@ struct Ingress {
     settings: IngressSettings,
     proxy: Proxy,
     loader: Loader,
+    traffic: Arc<Traffic>,
     routes: RouteTable,
     certificates: Certificates,
     /// The last response of a server, without its certificates.
@@ -62,7 +66,7 @@ struct Ingress {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(
-    settings: IngressSettings,
+    (settings, traffic): (IngressSettings, Arc<Traffic>),
     link: Link,
     node: watch::Sender<Arc<Node>>,
     mut catalog: watch::Receiver<Catalog>,
@@ -81,6 +85,7 @@ pub(crate) async fn run(
         catalog: catalog.clone(),
         resolver,
         settings,
+        traffic,
     };
     loop {
         let has_catalog = catalog.borrow().version().is_some();
@@ -167,7 +172,15 @@ impl Ingress {
 
     async fn configure(&mut self, hosts: &[String]) -> Result<Features, String> {
         let resolver = self.resolver.ok_or("ingress needs the node's DNS server, which is not running")?;
-        let (features, warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
+        let (features, mut warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
+        let log_error = self.loader.log_error();
+        let logging = match self.settings.logs_requests.or(self.cluster.as_ref().map(|cluster| cluster.logs_requests)) {
+            _ if !features.is_supported || log_error.is_some() => Logging::Nothing,
+            Some(true) => Logging::Requests,
+            _ => Logging::Outcomes,
+        };
+        self.traffic.set_logging(logging);
+        warnings.extend(log_error.or_else(|| self.traffic.read_error()).map(|error| format!("requests are not counted: {error}")));
         self.set_status_attribute(INGRESS_WARNING, summary(&warnings));
         let is_issuer = self.is_issuer();
         let issuer =
@@ -179,6 +192,7 @@ impl Ingress {
             storage: self.proxy.storage(),
             routes: self.routes.routes(),
             issuer,
+            logging,
         };
         let plan = self.certificates.plan(hosts, is_issuer, |host| caddy::can_order(host, features), clock::now());
         self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)

@@ -7,6 +7,7 @@
 //! | Consul registrar, if Consul is configured | this node's instances in the catalog | registrations in Consul |
 //! | DNS server ([`dns`]) | queries, the catalog | responses; a standby process that responds while no agent runs |
 //! | ingress, on an ingress node | the catalog, certificates | Caddy's configuration; problems, reported in the node's status |
+//! | request counter and instance prober ([`Traffic`]), on an ingress node | Caddy's log; connection attempts | reports for the leader |
 //! | upstream listener ([`connect`]), one per upstream | connections from an allocation | tunnels to an instance |
 //!
 //! The decision logic is in `floe-catalog`. This crate does not start or stop a job's tasks.
@@ -20,5 +21,6 @@ mod journal;
 mod services;
 mod settings;
 
+pub use ingress::Traffic;
 pub use services::{Background, Services};
 pub use settings::{DnsSettings, IngressSettings, Settings};

@@ -4,7 +4,7 @@ use crate::{
     catalog::{self, consul::Registrar, routes},
     connect::Connect,
     dns::{self, Dns},
-    ingress,
+    ingress::{self, Traffic},
     settings::Settings,
 };
 use floe_catalog::Catalog;
@@ -24,6 +24,8 @@ pub struct Services {
     pub connect: Arc<Connect>,
     /// The node's copy of the service catalog.
     pub catalog: watch::Receiver<Catalog>,
+    /// The requests, on an ingress node.
+    pub traffic: Option<Arc<Traffic>>,
 }
 
 /// The background tasks of [`Services`], before they are started.
@@ -37,6 +39,7 @@ pub struct Background {
     journal_dir: PathBuf,
     dns_server: dns::BoundServer,
     dns_address: Option<Ipv4Addr>,
+    traffic: Option<Arc<Traffic>>,
 }
 
 impl Services {
@@ -60,9 +63,10 @@ impl Services {
             node.attributes.insert(LISTEN_ERRORS.to_owned(), dns_server.errors.join("\n"));
         }
         let connect = Arc::new(Connect::new(&settings, link.clone(), catalog.subscribe()));
-        let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe() };
+        let traffic = settings.ingress.as_ref().map(|ingress| Arc::new(Traffic::new(ingress.directory.clone())));
+        let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe(), traffic: traffic.clone() };
         let (link, network, journal_dir) = (link.clone(), network.cloned(), paths.catalog());
-        (services, Background { problem, settings, link, network, catalog, journal_dir, dns_server, dns_address })
+        (services, Background { problem, settings, link, network, catalog, journal_dir, dns_server, dns_address, traffic })
     }
 }
 
@@ -76,15 +80,17 @@ impl Background {
         failures: mpsc::Sender<(AllocId, String)>,
         (tasks, stop): (&TaskTracker, &CancellationToken),
     ) {
-        let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, .. } = self;
+        let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, traffic, .. } = self;
         let has_ingress = settings.ingress.is_some();
         tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
         if let Some(consul) = settings.consul {
             let registrar = Registrar::new(consul, node.clone(), failures);
             tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));
         }
-        if let Some(settings) = settings.ingress {
-            let ingress = ingress::run(settings, link.clone(), node.clone(), catalog.subscribe(), dns_address);
+        if let Some((settings, traffic)) = settings.ingress.zip(traffic) {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(traffic.clone().count(catalog.subscribe())));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(traffic.clone().probe()));
+            let ingress = ingress::run((settings, traffic), link.clone(), node.clone(), catalog.subscribe(), dns_address);
             tasks.spawn(stop.clone().run_until_cancelled_owned(ingress));
         }
         catalog::start((catalog, journal_dir), (link, registered), network, has_ingress, (tasks, stop));

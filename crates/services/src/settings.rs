@@ -53,6 +53,8 @@ pub struct IngressSettings {
     pub directory: PathBuf,
     /// Whether Caddy's ports are reserved, so that jobs cannot use them. False if Caddy itself runs as a job.
     pub reserves_ports: bool,
+    /// Whether paths and clients are logged. `None` takes the cluster's default.
+    pub logs_requests: Option<bool>,
     /// Port and ACME settings.
     pub proxy: caddy::Settings,
 }

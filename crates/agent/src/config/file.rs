@@ -283,6 +283,7 @@ wire! {
         "dns_provider" dns_provider: BTreeMap<String, String>,
         "trusted_proxies" trusted_proxies: Vec<String>,
         "reserve_ports" reserve_ports: Option<bool>,
+        "request_log" request_log: Option<bool>,
     }
 
     /// Consul's catalog API, for this machine and its tasks.

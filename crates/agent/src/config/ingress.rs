@@ -24,6 +24,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         dns_provider,
         trusted_proxies,
         reserve_ports,
+        request_log,
     } = client.ingress.clone();
     ensure!(Path::new(&directory).is_absolute(), "client.ingress.directory must be the absolute path of Caddy's working directory");
     ensure!(client.dns.enabled != Some(false), "client.ingress finds instances by DNS; remove client.dns.enabled = false");
@@ -48,7 +49,12 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     // If the directory is also a host volume, Caddy runs as a job. That job requests the ports itself, so by default they are not reserved.
     let runs_as_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
     let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file, renew_interval, dns_provider, trusted_proxies };
-    Ok(Some(IngressSettings { directory: directory.into(), reserves_ports: reserve_ports.unwrap_or(!runs_as_job), proxy }))
+    Ok(Some(IngressSettings {
+        directory: directory.into(),
+        reserves_ports: reserve_ports.unwrap_or(!runs_as_job),
+        logs_requests: request_log,
+        proxy,
+    }))
 }
 
 #[cfg(test)]

@@ -159,3 +159,16 @@ wire! {
         "InodesUsedPercent" inodes_used_percent: f64,
     }
 }
+
+impl HostStats {
+    /// The local file systems that can fill up.
+    pub fn writable_disks(&self) -> Vec<&HostDiskStats> {
+        let is_always_full = |disk: &HostDiskStats| ["/dev/loop", "/dev/sr"].iter().any(|prefix| disk.device.starts_with(prefix));
+        let mut disks: Vec<_> = self.disks.iter().filter(|disk| !is_always_full(disk)).collect();
+        // The list has only block devices. The data directory may be elsewhere, such as on ZFS.
+        if disks.iter().all(|disk| disk.size != self.alloc_dir.size) {
+            disks.push(&self.alloc_dir);
+        }
+        disks
+    }
+}

@@ -24,6 +24,8 @@ wire! {
         "changed" changed: Vec<IngressCertificate>,
         /// Why the node was rejected, or why a certificate could not be stored or read.
         "problem" problem: String,
+        /// The default of `client.ingress.request_log`.
+        "logs_requests" logs_requests: bool,
     }
 
     /// A certificate chain and its key, in PEM.

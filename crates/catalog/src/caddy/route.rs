@@ -3,7 +3,7 @@
 //! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs is escaped with
 //! [`escape_braces`].
 
-use super::{Inputs, proxy, set};
+use super::{Inputs, pages, proxy, set};
 use crate::ingress::{Route, RouteKey};
 use floe_model::{
     StringMap,
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 /// A `.` or `..` segment of a decoded path. Some servers also end a segment at a backslash or a semicolon.
 const DOT_SEGMENT: &str = r"[/\\]\.\.?([/\\;]|$)";
 
-fn escape_braces(text: &str) -> String {
+pub(super) fn escape_braces(text: &str) -> String {
     text.replace('{', "\\{").replace('}', "\\}")
 }
 
@@ -52,12 +52,16 @@ pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value
     steps.extend(settings.redirects.iter().filter(|rule| rule.host.is_empty() || rule.host == *host).flat_map(redirect));
     let auth = (!settings.basic_auth.is_empty()).then(|| basic_auth(host, &settings.basic_auth));
     let rewrite = (settings.strip_path && path != ROOT).then(|| strip(path));
-    steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain([proxy::build(key, route, inputs)]).collect::<Vec<_>>() }));
+    let encode = || json!({ "handler": "encode", "encodings": { "zstd": {}, "gzip": {} }, "prefer": ["zstd", "gzip"] });
+    let last = if settings.maintenance { pages::maintenance(settings, inputs.logging) } else { vec![proxy::build(key, route, inputs)] };
+    steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain(settings.compress.then(encode)).chain(last).collect::<Vec<_>>() }));
     let mut matcher = json!({ "host": [host] });
     if path != ROOT {
         set(&mut matcher, "path", json!(["", "/*", ";*"].map(|rest| escape_braces(path) + rest)));
     }
-    json!({ "match": [matcher], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
+    let mut handlers = inputs.logging.fields(host, route);
+    handlers.push(json!({ "handler": "subroute", "routes": steps }));
+    json!({ "match": [matcher], "handle": handlers, "terminal": true })
 }
 
 pub(super) fn header_changes(headers: &StringMap) -> Value {

@@ -72,7 +72,15 @@ mod tests {
         };
         for (host, has_dns_provider, expected) in [("a.test", true, "http dns"), ("a.test", false, "http"), ("*.a.test", true, "dns")] {
             let (features, resolver) = (Features { is_supported: true, has_dns_provider }, ([127, 0, 0, 1], 53).into());
-            let inputs = Inputs { settings: &settings, features, resolver, storage: "", routes: &Routes::new(), issuer: None };
+            let inputs = Inputs {
+                settings: &settings,
+                features,
+                resolver,
+                storage: "",
+                routes: &Routes::new(),
+                issuer: None,
+                logging: Default::default(),
+            };
             let app = app(&inputs, &Certificates { managed: vec![host.to_owned()], loaded: Vec::new() });
             let challenge = |issuer: &Value| ["http", "dns"].into_iter().find(|kind| issuer["challenges"][kind].is_object()).unwrap();
             let challenges: Vec<_> = app["automation"]["policies"][0]["issuers"].as_array().unwrap().iter().map(challenge).collect();

@@ -40,7 +40,8 @@ pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extensi
         return Ok(encode(&IngressState { problem, ..IngressState::default() })?.into_response());
     }
     let (issuer, issuer_address) = issuer(server, &view).unwrap_or_default();
-    let mut state = IngressState { issuer, issuer_address, ..IngressState::default() };
+    let logs_requests = !view.predates(floe_model::traffic::TRAFFIC_SINCE);
+    let mut state = IngressState { issuer, issuer_address, logs_requests, ..IngressState::default() };
     for certificate in obtained {
         if let Err(problem) = store(server, certificate).await {
             state.problem = problem;

@@ -2,7 +2,10 @@
 
 use super::{certificates::Plan, proxy::Proxy};
 use floe_catalog::{
-    caddy::{self, Certificates, Features, Inputs, OLDEST_SUPPORTED, Settings, VERSION_PROBE},
+    caddy::{
+        self, Certificates, Features, Inputs, OLDEST_SUPPORTED, Settings, VERSION_PROBE,
+        request_log::{self, Logging},
+    },
     ingress::Routes,
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -16,6 +19,9 @@ const ORDER_WAIT: Duration = Duration::from_secs(20);
 const FORWARD_WAIT: Duration = Duration::from_secs(30);
 /// How long Caddy gets to read its own certificates, which it does in the background.
 const READ_WAIT: Duration = Duration::from_secs(3);
+
+/// How long Caddy runs without a request log that it could not open. Each attempt is a reload.
+const LOG_RETRY: Duration = Duration::from_secs(600);
 
 /// The issuer's orders, as another node infers them from the certificates that are due.
 #[derive(Default)]
@@ -48,9 +54,16 @@ pub(super) struct Loader {
     remote_orders: RemoteOrders,
     /// Whether Caddy has the DNS provider module but rejected its settings.
     is_provider_refused: bool,
+    /// Why and when Caddy could not open the request log.
+    log_refusal: Option<(String, Instant)>,
 }
 
 impl Loader {
+    /// Why the configuration must do without the request log for now.
+    pub(super) fn log_error(&self) -> Option<String> {
+        self.log_refusal.as_ref().filter(|(_, since)| since.elapsed() < LOG_RETRY).map(|(reason, _)| reason.clone())
+    }
+
     /// Whether a configuration may be waiting for orders.
     pub(super) fn is_waiting(&self) -> bool {
         self.in_progress.is_some() || self.remote_orders.since.is_some()
@@ -61,8 +74,8 @@ impl Loader {
         let (is_supported, mut warnings) = (proxy.convert(VERSION_PROBE).await?.is_ok(), Vec::new());
         if !is_supported {
             warnings.push(format!(
-                "Caddy is older than {OLDEST_SUPPORTED}, so reloads close WebSockets, writes may fail during updates, and trusted_proxies \
-                 has no effect; upgrade Caddy"
+                "Caddy is older than {OLDEST_SUPPORTED}, so reloads close WebSockets, writes may fail during updates, requests are not \
+                 counted, and trusted_proxies has no effect; upgrade Caddy"
             ));
         }
         let mut has_dns_provider = false;
@@ -82,7 +95,18 @@ impl Loader {
 
     /// Brings Caddy's configuration up to date. Changes that only add host names or certificates are deferred while ACME orders are in
     /// progress, here or on the issuer.
-    pub(super) async fn load(&mut self, proxy: &Proxy, mut inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
+    pub(super) async fn load(&mut self, proxy: &Proxy, inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
+        match self.try_load(proxy, inputs, &plan).await {
+            Err(reason) if reason.contains(request_log::FILE) => {
+                let cause = reason.rsplit(": ").next().unwrap_or_default().trim_end_matches(['"', '}']);
+                self.log_refusal = Some((format!("Caddy cannot open {}: {cause}", request_log::FILE), Instant::now()));
+                self.try_load(proxy, Inputs { logging: Logging::Nothing, ..inputs }, &plan).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn try_load(&mut self, proxy: &Proxy, mut inputs: Inputs<'_>, plan: &Plan) -> Result<(), String> {
         self.in_progress.take_if(|(hosts, since)| hosts.is_disjoint(&plan.ordered) || since.elapsed() > ORDER_WAIT);
         let expects_challenges = self.remote_orders.update(&plan.awaited, Instant::now());
         let forwards_to_issuer = inputs.issuer.is_some() && inputs.issuer == self.issuer.as_deref();
@@ -90,7 +114,7 @@ impl Loader {
             return Ok(());
         }
         if !proxy.has_marked_config().await? {
-            reset_cache(proxy, &inputs, &plan).await?;
+            reset_cache(proxy, &inputs, plan).await?;
         } else if expects_challenges && forwards_to_issuer && only_adds_hosts(&self.routes, inputs.routes) {
             return Ok(());
         }
@@ -106,7 +130,7 @@ impl Loader {
         if !started.is_empty() {
             self.in_progress = Some((started, Instant::now()));
         }
-        self.ordered = plan.ordered;
+        self.ordered.clone_from(&plan.ordered);
         self.issuer = inputs.issuer.map(str::to_owned);
         self.routes.clone_from(inputs.routes);
         Ok(())

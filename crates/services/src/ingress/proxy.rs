@@ -48,9 +48,14 @@ fn resolve(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
     Ok((handle, name))
 }
 
+/// Opens a regular file beneath `root`.
+pub(super) fn open_file(root: &Path, path: impl AsRef<Path>) -> io::Result<File> {
+    let (handle, name) = resolve(root, path)?;
+    if handle.metadata()?.is_file() { File::open(name) } else { Err(io::Error::other("not a regular file")) }
+}
+
 fn read(root: &Path, path: PathBuf) -> Option<String> {
-    let (_handle, name) = resolve(root, path).ok().filter(|(handle, _)| handle.metadata().is_ok_and(|metadata| metadata.is_file()))?;
-    io::read_to_string(File::open(name).ok()?.take(MAX_BYTES.into())).ok()
+    io::read_to_string(open_file(root, path).ok()?.take(MAX_BYTES.into())).ok()
 }
 
 /// Whether a Caddy runs in this directory.
