@@ -12,6 +12,7 @@ const REPLICATED_ROOTS: &[&str] = &["state::Entry", "state::State", "consensus/s
 /// volume journals, contexts and the messages that link regions.
 const LOCAL_ROOTS: &[&str] = &[
     "client::Change",
+    "client/src/history/frame.rs",
     "storage/src/volumes/manifest.rs",
     "storage/src/volumes/ledger.rs",
     "store/src/local/mod.rs",

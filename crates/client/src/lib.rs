@@ -13,6 +13,7 @@
 //! | disk monitors ([`disk_monitor`]) | free space, the allocations' usage | directories removed, allocations stopped, node health |
 //! | sweeper ([`gc`]) | finished allocations, every second | small records in their place; directories over the limit removed |
 //! | status resender ([`gc`]) | registrations, recoveries of the servers | the stored statuses of archived allocations, as reports |
+//! | recorder ([`history`]) | cgroups, the host and request counts, every ten seconds | the usage history; node updates |
 //! | image collector ([`node`]) | a timer | unused images removed |
 //! | log forwarder (`floe-forward`), one per configured destination | the tasks' log files | log lines, sent to the destination |
 //! | probe ([`runner`]), one per service check | the service's responses | check results, for the runner |
@@ -43,6 +44,7 @@ mod fingerprint;
 mod forward;
 mod fs;
 mod gc;
+mod history;
 mod host;
 mod host_networks;
 mod interfaces;

@@ -53,6 +53,11 @@ impl NodePaths {
         self.shims.with_file_name("cni")
     }
 
+    /// The file of the usage history.
+    pub fn history(&self) -> PathBuf {
+        self.shims.with_file_name("history.redb")
+    }
+
     /// The directory of the service catalog's journal and the standby DNS process's files.
     pub fn catalog(&self) -> PathBuf {
         self.shims.with_file_name("catalog")

@@ -14,7 +14,7 @@ use floe_api::{
         FilePiece, FileRead, HostStats, LogError, LogEvent, LogPiece, LogRequest, LogStart, MadeHostVolume, NodeError, NodeMetadata,
         PackageFile, Sample,
     },
-    rpc::{ReadVolume, StepRequest, StepStatus},
+    rpc::{ReadRecords, ReadVolume, Records, StepRequest, StepStatus},
     types::PartHealth,
 };
 use floe_model::{AllocId, HostVolume, NodeId, service::proxy::ProxyTarget};
@@ -211,6 +211,26 @@ impl NodeApi for Client {
     fn metadata(&self, updates: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
         let inner = self.inner.clone();
         Box::pin(async move { metadata::update(&inner.metadata, &inner.components.db, &inner.components.host, updates).await })
+    }
+
+    fn read_records(&self, request: ReadRecords) -> BoxFuture<'static, Result<Records, NodeError>> {
+        let inner = self.inner.clone();
+        Box::pin(async move {
+            let traffic = inner.components.services.traffic.clone().ok_or("it is not an ingress node");
+            // The leader's polls read only memory, and must not wait for users' queries.
+            let is_poll = matches!(request, ReadRecords::Traffic(_));
+            let permit = if is_poll { None } else { inner.record_readers.clone().acquire_owned().await.ok() };
+            let read = tokio::task::spawn_blocking(move || {
+                let (_permit, mut records) = (permit, Records::default());
+                match request {
+                    ReadRecords::History(query) => records.history = inner.components.processes.history.read(&query)?,
+                    ReadRecords::Traffic(cursor) => records.traffic = traffic?.report(cursor),
+                    ReadRecords::RequestLog(query) => records.log = traffic?.search(&query)?,
+                }
+                Ok(records)
+            });
+            read.await.unwrap_or_else(|error| Err(error.to_string())).map_err(NodeError::Failed)
+        })
     }
 
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>> {

@@ -83,6 +83,7 @@ struct Inner {
     link_tasks: TaskTracker,
     started: Timestamp,
     readers: fs::ReadLimiter,
+    record_readers: Arc<tokio::sync::Semaphore>,
     sampler: usage::Sampler,
     sessions: exec::Sessions,
 }

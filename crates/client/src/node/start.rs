@@ -15,6 +15,7 @@ use crate::{
     events::{Event, send},
     exec, fingerprint, forward, fs,
     gc::{Collector, archive},
+    history::Recorder,
     host::Host,
     metadata::Metadata,
     networking,
@@ -45,6 +46,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(30);
 /// How many updates of the desired allocations are buffered for the allocation table before the stream is paused.
 const DESIRED_UPDATES_CAPACITY: usize = 8;
+/// How many queries of the history and the request log run at once. Others wait.
+const RECORD_READERS: usize = 2;
 
 /// The fingerprints taken at startup, which the monitors compare with.
 struct Fingerprints {
@@ -95,8 +98,10 @@ impl Client {
 
         let host_volumes = watch::Sender::new(Arc::new(offered));
         let cores = Cores::new(node.node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
-        let processes = Arc::new(Processes { paths: paths.clone(), zygote: floe_runtime::Zygote::new(&config.exe, paths.shims()), cores });
         let (node_id, node) = (node.id.clone(), watch::Sender::new(Arc::new(node)));
+        let history = Arc::new(Recorder::new(paths.clone(), node.clone(), services.traffic.clone()));
+        let processes =
+            Arc::new(Processes { paths: paths.clone(), zygote: floe_runtime::Zygote::new(&config.exe, paths.shims()), cores, history });
         let ledger = Arc::new(Ledger::open(data_dir.path(), host_volumes.subscribe(), node.clone()));
         let provisioner = Arc::new(Provisioner::new(dirs, node_id, host_volumes.clone(), Box::new(db.clone()), ledger.clone()));
         let components = Arc::new(Components {
@@ -140,6 +145,7 @@ impl Client {
             link_tasks: TaskTracker::new(),
             started: clock::now(),
             readers: fs::ReadLimiter::default(),
+            record_readers: Arc::new(tokio::sync::Semaphore::new(RECORD_READERS)),
             sampler: usage::Sampler::default(),
             sessions: exec::Sessions::default(),
         };
@@ -172,6 +178,7 @@ impl Inner {
             node.clone(),
             stop.clone(),
         ));
+        tasks.spawn(components.processes.history.clone().run(stop.clone()));
         self.spawn(components.oom_kills.clone().monitor());
         self.spawn(components.ledger.clone().monitor());
         self.spawn(self.volume_operations.clone().monitor());

@@ -89,17 +89,22 @@ impl Runner {
         let (alloc, events) = (self.alloc.clone(), self.mailbox.events.clone());
         let supervisors = join_all(self.steps.iter().filter_map(|step| step.supervise(&alloc, &task, &process, &events)));
         let oom_kills = self.components.oom_kills.clone().watch(task.clone(), process.clone(), events.clone());
-        let host = self.components.host.clone();
+        let (host, history) = (self.components.host.clone(), self.components.processes.history.clone());
         tokio::spawn(async move {
             let exit = tokio::select! {
                 exit = process::wait(process) => exit,
                 never = join(supervisors, oom_kills).then(|_| pending()) => never,
             };
+            history.finish(&alloc.id, &task);
             let exit = exit_cause::add(exit, &alloc, &task, host.paths.alloc(&alloc.id)).await;
             setuid::report_created(&host, &alloc, &task, &events).await;
             send(&events, Event::Exited(task, exit)).await;
         });
     }
+}
+
+fn replaces_failure(alloc: &Allocation) -> bool {
+    alloc.reschedule_tracker.iter().flat_map(|tracker| &tracker.events).any(|event| event.prev_alloc_id == alloc.previous_allocation)
 }
 
 impl Launcher {
@@ -178,6 +183,9 @@ impl Launcher {
     /// Starts the process, and reports that to the runner.
     async fn start(&self, Launch { alloc, draft, events, permit, background, .. }: Launch) -> Result<(), LaunchError> {
         let (processes, task) = (self.components.processes.clone(), self.task.clone());
+        if self.is_restart || replaces_failure(&alloc) {
+            processes.history.count_restart(&alloc, &task);
+        }
         match blocking(move || processes.spawn(&alloc, &draft.task.name, draft.spec)).await? {
             Launched::Running(handle, process) => {
                 crash::point("start: the process is found");

@@ -1,10 +1,10 @@
 //! Starts a task's process on its cores, and waits for it to exit.
 
 use super::error::LaunchError;
-use crate::cores::Cores;
+use crate::{cores::Cores, history::Recorder};
 use floe_model::{AllocId, Allocation, Timestamp};
 use floe_node::{clock, crash, paths::NodePaths};
-use floe_runtime::{Attached, SpawnError, TaskHandle, TaskProcess, TaskSpec, Zygote};
+use floe_runtime::{Attached, SpawnError, TaskHandle, TaskProcess, TaskSpec, TaskStats, Zygote};
 use floe_tasks::Exit;
 use std::{sync::Arc, time::Duration};
 use tokio::io::{Interest, unix::AsyncFd};
@@ -22,6 +22,7 @@ pub(crate) struct Processes {
     /// The process that the tasks' shims are forked from.
     pub(crate) zygote: Zygote,
     pub(crate) cores: Cores,
+    pub(crate) history: Arc<Recorder>,
 }
 
 impl Processes {
@@ -29,7 +30,7 @@ impl Processes {
     pub(crate) fn spawn(&self, alloc: &Allocation, task: &str, mut spec: TaskSpec) -> Result<Launched, LaunchError> {
         let cpus = self.cores.add(&alloc.id, task, spec.resources.cpus);
         spec.resources.cpus = self.cores.restrict(alloc, task).unwrap_or(cpus);
-        let launched = self.spawn_shim(task, &alloc.id, &spec);
+        let launched = self.spawn_shim(task, alloc, &spec);
         match &launched {
             Ok(Launched::Running(_, process)) => self.cores.set_process(&alloc.id, task, process.clone()),
             Ok(Launched::Exited(..)) | Err(_) if self.cores.remove(&alloc.id, task) => self.cores.rebalance(),
@@ -38,8 +39,8 @@ impl Processes {
         launched
     }
 
-    fn spawn_shim(&self, task: &str, alloc: &AllocId, spec: &TaskSpec) -> Result<Launched, LaunchError> {
-        let dir = self.paths.shim(alloc, task);
+    fn spawn_shim(&self, task: &str, alloc: &Allocation, spec: &TaskSpec) -> Result<Launched, LaunchError> {
+        let (dir, started) = (self.paths.shim(&alloc.id, task), clock::now());
         crash::point("start: before the shim");
         let handle = floe_runtime::spawn(spec, &dir, &self.zygote).map_err(|error| LaunchError {
             fatal: matches!(error, SpawnError::Spec(_) | SpawnError::Task(_)),
@@ -47,15 +48,23 @@ impl Processes {
         })?;
         crash::point("start: the shim runs");
         match floe_runtime::reattach(&handle) {
-            Ok(Attached::Running(process)) => Ok(Launched::Running(handle, Arc::new(process))),
-            Ok(Attached::Exited(status)) => Ok(exited(to_exit(&status))),
+            Ok(Attached::Running(process)) => {
+                let process = Arc::new(process);
+                self.history.track(alloc, task, process.clone(), (started, TaskStats::default()));
+                Ok(Launched::Running(handle, process))
+            }
+            Ok(Attached::Exited(mut status)) => {
+                self.history.add_short_run(alloc, task, started, status.usage.take());
+                Ok(exited(to_exit(&status)))
+            }
             Ok(Attached::Lost { reason }) => Ok(exited(lost(reason))),
             Err(error) => Err(LaunchError { message: floe_errors::chain(&error), fatal: false }),
         }
     }
 
-    /// Records the cores of a task that a previous agent started.
+    /// Records the cores of a task that a previous agent started, and follows its usage.
     pub(crate) fn restore(&self, alloc: &Allocation, task: &str, process: Arc<TaskProcess>) {
+        self.history.track(alloc, task, process.clone(), (clock::now(), process.stats()));
         let reserved = alloc.allocated_resources.tasks.get(task).map(|resources| resources.cpu.reserved_cores.clone());
         self.cores.restore(&alloc.id, task, reserved.unwrap_or_default(), process);
         self.cores.restrict(alloc, task);

@@ -7,10 +7,10 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 /// Each core's user, system and idle time, in ticks since boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct CpuTimes(BTreeMap<usize, [u64; 3]>);
+pub(crate) struct CpuTimes(BTreeMap<usize, [u64; 3]>);
 
 /// Samples the CPU times.
-pub(super) fn cpu_times() -> CpuTimes {
+pub(crate) fn cpu_times() -> CpuTimes {
     parse_cpu_times(&fs::read_to_string("/proc/stat").unwrap_or_default())
 }
 
@@ -40,7 +40,7 @@ fn cpu_percentages(before: &CpuTimes, now: &CpuTimes) -> Vec<HostCpuStats> {
 }
 
 /// The host's usage. CPU usage covers the time since `before`.
-pub(super) fn usage(before: &CpuTimes, now: &CpuTimes, core_mhz: f64, allocs: &Path, at: Timestamp) -> HostStats {
+pub(crate) fn usage(before: &CpuTimes, now: &CpuTimes, core_mhz: f64, allocs: &Path, at: Timestamp) -> HostStats {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let cpu = cpu_percentages(before, now);
     let uptime = fs::read_to_string("/proc/uptime").unwrap_or_default();

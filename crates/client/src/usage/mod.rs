@@ -4,7 +4,7 @@
 //! recent nor too old. Otherwise the request takes two new samples, [`MIN_INTERVAL`] apart.
 
 pub(crate) mod devices;
-mod host;
+pub(crate) mod host;
 mod task;
 
 use floe_api::node::{AllocResourceUsage, HostStats, NodeError};
@@ -42,7 +42,7 @@ fn is_valid_baseline(at: Timestamp, now: Timestamp) -> bool {
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&now.since(at))
 }
 
-fn core_mhz(node: &Node) -> f64 {
+pub(crate) fn core_mhz(node: &Node) -> f64 {
     let cpu = &node.node_resources.cpu;
     cpu.cpu_shares as f64 / f64::from(cpu.total_cpu_cores.max(1))
 }
