@@ -56,6 +56,7 @@ pub mod rolling;
 pub mod rotation;
 pub mod snapshots;
 pub mod stall;
+pub mod traffic;
 pub mod volumes;
 
 pub use autopilot::Autopilot;

@@ -80,6 +80,7 @@ fn subject(problem: &Problem) -> (&str, &str) {
     let is_any = |kinds: &[Kind]| kinds.iter().any(|kind| kind.name() == problem.kind);
     match problem.object_type {
         ObjectType::Job => (problem.namespace.as_str(), &problem.object_id),
+        _ if is_any(&[Kind::RequestsFailing]) => (problem.namespace.as_str(), problem.job_id.as_str()),
         _ if is_any(&[Kind::NodeDown, Kind::ServerUnhealthy, Kind::QuorumMargin]) => ("/machine", &problem.node_name),
         _ => ("/problem", &problem.id),
     }
@@ -115,7 +116,8 @@ fn fold_follow_ups(tracked: &mut [Tracked], now: Timestamp) {
             entry.severity = entry.severity.max(notified.severity);
         }
     }
-    for entry in tracked.iter_mut().filter(|entry| entry.is_due()) {
+    // A rollback changes what runs, so it is news even if its cause was notified.
+    for entry in tracked.iter_mut().filter(|entry| entry.is_due() && !crate::find::is_rollback(&entry.problem)) {
         let severity = entry.problem.severity;
         if let Some(earlier) = recent.get(&owned(subject(&entry.problem))).filter(|earlier| earlier.severity >= severity) {
             entry.problem.notified = Some(Notified { severity, ..earlier.clone() });

@@ -40,6 +40,9 @@ pub struct Message {
     pub problems: Vec<Problem>,
     /// How many more problems there are.
     pub omitted: u64,
+    /// The page of the web UI that shows the problems. Empty without `notifications.ui_url`.
+    #[serde(rename = "URL", skip_serializing_if = "String::is_empty")]
+    pub url: String,
 }
 
 /// The variable values that must not appear in a message.
@@ -97,7 +100,24 @@ impl Message {
         sections.extend((omitted > 0).then(|| format!("And {omitted} more; see floe problems.")));
         sections.extend((dropped > 0).then(|| format!("Earlier messages were dropped while this receiver was unreachable: {dropped}.")));
         let title = one_line(&format!("[{cluster}] {}", headline(notification, severity)));
-        Self { id, cluster: cluster.to_owned(), status, severity, time, title, text: sections.join("\n\n"), problems, omitted }
+        Self {
+            id,
+            cluster: cluster.to_owned(),
+            status,
+            severity,
+            time,
+            title,
+            text: sections.join("\n\n"),
+            problems,
+            omitted,
+            url: String::new(),
+        }
+    }
+
+    /// Adds a link. It comes first, where a receiver's length limit cannot cut it.
+    #[must_use]
+    pub fn linked(self, url: String) -> Self {
+        Self { text: format!("{url}\n\n{}", self.text), url, ..self }
     }
 
     /// The forms for a receiver that refuses this message: its title alone, and then a title that names no object.
@@ -110,7 +130,7 @@ impl Message {
         };
         [self.title.clone(), format!("[{}] {neutral}", self.cluster)].map(|title| {
             let text = "This receiver refused the full message; see floe problems.".to_owned();
-            Self { title, text, problems: Vec::new(), omitted, ..self.clone() }
+            Self { title, text, problems: Vec::new(), omitted, url: String::new(), ..self.clone() }
         })
     }
 }

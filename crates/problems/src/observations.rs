@@ -20,6 +20,8 @@ pub struct Observations {
     pub repository: Option<RepositoryComparison>,
     /// The declared host names, with their certificates.
     pub hostnames: Vec<Hostname>,
+    /// What the ingress nodes have reported.
+    pub traffic: std::sync::Arc<floe_control::traffic::TrafficSummary>,
     /// When the cluster's CA expires.
     pub ca_expiry: Option<Timestamp>,
     /// The clients that were recently refused for an expired certificate, by agent ID.

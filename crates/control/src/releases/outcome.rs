@@ -121,7 +121,12 @@ impl Submitted<'_> {
         if let Some(eval) = self.state.eval(&self.own.eval_id).filter(|eval| eval.status == EvalStatus::Failed) {
             return (Failed, format!("its evaluation failed: {}", eval.status_description));
         }
-        (if active.is_some() || is_scheduling || is_starting { Running } else { Complete }, String::new())
+        if active.is_some() || is_scheduling || is_starting {
+            let is_watched = active.is_some_and(|deployment| deployment.status_description == floe_model::deployment::AWAITS_REQUESTS);
+            return (Running, if is_watched { "watching its requests" } else { "" }.to_owned());
+        }
+        let verdict = deployment.filter(|_| has_succeeded).and_then(|deployment| deployment.status_description.split_once(" - "));
+        (Complete, verdict.unwrap_or_default().1.to_owned())
     }
 
     /// What keeps the job from starting.

@@ -7,11 +7,15 @@ use super::{
 use crate::{
     Finding, Kind,
     finding::Object,
-    runs::failed_alloc,
+    runs::{describe, failed_alloc},
     text::{job_command, time},
 };
 use floe_control::{cron, periodic::next_launch};
-use floe_model::{Job, JobStatus, Nanos, TaskState, Timestamp, alloc::TaskPhase, problem::Severity};
+use floe_model::{
+    Job, JobStatus, Nanos, TaskState, Timestamp,
+    alloc::TaskPhase,
+    problem::{RunStatus, Severity},
+};
 use floe_state::State;
 
 /// A launch that is this late has been missed. The leader retries every few seconds.
@@ -22,6 +26,10 @@ const SKIPPED_LAUNCHES: usize = 3;
 const LONG_RUN: Nanos = Nanos::from_mins(15);
 /// How long a placed run may take to start before it is listed, and then before it is notified. Large images take minutes.
 const START_TIME: Nanos = Nanos::from_mins(5);
+/// This many overdue runs of a periodic job are a pile.
+const PILED_RUNS: usize = 3;
+/// How long a run is taken to last while none has succeeded.
+const ASSUMED_RUN: Nanos = Nanos::from_mins(5);
 
 /// Checks a batch job that has no parent.
 pub(super) fn of_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
@@ -51,7 +59,25 @@ pub(super) fn of_parent(state: &State, parent: &Job, now: Timestamp) -> Vec<Find
     open.extend(finished.into_iter().flat_map(|run| conditions::of_finished_run(state, run)));
     found.extend(conditions::check(parent, open));
     found.extend(failed.into_iter().chain(missed(state, parent, active, now)));
+    found.extend(parent.periodic.as_ref().and_then(|_| piling_up(state, parent, runs().map(|run| &**run).collect(), now)));
     found
+}
+
+/// Runs may overlap by design, so only those count that have taken twice as long as any successful one.
+fn piling_up(state: &State, parent: &Job, mut runs: Vec<&Job>, now: Timestamp) -> Option<Finding> {
+    runs.sort_by_key(|run| run.create_index);
+    let unfinished: Vec<_> = runs.iter().filter(|run| run.status != JobStatus::Dead).collect();
+    let (oldest, last_counted) = (unfinished.first()?, unfinished.get(PILED_RUNS - 1)?);
+    let successful = runs.iter().map(|run| describe(state, run)).filter(|run| run.status == RunStatus::Succeeded);
+    let longest = successful.filter_map(|run| Some(run.end_time?.since(run.start_time))).max().unwrap_or(ASSUMED_RUN);
+    (now.since(Timestamp(last_counted.submit_time)) > longest.saturating_add(longest)).then(|| {
+        Finding::new(Object::job(parent), Kind::RunsPilingUp, Severity::Warning, &format!("The runs of job {:?} pile up", parent.id))
+            .cause(format!("{} runs are unfinished. The oldest was launched at {}.", unfinished.len(), time(Timestamp(oldest.submit_time))))
+            .next(
+                "See what the oldest waits for. max_run_duration and prohibit_overlap limit future runs.",
+                job_command("job status", oldest),
+            )
+    })
 }
 
 fn unfinished(state: &State, owner: &Job, run: &Job, now: Timestamp) -> Vec<Finding> {

@@ -16,6 +16,12 @@ const REGION_GRACE: Nanos = Nanos::from_secs(30);
 /// A deployment is stuck after this long without a change, or after its progress deadline if that is longer.
 const STALL_TIME: Nanos = Nanos::from_mins(15);
 
+const ROLLED_BACK: &str = "failed and was rolled back";
+
+pub(crate) fn is_rollback(problem: &floe_model::problem::Problem) -> bool {
+    problem.kind == Kind::DeploymentFailed.name() && problem.summary.ends_with(ROLLED_BACK)
+}
+
 pub(super) fn check(state: &State, job: &Job, now: Timestamp) -> Option<Finding> {
     let key = job.key();
     let deployments = || state.deployments_of_job(&key).filter(|deployment| deployment.job_create_index == job.create_index);
@@ -38,12 +44,15 @@ pub(super) fn check(state: &State, job: &Job, now: Timestamp) -> Option<Finding>
             && deployment.status_description.contains(" - rolling back to")
             && now < Timestamp(deployment.modify_time).plus(ROLLBACK_SHOWN)
     })?;
-    let summary = format!("The deployment of job {:?} version {} failed and was rolled back", job.id, rolled_back.job_version);
+    let summary = format!("The deployment of job {:?} version {} {ROLLED_BACK}", job.id, rolled_back.job_version);
     Some(failed(state, job, rolled_back, &summary).next("Run a corrected version.", job_command("job status", job)))
 }
 
 fn failed(state: &State, job: &Job, deployment: &Deployment, summary: &str) -> Finding {
     let finding = Finding::new(Object::job(job), Kind::DeploymentFailed, Severity::Warning, summary).cause(&deployment.status_description);
+    if deployment.status_description.starts_with(floe_model::deployment::FAILED_BY_REQUESTS) {
+        return finding;
+    }
     let key = job.key();
     let allocs: Vec<&Allocation> = state.stored_allocs_of_job(&key).filter(|a| a.deployment_id == deployment.id).map(|a| &**a).collect();
     if let Some(failure) = allocs.iter().find_map(|alloc| crashes::failures(alloc).pop()) {

@@ -51,7 +51,7 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
             let finding = || expiry.map_or_else(|| down(node), |client| expired(node_object(node), client));
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
-            found.extend([full_disk(node), components(node), consul(node)].into_iter().flatten());
+            found.extend([full_disk(node), filling_disk(node), components(node), consul(node)].into_iter().flatten());
         }
     }
     // A node that was off for that long has usually been garbage-collected.
@@ -110,7 +110,7 @@ fn revoked(id: &str, name: &str) -> Finding {
     Finding::new(object, Kind::NodeRevoked, Severity::Warning, &format!("Revoked node {name} is still running"))
         .cause(format!("Its agent calls the servers as {}.", short(id)))
         .cause("Some of its tasks may run beside their replacements, and its volumes may have writes that restored copies lack.")
-        .next("Power the machine off. To let it rejoin, stop its agent and reset it there.", "floe operator reset -data-dir /var/lib/floe")
+        .next("Power the machine off. To let it rejoin, stop its agent and run floe operator reset there.", "")
         .grace(REMOVAL_GRACE)
 }
 
@@ -124,6 +124,12 @@ fn full_disk(node: &Node) -> Option<Finding> {
             .cause(&node.status_description)
             .next("Free or repair that disk. The node gets no new allocations until then, and recovers by itself.", status_command(node))
     })
+}
+
+fn filling_disk(node: &Node) -> Option<Finding> {
+    let disks = node.attributes.get(floe_model::history::DISKS_FILLING)?;
+    let finding = Finding::new(node_object(node), Kind::DiskFilling, Severity::Warning, &format!("A disk of {} is filling up", node.name));
+    Some(finding.causes(disks.lines()).next("Find the volume or allocation that grows, or enlarge the disk.", status_command(node)))
 }
 
 fn components(node: &Node) -> Option<Finding> {

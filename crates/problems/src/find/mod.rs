@@ -21,12 +21,14 @@ mod releases;
 mod replication;
 mod repository;
 mod scaling;
+mod traffic;
 mod turns;
 mod volume_data;
 mod volumes;
 
 pub use cluster::no_leader;
 pub use conditions::secret_unusable;
+pub(crate) use deployments::is_rollback;
 pub use regions::{LinkedRegion, Regions};
 pub use scaling::ScalingErrors;
 
@@ -98,6 +100,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(observed.machines.iter().filter_map(|(id, machine)| controllers::check(id, &machine.name, &machine.tags)));
     found.extend(ports::check(state, observed));
     found.extend(ingress::check(state, observed, now));
+    found.extend(traffic::check(state, observed, now));
     found.extend(cluster::check(observed, now));
     found.extend(cluster::full_keyring(state));
     found.extend(regions::check(&observed.regions));

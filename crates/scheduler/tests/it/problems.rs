@@ -1,6 +1,7 @@
 //! Problems and notifications, with state from the real scheduler and time passing.
 
 mod delivery;
+mod traffic;
 mod volumes;
 
 use crate::support::{World, job, node, service, with_new_env};

@@ -1,0 +1,100 @@
+//! Decides the deployments of jobs with `update.max_error_rate`.
+
+use super::{Target, Traffic};
+use floe_model::{
+    Deployment, DeploymentId, Job, Nanos, TaskGroup, Timestamp,
+    deployment::{AWAITS_REQUESTS, DeploymentStatus},
+    service::{Service, requirements::group_services, routes::services},
+    traffic::RequestCounts,
+};
+use floe_state::{
+    Command, State,
+    rollout::{DeploymentAction, RolloutChange},
+};
+use std::collections::BTreeMap;
+
+/// How long the new version serves alone before it passes.
+const WATCH_TIME: Nanos = Nanos::from_secs(15);
+/// For this long, an ingress node that does not report starts the watch again.
+const REPORT_WAIT: Nanos = Nanos::from_mins(1);
+/// How far before the deployment the old version's requests count.
+const BASELINE_TIME: Nanos = Nanos::from_mins(5);
+/// Fewer requests prove nothing, whether they fail or not.
+const MIN_REQUESTS: u64 = 5;
+
+/// For each deployment that waits only for its requests: since when, and when its watch last began.
+#[derive(Debug, Default)]
+pub struct Judge(BTreeMap<DeploymentId, (Nanos, Nanos)>);
+
+/// Whether the new error rate is more than `limit` percentage points above the old one, by two standard errors.
+fn is_worse(new: &RequestCounts, old: &RequestCounts, limit: i64) -> bool {
+    let variance = |counts: &RequestCounts| counts.error_rate() * (1.0 - counts.error_rate()) / counts.conclusive().max(1) as f64;
+    let margin = 2.0 * (variance(new) + variance(old)).sqrt();
+    new.failed() >= MIN_REQUESTS && new.error_rate() - old.error_rate() - margin > limit as f64 / 100.0
+}
+
+impl Traffic {
+    /// A group's requests since a time, to the selected versions of its job.
+    fn of_group(&self, job: &Job, group: &TaskGroup, since: Nanos, is_selected: impl Fn(u64) -> bool) -> RequestCounts {
+        let mut sum = RequestCounts::default();
+        for (Target { site, version }, (window, _)) in self.targets.iter().filter(|(target, _)| target.site.namespace == job.namespace) {
+            // A renamed service is recognized by its host name.
+            let is_gone = || services(job).all(|service| service.name != site.service);
+            let serves = |service: &Service| service.name == site.service || (service.hostnames.contains(&site.hostname) && is_gone());
+            if version.as_ref().is_some_and(|(id, version)| *id == job.id && is_selected(*version)) && group_services(group).any(serves) {
+                window.since(since).for_each(|requests| sum.add(requests));
+            }
+        }
+        sum
+    }
+
+    /// The new version's requests, or why they fail the deployment.
+    fn compare(&self, state: &State, job: &Job, deployment: &Deployment, start: Nanos) -> Result<RequestCounts, String> {
+        let (mut all, key) = (RequestCounts::default(), job.key());
+        let has_failed = |version| state.deployments_of_job(&key).any(|d| d.job_version == version && d.status == DeploymentStatus::Failed);
+        let is_old = |version| version < job.version && !has_failed(version);
+        for group in deployment.task_groups.keys().filter_map(|name| job.group(name)) {
+            let Some(limit) = group.max_error_rate() else { continue };
+            let new = self.of_group(job, group, start, |version| version == job.version);
+            let [beside, old] =
+                [start, Nanos(start.0.saturating_sub(BASELINE_TIME.0))].map(|since| self.of_group(job, group, since, is_old));
+            // If the old version fails beside the new one, the cause is elsewhere.
+            if is_worse(&new, &old, limit) && (beside.failed() < MIN_REQUESTS || is_worse(&new, &beside, limit)) {
+                let [new, old] = [new, old].map(|counts| format!("{} of {}", counts.failed(), counts.conclusive()));
+                return Err(format!("group {:?} failed {new} requests, against {old} before", group.name));
+            }
+            all.add(&new);
+        }
+        Ok(all)
+    }
+}
+
+impl Judge {
+    /// The verdicts that are due. `silent` names the ingress nodes that have not reported.
+    pub fn step(&mut self, state: &State, traffic: &Traffic, silent: &[String], (wall, now): (Timestamp, Nanos)) -> Vec<Command> {
+        let (watched, mut commands) = (std::mem::take(&mut self.0), Vec::new());
+        for deployment in state.deployments().filter(|deployment| deployment.status == DeploymentStatus::Running) {
+            let Some(job) = state.job_with_error_limit(deployment) else { continue };
+            let is_waiting = deployment.status_description == AWAITS_REQUESTS;
+            let (since, watch) = watched.get(&deployment.id).copied().unwrap_or((now, now));
+            let watch = if silent.is_empty() || now > since.saturating_add(REPORT_WAIT) { watch } else { now };
+            self.0.extend(is_waiting.then(|| (deployment.id.clone(), (since, watch))));
+            let start = Nanos(now.0.saturating_sub(wall.since(Timestamp(deployment.create_time)).0)).min(since);
+            let action = match traffic.compare(state, job, deployment, start) {
+                Err(reason) => DeploymentAction::FailRequests(reason),
+                Ok(_) if !is_waiting || now < watch.saturating_add(WATCH_TIME) => continue,
+                Ok(new) => DeploymentAction::PassRequests(remark(&new, silent)),
+            };
+            commands.push(Command::Rollout(RolloutChange::Deployment(deployment.id.clone(), action).into()));
+        }
+        commands
+    }
+}
+
+fn remark(new: &RequestCounts, silent: &[String]) -> String {
+    let counted = match new.conclusive() {
+        ..MIN_REQUESTS => "too few requests to check max_error_rate".to_owned(),
+        count => format!("{} of {count} requests failed", new.failed()),
+    };
+    if silent.is_empty() { counted } else { format!("{counted}; no report from ingress on {}", silent.join(", ")) }
+}
