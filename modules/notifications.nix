@@ -119,6 +119,9 @@ in
       delay =
         maybe duration "2m"
           "How long a problem must last before it is notified. The agent's default is 30 seconds.";
+      uiUrl =
+        maybe types.str "https://floe.example.com:4646"
+          "Where your browser reaches the web UI. Messages then link to their job or node.";
       webhook = mkOption {
         type = types.attrsOf (types.submodule { options = webhookOptions; });
         default = { };
@@ -149,6 +152,7 @@ in
   config = lib.mkIf cfg.enable {
     services.floe.notificationSettings = {
       inherit (cfg.notifications) delay;
+      ui_url = cfg.notifications.uiUrl;
       webhook = builtins.mapAttrs settingsOf webhook;
       email = builtins.mapAttrs settingsOf email;
       heartbeat = settingsOf "heartbeat" heartbeat;
@@ -156,7 +160,8 @@ in
 
     assertions = [
       (check (
-        receivers != { } || cfg.notifications.delay != null -> cfg.server.enable
+        receivers != { } || cfg.notifications.delay != null || cfg.notifications.uiUrl != null
+        -> cfg.server.enable
       ) "" "is for servers: set services.floe.server.enable, or remove it")
     ]
     ++ lib.optional hasHeartbeat (hasOneUrl ".heartbeat" heartbeat)

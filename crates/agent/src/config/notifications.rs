@@ -18,6 +18,7 @@ wire! {
     /// Where the leader reports problems.
     pub(crate) struct NotificationsBlock {
         "delay" delay: Option<Nanos>,
+        "ui_url" ui_url: String,
         "webhook" webhook: BTreeMap<String, WebhookBlock>,
         "email" email: BTreeMap<String, EmailBlock>,
         "heartbeat" heartbeat: Option<HeartbeatBlock>,
@@ -79,10 +80,23 @@ pub(super) fn configured(block: &NotificationsBlock, cluster_name: &str, is_serv
     let emails = block.email.iter().map(|(name, block)| email(name, block).with_context(|| format!("notifications.email {name:?}")));
     Ok(NotificationConfig {
         cluster_name: cluster_name.to_owned(),
+        ui_url: ui_origin(&block.ui_url)?,
         delay: duration("notifications.delay", block.delay, NotificationConfig::default().delay)?,
         receivers: webhooks.chain(emails).collect::<anyhow::Result<_>>()?,
         heartbeat: block.heartbeat.as_ref().map(heartbeat).transpose().context("notifications.heartbeat")?,
     })
+}
+
+fn ui_origin(url: &str) -> anyhow::Result<String> {
+    let trimmed = url.trim_end_matches('/');
+    let origin = trimmed.strip_suffix("/ui").filter(|origin| !origin.ends_with('/')).unwrap_or(trimmed);
+    let host = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://")).unwrap_or_default();
+    let is_host = !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-:[]".contains(&b));
+    ensure!(
+        url.is_empty() || is_host,
+        "notifications.ui_url must be a URL without a login or a path, such as https://floe.example.com:4646"
+    );
+    Ok(origin.to_owned())
 }
 
 fn duration(key: &str, value: Option<Nanos>, default: Nanos) -> anyhow::Result<Nanos> {

@@ -24,6 +24,7 @@ mod rotation;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod upload_gc;
 mod uploads;
 mod volume_marks;
@@ -75,6 +76,7 @@ impl Server {
         one(term, |_| consoles::Consoles);
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);
+        one(term, |_| traffic::Watcher::default());
         each(term, problems::deliver::Queue::receivers, problems::deliver::Queue::new);
         each(term, problems::heartbeat::Heartbeat::configured, |_, heartbeat| heartbeat);
         if let Some(config) = scaling.map(Arc::new) {

@@ -5,7 +5,7 @@ use axum::Router;
 use bytes::Bytes;
 use floe_api::{
     NodeApi,
-    rpc::{AskVolume, VolumeAnswer},
+    rpc::{AskVolume, ReadRecords, Records, VolumeAnswer},
 };
 use floe_consensus::{Peer, ServerId};
 use floe_model::{Node, NodeId, StringMap};
@@ -20,6 +20,10 @@ pub trait Environment: Send + Sync {
     fn call_node<'a>(&'a self, node: &'a Node, request: AskVolume) -> BoxFuture<'a, Result<VolumeAnswer, String>>;
     /// Reads a path of a node's API.
     fn read_node<'a>(&'a self, node: &'a Node, path: &'a str, max_bytes: usize) -> BoxFuture<'a, Result<Bytes, String>>;
+    /// Reads a node's usage history, request counts or request log, within a few seconds.
+    fn read_records<'a>(&'a self, node: &'a Node, _request: ReadRecords) -> BoxFuture<'a, Result<Records, String>> {
+        Box::pin(std::future::ready(Err(format!("node {} keeps no records", node.name))))
+    }
     /// The node, if it runs in this agent.
     fn local_node(&self, id: &NodeId) -> Option<&dyn NodeApi>;
     /// The member tags that each server reports about itself. Those that do not respond are left out.

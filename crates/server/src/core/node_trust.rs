@@ -26,6 +26,12 @@ pub(super) struct IngressNodes {
 }
 
 impl Server {
+    /// The nodes that serve ingress and may do so, in any status.
+    pub(crate) fn ingress_nodes(&self, state: &State) -> Vec<std::sync::Arc<Node>> {
+        let declared = state.nodes().filter(|node| node.attributes.contains_key(INGRESS_PORT));
+        declared.filter(|node| self.check_ingress_node(state, node).is_ok()).cloned().collect()
+    }
+
     /// Replaces the names of the clients that may be ingress nodes. With `None`, no client may be one, except in a cluster from before
     /// version 14, where all may.
     pub fn declare_ingress_nodes(&self, names: Option<Vec<String>>) {

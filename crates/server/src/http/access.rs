@@ -353,7 +353,7 @@ pub(super) fn check_forwardable(principal: &Principal, route: &Route, request: &
     // Refuse agent and node routes, which would describe another agent if forwarded, and WebSockets, which cannot be forwarded.
     if matches!(spec.served_by, ServedBy::Agent | ServedBy::Node) || spec.options.websocket {
         return Err(forbidden(
-            "Permission denied: this agent is a client, and only root on its machine may make this request; use a server agent",
+            "Permission denied: this agent is a client, and only root on its machine may make this request, without a token; use a server agent",
         ));
     }
     Ok(())

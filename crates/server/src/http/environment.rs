@@ -7,15 +7,28 @@ use bytes::Bytes;
 use floe_api::{
     NodeApi,
     node::MadeHostVolume,
-    rpc::{self, AskVolume, VolumeAnswer},
+    rpc::{self, AskVolume, ReadRecords, Records, VolumeAnswer},
 };
 use floe_consensus::{Peer, ServerId};
 use floe_model::{Node, NodeId, StringMap, msgpack};
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{collections::BTreeMap, time::Duration};
 
-/// Size limit of a node's response to a volume request.
+/// Size limit of a node's response.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
+
+async fn call<T: DeserializeOwned>(agent: &Agent, node: &Node, path: &str, request: &(impl Serialize + Sync)) -> Result<T, String> {
+    let body = msgpack::to_vec(request).map_err(|e| e.to_string())?;
+    let response = proxy::to_agent(agent, node, path, Some(body.into())).await.map_err(Failure::into_message)?;
+    let status = response.status();
+    let bytes = to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await.map_err(|e| format!("node {}: {e}", node.name))?;
+    if !status.is_success() {
+        return Err(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&bytes)));
+    }
+    msgpack::from_slice(&bytes).map_err(|e| format!("node {} returned an invalid response: {e}", node.name))
+}
 
 impl Environment for Agent {
     fn call_node<'a>(&'a self, node: &'a Node, request: AskVolume) -> BoxFuture<'a, Result<VolumeAnswer, String>> {
@@ -23,14 +36,22 @@ impl Environment for Agent {
             if let Some(local) = self.local_node(&node.id) {
                 return Ok(execute(local, request).await);
             }
-            let body = msgpack::to_vec(&request).map_err(|e| e.to_string())?;
-            let response = proxy::to_agent(self, node, rpc::VOLUME, Some(body.into())).await.map_err(Failure::into_message)?;
-            let status = response.status();
-            let bytes = to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await.map_err(|e| format!("node {}: {e}", node.name))?;
-            if !status.is_success() {
-                return Err(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&bytes)));
-            }
-            msgpack::from_slice(&bytes).map_err(|e| format!("node {} returned an invalid response: {e}", node.name))
+            call(self, node, rpc::VOLUME, &request).await
+        })
+    }
+
+    fn read_records<'a>(&'a self, node: &'a Node, request: ReadRecords) -> BoxFuture<'a, Result<Records, String>> {
+        let read = async move {
+            let result = match self.local_node(&node.id) {
+                Some(local) => local.read_records(request).await.map_err(|error| error.to_string()),
+                None if node.status.is_unreachable() => return Err(format!("node {} is {}", node.name, node.status)),
+                None if !node.attributes.contains_key(floe_model::history::KEEPS_HISTORY) => Err("it runs an older version".to_owned()),
+                None => call(self, node, rpc::RECORDS, &request).await?,
+            };
+            result.map_err(|error| format!("node {}: {error}", node.name))
+        };
+        Box::pin(async {
+            tokio::time::timeout(RECORDS_TIMEOUT, read).await.unwrap_or_else(|_| Err(format!("node {} does not respond", node.name)))
         })
     }
 

@@ -9,10 +9,12 @@ use super::{
 use crate::core::{backup::SnapshotStatus, supervisor::Status};
 use axum::{http::header, response::IntoResponse};
 use floe_api::node::Sample;
+use floe_control::traffic::Target;
 use floe_model::{
     JobStatus, Namespace, NodeStatus, Timestamp,
     acl::Capability,
     problem::{Problem, Severity},
+    traffic::{LATENCY_BOUNDS_MS, RequestCounts},
 };
 use floe_state::State;
 use prometheus_client::{
@@ -75,6 +77,8 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         if status.leader.as_ref().is_some_and(|leader| leader.id == status.id) {
             samples.extend(run_blocking(|| summary_samples(&server.view(), is_visible)));
             samples.extend(problem_samples(&super::problems::open_problems(ctx, &server.view())?, is_visible));
+            let traffic = server.observed().monitor.lock().traffic.clone();
+            samples.extend(traffic.totals.iter().filter(|(target, _)| is_visible(&target.site.namespace)).flat_map(request_samples));
         }
         samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
         samples.push(sample("floe_raft_term", "Current Raft term", status.term));
@@ -168,6 +172,25 @@ fn summary_samples(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Ve
         }
     }
     samples
+}
+
+fn request_samples((Target { site, version }, requests): &(Target, RequestCounts)) -> Vec<Sample> {
+    let mut labels =
+        vec![("namespace", site.namespace.to_string()), ("hostname", site.hostname.clone()), ("service", site.service.clone())];
+    labels.extend(version.iter().flat_map(|(job, version)| [("job", job.to_string()), ("version", version.to_string())]));
+    let labelled = |label, sample| Sample { labels: [&labels[..], &[label]].concat(), ..sample };
+    let classes = requests.classes().map(|(class, count)| {
+        labelled(
+            ("class", class.to_owned()),
+            sample("floe_ingress_requests_total", "Requests by class: 2xx to 5xx, timeout or other", count),
+        )
+    });
+    let bounds = LATENCY_BOUNDS_MS.iter().map(|ms| (f64::from(*ms) / 1e3).to_string()).chain(["+Inf".to_owned()]);
+    let buckets = bounds.enumerate().map(|(at, bound)| {
+        let count = requests.latency.iter().take(at + 1).copied().fold(0, u64::saturating_add);
+        labelled(("le", bound), sample("floe_ingress_latency_seconds_bucket", "Requests whose response began within le seconds", count))
+    });
+    classes.into_iter().chain(buckets).collect()
 }
 
 /// Counts of the open problems, and one sample for each whose name the caller may see.

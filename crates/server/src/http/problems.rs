@@ -12,6 +12,7 @@ use floe_model::{
     JobKey, Nanos, Timestamp,
     acl::{Area, Capability, Level},
     problem::{PROBLEMS_SINCE, Problem, Silence},
+    traffic::TRAFFIC_SINCE,
 };
 use floe_problems::{Finding, Kind, Observations, find};
 use floe_state::{Command, Outcome, State, Table, Topic, problems::ProblemChange};
@@ -66,18 +67,38 @@ async fn leader_faults(ctx: &Ctx) -> Option<Finding> {
     find::controllers::check(leader.id.as_str(), &leader.address.name, &tags)
 }
 
-pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+/// Checks the caller, and returns the filter for the problems that it asks for and may see.
+fn selector(ctx: &Ctx) -> Result<impl Fn(&Problem) -> bool, Failure> {
     let viewer = Viewer::new(ctx);
     viewer.check(Guard::Problem, ctx.query.namespace().as_str())?;
     let job = ctx.query.get("job").filter(|job| !job.is_empty());
-    let is_selected = |problem: &Arc<Problem>| {
+    Ok(move |problem: &Problem| {
         (problem.namespace.is_empty() || ctx.matches_namespace(&problem.namespace))
             && job.is_none_or(|job| problem.job_id == job)
             && ctx.matches_prefix(&problem.id)
             // Every caller may learn that there is no leader, as from `/v1/status/leader`.
             && (problem.kind == Kind::NoLeader.name() || viewer.can_see(Guard::Problem, problem.namespace.as_str(), &problem.id))
-    };
-    let (of_leader, now) = (if job.is_none() { Box::pin(leader_faults(ctx)).await } else { None }, ctx.server()?.now());
+    })
+}
+
+pub(super) async fn history(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (is_selected, state, now) = (selector(ctx)?, ctx.current_state().await?, ctx.server()?.now());
+    if (1..TRAFFIC_SINCE).contains(&state.cluster_version()) {
+        return Err(Failure::bad(format!("ended problems are kept from cluster version {TRAFFIC_SINCE}; upgrade all servers first")));
+    }
+    let (since, open) = (super::history::time_parameter(ctx, "since", now)?, open_problems(ctx, &state)?);
+    let recovering = state.problems().filter(|problem| !problem.is_open());
+    let all = state.ended_problems().chain(recovering.chain(&open).map(|problem| &**problem));
+    let mut found: Vec<_> = all.filter(|problem| is_selected(problem) && (problem.is_open() || problem.end_time >= since)).collect();
+    found.sort_by_key(|problem| problem.start_time);
+    Reply::plain(&found)
+}
+
+pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
+    let selects = selector(ctx)?;
+    let is_selected = |problem: &Arc<Problem>| selects(problem);
+    let (of_leader, now) =
+        (if ctx.query.get("job").is_none_or(str::is_empty) { Box::pin(leader_faults(ctx)).await } else { None }, ctx.server()?.now());
     let rows =
         |state: &State| Ok(with_unstored(open_problems(ctx, state)?, of_leader.clone(), now).into_iter().filter(is_selected).collect());
     ctx.list(&[Table::Problems], Order::Id, rows, |_, problem| problem.clone()).await

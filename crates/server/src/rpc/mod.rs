@@ -20,6 +20,7 @@ mod nodes;
 mod pace;
 mod predecessors;
 mod raft;
+mod records;
 mod uploads;
 mod values;
 mod variables;
@@ -144,6 +145,7 @@ fn node_routes<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
         .route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::serve_local))
         .route(&format!("{}{{alloc}}/{{network}}/{{address}}", rpc::PROXY), post(connect::accept_proxy))
         .route(&format!("{}{{request}}", rpc::VOLUME_COPY_HERE), post(volume_copy::serve_local))
+        .route(rpc::RECORDS, post(records::serve_local))
         .route(rpc::VOLUME, post(volumes::serve_local));
     routes.layer(Extension(agent.clone()))
 }
@@ -454,6 +456,7 @@ mod tests {
             let refused = if matches!(caller, Caller::Anonymous) { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
             assert_eq!(node_status(caller.clone(), &disk_path).await, refused, "only servers may call a node");
             assert_eq!(node_status(caller.clone(), rpc::VOLUME).await, refused);
+            assert_eq!(node_status(caller.clone(), rpc::RECORDS).await, refused);
             assert_eq!(node_status(caller.clone(), "/rpc/v1/proxy/a/Alloc/192.0.2.1:80").await, refused);
             let request = Request::get(&disk_path).body(Body::empty()).unwrap();
             assert_eq!(app.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);

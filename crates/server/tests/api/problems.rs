@@ -28,6 +28,7 @@ async fn a_token_sees_and_silences_only_its_own_problems() {
         let token = world.token_with(name, rules).await;
         let listed = world.send_as("GET", "/v1/problems?namespace=*", &token, &Value::Null).await.ok();
         assert_eq!(listed.as_array().unwrap().iter().map(|problem| &problem["ID"]).collect::<Vec<_>>(), [visible]);
+        assert_eq!(world.send_as("GET", "/v1/problems/history?namespace=*&since=1h", &token, &Value::Null).await.ok(), listed);
         for (position, mut scope) in scopes.clone().into_iter().enumerate() {
             scope["Duration"] = json!(HOUR);
             let expected = if position == allowed { 200 } else { 403 };

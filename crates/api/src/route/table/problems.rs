@@ -7,6 +7,19 @@ routes! {
     Problems: Get "/v1/problems", Handler, Server,
         () => Vec<model::problem::Problem>, [list, query("job")], problems::list().await;
 
+    /// List the problems that were open at any time after `since`, which is a time or an age such as `12h`. Open ones are included.
+    ProblemHistory: Get "/v1/problems/history", Handler, Server,
+        () => Vec<model::problem::Problem>, [query("since job")], problems::history().await;
+
+    /// Read the [usage](../guide/monitoring.md) that the token may see: the current one, or that from `since` to `until`. `kind` lists
+    /// some of `task`, `site`, `node` and `disk`, with commas. `points=true` adds each interval to the totals.
+    UsageHistory: Get "/v1/history", Handler, Server,
+        () => crate::history::History, [query("since until kind job node_id points:bool")], history::read().await;
+
+    /// Read the newest `limit` requests (default 1,000, at most 10,000) that ingress has served for `job`.
+    IngressRequests: Get "/v1/ingress/requests", Namespace(Cap::ReadLogs), Server,
+        () => crate::history::RequestLog, [query("job since limit cursor")], request_log::read().await;
+
     /// List the silences that the token may read.
     Silences: Get "/v1/silences", Handler, Server,
         () => Vec<model::problem::Silence>, [list], problems::silences().await;

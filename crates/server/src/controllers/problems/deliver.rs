@@ -127,7 +127,7 @@ impl Monitor<'_> {
         }
         let has_task_text = queued.problems.iter().any(|problem| problem.object_type == ObjectType::Job);
         let secrets = if has_task_text { self.secrets(&state).await } else { Secrets::unknown() };
-        Message::new(queued, config.title_prefix(), &secrets, &outputs)
+        config.link(Message::new(queued, config.title_prefix(), &secrets, &outputs))
     }
 
     /// The end of a task's standard output, followed by the end of its standard error.

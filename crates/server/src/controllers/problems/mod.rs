@@ -174,6 +174,7 @@ impl Monitor<'_> {
             servers,
             failure_tolerance: health.as_ref().map_or(0, |health| health.failure_tolerance),
             machines,
+            traffic: shared.traffic.clone(),
             snapshots,
             repository: self.server.backups().comparison(),
             floating_ip,

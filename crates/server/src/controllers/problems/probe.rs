@@ -8,7 +8,11 @@ use crate::{
         problems::tags::{DISK_TAG, ROOT_KEYS_TAG, UPLOADS_TAG},
     },
 };
-use floe_api::{CLOCK_TAG, node::HostStats, problems::RECEIVERS_TAG};
+use floe_api::{
+    CLOCK_TAG,
+    node::{HostDiskStats, HostStats},
+    problems::RECEIVERS_TAG,
+};
 use floe_model::{Nanos, Node, NodeStatus, StringMap, Timestamp, wire};
 use floe_problems::{Disk, Machine};
 use futures::{StreamExt, stream};
@@ -22,8 +26,6 @@ const INTERVAL_PER_NODE: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const CONCURRENCY: usize = 16;
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
-/// Devices whose file systems are always full.
-const READ_ONLY_DEVICES: [&str; 2] = ["/dev/loop", "/dev/sr"];
 
 /// How far `time`, which a machine read between the two local times, is outside them.
 fn clock_offset(time: i64, (before, after): (Timestamp, Timestamp)) -> Nanos {
@@ -47,19 +49,14 @@ fn of_server(name: &str, tags: &StringMap, window: (Timestamp, Timestamp)) -> Op
 }
 
 fn of_node(node: &Node, stats: HostStats, window: (Timestamp, Timestamp)) -> Machine {
-    let mut disks = stats.disks;
-    disks.retain(|disk| !READ_ONLY_DEVICES.iter().any(|prefix| disk.device.starts_with(prefix)));
-    // The list has only block devices. The data directory may be elsewhere, such as on ZFS.
-    if disks.iter().all(|disk| disk.size != stats.alloc_dir.size) {
-        disks.push(stats.alloc_dir);
-    }
-    let disks =
-        disks.into_iter().map(|d| Disk { path: d.mountpoint, used_percent: d.used_percent, inodes_used_percent: d.inodes_used_percent });
+    let disk =
+        |d: &HostDiskStats| Disk { path: d.mountpoint.clone(), used_percent: d.used_percent, inodes_used_percent: d.inodes_used_percent };
+    let disks = stats.writable_disks().into_iter().map(disk).collect();
     let failing = stats.log_forwarders.into_iter().filter(|forwarder| !forwarder.problem.is_empty());
     Machine {
         name: node.name.clone(),
         clock_offset: clock_offset(stats.timestamp, window),
-        disks: disks.collect(),
+        disks,
         forwarder_errors: failing.map(|forwarder| (forwarder.name, forwarder.problem)).collect(),
         ..Machine::default()
     }

@@ -7,9 +7,10 @@ pub(crate) mod tags;
 
 pub(crate) use self_test::send_test;
 
-use floe_model::{Nanos, StringMap};
+use floe_api::client::escape;
+use floe_model::{Nanos, StringMap, problem::ObjectType};
 use floe_notify::{Endpoint, Transport};
-use floe_problems::{FloatingIpStatus, Machine, Policy, Route, find::ScalingErrors};
+use floe_problems::{FloatingIpStatus, Machine, Policy, Route, find::ScalingErrors, message::Message};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -22,6 +23,8 @@ pub const HEARTBEAT: &str = "heartbeat";
 pub struct NotificationConfig {
     /// The name of the cluster in messages and in the UI; empty if it has none.
     pub cluster_name: String,
+    /// The origin of the web UI, for links; empty if it is not known.
+    pub ui_url: String,
     /// How long a problem must last before its message, and be gone before its recovery.
     pub delay: Nanos,
     /// Where messages go.
@@ -32,7 +35,7 @@ pub struct NotificationConfig {
 
 impl Default for NotificationConfig {
     fn default() -> Self {
-        Self { cluster_name: String::new(), delay: Policy::default().delay, receivers: Vec::new(), heartbeat: None }
+        Self { cluster_name: String::new(), ui_url: String::new(), delay: Policy::default().delay, receivers: Vec::new(), heartbeat: None }
     }
 }
 
@@ -64,6 +67,7 @@ pub(crate) struct Observed {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) machines: BTreeMap<String, Machine>,
+    pub(crate) traffic: std::sync::Arc<floe_control::traffic::TrafficSummary>,
     pub(crate) receiver_errors: BTreeMap<String, String>,
     /// When the stored problems were last up to date.
     pub(crate) checked_at: Option<Instant>,
@@ -78,6 +82,17 @@ impl NotificationConfig {
     /// Whether an error with this key belongs to a configured receiver.
     pub(crate) fn has_receiver_of(&self, key: &str) -> bool {
         self.receivers.iter().any(|receiver| receiver.route.receiver == receiver_of(key)) || (key == HEARTBEAT && self.heartbeat.is_some())
+    }
+
+    /// Links a message to the page of its first problem, which its title names.
+    pub(crate) fn link(&self, message: Message) -> Message {
+        let page = match message.problems.first() {
+            _ if self.ui_url.is_empty() => return message,
+            Some(problem) if !problem.job_id.is_empty() => format!("jobs/{}@{}", escape(problem.job_id.as_str()), problem.namespace),
+            Some(problem) if problem.object_type == ObjectType::Node => format!("nodes/{}", escape(&problem.object_id)),
+            _ => String::new(),
+        };
+        message.linked(format!("{}/ui/{page}", self.ui_url))
     }
 
     pub(crate) fn title_prefix(&self) -> &str {

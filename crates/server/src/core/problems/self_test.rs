@@ -72,7 +72,7 @@ pub(crate) async fn send_test(server: &Server, env: &dyn Environment, only: Opti
 async fn send(server: &Server, config: &NotificationConfig, only: Option<&str>) -> Vec<ReceiverResult> {
     let id = uuid::Uuid::new_v4().to_string();
     let notification = Notification { id, status: NotificationStatus::Test, time: server.now(), ..Notification::default() };
-    let message = Message::new(&notification, config.title_prefix(), &Secrets::unknown(), &None);
+    let message = config.link(Message::new(&notification, config.title_prefix(), &Secrets::unknown(), &None));
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
     let result = |name: &str, sent: Result<(), String>| ReceiverResult { receiver: name.to_owned(), error: sent.err().unwrap_or_default() };
     let receivers: Vec<_> = config.receivers.iter().filter(|receiver| is_selected(&receiver.route.receiver)).collect();
