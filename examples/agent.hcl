@@ -193,6 +193,7 @@ server {
 # Messages about problems, from the leader (docs/guide/notifications.md).
 # notifications {
 #   delay = "30s"
+#   ui_url = "https://floe.example.com:4646"
 #   webhook "chat" {
 #     format   = "slack" # or json, ntfy
 #     url_file = "/run/keys/slack-url"
@@ -433,6 +434,7 @@ client {
   #   acme_directory = "" # Let's Encrypt
   #   acme_ca_file   = ""
   #   renew_interval = "10m"
+  #   request_log    = true # false keeps no paths and clients
   #   reserve_ports  = true # false if Caddy runs as a job
   #
   #   trusted_proxies = []

@@ -30,6 +30,7 @@ mod snapshot;
 pub(crate) mod stage;
 pub(crate) mod template;
 pub(crate) mod tenancy;
+pub(crate) mod top;
 pub(crate) mod ui;
 mod var;
 mod volume;
@@ -178,6 +179,8 @@ pub(crate) enum Command {
     Status(JobStatusArgs),
     /// Show what is broken, why, and what to do next
     Problems(problems::ProblemsArgs),
+    /// Show the usage of jobs, sites and nodes, now or in the last two weeks
+    Top(top::TopArgs),
     /// Suppress notifications during maintenance
     #[command(subcommand)]
     Silence(problems::SilenceCommand),

@@ -5,7 +5,7 @@ use clap::Command;
 
 /// A command that no group names is listed last.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Daily", &["deploy", "status", "logs", "problems", "releases", "rollback", "console", "exec", "var", "stage", "proxy", "ui"]),
+    ("Daily", &["deploy", "status", "logs", "problems", "top", "releases", "rollback", "console", "exec", "var", "stage", "proxy", "ui"]),
     ("Job", &["job", "alloc", "deployment", "eval", "service", "volume", "image", "scaling", "events", "fmt", "up"]),
     ("Access", &["context", "login", "acl", "namespace"]),
     ("Cluster", &["cluster", "doctor", "node", "server", "operator", "region", "silence", "notify", "plugin", "import", "system"]),

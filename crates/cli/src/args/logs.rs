@@ -1,7 +1,7 @@
 //! Arguments of `floe logs`.
 
 use clap::Args;
-use floe_model::{Nanos, Timestamp};
+use floe_model::Timestamp;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocLogsArgs {
@@ -43,19 +43,16 @@ pub(crate) struct AllocLogsArgs {
     /// Print the time at which each line was written, in UTC
     #[arg(long, short = 't')]
     pub(crate) timestamps: bool,
+    /// Print the requests that ingress has served for the job; the last 1000, unless -n or -tail is given
+    #[arg(long, conflicts_with_all = ["task", "task_flag", "job", "stdout", "stderr", "bytes"])]
+    pub(crate) requests: bool,
 }
 
-/// Parses a duration, or whole days such as `2d`.
-pub(super) fn parse_days(text: &str) -> Result<Nanos, String> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()).map(|days| Nanos::from_hours(i64::from(days) * 24));
-    days.map_or_else(|| Nanos::parse(text).map_err(|error| error.to_string()), Ok)
+fn parse_since(text: &str) -> Result<Timestamp, &'static str> {
+    Timestamp::parse_past(text, Timestamp(crate::output::now_nanos()))
 }
 
-fn parse_since(text: &str) -> Result<Timestamp, String> {
-    let time = match parse_days(text).ok() {
-        Some(age) => (age.0 >= 0).then(|| Timestamp(crate::output::now_nanos().saturating_sub(age.0))),
-        None => serde_json::from_value(text.into()).ok().filter(|_| !text.is_empty()),
-    };
-    let time = time.ok_or("expected a duration such as 10m or 2d, or a time with a zone such as 2026-01-31T06:00:00Z")?;
-    Ok(Timestamp(time.0.max(0)))
+/// Validates a time or an age, which the server then reads by its own clock.
+pub(super) fn check_since(text: &str) -> Result<String, &'static str> {
+    parse_since(text).map(|_| text.to_owned())
 }

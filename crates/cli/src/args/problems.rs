@@ -5,12 +5,15 @@ use floe_model::Nanos;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Covers all namespaces that the token may read, unless one is selected. Exit code: 0 without problems, 2 with, 1 on error."
+    after_help = "Covers all namespaces that the token may read, unless one is selected. Exit code: 0 without open problems, 2 with, 1 on error."
 )]
 pub(crate) struct ProblemsArgs {
     /// Show only the problems of this job, which is looked up in the selected or the default namespace
     #[arg(value_name = "JOB")]
     pub(crate) job: Option<String>,
+    /// List the problems that were open since this long ago, such as 12h or 7d, or since a time
+    #[arg(long, value_name = "WHEN", value_parser = super::logs::check_since)]
+    pub(crate) since: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -52,7 +55,7 @@ pub(crate) struct SilenceArgs {
     #[arg(long, value_name = "KIND")]
     pub(crate) kind: Option<String>,
     /// How long the silence lasts, at most 30d
-    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = super::logs::parse_days)]
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = Nanos::parse_days)]
     pub(crate) duration: Nanos,
     /// The reason, for other operators
     #[arg(long, value_name = "TEXT")]

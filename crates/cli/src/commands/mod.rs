@@ -46,6 +46,7 @@ mod source;
 mod stage;
 mod status;
 mod tenancy;
+mod top;
 mod ui;
 mod ui_proxy;
 mod unreachable;
@@ -82,6 +83,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "agent")]
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
+        Command::Top(args) => block_on(top::command(&client(global)?, &args)),
         Command::Problems(args) => block_on(problems::command(&client(global)?, &args)),
         Command::Silence(command) => block_on(problems::silence(&client(global)?, &command)),
         Command::Notify(command) => block_on(problems::notify(&client(global)?, &command)),

@@ -11,11 +11,11 @@ use floe_api::{
     problems::{NotificationTestDetails, SilenceRequest},
     route::{
         Endpoint, RouteSpec,
-        endpoint::{AddSilence, Problems, RemoveSilence, Silences, TestNotifications},
+        endpoint::{AddSilence, ProblemHistory, Problems, RemoveSilence, Silences, TestNotifications},
     },
 };
 use floe_model::{
-    Job,
+    Job, Nanos,
     ids::DEFAULT_NAMESPACE,
     problem::{Problem, Silence},
 };
@@ -84,7 +84,40 @@ fn describe(problem: &Problem) -> View {
         .then(lines.map(|(label, text)| View::line(format!("  {label}{text}"))).collect())
 }
 
+/// Selects a job, or else the selected namespace or all. A purged job still has a history, so an unknown ID is kept, with its error.
+pub(super) async fn history_query(client: &ApiClient, job: Option<&String>) -> (Vec<(&'static str, String)>, anyhow::Result<()>) {
+    let Some(prefix) = job else { return (vec![namespace_query(client)], Ok(())) };
+    let found = async { anyhow::Ok(client.job(&resolve::job(client, prefix).await?).await?) };
+    match found.await {
+        Ok(job) if job.parent_id.is_empty() => (vec![("job", job.id.to_string())], Ok(())),
+        Ok(run) => (vec![("job", run.parent_id.clone())], Ok(())),
+        Err(error) => (vec![("job", prefix.clone())], Err(error)),
+    }
+}
+
+async fn history(client: &ApiClient, args: &ProblemsArgs, since: &str) -> anyhow::Result<View> {
+    let (mut query, is_known) = history_query(client, args.job.as_ref()).await;
+    query.push(("since", since.to_owned()));
+    let problems = client.call(ProblemHistory, &query, &()).await?.value;
+    if problems.is_empty() {
+        is_known?;
+    }
+    let entry = |problem: &Problem| {
+        let length = problem.end_time.map(|end| Nanos::from_secs(end.since(problem.start_time).as_millis().max(0) / 1_000));
+        let length = length.map_or_else(|| "still open".to_owned(), |length| format!("lasted {length}"));
+        let (began, severity) = (output::timestamp(problem.start_time.0), output::status(problem.severity.as_str()));
+        let lines = problem.cause.iter().chain([&problem.resolution]).filter(|line| !line.is_empty());
+        View::line(format!("{began} {severity}: {} ({}, {length})", output::bold(&headline(problem)), problem.kind))
+            .then(lines.map(|line| View::line(format!("  {line}"))).collect())
+    };
+    let view = View::json_or(args.json, &problems, |all| all.iter().map(entry).collect::<View>().or("No problems"))?;
+    Ok(if problems.iter().any(Problem::is_open) { view.exit(EXIT_PROBLEMS) } else { view })
+}
+
 pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::Result<View> {
+    if let Some(since) = &args.since {
+        return history(client, args, since).await;
+    }
     let problems = match &args.job {
         Some(prefix) => of_job(client, &client.job(&resolve::job(client, prefix).await?).await?).await?,
         None => all(client).await?,

@@ -33,6 +33,8 @@ All metrics are exposed as gauges, including the cumulative ones, which restart 
 - CPU percentages cover the time since the last scrape. If that is over a minute, the agent measures for 250 ms.
 - Only the leader serves `floe_problems` and `floe_problem`, from the [problems](../guide/problems.md). The `namespace` and `object` labels of a job's
   problem are empty unless job names may be shown.
+- Only the leader serves `floe_ingress_*`, for all ingress nodes and from zero in each term. Like job summaries, they need job names to be shown. Their
+  labels are `namespace`, `hostname` and `service`, and `job` and `version` for requests that went to an instance.
 - `floe_snapshot_*` metrics need a `snapshot` block. Their `target` label names the kind of storage.
 - `floe_log_forwarder_*` metrics need a `client.log_forward` block. Their `forwarder` label is the block's name.
 ";

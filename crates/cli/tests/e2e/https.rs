@@ -7,6 +7,7 @@ mod outage;
 mod repeats;
 mod rollouts;
 mod routes;
+mod visitors;
 
 use crate::{
     agent::Agent,

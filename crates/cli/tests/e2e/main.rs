@@ -140,6 +140,7 @@ mod up;
 mod updates;
 mod uploads;
 mod usage;
+mod usage_history;
 mod variables;
 mod vault_consul;
 mod volume_backups;

@@ -30,7 +30,7 @@ fn a_crash_reaches_each_receiver_without_secrets_and_each_team_sees_its_own() {
             (secret_file(world, "chat.url", &(webhook.url("/chat") + "\r\n")), secret_file(world, "token", "\u{feff}tk\n"));
         let agent = world.agent("n1").set(|c| {
             (c["keyring"], c["server"]["cluster_name"]) = (json!({ "file": { "path": kek(world, "a.kek") } }), json!("prod"));
-            c["notifications"] = json!({ "delay": "2s", "heartbeat": { "url": webhook.url("/ping"), "interval": "1s" }, "webhook": {
+            c["notifications"] = json!({ "delay": "2s", "ui_url": "https://floe.test/ui/", "heartbeat": { "url": webhook.url("/ping"), "interval": "1s" }, "webhook": {
                 "plain": { "url": webhook.url("/plain") },
                 "verbose": { "url": webhook.url("/verbose"), "include_output": true },
                 "team": { "url": webhook.url("/team"), "namespaces": ["team"] },
@@ -52,6 +52,8 @@ fn a_crash_reaches_each_receiver_without_secrets_and_each_team_sees_its_own() {
         api.submit(&service("<!here>é", script));
         let plain = wait_message(&webhook, "/plain", "Exit Code: 3");
         assert!(text(&plain["Title"]).starts_with("[prod] Critical: Group \"g\" of job \"<!here>é\""), "{plain}");
+        assert_eq!(plain["URL"], "https://floe.test/ui/jobs/%3C!here%3E%C3%A9@default");
+        assert!(text(&plain["Text"]).starts_with(text(&plain["URL"])));
         assert!(!plain.to_string().contains("Traceback"), "{plain}");
         assert!(text(&wait_message(&webhook, "/verbose", r"| Traceback: \u{1b}[2J [redacted]")["Text"]).contains("| starting"));
         let last = |path: &str| eventually(path, || webhook.requests(path).into_iter().find(|request| request.body.contains("here")));

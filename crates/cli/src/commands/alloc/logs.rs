@@ -8,6 +8,7 @@ mod live;
 mod merge;
 mod print;
 mod reader;
+mod requests;
 mod scope;
 
 pub(crate) use crashes::{CrashOutput, Run};
@@ -35,6 +36,9 @@ use std::{
 pub(super) const TAIL_LINES: usize = 10;
 
 pub(crate) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Result<ExitCode> {
+    if args.requests {
+        return requests::command(client, args).await;
+    }
     let task = args.task.as_deref().or(args.task_flag.as_deref());
     let target = if args.all {
         Target::Job(resolve::job(client, &args.alloc).await?)

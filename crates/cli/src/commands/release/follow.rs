@@ -157,7 +157,10 @@ impl<'a> Follower<'a> {
                 _ if !is_new => {}
                 (StepStatus::Complete, ReleaseAction::Migrate) => self.progress.done(&format!("{}: migrated", job.id)),
                 (StepStatus::Complete, ReleaseAction::Stop) => self.progress.done(&format!("{}: stopped", job.id)),
-                (StepStatus::Complete, _) => self.progress.done(&format!("{}: version {} is ready", job.id, job.version.unwrap_or(0))),
+                (StepStatus::Complete, _) => {
+                    let remark = if job.description.is_empty() { String::new() } else { format!(" ({})", job.description) };
+                    self.progress.done(&format!("{}: version {} is ready{remark}", job.id, job.version.unwrap_or(0)));
+                }
                 (StepStatus::Waiting | StepStatus::Running, _) if !job.description.is_empty() => {
                     self.progress.println(&format!("  {}: {}", job.id, job.description));
                 }
