@@ -58,6 +58,7 @@ in
 
   job.shop = {
     depends_on.job = "migrate";
+    update.max_error_rate = 5;
     group.web = {
       count = 2;
       network.mode = "bridge";
