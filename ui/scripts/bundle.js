@@ -8,7 +8,7 @@ import { build } from "esbuild";
 export const root = fileURLToPath(new URL("..", import.meta.url));
 
 /** The packages whose code is in the bundle. */
-const LIBRARIES = ["preact", "@xterm/xterm", "@xterm/addon-fit"];
+const LIBRARIES = ["preact", "@xterm/xterm", "@xterm/addon-fit", "uplot"];
 
 /** @returns {Promise<Record<string, string>>} The content of each file, by its path below /ui/. */
 export async function bundle() {

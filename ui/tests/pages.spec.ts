@@ -73,7 +73,7 @@ test("every page renders, and fits at 360 px", async ({ page, start }) => {
     ["logs", `${alloc}/logs?q=cart`, "GET /cart"],
     ["files", `${alloc}/files?path=app`, "local"],
     ["nodes", "nodes", "2 of 4"],
-    ["node", `nodes/${node.ID}`, "Disk:"],
+    ["node", `nodes/${node.ID}`, "Disk /"],
     ["servers", "servers", "leader"],
     ["services", "services", "passing"],
     ["service", "services/shop", "passing"],

@@ -33,6 +33,12 @@ export const bytes = (value: number): string => scaled(value, 1024, ["B", "KiB",
 export const mebibytes = (value: number): string => bytes(value * MIB);
 export const megahertz = (value: number): string => scaled(value, 1000, ["MHz", "GHz", "THz"]);
 
+/** Never rounds a small amount to zero. */
+const rounded = (value: number): number => Number(value.toPrecision(value < 1 ? 2 : 3));
+export const percent = (share: number): string => `${rounded(100 * share)}%`;
+export const perSecond = (rate: number): string => `${rounded(rate)}/s`;
+export const latency = (ms: number): string => (ms < 1000 ? `${rounded(ms)} ms` : `${rounded(ms / 1000)} s`);
+
 /** Milliseconds since 1970, from nanoseconds or RFC 3339. The API's zero times give `undefined`. */
 export function millis(time: number | string | null | undefined): number | undefined {
   const ms = typeof time === "string" ? Date.parse(time) : (time ?? 0) / 1e6;
@@ -61,6 +67,14 @@ export function relative(ms: number, now: number): string {
 
 export function timeOfDay(ms: number): string {
   return new Date(ms).toLocaleTimeString("en-GB");
+}
+
+const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+export const dayOf = (ms: number): string => DAY.format(ms);
+
+/** The time of day, with the date unless it is today's. */
+export function moment(ms: number): string {
+  return new Date(ms).toDateString() === new Date().toDateString() ? timeOfDay(ms) : `${dayOf(ms)} ${timeOfDay(ms)}`;
 }
 
 /** A command line that is safe to paste into a shell, whatever the names in it contain. */

@@ -2,16 +2,17 @@
 
 import type { VNode } from "preact";
 import { get, put } from "../api/client";
-import type { Node } from "../api/types";
+import type { Node, Problem } from "../api/types";
 import { Action } from "../components/action";
 import { AllocTable, isLive } from "../components/allocs";
 import { Ago, Badge, Card, Facts, Filter, Loaded, Notice, Page } from "../components/basics";
-import { CHART_POLL_MS, CHART_WINDOW_MS, Chart } from "../components/charts";
 import { Problems } from "../components/problems";
 import { Table } from "../components/table";
-import { bytes, matches, megahertz, millis, shortId } from "../lib/format";
+import { Usage } from "../components/usage";
+import { matches, millis, shortId } from "../lib/format";
 import { nodeState } from "../lib/timeline";
-import { useHistory, useResource } from "../state/resource";
+import { type Mark, problemMark } from "../lib/usage";
+import { useResource } from "../state/resource";
 import { useParameter } from "../state/router";
 import { Capacity, Devices, Legend, nixosOf, RebootBadge } from "./nodes";
 
@@ -66,36 +67,13 @@ function Actions({ node }: { node: Node }): VNode {
   );
 }
 
-function Usage({ node }: { node: Node }): VNode {
-  const stats = useResource("", () => get("/v1/client/stats", { node_id: node.ID }), { everyMs: CHART_POLL_MS });
-  const samples = useHistory(stats, CHART_WINDOW_MS);
-  const disk = stats.data?.AllocDirStats;
-  return (
-    <Card title="In use" aside={disk && <span class="muted">{`Disk: ${bytes(disk.Used)} of ${bytes(disk.Size)}`}</span>}>
-      <Loaded resource={stats}>
-        {({ Memory }) => (
-          <div class="charts">
-            <Chart
-              title="CPU"
-              samples={samples}
-              value={(host) => host.CPUTicksConsumed}
-              limit={node.NodeResources.Cpu.CpuShares}
-              limitLabel="total"
-              format={megahertz}
-            />
-            <Chart
-              title="Memory"
-              samples={samples}
-              value={(host) => host.Memory.Used}
-              limit={Memory.Total}
-              limitLabel="total"
-              format={bytes}
-            />
-          </div>
-        )}
-      </Loaded>
-    </Card>
-  );
+function concerns(problem: Problem, node: Node): boolean {
+  return problem.ObjectID === node.ID || problem.NodeName === node.Name;
+}
+
+async function problemMarks(node: Node, since: string): Promise<Mark[]> {
+  const problems = await get("/v1/problems/history", { namespace: "*", since });
+  return problems.filter((problem) => concerns(problem, node)).map(problemMark);
 }
 
 function Ingress({ node: { Attributes: attributes, Status } }: { node: Node }): VNode | null {
@@ -196,7 +174,7 @@ export function NodePage({ id }: { id: string }): VNode {
       <Loaded resource={resource}>
         {(node) => (
           <>
-            <Problems select={(problem) => problem.ObjectID === node.ID || problem.NodeName === node.Name} />
+            <Problems select={(problem) => concerns(problem, node)} />
             {node.DrainStrategy && (
               <Notice tone="warn">
                 The node is draining. A service moves when another node has capacity for it.{" "}
@@ -225,20 +203,14 @@ export function NodePage({ id }: { id: string }): VNode {
               />
             </Card>
             <Ingress node={node} />
-            <div class="columns">
-              {node.Status === "ready" ? (
-                <Usage node={node} />
-              ) : (
-                <Notice tone="bad">The node is {node.Status}, so its usage is unknown.</Notice>
-              )}
-              <Card title="Reserved">
-                <div class="node">
-                  <Capacity nodes={[node]} allocs={live} />
-                  <Devices node={node} allocs={live} />
-                  <Legend allocs={live} />
-                </div>
-              </Card>
-            </div>
+            <Usage query={{ node_id: node.ID, kind: "node,disk" }} loadMarks={(since) => problemMarks(node, since)} />
+            <Card title="Reserved">
+              <div class="node total">
+                <Capacity nodes={[node]} allocs={live} />
+                <Devices node={node} allocs={live} />
+                <Legend allocs={live} />
+              </div>
+            </Card>
             <Card title="Allocations">
               <Loaded resource={allocs}>
                 {(all) => (

@@ -15,6 +15,7 @@ import { OWNER_KEY, Scale } from "./actions";
 import { DeploymentCard, isActive } from "./deployment";
 import type { JobDetails } from "./details";
 import { Runs } from "./runs";
+import { JobUsage } from "./usage";
 
 const MAX_SQUARES = 120;
 
@@ -128,6 +129,7 @@ export function JobSummary({ job, row, details }: { job: Job; row?: JobRow; deta
       <>
         <Problems select={isOwn} />
         <About job={job} />
+        <JobUsage job={job} />
         <Runs job={job} />
       </>
     );
@@ -146,6 +148,7 @@ export function JobSummary({ job, row, details }: { job: Job; row?: JobRow; deta
             <Card title="Groups">
               <Groups job={job} allocs={allocs} />
             </Card>
+            <JobUsage job={job} />
             <Allocations allocs={allocs} />
           </>
         )}
