@@ -2,12 +2,14 @@
 
 import type { Allocation, Deployment, Evaluation, Job, Node, Problem, Schemas, StreamEvent } from "../api/types";
 import { links, problemLink } from "../state/router";
-import { millis, type Tone, toneOf } from "./format";
+import { groupBy, millis, shortId, type Tone, toneOf } from "./format";
 
 export interface TimelineEntry {
   serial: number;
   index: number;
   topic: string;
+  /** Identifies the object within its topic and namespace. */
+  key: string;
   namespace: string;
   /** Unknown for some events that happened before the page was opened. */
   time?: number;
@@ -29,8 +31,19 @@ interface Payload {
   Service?: Schemas["ServiceRegistration"];
   Volume?: Schemas["HostVolume"];
   Metadata?: Schemas["VariableMetadata"];
+  ACLToken?: { Name: string };
+  ACLRole?: { Name: string };
   Deleted?: boolean;
 }
+
+const NOUNS: Record<string, string> = {
+  ACLToken: "ACL token",
+  ACLPolicy: "ACL policy",
+  ACLRole: "ACL role",
+  ACLAuthMethod: "Auth method",
+  ACLBindingRule: "Binding rule",
+  NodePool: "Node pool",
+};
 
 function details(event: StreamEvent): Partial<TimelineEntry> {
   const { Job: job, Allocation: alloc, Deployment: deployment, Evaluation: evaluation, Node: node, ...other } = event.Payload as Payload;
@@ -92,6 +105,10 @@ function details(event: StreamEvent): Partial<TimelineEntry> {
   if (other.Metadata && !other.Deleted) {
     return { href: links.variable(event.Key, event.Namespace), text: "written", time: millis(other.Metadata.ModifyTime) };
   }
+  if (event.Topic in NOUNS) {
+    const name = (other.ACLToken ?? other.ACLRole)?.Name || event.Key.replace(/^[0-9a-f-]{36}$/, shortId);
+    return { subject: `${NOUNS[event.Topic]} "${name}"`, text: event.Type.endsWith("Deleted") ? "deleted" : "saved" };
+  }
   return other.Deleted ? { text: "deleted" } : {};
 }
 
@@ -101,11 +118,40 @@ export function nodeState(node: Pick<Node, "Status" | "StatusDescription" | "Dra
   return node.Drain ? "draining" : node.SchedulingEligibility === "ineligible" ? "ineligible" : "ready";
 }
 
+/** Sorts the stream's entries by the time that they show, newest first, and drops those that report no change. */
+export function inTimeOrder(newestFirst: TimelineEntry[]): TimelineEntry[] {
+  const last = new Map<string, TimelineEntry>();
+  const dated = [...newestFirst].reverse().map((entry) => {
+    const object = `${entry.topic} ${entry.namespace} ${entry.key}`;
+    const before = last.get(object);
+    last.set(object, entry);
+    const isRepeated = !["", "Variable"].includes(entry.topic) && before?.subject === entry.subject && before.text === entry.text;
+    // A problem that returns keeps its first start time.
+    const hasReturned = entry.topic === "Problem" && (entry.time ?? 0) < (before?.time ?? 0);
+    return { ...entry, isRepeated, time: hasReturned ? undefined : entry.time };
+  });
+  // An event without a time happened no later than those that follow it. A problem is reported some time after its start.
+  let latest = Number.POSITIVE_INFINITY;
+  const bounded = dated.reverse().map((entry) => {
+    const isStart = entry.topic === "Problem" && entry.tone !== "good";
+    latest = Math.min(latest, isStart ? entry.latest : (entry.time ?? entry.latest));
+    return { ...entry, latest };
+  });
+  return bounded.filter((entry) => !entry.isRepeated).sort((a, b) => (b.time ?? b.latest) - (a.time ?? a.latest));
+}
+
+/** Keeps the first of the entries that read the same. */
+export function withoutRepeats(entries: TimelineEntry[]): TimelineEntry[] {
+  return [...groupBy(entries, ({ namespace, subject, text }) => `${namespace} ${subject} ${text}`).values()].flatMap(
+    (same) => same[0] ?? [],
+  );
+}
+
 let serial = 0;
 
 /** Without an event, describes a gap in the stream. */
 export function describe(event: StreamEvent | undefined, receivedAt: number | undefined): TimelineEntry {
-  const gap = { index: 0, topic: "", namespace: "", subject: "", text: "Some events were missed here." };
+  const gap = { index: 0, topic: "", key: "", namespace: "", subject: "", text: "Some events were missed here." };
   if (!event) return { ...gap, serial: serial++, tone: "warn", time: receivedAt, latest: Date.now() };
   const { Index: index, Topic: topic, Namespace: namespace, Key: subject } = event;
   const text = event.Type.replace(topic, "").toLowerCase();
@@ -113,6 +159,7 @@ export function describe(event: StreamEvent | undefined, receivedAt: number | un
     serial: serial++,
     index,
     topic,
+    key: event.Key,
     namespace,
     subject,
     text,

@@ -3,8 +3,8 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { Card, Choice, Empty, Filter, Notice, Page } from "../components/basics";
-import { matches, timeOfDay } from "../lib/format";
-import type { TimelineEntry } from "../lib/timeline";
+import { matches, moment } from "../lib/format";
+import { inTimeOrder, type TimelineEntry } from "../lib/timeline";
 import { stream, timeline } from "../state/live";
 import { namespace, useParameter } from "../state/router";
 import { useStore } from "../state/store";
@@ -12,38 +12,26 @@ import { useStore } from "../state/store";
 const MAX_SHOWN = 300;
 const TOPICS = ["Problem", "Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
 
-/** The entries of the selected namespace, without repetitions. */
+/** The entries of the selected namespace, newest first. */
 export function useTimeline(): TimelineEntry[] {
   const space = useStore(namespace);
-  const last = new Map<string, string>();
-  const isNews = (entry: TimelineEntry): boolean => {
-    const key = `${entry.topic} ${entry.subject} ${entry.href}`;
-    const isRepeated = entry.topic !== "" && entry.topic !== "Variable" && last.get(key) === entry.text;
-    last.set(key, entry.text);
-    return !isRepeated;
-  };
-  // An event without a time happened no later than those that follow it. A problem is reported some time after its start.
-  let latest = Number.POSITIVE_INFINITY;
-  const bounded = useStore(timeline).map((entry) => {
-    latest = Math.min(latest, entry.topic === "Problem" ? entry.latest : (entry.time ?? entry.latest));
-    return { ...entry, latest };
-  });
-  const entries = bounded.filter((entry) => space === "*" || !entry.namespace || entry.namespace === space);
-  return entries.reverse().filter(isNews).reverse();
+  return inTimeOrder(useStore(timeline)).filter((entry) => space === "*" || !entry.namespace || entry.namespace === space);
 }
 
 export function Timeline({ entries }: { entries: TimelineEntry[] }): VNode {
   const state = useStore(stream);
   if (state === "denied") return <Notice tone="idle">This token may not read any events.</Notice>;
   if (!entries.length) return <Empty>{state === "open" ? "No events." : "Connecting…"}</Empty>;
+  const showsNamespaces = entries.some((entry) => !["", "default"].includes(entry.namespace));
   return (
     <ol class="timeline">
       {entries.map((entry) => (
         <li key={entry.serial} class={entry.tone}>
-          <time title={`Raft index ${entry.index}`}>{entry.time ? timeOfDay(entry.time) : `by ${timeOfDay(entry.latest)}`}</time>
+          <time title={`Raft index ${entry.index}`}>{entry.time ? moment(entry.time) : `by ${moment(entry.latest)}`}</time>
           <span class="topic wide">{entry.topic}</span>
           <span>
             {entry.href ? <a href={entry.href}>{entry.subject}</a> : entry.subject} {entry.text}
+            {showsNamespaces && entry.namespace && <span class="muted"> in {entry.namespace}</span>}
           </span>
         </li>
       ))}
@@ -59,7 +47,7 @@ export function EventsPage(): VNode {
   // Nearly every change causes an evaluation, so the summary has only those that were blocked or failed.
   const isSelected = (entry: TimelineEntry): boolean =>
     topic ? entry.topic === topic : entry.topic !== "Evaluation" || entry.tone === "warn" || entry.tone === "bad";
-  const entries = (frozen ?? live).filter((entry) => isSelected(entry) && matches(filter, entry.subject, entry.text));
+  const entries = (frozen ?? live).filter((entry) => isSelected(entry) && matches(filter, entry.subject, entry.text, entry.namespace));
   const pause = (
     <button type="button" onClick={() => setFrozen(frozen ? undefined : live)}>
       {frozen ? "Resume" : "Pause"}
