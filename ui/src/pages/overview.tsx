@@ -5,8 +5,10 @@ import { hasLeader } from "../api/client";
 import { Ago, Card, Notice, Page } from "../components/basics";
 import { Icon } from "../components/icon";
 import { ProblemList, ProblemsFailure } from "../components/problems";
+import { Sites } from "../components/sites";
 import { plural, type Tone } from "../lib/format";
 import { needsAttention } from "../lib/health";
+import { withoutRepeats } from "../lib/timeline";
 import { isSettled, useCluster } from "../state/cluster";
 import { offlineSince } from "../state/live";
 import type { Resource } from "../state/resource";
@@ -118,21 +120,24 @@ export function OverviewPage(): VNode {
     <Page title="Overview" status={name && <span class="muted">{name}</span>} command="floe problems">
       <div class={problems.length ? "overview troubled" : "overview"}>
         <Tiles />
-        <Card title={problems.length ? plural(problems.length, "problem") : "Problems"}>
-          <ProblemsFailure />
-          {denied.length > 0 && <Notice tone="idle">This token may not see the problems of: {denied.join(", ")}.</Notice>}
-          {!isSettled(reported) && <p class="empty loading">Loading…</p>}
-          <ProblemList problems={problems} />
-          {!problems.length && isComplete && !isOffline && (
-            <div class="all-clear good">
-              <Icon name="check" />
-              <b>Nothing needs attention{space === "*" ? "" : ` in namespace ${space}`}.</b>
-              {jobs.data?.length === 0 && <a href="/ui/run">Run a first job</a>}
-            </div>
-          )}
-        </Card>
+        <div class="stack">
+          <Card title={problems.length ? plural(problems.length, "problem") : "Problems"}>
+            <ProblemsFailure />
+            {denied.length > 0 && <Notice tone="idle">This token may not see the problems of: {denied.join(", ")}.</Notice>}
+            {!isSettled(reported) && <p class="empty loading">Loading…</p>}
+            <ProblemList problems={problems} />
+            {!problems.length && isComplete && !isOffline && (
+              <div class="all-clear good">
+                <Icon name="check" />
+                <b>Nothing needs attention{space === "*" ? "" : ` in namespace ${space}`}.</b>
+                {jobs.data?.length === 0 && <a href="/ui/run">Run a first job</a>}
+              </div>
+            )}
+          </Card>
+          <Sites namespace={space} />
+        </div>
         <Card title="Recent activity" aside={<a href="/ui/events">All events</a>}>
-          <Timeline entries={entries.slice(0, 14)} />
+          <Timeline entries={withoutRepeats(entries).slice(0, 14)} />
         </Card>
       </div>
     </Page>
