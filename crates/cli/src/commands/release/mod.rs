@@ -125,6 +125,10 @@ fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>
     let matching =
         releases.iter().filter(has_main_job).filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
     let mut apps: BTreeSet<_> = matching.map(|release| release.app.clone()).collect();
+    if apps.is_empty() && ids.is_some() {
+        // The file lacks a job that it had, or has it only with a `-var`. It still defines the job that names the app.
+        apps.extend(releases.iter().filter(|release| defined.contains(release.app.as_str())).map(|release| release.app.clone()));
+    }
     Ok(apps.pop_first().filter(|_| apps.is_empty()))
 }
 

@@ -90,6 +90,15 @@ fn another_project_is_not_taken_for_the_app() {
 }
 
 #[test]
+fn project_finds_its_app_without_one_of_its_jobs() {
+    world(|world| {
+        let app = Project::deployed(world);
+        world.file("app/jobs.nix", r#"{ job.web.group.g.task.t = { driver = "exec"; config.command = "/bin/true"; }; }"#);
+        assert!(app.floe("releases status").ok().contains("migrate"));
+    });
+}
+
+#[test]
 fn release_outlives_the_command_and_the_leader() {
     world(|world| {
         let key = kek(world, "a.kek");
