@@ -27,7 +27,7 @@ wire! {
         "ServerErrors" server_errors: u64,
         /// The client left after 3 seconds or more without a response.
         "Timeouts" timeouts: u64,
-        /// The client left sooner, or got the maintenance page.
+        /// The client left sooner, or got the maintenance page, 501 or 505.
         "Other" other: u64,
         /// Counts up to 2, 5, 10, 25, 50, 100, 250 and 500 ms, 1, 2.5, 5, 10 and 30 s, and above. Final zeros are left out.
         "Latency" latency: Vec<u64>,
@@ -90,10 +90,11 @@ impl RequestCounts {
         *match request.status {
             _ if request.is_maintenance => &mut self.other,
             0 if request.latency >= TIMEOUT => &mut self.timeouts,
-            0 => &mut self.other,
+            // Any client can cause 501 and 505.
+            0 | 501 | 505 => &mut self.other,
             1..300 => &mut self.successful,
             300..400 => &mut self.redirects,
-            400..500 => &mut self.client_errors,
+            400..=499 => &mut self.client_errors,
             _ => &mut self.server_errors,
         } += 1;
         let bucket = LATENCY_BOUNDS_MS.partition_point(|bound| Nanos::from_millis((*bound).into()) < request.latency);
@@ -193,9 +194,9 @@ mod tests {
 
     #[test]
     fn only_server_errors_and_long_waits_fail() {
-        let mut all = counts(&[(101, 1), (200, 9_000), (304, 1), (404, 1), (502, 1), (0, 2_999), (0, 3_000)]);
+        let mut all = counts(&[(101, 1), (200, 9_000), (304, 1), (404, 1), (501, 1), (502, 1), (0, 2_999), (0, 3_000)]);
         all.count(&LoggedRequest { status: 503, is_maintenance: true, ..LoggedRequest::default() });
-        assert_eq!(all.classes().map(|(_, count)| count), [2, 1, 1, 1, 1, 2]);
+        assert_eq!(all.classes().map(|(_, count)| count), [2, 1, 1, 1, 1, 3]);
         assert_eq!((all.failed(), all.conclusive()), (2, 6));
     }
 

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 
 /// How long the new version serves alone before it passes.
 const WATCH_TIME: Nanos = Nanos::from_secs(15);
-/// For this long, an ingress node that does not report starts the watch again.
-const REPORT_WAIT: Nanos = Nanos::from_mins(1);
+/// How long a verdict waits while there is doubt, or an ingress node does not report.
+const MAX_WAIT: Nanos = Nanos::from_mins(1);
 /// How far before the deployment the old version's requests count.
 const BASELINE_TIME: Nanos = Nanos::from_mins(5);
 /// Fewer requests prove nothing, whether they fail or not.
@@ -48,9 +48,9 @@ impl Traffic {
         sum
     }
 
-    /// The new version's requests, or why they fail the deployment.
-    fn compare(&self, state: &State, job: &Job, deployment: &Deployment, start: Nanos) -> Result<RequestCounts, String> {
-        let (mut all, key) = (RequestCounts::default(), job.key());
+    /// The new version's requests and whether they leave doubt, or why they fail the deployment.
+    fn compare(&self, state: &State, job: &Job, deployment: &Deployment, start: Nanos) -> Result<(RequestCounts, bool), String> {
+        let (mut all, mut has_doubt, key) = (RequestCounts::default(), false, job.key());
         let has_failed = |version| state.deployments_of_job(&key).any(|d| d.job_version == version && d.status == DeploymentStatus::Failed);
         let is_old = |version| version < job.version && !has_failed(version);
         for group in deployment.task_groups.keys().filter_map(|name| job.group(name)) {
@@ -63,9 +63,21 @@ impl Traffic {
                 let [new, old] = [new, old].map(|counts| format!("{} of {}", counts.failed(), counts.conclusive()));
                 return Err(format!("group {:?} failed {new} requests, against {old} before", group.name));
             }
+            // Requests that hang are not counted yet, so a busy site seems to have gone quiet.
+            let was_busy = self.of_group(job, group, Nanos(start.0.saturating_sub(WATCH_TIME.0)), is_old).conclusive() >= MIN_REQUESTS;
+            has_doubt |= was_busy && new.conclusive() < MIN_REQUESTS;
+            has_doubt |= new.error_rate() - old.error_rate().max(beside.error_rate()) > limit as f64 / 100.0;
             all.add(&new);
         }
-        Ok(all)
+        Ok((all, has_doubt))
+    }
+
+    /// Names an instance of the deployment that does not listen.
+    fn refusal(&self, state: &State, job: &Job, deployment: &Deployment) -> Option<String> {
+        let refusing = self.unreachable.values().flatten().filter(|instance| instance.is_refused);
+        let mut own = refusing.filter_map(|instance| state.alloc(&instance.alloc_id)).filter(|alloc| alloc.deployment_id == deployment.id);
+        let alloc = own.find(|alloc| !alloc.is_terminal() && job.group(&alloc.task_group).and_then(TaskGroup::max_error_rate).is_some())?;
+        Some(format!("allocation {} refuses connections from ingress", alloc.id.short()))
     }
 }
 
@@ -77,13 +89,15 @@ impl Judge {
             let Some(job) = state.job_with_error_limit(deployment) else { continue };
             let is_waiting = deployment.status_description == AWAITS_REQUESTS;
             let (since, watch) = watched.get(&deployment.id).copied().unwrap_or((now, now));
-            let watch = if silent.is_empty() || now > since.saturating_add(REPORT_WAIT) { watch } else { now };
+            let watch = if silent.is_empty() || now > since.saturating_add(MAX_WAIT) { watch } else { now };
             self.0.extend(is_waiting.then(|| (deployment.id.clone(), (since, watch))));
             let start = Nanos(now.0.saturating_sub(wall.since(Timestamp(deployment.create_time)).0)).min(since);
-            let action = match traffic.compare(state, job, deployment, start) {
-                Err(reason) => DeploymentAction::FailRequests(reason),
-                Ok(_) if !is_waiting || now < watch.saturating_add(WATCH_TIME) => continue,
-                Ok(new) => DeploymentAction::PassRequests(remark(&new, silent)),
+            let action = match (traffic.compare(state, job, deployment, start), traffic.refusal(state, job, deployment)) {
+                (Err(reason), _) => DeploymentAction::FailRequests(reason),
+                _ if !is_waiting || now < watch.saturating_add(WATCH_TIME) => continue,
+                (Ok((_, true)), _) | (_, Some(_)) if now < since.saturating_add(MAX_WAIT) => continue,
+                (_, Some(reason)) => DeploymentAction::FailRequests(reason),
+                (Ok((new, _)), None) => DeploymentAction::PassRequests(remark(&new, silent)),
             };
             commands.push(Command::Rollout(RolloutChange::Deployment(deployment.id.clone(), action).into()));
         }
@@ -93,7 +107,7 @@ impl Judge {
 
 fn remark(new: &RequestCounts, silent: &[String]) -> String {
     let counted = match new.conclusive() {
-        ..MIN_REQUESTS => "too few requests to check max_error_rate".to_owned(),
+        count @ ..MIN_REQUESTS => format!("too few requests to check max_error_rate: {} of {count} failed", new.failed()),
         count => format!("{} of {count} requests failed", new.failed()),
     };
     if silent.is_empty() { counted } else { format!("{counted}; no report from ingress on {}", silent.join(", ")) }

@@ -189,6 +189,13 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Op
     Some(finding.causes((loops.len() > 1).then(|| format!("This affects {}.", plural(loops.len(), "instance")))).cause(outlook))
 }
 
+/// Describes a kill for memory from which an instance has not recovered. A single one is no problem of its own.
+pub(super) fn unrecovered_kill(state: &State, job: &Job) -> Option<String> {
+    let down = latest_allocs(state, job).into_iter().filter(|alloc| has_history(alloc) && !alloc.is_healthy_now());
+    let kill = down.filter_map(|alloc| failures(alloc).pop()).find(|failure| failure.is_oom)?;
+    Some(format!("Task {:?} ran out of memory on node {} at {}.", kill.task, kill.alloc.node_name, crate::text::time(kill.time)))
+}
+
 /// Finds a task that keeps running while its child processes are killed for lack of memory.
 fn killed_children(owner: &Job, alloc: &Allocation, now: Timestamp) -> Option<Finding> {
     let is_loop = |kills: &OomKills| {

@@ -86,6 +86,8 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     checks.lacks_instances |= !lacking.is_empty();
     let blocked = placement::check(state, job, job).or_else(|| turns::check(job, waits, now));
     let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
+    let unavailable =
+        unavailable.map(|found| if crash_loop.is_none() { found.causes(crashes::unrecovered_kill(state, job)) } else { found });
     // A planned stop is listed, but is notified only if it outlasts its time.
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
     let [unavailable, blocked] =

@@ -50,7 +50,9 @@ fn failing(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
         ))
         .cause(last_change(state, job, now.plus(Nanos(-age.0))));
     finding.problem.job_id = job_id.clone();
-    Some(finding.next("See which requests fail, and look for the error in the job's logs.", job_command("logs -requests -tail", job)))
+    let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
+    let next = format!("Look for the error in the job's logs; {undo} undoes a bad change. This ends once five requests have succeeded.");
+    Some(finding.next(&next, job_command("logs -requests -tail", job)))
 }
 
 /// Names the latest release or job version. A release counts even if it failed, because its migration may have run.

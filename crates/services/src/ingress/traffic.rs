@@ -30,7 +30,7 @@ const PROBE_INTERVAL: Nanos = Nanos::from_secs(5);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_CONCURRENCY: usize = 64;
 /// An instance is unreachable after this many failed probes in a row.
-const FAILED_PROBES: u32 = 3;
+const FAILED_PROBES: u32 = 2;
 
 struct Backend {
     instance: UnreachableInstance,

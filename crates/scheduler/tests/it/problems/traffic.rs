@@ -6,7 +6,7 @@ use floe_control::traffic::{Judge, Traffic};
 use floe_model::{
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
     problem::Problem,
-    traffic::{RequestCounts, Site, TRAFFIC_SINCE, TrafficReport, TrafficRow},
+    traffic::{RequestCounts, Site, TRAFFIC_SINCE, TrafficReport, TrafficRow, UnreachableInstance},
 };
 use floe_state::{Table, problems::MAX_ENDED_PROBLEMS};
 
@@ -16,6 +16,7 @@ struct Shop {
     traffic: Traffic,
     judge: Judge,
     clock: Nanos,
+    unreachable: Vec<UnreachableInstance>,
 }
 
 fn public_shop() -> Job {
@@ -27,7 +28,13 @@ fn public_shop() -> Job {
 
 impl Shop {
     fn new() -> Self {
-        let mut shop = Self { cluster: Cluster::new(1), traffic: Traffic::default(), judge: Judge::default(), clock: Nanos::ZERO };
+        let mut shop = Self {
+            cluster: Cluster::new(1),
+            traffic: Traffic::default(),
+            judge: Judge::default(),
+            clock: Nanos::ZERO,
+            unreachable: vec![],
+        };
         let (hostname, service) = ("shop.test".to_owned(), "shop".to_owned());
         shop.cluster.observed.hostnames =
             vec![Hostname { hostname, service, namespace: "default".into(), job_id: "web".into(), ..Default::default() }];
@@ -57,7 +64,12 @@ impl Shop {
                 requests: RequestCounts { successful: 100 - server_errors, server_errors, ..Default::default() },
             };
             let rows = versions.iter().map(|version| (Nanos::ZERO, row(version))).collect();
-            self.traffic.add(&state, &nodes[0], TrafficReport { rows, ..Default::default() }, self.clock);
+            self.traffic.add(
+                &state,
+                &nodes[0],
+                TrafficReport { rows, unreachable: self.unreachable.clone(), ..Default::default() },
+                self.clock,
+            );
             self.cluster.observed.traffic = self.traffic.summarize(&state, &nodes, self.clock).into();
             for verdict in self.judge.step(&state, &self.traffic, &[], (self.cluster.world.now, self.clock)) {
                 assert_eq!(verdict.since(), TRAFFIC_SINCE);
@@ -108,11 +120,28 @@ fn a_rollout_is_compared_with_the_old_version() {
         shop.serve(60, &[(0, before)]);
         shop.deploy("second");
         assert_eq!(shop.deployment(1), AWAITS_REQUESTS);
-        shop.serve(20, during);
+        shop.serve(65, during);
         assert!(shop.deployment(1).starts_with(expected), "{}", shop.deployment(1));
         let job = shop.cluster.world.state.job(&key("web")).unwrap();
         assert_eq!((job.version, job.stable), if expected.starts_with("Failed") { (2, false) } else { (1, true) });
     }
+}
+
+#[test]
+fn a_version_that_hangs_or_does_not_listen_fails() {
+    let mut hanging = Shop::new();
+    hanging.serve(10, &[(0, 0)]);
+    hanging.deploy("hangs");
+    hanging.serve(30, &[]);
+    hanging.serve(1, &[(1, 100)]);
+    assert!(hanging.deployment(1).contains("rolling back"));
+
+    let mut deaf = Shop::new();
+    deaf.deploy("deaf");
+    let alloc_id = deaf.cluster.world.live_allocs("web").iter().find(|alloc| alloc.job_version() == 1).unwrap().id.clone();
+    deaf.unreachable.push(UnreachableInstance { alloc_id, is_refused: true, ..Default::default() });
+    deaf.serve(65, &[]);
+    assert!(deaf.deployment(1).contains("refuses connections from ingress - rolling back"));
 }
 
 #[test]
