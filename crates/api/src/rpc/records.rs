@@ -22,6 +22,7 @@ wire! {
     /// Selects series. An empty selector matches all.
     pub struct HistoryQuery {
         "since" since: Timestamp,
+        /// Exclusive.
         "until" until: Timestamp,
         /// Zero selects the current usage.
         "step" step: Nanos,

@@ -49,12 +49,12 @@ fn view(current: Option<&History>, range: &History) -> View {
         Some(_) => format!("Usage now. Peaks, throttling, restarts, kills and suggestions cover the last {PEAK_TIME}."),
         None => format!("Usage {}", span(range.start.0, range.end.0)),
     };
-    let gaps = range.gaps.iter().take(MAX_LISTED_GAPS).map(|gap| format!("{} has no data {}", gap.node_name, span(gap.start.0, gap.end.0)));
+    let gaps = range.gaps.iter().take(MAX_LISTED_GAPS).map(|gap| format!("{} lacks data {}", gap.node_name, span(gap.start.0, gap.end.0)));
     let more = (range.gaps.len() > MAX_LISTED_GAPS).then(|| format!("and {} more", range.gaps.len() - MAX_LISTED_GAPS));
     View::line(heading)
-        .then(tasks(rows(SeriesKind::Task)).titled_if_any("Tasks (per instance; used / peak / reserved)"))
+        .then(tasks(rows(SeriesKind::Task)).titled_if_any("Tasks (per instance; mean / peak / reserved)"))
         .then(sites(rows(SeriesKind::Site)).titled_if_any("Sites"))
-        .then(nodes(rows(SeriesKind::Node), &rows(SeriesKind::Disk)).titled_if_any("Nodes (used / peak / total)"))
+        .then(nodes(rows(SeriesKind::Node), &rows(SeriesKind::Disk)).titled_if_any("Nodes (mean / peak / total)"))
         .then(gaps.chain(more).map(View::line).collect::<View>().titled_if_any("Gaps").when(current.is_none()))
 }
 
@@ -99,7 +99,7 @@ fn sites(rows: Vec<Row<'_>>) -> View {
     table(["Host Name", "Service", "Requests", "Per Second", "4xx", "5xx", "Time-outs", "Median", "p95"], rows, |(key, figures, _)| {
         let (all, service) = (&figures.requests, in_namespace(key, &key.service));
         let rate = format!("{:.1}", all.total() as f64 * 1e3 / figures.millis.max(1) as f64);
-        let [median, high] = [0.5, 0.95].map(|share| all.latency_ms(share).map_or_else(|| "-".to_owned(), |ms| format!("{ms:.0}ms")));
+        let [median, high] = [0.5, 0.95].map(|share| all.latency_ms(share).map_or_else(|| "-".to_owned(), |ms| format!("~{ms:.0}ms")));
         row![key.name, service, all.total(), rate, all.client_errors, all.server_errors, all.timeouts, median, high]
     })
 }

@@ -57,6 +57,9 @@ fn a_kill_and_a_short_run_outlive_their_jobs_and_their_agent() {
         assert_eq!(eventually("the node responds", || total(&api.get(ALL), "hog"))["OOMKills"], 1);
         assert!(top(&["-since", "14d", "hog"]).ok().contains("memory = 64"));
         top(&["typo"]).fails(1, &["typo"]);
+        let points = api.get("/v1/history?since=1h&kind=node&points=true");
+        let before = api.get(&format!("{ALL}&until={}", text(&points["Series"][0]["Points"][0]["Time"])));
+        assert_eq!(before["Series"], json!([]), "until excludes the interval that it starts");
 
         node.terminate();
         std::fs::write(node.data().join("client/history.redb"), [7; 9_000]).unwrap();

@@ -59,13 +59,17 @@ fn selects(query: &HistoryQuery, key: &SeriesKey) -> bool {
         && (query.job.is_empty() || key.job_id == query.job || (key.kind == SeriesKind::Site && query.services.contains(&key.service)))
 }
 
-/// Builds the response from consecutive frames, of which one at a time is in memory. An empty frame is a gap.
+/// Builds the response from consecutive frames, of which one at a time is in memory. A frame that covers less than half of its interval is a gap.
 pub(super) fn collect(query: &HistoryQuery, frames: impl Iterator<Item = Frame>) -> Result<History, String> {
     let (mut history, mut all, mut counted, mut points) = (History::default(), BTreeMap::<_, Series>::new(), Vec::new(), 0);
     let too_many = || format!("the response has over {MAX_POINTS} points; select a job, a kind or a shorter time");
     for Frame { start, ingress_ms, rows, is_truncated } in frames {
+        let is_brief =
+            |(key, node): &(SeriesKey, Figures)| key.kind == SeriesKind::Node && node.millis < query.step.as_millis().unsigned_abs() / 2;
+        let is_over = start.plus(query.step).since(query.until).0 <= 1;
+        let is_gap = rows.first().is_none_or(|row| is_over && is_brief(row));
         match history.gaps.last_mut() {
-            _ if !rows.is_empty() => {}
+            _ if !is_gap => {}
             Some(gap) if gap.end == start => gap.end = start.plus(query.step),
             _ => history.gaps.push(HistoryGap { start, end: start.plus(query.step), ..HistoryGap::default() }),
         }

@@ -50,7 +50,8 @@ impl Meter {
 
     /// The usage since the previous reading. `None` if the cgroup is gone, or the reading is older.
     pub(super) fn advance(&mut self, now: Timestamp, stats: TaskStats, core_mhz: f64) -> Option<Figures> {
-        let (span, before) = (now.since(self.last.0), &self.last.1);
+        // The first and last moments of a run count as whole samples, so that starting a process is no CPU peak.
+        let (span, before) = (now.since(self.last.0).max(SAMPLE_INTERVAL), &self.last.1);
         let cycles = stats.cpu_ns.checked_sub(before.cpu_ns).filter(|_| stats.cpu_ns > 0)? as f64 * core_mhz;
         let oom_kills = stats.oom_kills.saturating_sub(before.oom_kills);
         // The kernel's peak shows what happened between two readings, but only if it has risen, and it includes the page cache.
@@ -64,9 +65,9 @@ impl Meter {
         let has_exited = stats.pids == 0;
         let memory_bytes = if has_exited { resident(before).max(between).max(resident(&stats)) } else { resident(&stats) };
         let figures = Figures {
-            millis: span.as_millis().max(1).unsigned_abs(),
-            cpu_mhz: cycles / span.0.max(1_000_000) as f64,
-            cpu_peak_mhz: (cycles / span.max(SAMPLE_INTERVAL).0 as f64).round(),
+            millis: span.as_millis().unsigned_abs(),
+            cpu_mhz: cycles / span.0 as f64,
+            cpu_peak_mhz: (cycles / span.0 as f64).ceil(),
             throttled_ms: stats.throttled_ns.saturating_sub(before.throttled_ns) / 1_000_000,
             memory_bytes,
             memory_peak_bytes: memory_bytes.max(between),

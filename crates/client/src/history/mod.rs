@@ -188,7 +188,7 @@ impl Recorder {
         // The next sample may still fall into the current interval, which is therefore no gap.
         let sampled = self.live.lock().recent.front().map_or_else(clock::wall, |frame| frame.start);
         let mut archive = self.archive.try_lock_for(DISK_WAIT).ok_or("its disk is busy")?;
-        read_range(&mut archive, &HistoryQuery { until: query.until.min(sampled), ..query.clone() })
+        read_range(&mut archive, &HistoryQuery { until: query.until.plus(Nanos(-1)).min(sampled), ..query.clone() })
     }
 }
 

@@ -51,7 +51,8 @@ fn parse_query(ctx: &Ctx, state: &State) -> Result<HistoryQuery, Failure> {
                 return Err(Failure::bad("the range must begin before it ends, and lie within the last 14 days"));
             }
             let step = resolution(since, until, now);
-            (interval_start(since, step), until, step)
+            let end = interval_start(until.plus(Nanos(-1)).max(since), step).plus(step);
+            (interval_start(since, step), end.min(now), step)
         }
     };
     if key.namespace == "*" && !key.id.is_empty() {
