@@ -61,7 +61,7 @@ impl Network {
     /// # Errors
     /// If the request is invalid, a port is in use, no address is free, or a kernel operation fails.
     pub async fn attach(&self, request: AttachRequest) -> Result<Attachment, AttachError> {
-        self.call(|reply| Command::Attach(request, reply)).await?
+        self.call_attach(|reply| Command::Attach(request, reply)).await
     }
 
     /// Creates a namespace with only a loopback interface.
@@ -69,7 +69,7 @@ impl Network {
     /// # Errors
     /// If the ID is invalid or already attached, or a kernel operation fails.
     pub async fn attach_none(&self, id: &str) -> Result<Attachment, AttachError> {
-        self.call(|reply| Command::AttachNone(id.to_owned(), reply)).await?
+        self.call_attach(|reply| Command::AttachNone(id.to_owned(), reply)).await
     }
 
     /// Unpublishes an attachment's ports and releases its namespace; both are done when this returns. The link disappears when the kernel
@@ -178,11 +178,40 @@ impl Network {
     }
 
     async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, Unavailable> {
+        let (reply, mut response) = oneshot::channel();
+        self.exchange(command(reply), &mut response).await
+    }
+
+    async fn call_attach(&self, command: impl FnOnce(oneshot::Sender<Attached>) -> Command) -> Attached {
         let (reply, response) = oneshot::channel();
+        let mut pending = PendingAttachment { network: self, response };
+        self.exchange(command(reply), &mut pending.response).await?
+    }
+
+    async fn exchange<T>(&self, command: Command, response: &mut oneshot::Receiver<T>) -> Result<T, Unavailable> {
         let round_trip = async {
-            self.commands.send(command(reply)).await.map_err(|_| Unavailable::Closed)?;
+            self.commands.send(command).await.map_err(|_| Unavailable::Closed)?;
             response.await.map_err(|_| Unavailable::Closed)
         };
         timeout(REQUEST_TIMEOUT, round_trip).await.map_err(|_| Unavailable::Timeout(REQUEST_TIMEOUT))?
+    }
+}
+
+type Attached = Result<Attachment, AttachError>;
+
+/// Detaches an attachment that the actor has delivered and the caller has not read. The actor rolls back only one that it cannot deliver.
+struct PendingAttachment<'a> {
+    network: &'a Network,
+    response: oneshot::Receiver<Attached>,
+}
+
+impl Drop for PendingAttachment<'_> {
+    fn drop(&mut self) {
+        self.response.close();
+        if let Ok(Ok(attachment)) = self.response.try_recv()
+            && let Err(error) = self.network.commands.try_send(Command::Detach(attachment.id, oneshot::channel().0))
+        {
+            tracing::warn!(%error, "failed to roll back an abandoned attachment");
+        }
     }
 }

@@ -191,18 +191,23 @@ async fn failed_attach_is_rolled_back() {
 async fn abandoned_attachment_is_rolled_back() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
-    loop {
-        let mut attaching = Box::pin(network.attach(request("a", &[tcp(8080)])));
-        // One poll sends the request; then the caller drops the future.
-        let polled = std::future::poll_fn(|context| std::task::Poll::Ready(attaching.as_mut().poll(context).is_pending()));
-        if polled.await {
-            break;
+    for is_delivered in [false, true] {
+        loop {
+            let mut attaching = Box::pin(network.attach(request("a", &[tcp(8080)])));
+            // One poll sends the request; then the caller drops the future.
+            let polled = std::future::poll_fn(|context| std::task::Poll::Ready(attaching.as_mut().poll(context).is_pending()));
+            if polled.await {
+                if is_delivered {
+                    assert_eq!(network.attachments().await.unwrap().len(), 1);
+                }
+                break;
+            }
+            // On a single CPU, the network thread may finish before that poll returns.
+            network.detach("a").await.unwrap();
         }
-        // On a single CPU, the network thread may finish before that poll returns.
-        network.detach("a").await.unwrap();
+        // Commands are handled in order, so this one runs after the attach.
+        assert!(network.attachments().await.unwrap().is_empty());
     }
-    // Commands are handled in order, so this one runs after the attach.
-    assert!(network.attachments().await.unwrap().is_empty());
     network.wait_for_cleanup().await.unwrap();
     let inventory = network.audit().await.unwrap().inventory;
     assert!(inventory.links.is_empty() && inventory.namespaces.is_empty(), "{inventory:?}");
