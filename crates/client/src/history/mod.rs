@@ -90,7 +90,7 @@ impl Recorder {
 
     /// Samples until the agent stops, and then saves the last minute.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        for pause in [FIRST_SAMPLE].into_iter().chain(std::iter::repeat(SAMPLE_INTERVAL.to_std())) {
+        for pause in [FIRST_SAMPLE].into_iter().chain(std::iter::repeat_with(|| until_next_sample(clock::wall()))) {
             let (is_last, recorder) = (stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none(), self.clone());
             let pass = tokio::task::spawn_blocking(move || {
                 let (sample, mut archive) = (recorder.sample(), recorder.archive.lock());
@@ -123,7 +123,9 @@ impl Recorder {
             let Some((meter, _)) = runs.get_mut(&id).filter(|(_, current)| Arc::ptr_eq(current, &process)) else { continue };
             meter.advance(clock::now(), stats, mhz).iter().for_each(|figures| next.add_row(&meter.key, figures));
         }
-        let mut frame = Frame { start: clock::wall(), ..std::mem::take(&mut self.live.lock().next) };
+        // The sample at a full minute belongs to the minute that it ends.
+        let mut frame =
+            Frame { start: clock::wall().plus(Nanos(-Nanos::from_std(FIRST_SAMPLE).0)), ..std::mem::take(&mut self.live.lock().next) };
         let millis = self.sample_host(&mut frame, mhz);
         if let Some(counts) = self.traffic.as_ref().and_then(|traffic| traffic.take_counts()) {
             frame.ingress_ms = millis;
@@ -190,6 +192,11 @@ impl Recorder {
         let mut archive = self.archive.try_lock_for(DISK_WAIT).ok_or("its disk is busy")?;
         read_range(&mut archive, &HistoryQuery { until: query.until.plus(Nanos(-1)).min(sampled), ..query.clone() })
     }
+}
+
+/// Samples are aligned with the clock, so that none spans two minutes.
+fn until_next_sample(now: Timestamp) -> Duration {
+    interval_start(now.plus(Nanos::from_std(FIRST_SAMPLE)), SAMPLE_INTERVAL).plus(SAMPLE_INTERVAL).since(now).to_std()
 }
 
 fn read_range(archive: &mut Archive, query: &HistoryQuery) -> Result<History, String> {

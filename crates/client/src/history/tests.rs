@@ -51,6 +51,11 @@ fn history_survives_a_restart_and_shows_it_as_a_gap() {
 }
 
 #[test]
+fn samples_are_aligned_with_the_clock() {
+    assert_eq!([0, 3_000, 9_999].map(|ms| until_next_sample(at(0).plus(Nanos::from_millis(ms))).as_millis()), [10_000, 7_000, 10_001]);
+}
+
+#[test]
 fn an_idle_site_is_zero_only_while_requests_are_counted() {
     let dir = tempfile::tempdir().unwrap();
     let (mut archive, mut busy) = (open(dir.path()), task_sample(0, 1));
