@@ -147,7 +147,10 @@ impl State {
         let key = deployment.job_key();
         let job = self.job(&key).filter(|job| job.version == deployment.job_version)?;
         let has_limit = deployment.task_groups.keys().any(|name| job.group(name).is_some_and(|group| group.max_error_rate().is_some()));
-        let mut stable = has_limit.then(|| self.job_versions(&key))?;
+        // The version that a release restores may no longer be stored.
+        let release = job.release.as_ref().and_then(|mark| self.release(&job.namespace, &mark.app, mark.number));
+        let is_restored = release.is_some_and(|release| release.restores > 0 && release.is_running());
+        let mut stable = (has_limit && !is_restored).then(|| self.job_versions(&key))?;
         stable.retain(|old| old.stable && old.version < job.version);
         let without_counts = |job: &Job| {
             let mut job = job.clone();

@@ -51,7 +51,9 @@ fn failing(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
         .cause(last_change(state, job, now.plus(Nanos(-age.0))));
     finding.problem.job_id = job_id.clone();
     let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
-    let next = format!("Look for the error in the job's logs; {undo} undoes a bad change. This ends once five requests have succeeded.");
+    let next = format!(
+        "Look for the error in the job's logs; {undo} undoes a bad change. This ends after 20 seconds of successful requests, at least five."
+    );
     Some(finding.next(&next, job_command("logs -requests -tail", job)))
 }
 
@@ -62,9 +64,15 @@ fn last_change(state: &State, job: &Job, began: Timestamp) -> String {
         before => format!("at {}, {before} before these failures", time(at)),
     };
     let version = format!("Version {} of job {:?} was submitted {}.", job.version, job.id, when(Timestamp(job.submit_time)));
-    let Some(release) = job.app().and_then(|app| state.latest_release(&job.namespace, app)) else { return version };
+    let releases = job.app().into_iter().flat_map(|app| state.releases_of(&job.namespace, app));
+    // An automatic rollback follows the failures.
+    let deliberate = releases.filter(|release| release.person != floe_control::releases::AUTOMATIC);
+    let Some(release) = deliberate.max_by_key(|release| release.number) else { return version };
     let commit = if release.commit.is_empty() { String::new() } else { format!(" (commit {:.8})", release.commit) };
     let text = format!("Release {} of app {:?}{commit} began {}.", release.number, release.app, when(release.create_time));
+    if state.release(&job.namespace, &release.app, release.number + 1).is_some() {
+        return format!("{text} It has already been rolled back.");
+    }
     if release.is_running() || Timestamp(job.submit_time) <= release.end_time { text } else { format!("{version} {text}") }
 }
 
