@@ -18,8 +18,12 @@ use floe_control::{
     stall::{ProgressGrace, STALL_THRESHOLD, StallAwareClock},
 };
 use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
-use floe_state::{Change, Command, Effects, State};
-use std::{collections::VecDeque, sync::Arc};
+use floe_state::{Change, Command, Effects, State, ids::IdSource};
+use std::{
+    collections::VecDeque,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -32,6 +36,8 @@ const MAX_ENDED_EVALS: usize = 1_000;
 /// Maximum number of nodes that one command marks as down. Each one creates evaluations.
 const MAX_DOWN_NODES: usize = 64;
 const LAG_WARNING_INTERVAL: Nanos = Nanos::from_secs(10);
+/// How long after a failed evaluation its job is evaluated again.
+const FOLLOW_UP_DELAY: Nanos = Nanos::from_mins(1);
 
 pub(super) struct LeaderState {
     config: ServerConfig,
@@ -56,6 +62,22 @@ pub(super) struct LeaderState {
     reachable_at: Timestamp,
     /// The earliest time for the next warning that clients' requests are waiting.
     next_lag_warning: Timestamp,
+}
+
+/// Fails an evaluation that no worker finished. Without a follow-up, its change, such as a stop, would never be carried out.
+fn fail_with_follow_up(view: &State, eval: &Evaluation, now: Timestamp) -> [Evaluation; 2] {
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&eval.id);
+    let follow_up = Evaluation {
+        id: IdSource::new((hash, view.index())).next_uuid().into(),
+        status: EvalStatus::Pending,
+        previous_eval: eval.id.clone(),
+        wait_until: now.plus(FOLLOW_UP_DELAY),
+        create_index: 0,
+        ..eval.clone()
+    };
+    let status_description = format!("evaluation was delivered to workers {} times without acknowledgement", broker::DELIVERY_LIMIT);
+    let failed = Evaluation { status: EvalStatus::Failed, status_description, next_eval: follow_up.id.clone(), ..eval.clone() };
+    [follow_up, failed]
 }
 
 impl LeaderState {
@@ -298,21 +320,14 @@ impl LeaderState {
         let mut evals = Vec::new();
         let monotonic_now = self.monotonic_now();
         for abandoned in self.broker.tick(now, monotonic_now) {
-            evals.push(match abandoned {
-                Abandoned::Failed(eval) => Evaluation {
-                    status: EvalStatus::Failed,
-                    status_description: format!(
-                        "evaluation was delivered to workers {} times without acknowledgement",
-                        broker::DELIVERY_LIMIT
-                    ),
-                    ..(*eval).clone()
-                },
-                Abandoned::Superseded { eval, by } => Evaluation {
+            match abandoned {
+                Abandoned::Failed(eval) => evals.extend(fail_with_follow_up(view, &eval, now)),
+                Abandoned::Superseded { eval, by } => evals.push(Evaluation {
                     status: EvalStatus::Canceled,
                     status_description: format!("superseded by evaluation {by}"),
                     ..(*eval).clone()
-                },
-            });
+                }),
+            }
         }
         self.check_nodes(view);
         evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
