@@ -52,7 +52,8 @@ fn failing(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
     finding.problem.job_id = job_id.clone();
     let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
     let next = format!(
-        "Look for the error in the job's logs; {undo} undoes a bad change. This ends after 20 seconds of successful requests, at least five."
+        "Look for the error in the job's logs; if a bad change still runs, {undo} undoes it. \
+         This ends after 20 seconds of successful requests, at least five."
     );
     Some(finding.next(&next, job_command("logs -requests -tail", job)))
 }
