@@ -86,8 +86,16 @@ impl Judge {
     pub fn step(&mut self, state: &State, traffic: &Traffic, silent: &[String], (wall, now): (Timestamp, Nanos)) -> Vec<Command> {
         let (watched, mut commands) = (std::mem::take(&mut self.0), Vec::new());
         for deployment in state.deployments().filter(|deployment| deployment.status == DeploymentStatus::Running) {
-            let Some(job) = state.job_with_error_limit(deployment) else { continue };
             let is_waiting = deployment.status_description == AWAITS_REQUESTS;
+            let command = |action| Command::Rollout(RolloutChange::Deployment(deployment.id.clone(), action).into());
+            let Some(job) = state.job_with_error_limit(deployment) else {
+                // Nothing else would end the wait. The scheduler cancels the deployment of a replaced version.
+                if is_waiting && state.job(&deployment.job_key()).is_some_and(|job| job.version == deployment.job_version) {
+                    let remark = "max_error_rate was not checked, because the stable versions changed";
+                    commands.push(command(DeploymentAction::PassRequests(remark.to_owned())));
+                }
+                continue;
+            };
             let (since, watch) = watched.get(&deployment.id).copied().unwrap_or((now, now));
             let watch = if silent.is_empty() || now > since.saturating_add(MAX_WAIT) { watch } else { now };
             self.0.extend(is_waiting.then(|| (deployment.id.clone(), (since, watch))));
@@ -99,7 +107,7 @@ impl Judge {
                 (_, Some(reason)) => DeploymentAction::FailRequests(reason),
                 (Ok((new, _)), None) => DeploymentAction::PassRequests(remark(&new, silent)),
             };
-            commands.push(Command::Rollout(RolloutChange::Deployment(deployment.id.clone(), action).into()));
+            commands.push(command(action));
         }
         commands
     }

@@ -145,6 +145,16 @@ fn a_version_that_hangs_or_does_not_listen_fails() {
 }
 
 #[test]
+fn a_deployment_ends_if_its_stable_version_goes_while_it_waits() {
+    use floe_state::rollout::{RolloutChange, VersionAction};
+    let mut shop = Shop::new();
+    shop.deploy("second");
+    shop.cluster.world.run(Command::Rollout(RolloutChange::Version(key("web"), Some(0), VersionAction::SetStable(false)).into()));
+    shop.serve(2, &[]);
+    assert!(shop.deployment(1).contains("successfully - max_error_rate was not checked"), "{}", shop.deployment(1));
+}
+
+#[test]
 fn a_rollback_is_not_judged_and_a_failed_version_is_no_baseline() {
     let mut shop = Shop::new();
     for version in [1, 3] {
