@@ -25,9 +25,10 @@ pub(crate) fn warnings(job: &Job, state: &State) -> Vec<String> {
     )]
 }
 
-/// A converted Compose service finds the others through a search domain that its first service provides.
+/// Without a `compose` block, a converted service finds the others through a search domain that its first service provides.
 fn is_from_compose(group: &TaskGroup) -> bool {
     let searches = group.networks.iter().flat_map(|network| &network.dns).flat_map(|dns| &dns.searches);
     let mut projects = searches.filter_map(|domain| domain.strip_suffix(".service.consul"));
-    projects.any(|project| group.services.first().is_some_and(|service| service.name == project))
+    floe_model::container::compose::is_compose(group)
+        || projects.any(|project| group.services.first().is_some_and(|service| service.name == project))
 }

@@ -43,3 +43,4 @@ pub use prefill::{clear_unstated, prefill};
 pub use preserve::{preserve_counts, preserve_resources};
 pub use request::{Cluster, Operation, Rejection, Request, ServerApi, VariableAccess};
 pub use secrets::{VariableUse, unusable_secrets, variable_use};
+pub use uploads::pushed_image;

@@ -4,6 +4,7 @@
 
 use crate::{
     Allocation, Node,
+    container::compose::{COMPOSE_ATTRIBUTE, LOOPBACK_NETWORK},
     network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, PortMapping},
     node::RPC_ADDRESS_ATTRIBUTE,
 };
@@ -38,7 +39,15 @@ pub fn address<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
     if node.host_networks.contains_key(name) {
         return node.attributes.get(&address_attribute(name)).map(String::as_str);
     }
+    if is_builtin_loopback(node, name) {
+        return Some("127.0.0.1");
+    }
     is_default(name).then(|| advertised_address(node))
+}
+
+/// Whether `name` is the node's loopback address, as opposed to a host network that it defines.
+pub fn is_builtin_loopback(node: &Node, name: &str) -> bool {
+    name == LOOPBACK_NETWORK && node.attributes.contains_key(COMPOSE_ATTRIBUTE) && !node.host_networks.contains_key(name)
 }
 
 fn advertised_address(node: &Node) -> &str {

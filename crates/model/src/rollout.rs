@@ -148,7 +148,7 @@ impl Allocation {
             return false;
         };
         let states = self.task_states.unpack();
-        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| states.get(&task.name));
+        let main_tasks = || lasting_tasks(group, &states);
         let checks = self.health_check_results(group);
         if main_tasks().any(|task| task.state != TaskPhase::Running) || checks.contains(&Some(false)) {
             return false;
@@ -166,7 +166,7 @@ impl Allocation {
     pub fn up_since(&self) -> Option<crate::Timestamp> {
         let group = crate::disconnect::group_of(self).filter(|_| self.client_status == AllocClientStatus::Running)?;
         let states = self.task_states.unpack();
-        let main_tasks = || group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| states.get(&task.name));
+        let main_tasks = || lasting_tasks(group, &states);
         let is_up = main_tasks().all(|task| task.state == TaskPhase::Running) && !self.health_check_results(group).contains(&Some(false));
         main_tasks().map(|task| task.started_at).max().filter(|_| is_up)
     }
@@ -223,4 +223,15 @@ impl Deployment {
             "Deployment is running"
         }
     }
+}
+
+/// The states of the main tasks, except those of a service that may exit and has succeeded.
+fn lasting_tasks<'a>(
+    group: &'a crate::TaskGroup,
+    states: &'a std::collections::BTreeMap<String, crate::TaskState>,
+) -> impl Iterator<Item = &'a crate::TaskState> {
+    let main = group.tasks.iter().filter(|task| task.lifecycle.is_none());
+    main.filter_map(|task| {
+        states.get(&task.name).filter(|state| state.state != TaskPhase::Dead || state.failed || !crate::container::compose::may_exit(task))
+    })
 }

@@ -237,7 +237,7 @@ impl Task {
     }
     /// Whether a successful exit completes the task. Otherwise it is restarted however it exits.
     pub fn runs_to_completion(&self, job_type: JobType) -> bool {
-        if self.lifecycle.is_some() { !self.is_sidecar() } else { job_type.is_batch() }
+        if self.lifecycle.is_some() { !self.is_sidecar() } else { job_type.is_batch() || crate::container::compose::may_exit(self) }
     }
     /// Whether the task requests a privileged container.
     pub fn is_privileged(&self) -> bool {

@@ -1,6 +1,8 @@
 //! Interprets the container settings in a task's `config`. Shared by admission, the scheduler and clients.
 
 pub mod capabilities;
+pub mod compose;
+pub mod image_details;
 pub(crate) mod legacy_network;
 pub mod logging;
 pub mod moved_ports;

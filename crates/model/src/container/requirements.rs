@@ -5,6 +5,7 @@ pub use crate::deprecated::container_requirements::*;
 use super::{
     SecurityOption, blocks,
     capabilities::Request,
+    compose::{COMPOSE_ATTRIBUTE, has_compose_settings},
     config_strings, image_setting,
     logging::Logging,
     network_volume::{is_writable, network_mounts},
@@ -52,6 +53,7 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     let is_confined = runs_images(&task.driver) && !task.is_privileged();
     let weakens_sandbox = [SecurityOption::NoSeccomp, SecurityOption::Unmasked].iter().any(|option| option.is_set(task));
     let all = [
+        (has_compose_settings(task), COMPOSE_ATTRIBUTE, "support for Compose services (needs a newer floe)"),
         (is_confined && weakens_sandbox, UNCONFINED, "permission for an unconfined security_opt (client.images.allow_unconfined)"),
         (is_confined && image_setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
         (uses_unreserved_gpus(task), NVIDIA_RUNTIME, "runtime \"nvidia\" for tasks without a device block (client.images.allow_runtimes)"),

@@ -6,6 +6,7 @@ use crate::{
     container::moved_ports::moved_ports,
     container_network::{mapped_ports, namespace_mode},
     endpoint::node_address,
+    host_network,
     network::{NetworkMode, NetworkResource, PortMapping},
 };
 
@@ -42,6 +43,10 @@ impl Routing {
             let (port, address) = (literal?, if is_direct { alloc_address } else { node_address(node) });
             return (is_direct || mode == NetworkMode::Host).then(|| Self { service_port: port, address, port, ..Self::default() });
         };
+        // Other nodes would connect to their own loopback address.
+        if service.hostnames.is_empty() && host_network::is_builtin_loopback(node, &host_network::name_of(alloc, mapping)) {
+            return None;
+        }
         let inner_port = number(mapping.inner_port())?;
         if connect::private_ports(alloc).contains(&inner_port) {
             return None;

@@ -5,7 +5,9 @@ use crate::{
     Task, TaskGroup, Value,
     bind_mount::BindMount,
     container::{
-        SecurityOption, blocks, is_valid_name,
+        SecurityOption, blocks,
+        compose::{Compose, is_subpath, volume_option},
+        is_valid_name,
         logging::Logging,
         network_volume::{NetworkVolume, is_network_volume},
         requirements::propagation,
@@ -13,6 +15,7 @@ use crate::{
     container_network::cni_network_of,
     network::NetworkMode,
     report::{Report, quoted},
+    upload::UploadRef,
 };
 
 /// Checks one key and its value.
@@ -62,6 +65,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
             let is_disabled = blocks(value).all(|block| block.get("disable") == Some(&Value::Bool(true)));
             r.refuse_if(!is_disabled, key, "image health checks are not run; use a service check");
         }
+        "compose" => Compose::parse(value).err().iter().for_each(|error| r.refuse_if(true, key, error)),
         "logging" => Logging::parse(value).err().iter().for_each(|error| r.refuse_if(true, key, error)),
         "security_opt" => r.refuse_if(
             !blocks(value).all(|option| option.as_str().and_then(SecurityOption::parse).is_some()),
@@ -108,7 +112,18 @@ fn volume(r: &mut Report, block: &Value) {
     let is_valid = source.is_empty() || source.contains("${") || is_valid_name(source);
     r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
-        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config"]));
+        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config", "subpath", "files"]));
+        let is_unset_or = |key: &str, is_valid: &dyn Fn(&str) -> bool| {
+            options.get(key).is_none_or(|value| value.is_null() || value.as_str().is_some_and(is_valid))
+        };
+        let is_named = !source.is_empty() && !is_network_volume(block);
+        r.refuse_if(
+            !is_unset_or("subpath", &|path| is_named && is_subpath(path)),
+            "subpath",
+            "write a relative path in a named volume of the node",
+        );
+        let is_usable = |image: &str| UploadRef::image(image).is_some() && volume_option(block, "subpath").is_some();
+        r.refuse_if(!is_unset_or("files", &is_usable), "files", "name an image from floe image push files:PATH, and set subpath");
         let mut driver = options.get("driver_config").into_iter().flat_map(blocks).filter_map(Value::as_object).flatten();
         let is_local = driver.all(|(key, value)| {
             value.is_null() || (key == "name" && value == "local") || (key == "options" && blocks(value).all(Value::is_object))

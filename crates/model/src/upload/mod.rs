@@ -7,7 +7,11 @@ mod store_paths;
 
 pub use store_paths::find_store_paths;
 
-use crate::{Job, Namespace, Task, Timestamp, group::Constraint};
+use crate::{
+    Job, Namespace, Task, Timestamp,
+    container::compose::{volume_mounts, volume_option},
+    group::Constraint,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first cluster version that stores uploads.
@@ -153,7 +157,11 @@ impl<'a> UploadRef<'a> {
             let digest = setting(CLOSURE_KEY).filter(|digest| !digest.is_empty())?;
             return Some(Self { kind: UploadKind::Closure, name: "", digest: Some(digest) });
         }
-        let image = setting("image").filter(|_| task.needs_fetch() || task.driver == "wasm")?;
+        Self::image(setting("image").filter(|_| task.needs_fetch() || task.driver == "wasm")?)
+    }
+
+    /// The upload that an image's reference names, if it is a pushed image.
+    pub fn image(image: &'a str) -> Option<Self> {
         let rest = image.strip_prefix("docker://").unwrap_or(image).strip_prefix(IMAGE_REGISTRY)?.strip_prefix('/')?;
         let (name, digest) = rest.split_once('@').map_or((rest, None), |(name, digest)| (name, Some(digest)));
         Some(Self { kind: UploadKind::Image, name, digest })
@@ -167,7 +175,8 @@ impl<'a> UploadRef<'a> {
 
 /// The references of all of a job's tasks.
 pub fn references(job: &Job) -> impl Iterator<Item = UploadRef<'_>> {
-    job.task_groups.iter().flat_map(|group| &group.tasks).filter_map(UploadRef::of)
+    let files = |task| volume_mounts(task).filter_map(|mount| UploadRef::image(volume_option(mount, "files")?));
+    job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(move |task| UploadRef::of(task).into_iter().chain(files(task)))
 }
 
 /// Keeps a task on nodes of an upload's architecture, unless that is empty.

@@ -160,6 +160,7 @@ const IMAGE: &[(&str, Kind)] = &[
     ("arch", Kind::Text),
     ("advertise_ipv6_address", Kind::Flag),
     ("cgroupns", Kind::Text),
+    ("compose", Kind::Blocks),
     ("container_exists_attempts", Kind::Integer),
     ("cpu_cfs_period", Kind::Integer),
     ("cpu_hard_limit", Kind::Flag),

@@ -1,0 +1,74 @@
+//! What a Compose service needs beyond other containers: the `compose` block of its task, and its mounts of a part of a volume.
+
+use super::{blocks, requirements::is_volume};
+use crate::{Task, TaskGroup, Value, validate::runs_images};
+use serde::Deserialize;
+
+/// The attribute of nodes that implement this module's settings, and the host network [`LOOPBACK_NETWORK`].
+pub const COMPOSE_ATTRIBUTE: &str = "driver.docker.compose";
+/// The first cluster version that accepts these settings.
+pub const COMPOSE_SINCE: u32 = 15;
+/// The host network of 127.0.0.1, unless the node defines one of this name.
+pub const LOOPBACK_NETWORK: &str = "loopback";
+/// The only entry at the top of an image of files: the file or directory that is copied.
+pub const FILES_ROOT: &str = "content";
+/// Starts the task event that lists the files which were not replaced.
+pub const KEPT_FILES: &str = "Kept the app's own version of ";
+
+/// A task's `compose` block.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Compose {
+    /// The project, whose names hide those of others in a shared network.
+    pub project: String,
+    /// The allocation's DNS names, as `NETWORK/NAME`. It resolves the names of these networks.
+    pub names: Vec<String>,
+    /// Whether exit code 0 completes the task, even in a service job.
+    pub may_exit: bool,
+    /// A CPU limit that reserves nothing; 0 for none.
+    pub millicores: u64,
+}
+
+impl Compose {
+    /// The block of a validated task.
+    pub fn of(task: &Task) -> Option<Self> {
+        Self::parse(task.config.get("compose").filter(|_| runs_images(&task.driver))?).ok()
+    }
+
+    pub(crate) fn parse(value: &Value) -> Result<Self, String> {
+        let [block] = blocks(value).collect::<Vec<_>>()[..] else { return Err("write one block".to_owned()) };
+        let parsed = Self::deserialize(block).map_err(|error| error.to_string())?;
+        if parsed.names.iter().all(|name| name.contains('/')) { Ok(parsed) } else { Err("write each name as NETWORK/NAME".to_owned()) }
+    }
+}
+
+/// Whether a task of the group has a `compose` block.
+pub fn is_compose(group: &TaskGroup) -> bool {
+    group.tasks.iter().any(|task| Compose::of(task).is_some())
+}
+
+/// See [`Compose::may_exit`].
+pub fn may_exit(task: &Task) -> bool {
+    Compose::of(task).is_some_and(|compose| compose.may_exit)
+}
+
+/// Whether the task needs [`COMPOSE_ATTRIBUTE`] and [`COMPOSE_SINCE`].
+pub fn has_compose_settings(task: &Task) -> bool {
+    Compose::of(task).is_some() || volume_mounts(task).any(|mount| volume_option(mount, "subpath").is_some())
+}
+
+/// The task's `mount` blocks of volumes.
+pub fn volume_mounts(task: &Task) -> impl Iterator<Item = &Value> {
+    let keys = ["mount", "mounts"].into_iter().filter(|_| runs_images(&task.driver));
+    keys.filter_map(|key| task.config.get(key)).flat_map(blocks).filter(|mount| is_volume(mount))
+}
+
+/// A non-empty string from a mount's `volume_options`.
+pub fn volume_option<'a>(mount: &'a Value, key: &str) -> Option<&'a str> {
+    blocks(mount.get("volume_options")?).find_map(|options| options.get(key)?.as_str()).filter(|text| !text.is_empty())
+}
+
+/// Whether `path` is relative and normalized.
+pub fn is_subpath(path: &str) -> bool {
+    path.split('/').all(|part| !["", ".", ".."].contains(&part))
+}
