@@ -39,6 +39,8 @@
 //! From then on, no exit counts as a failure and nothing restarts, except for poststop tasks, which run after the last stage. If a main
 //! task is running, the group's `shutdown_delay` passes before the first stage. The allocation becomes failed or complete only when its
 //! last task is dead.
+//!
+//! A Compose service that may exit keeps its allocation after it has succeeded, so that the servers do not replace it.
 
 mod health;
 mod order;
@@ -54,6 +56,7 @@ use crate::{
 use floe_model::{
     AllocClientStatus, Allocation, Nanos, TaskEvent, TaskState, Timestamp,
     alloc::{AllocDeploymentStatus, INTERRUPTED, TIMED_OUT, TaskPhase, event},
+    container::compose::may_exit,
     service::CheckStates,
     volume_operation::PAUSED_FOR,
 };
@@ -288,6 +291,8 @@ pub struct AllocMachine {
     pause: Option<String>,
     shutdown_delay: Nanos,
     is_batch: bool,
+    /// Whether the allocation stays when its tasks have succeeded.
+    outlives_tasks: bool,
     max_run: Option<Nanos>,
     /// When its first task started.
     started_at: Option<Timestamp>,
@@ -311,6 +316,7 @@ impl AllocMachine {
             shutdown_delay: group.and_then(|g| g.shutdown_delay).unwrap_or_default(),
             max_run: group.and_then(|g| g.max_run_duration).filter(|m| *m > Nanos::ZERO),
             is_batch: alloc.job.as_ref().is_some_and(|job| job.job_type.is_batch()),
+            outlives_tasks: found.is_some_and(|(job, group)| !job.job_type.is_batch() && group.tasks.iter().any(may_exit)),
             started_at: None,
             health_tracker: HealthTracker::new(alloc, now),
             checks: Checks::of(group),
@@ -389,10 +395,13 @@ impl AllocMachine {
     /// and the outcome of its poststop tasks is unknown.
     pub fn status(&self) -> (AllocClientStatus, String) {
         let any = |f: fn(&TaskMachine) -> bool| self.tasks.values().any(f);
-        if any(|t| !t.is_dead()) {
+        if any(|t| !t.is_dead()) || self.is_held_open() {
             let stopping = self.shutdown.as_ref().map(|e| format!("Tasks are stopping: {}", e.cause.reason()));
             if let Some(name) = self.pause.as_ref().filter(|_| stopping.is_none() && !self.may_have_processes()) {
                 return (AllocClientStatus::Running, format!("{PAUSED_FOR}{name}"));
+            }
+            if !any(|t| !t.is_dead()) {
+                return (AllocClientStatus::Running, "Exited with code 0".to_owned());
             }
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
@@ -415,6 +424,10 @@ impl AllocMachine {
             }
             (None, _) => (AllocClientStatus::Complete, "All tasks have completed".to_owned()),
         }
+    }
+
+    fn is_held_open(&self) -> bool {
+        self.outlives_tasks && self.shutdown.is_none()
     }
 
     /// Whether a main task was killed, other than because the group's leader exited. After an agent restart, only the events show that.
@@ -627,7 +640,10 @@ impl AllocMachine {
         if was_undecided && health_state == HealthState::Pending && self.health().is_some_and(|health| health.healthy == Some(false)) {
             self.record_unhealthy_reason(now);
         }
-        if self.tasks.values().all(TaskMachine::is_dead) && !matches!(self.phase, Phase::CleaningUp | Phase::Finished) {
+        if self.tasks.values().all(TaskMachine::is_dead)
+            && !self.is_held_open()
+            && !matches!(self.phase, Phase::CleaningUp | Phase::Finished)
+        {
             self.phase = Phase::CleaningUp;
             actions.push(Action::CleanUp);
         }

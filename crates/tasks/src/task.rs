@@ -122,6 +122,8 @@ pub struct TaskMachine {
     shutdown_delay: Nanos,
     /// Whether the next start waits for the task's start condition, as the first one did, because the other tasks may have exited too.
     awaits_start_condition: bool,
+    /// Whether it starts again after a reboot, whatever its restart policy. That of a Compose service covers only its own exits.
+    survives_reboots: bool,
 }
 
 impl TaskMachine {
@@ -136,6 +138,7 @@ impl TaskMachine {
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
             awaits_start_condition: false,
+            survives_reboots: !job_type.is_batch() && floe_model::container::compose::may_exit(task),
         }
     }
 

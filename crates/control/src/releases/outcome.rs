@@ -3,6 +3,7 @@
 use floe_model::{
     AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskState, Timestamp,
     alloc::{BatchOutcome, TaskPhase, event},
+    container::compose::is_compose,
     deployment::DeploymentStatus,
     release::{
         Release, ReleaseJob,
@@ -157,6 +158,14 @@ impl Submitted<'_> {
         new().filter(|alloc| alloc.next_allocation.is_empty() && !alloc.is_healthy()).find_map(|alloc| {
             let is_old = self.now.since(Timestamp(alloc.create_time)) >= CRASH_GRACE;
             let (tasks, states) = (&self.job.group(&alloc.task_group)?.tasks, alloc.task_states.unpack());
+            // A Compose service has one node, and its predecessor has stopped, so there is nothing to wait for.
+            if is_compose(self.job.group(&alloc.task_group)?) {
+                let unhealthy = states.values().flat_map(|task| &task.events).rfind(|e| e.event_type == event::ALLOC_UNHEALTHY);
+                let failed = failure(alloc).filter(|_| alloc.client_status == AllocClientStatus::Failed);
+                if let Some(reason) = failed.or_else(|| unhealthy.map(|e| e.display_message.clone())) {
+                    return Some(reason);
+                }
+            }
             tasks.iter().find_map(|task| {
                 // A lifecycle task may poll by exiting.
                 let is_restarting =

@@ -6,6 +6,7 @@ use crate::{
 };
 use floe_model::{
     Allocation, Job, JobType, Node, NodeId, TaskGroup,
+    container::compose::is_compose,
     data_volume::{DataVolume, is_local},
     disconnect::group_of,
     host_volume::AccessMode,
@@ -38,6 +39,12 @@ pub fn second_writers(view: &State, job: &Job) -> Vec<String> {
     let others: Vec<_> = keys.iter().flat_map(|key| view.allocs_of_job(key)).filter(|alloc| !alloc.is_terminal()).collect();
     let mut lines = BTreeSet::new();
     for (position, own) in all.iter().enumerate() {
+        // Compose services share volumes by design.
+        if job.task_groups.iter().all(is_compose) {
+            let mut foreign = others.iter().filter(|other| !floe_model::disconnect::group_of(other).is_some_and(is_compose));
+            lines.extend(foreign.find_map(|other| own.with_alloc(job, other)));
+            continue;
+        }
         lines.extend(own.within_group(job));
         lines.extend(all.iter().take(position).find_map(|other| own.with_group(job, other)));
         lines.extend(others.iter().find_map(|other| own.with_alloc(job, other)));

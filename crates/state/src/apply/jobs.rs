@@ -65,7 +65,18 @@ impl Writer<'_> {
     /// Whether this is a service job whose deployment failed. Resubmitting it unchanged then creates a new version, with its own canaries,
     /// deadline and dependencies. Only a resubmission retries the deployment: an evaluation must not resume a failed update.
     fn awaits_retry(&self, job: &Job) -> bool {
-        self.state.cluster_version() >= DEPLOYMENT_RETRIES && job.job_type == JobType::Service && self.state.has_failed_deployment(job)
+        // As with `docker compose up`, it also starts a Compose service that its restart policy has left stopped.
+        let is_left_stopped = || {
+            job.task_groups.iter().any(floe_model::container::compose::is_compose)
+                && self.state.current_allocs(job).any(|alloc| {
+                    alloc.client_status == floe_model::AllocClientStatus::Failed
+                        && alloc.next_allocation.is_empty()
+                        && !alloc.is_server_terminal()
+                })
+        };
+        self.state.cluster_version() >= DEPLOYMENT_RETRIES
+            && job.job_type == JobType::Service
+            && (self.state.has_failed_deployment(job) || is_left_stopped())
     }
 
     /// Sets the server-managed fields of a new or changed job.

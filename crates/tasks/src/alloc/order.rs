@@ -48,6 +48,7 @@ impl Role {
 struct Rules {
     role: Role,
     leader: bool,
+    may_exit: bool,
     after: Vec<TaskAfter>,
     backs_group_services: bool,
 }
@@ -96,7 +97,13 @@ impl Order {
     pub(super) fn of(group: Option<&TaskGroup>) -> Order {
         let tasks = group.into_iter().flat_map(|g| &g.tasks);
         let backs = |t: &Task| group.is_some_and(|g| !g.services.is_empty() && g.services.iter().all(|service| needs(service, t)));
-        let task_rules = |t: &Task| Rules { role: Role::of(t), leader: t.leader, after: t.after.clone(), backs_group_services: backs(t) };
+        let task_rules = |t: &Task| Rules {
+            role: Role::of(t),
+            leader: t.leader,
+            may_exit: floe_model::container::compose::may_exit(t),
+            after: t.after.clone(),
+            backs_group_services: backs(t),
+        };
         let update = group.and_then(|g| g.update.as_ref()).and_then(|u| u.min_healthy_time);
         // Fall back to the default for a job without an `update` block, such as a batch job.
         let min_healthy = update.or(floe_model::canonical::default_update().min_healthy_time).unwrap_or_default();
@@ -206,6 +213,7 @@ impl Order {
         !tasks.is_empty()
             && tasks.iter().all(|(name, t)| match self.role(name) {
                 Role::Prestart => t.has_succeeded(),
+                Role::Main if t.has_succeeded() => self.rules.get(name).is_some_and(|rules| rules.may_exit),
                 Role::Main | Role::PrestartSidecar | Role::PoststartSidecar => t.is_running(),
                 Role::Poststart => t.is_running() || t.has_succeeded(),
                 Role::Poststop => true,

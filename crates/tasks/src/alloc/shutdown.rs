@@ -2,7 +2,7 @@
 
 use super::{Action, AllocMachine, to_alloc_action};
 use crate::{events, task::TaskMachine};
-use floe_model::{Nanos, TaskEvent, Timestamp};
+use floe_model::{Nanos, TaskEvent, Timestamp, alloc::event};
 
 /// Why the group shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,10 @@ impl AllocMachine {
         if let Some((failed, _)) = dead().find(|(_, t)| t.has_failed()) {
             return Some(Cause::Failed(failed.clone()));
         }
-        self.order.is_work_done(&self.tasks).then_some(Cause::MainTasksDead)
+        // After an agent restart, only the events show that the tasks were stopped.
+        let was_stopped = |task: &TaskMachine| task.state().events.last().is_some_and(|last| last.event_type == event::KILLED);
+        let ends = !self.outlives_tasks || dead().any(|(_, task)| was_stopped(task));
+        (ends && self.order.is_work_done(&self.tasks)).then_some(Cause::MainTasksDead)
     }
 
     pub(super) fn timeout_cause(&self, now: Timestamp) -> Option<Cause> {

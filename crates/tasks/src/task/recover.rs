@@ -143,7 +143,7 @@ impl TaskMachine {
             self.mark_dead(now);
             return Vec::new();
         }
-        if matches!(self.phase, Phase::Restarting { is_counted: false, .. }) {
+        if self.survives_reboots || matches!(self.phase, Phase::Restarting { is_counted: false, .. }) {
             return self.restart_as_requested(now);
         }
         self.apply_restart_policy(false, now, jitter)
