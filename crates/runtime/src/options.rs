@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerOptions {
+    /// Whether a named volume is filled from the image whenever it is empty, and not only when it is created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fills_empty_volumes: bool,
     /// The standard streams are a terminal, whose output goes to the stdout log.
     pub terminal: bool,
     /// Reading the standard input blocks instead of returning end of file.

@@ -13,21 +13,23 @@ use crate::spec::TaskSpec;
 /// Creates the task's named volumes that do not exist yet. Must run before anything else is mounted in `image`, so that only the image's
 /// own files are copied.
 pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), SystemError> {
-    for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| !path.exists()) {
+    for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| spec.options.fills_empty_volumes || !path.exists()) {
         let source = from.as_ref().and_then(|dir| image.find(dir).ok());
         let content = source.as_ref().map(|fd| fd_path(fd).join(".")).filter(|dir| dir.is_dir());
-        create(path, content, IdMap(spec.host_root_id())).context(|| format!("create the named volume {}", path.display()))?;
+        create(path, content, IdMap(spec.host_root_id()), spec.options.fills_empty_volumes)
+            .context(|| format!("create the named volume {}", path.display()))?;
     }
     Ok(())
 }
 
 /// Creates the volume atomically, even if two tasks start at once.
-fn create(path: &Path, content: Option<PathBuf>, ids: IdMap) -> io::Result<()> {
+fn create(path: &Path, content: Option<PathBuf>, ids: IdMap, fills_empty: bool) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     floe_os::create_private_dir(parent)?;
     let lock = File::open(parent)?;
     lock.lock()?;
-    if path.exists() {
+    let exists = path.exists();
+    if exists && !(fills_empty && content.is_some() && fs::read_dir(path)?.next().is_none()) {
         return Ok(());
     }
     let staging = parent.join(".new");
@@ -38,8 +40,30 @@ fn create(path: &Path, content: Option<PathBuf>, ids: IdMap) -> io::Result<()> {
         Some(from) => copy_tree(from, staging.clone(), ids)?,
         None => fs::create_dir(&staging).and_then(|()| fs::set_permissions(&staging, fs::Permissions::from_mode(0o755)))?,
     }
-    fs::rename(staging, path)?;
+    if exists {
+        move_content(&staging, path)?;
+    } else {
+        fs::rename(staging, path)?;
+    }
     lock.sync_all()
+}
+
+/// Fills a volume in place, because other tasks may have mounted it.
+fn move_content(from: &Path, volume: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = volume.join(entry.file_name());
+        // Another task may have written it meanwhile.
+        if target.symlink_metadata().is_err() {
+            fs::rename(entry.path(), target)?;
+        }
+    }
+    let like = from.metadata()?;
+    if volume.metadata()?.uid() == 0 && like.uid() != 0 {
+        lchown(volume, Some(like.uid()), Some(like.gid()))?;
+        fs::set_permissions(volume, like.permissions())?;
+    }
+    fs::remove_dir_all(from)
 }
 
 fn copy_tree(from: PathBuf, to: PathBuf, ids: IdMap) -> io::Result<()> {
