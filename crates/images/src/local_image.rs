@@ -5,6 +5,7 @@
 
 mod candidates;
 mod files;
+mod pack;
 #[cfg(test)]
 mod tests;
 
@@ -145,13 +146,16 @@ impl PortableImage {
             }
         };
         let layers = layers.iter().zip(ids).map(|(file, id)| PortableLayer::find(files, file, id)).collect::<Result<Vec<_>, _>>()?;
-        let manifest = OciManifest {
-            schema_version: 2,
-            media_type: MANIFEST_TYPE,
-            config: Descriptor { media_type: config_type, digest: Digest::of(&config), size: config.len() as u64 },
-            layers: layers.iter().map(|layer| Descriptor { media_type: layer_type, digest: layer.digest, size: layer.size }).collect(),
-        };
-        let manifest = serde_json::to_vec(&manifest).map_err(io::Error::from)?;
+        let manifest = manifest_of(&config, &layers, (config_type, layer_type))?;
         Ok(Self { name: names.into_iter().next(), architecture, manifest, config, layers })
     }
+}
+
+fn manifest_of(config: &[u8], layers: &[PortableLayer], (config_type, layer_type): (&'static str, &'static str)) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&OciManifest {
+        schema_version: 2,
+        media_type: MANIFEST_TYPE,
+        config: Descriptor { media_type: config_type, digest: Digest::of(config), size: config.len() as u64 },
+        layers: layers.iter().map(|layer| Descriptor { media_type: layer_type, digest: layer.digest, size: layer.size }).collect(),
+    })?)
 }

@@ -156,6 +156,20 @@ impl Images {
         Ok(Image { name, digest: record.digest, config: record.config, layers, warning })
     }
 
+    /// Reads an image's configuration without its layers, and its digest if it is in a registry.
+    ///
+    /// # Errors
+    /// As for [`Self::acquire`].
+    pub async fn inspect(&self, source: Source) -> Result<(Option<Digest>, Vec<u8>), ImageError> {
+        let (name, stop) = (source.to_string(), CancellationToken::new());
+        if let Source::Layout { dir: path, .. } | Source::Archive { file: path } = source.clone() {
+            let (inner, name) = (self.inner.clone(), name.clone());
+            blocking(move || inner.check_allowed_path(&name, &path)).await?;
+        }
+        let _stop = stop.clone().drop_guard();
+        PullTask { inner: self.inner.clone(), name, key: String::new(), stop, state: watch::Sender::default() }.inspect(source).await
+    }
+
     /// Joins the running pull for `key`, or starts one, and waits for it.
     async fn wait_for_pull(
         &self,

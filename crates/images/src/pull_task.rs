@@ -74,7 +74,7 @@ impl PullTask {
         match request.source {
             Source::Registry(reference) => match request.uploads {
                 Some(uploads) => self.pull_pushed(&reference, uploads).await,
-                None => self.pull_registry(&reference, request.credentials.as_ref()).await,
+                None => self.try_sources(&reference, request.credentials.as_ref(), |repository| self.pull_repository(repository)).await,
             },
             Source::Layout { dir, tag } => self.pull_layout(dir, tag).await,
             Source::Archive { file } => self.pull_archive(file).await,
@@ -98,7 +98,30 @@ impl PullTask {
         self.download_image(&Origin::Servers(Arc::new(image)), digest, &manifest, &config).await
     }
 
-    async fn pull_registry(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<(), ImageError> {
+    /// Reads the configuration, and the digest of an image in a registry.
+    pub(crate) async fn inspect(&self, source: Source) -> Result<(Option<Digest>, Vec<u8>), ImageError> {
+        let (name, inner, stop) = (self.name.clone(), self.inner.clone(), self.stop.clone());
+        match source {
+            Source::Registry(reference) => {
+                let (digest, manifest, config) = self.try_sources(&reference, None, |repository| self.read_documents(repository)).await?;
+                self.config_of(&config, &manifest).map(|_| (Some(digest), config))
+            }
+            Source::Layout { dir, tag } => {
+                blocking(move || Ok((None, layout::read(&name, &dir, tag.as_deref(), &inner.platform)?.2))).await
+            }
+            Source::Archive { file } => {
+                blocking(move || Ok((None, archive::contents(&name, &file, &inner.store.temp_dir(), &stop)?.config))).await
+            }
+        }
+    }
+
+    /// Calls `read` for each mirror and then for the registry, until it succeeds.
+    async fn try_sources<T, F: Future<Output = Result<T, ImageError>>>(
+        &self,
+        reference: &Reference,
+        credentials: Option<&Credentials>,
+        read: impl Fn(Arc<Repository>) -> F,
+    ) -> Result<T, ImageError> {
         let mut last_error = None;
         for mut endpoint in self.inner.settings.endpoints(&reference.registry, credentials) {
             if endpoint.credentials.is_none() {
@@ -112,15 +135,15 @@ impl PullTask {
                 tracing::warn!(image = %self.name, %error, "a mirror does not have the image; trying the next source");
             }
             let repository = Arc::new(Repository::open(self.inner.settings.clone(), endpoint, reference.clone())?);
-            match self.pull_repository(&repository).await {
-                Ok(()) => return Ok(()),
+            match read(repository).await {
+                Ok(found) => return Ok(found),
                 Err(error) => last_error = Some(error),
             }
         }
         Err(last_error.unwrap_or_else(|| ImageError::Cancelled { image: self.name.clone() }))
     }
 
-    async fn pull_repository(&self, repository: &Arc<Repository>) -> Result<(), ImageError> {
+    async fn pull_repository(&self, repository: Arc<Repository>) -> Result<(), ImageError> {
         let store = &self.inner.store;
         let cached = store.record(&self.key).filter(|record| record.layers.iter().all(|layer| store.has_layer(&layer.chain)));
         if let Some(cached) = cached
@@ -128,6 +151,12 @@ impl PullTask {
         {
             return Ok(());
         }
+        let (digest, manifest, config) = self.read_documents(repository.clone()).await?;
+        self.download_image(&Origin::Registry(repository), digest, &manifest, &config).await
+    }
+
+    /// The image's digest, and its manifest and configuration for this platform.
+    async fn read_documents(&self, repository: Arc<Repository>) -> Result<(Digest, Manifest, Vec<u8>), ImageError> {
         let (mut content, digest) = repository.manifest().await?;
         let mut manifest = None;
         for _ in 0..=MAX_INDEX_DEPTH {
@@ -143,7 +172,7 @@ impl PullTask {
             || ImageError::Unusable { image: self.name.clone(), reason: format!("more than {MAX_INDEX_DEPTH} nested image indexes") };
         let manifest = manifest.ok_or_else(too_deep)?;
         let config = repository.config(&manifest.config).await?;
-        self.download_image(&Origin::Registry(repository.clone()), digest, &manifest, &config).await
+        Ok((digest, manifest, config.into()))
     }
 
     /// Downloads and unpacks the layers that the store lacks, and records the image.
