@@ -97,13 +97,35 @@ pub fn handle(catalog: &Catalog, request: Request<'_>) -> Action {
         Ok(code) => response.metadata.response_code = code,
         Err(forward) => return forward,
     }
-    let limit = if request.is_tcp { u16::MAX } else { query.max_payload().min(MAX_UDP_BYTES) };
+    let limit = size_limit(request, &query);
     if let ([question], [Record { data: RData::CNAME(CNAME(target)), .. }]) = (query.queries.as_slice(), response.answers.as_slice())
         && !matches!(question.query_type, RecordType::CNAME | RecordType::ANY)
     {
         return Alias::new(&response, target.clone(), question.query_type, limit).map_or(Action::Drop, Action::Follow);
     }
     encode(response, limit.into()).map_or(Action::Drop, Action::Respond)
+}
+
+/// Responds to a query for a lower-case name to which `addresses_of` gives addresses.
+pub fn handle_local(request: Request<'_>, addresses_of: impl FnOnce(&str) -> Vec<Ipv4Addr>) -> Option<Action> {
+    let query = parse(request.packet).filter(|query| query.metadata.op_code == OpCode::Query)?;
+    let [question] = query.queries.as_slice() else { return None };
+    let labels: Vec<_> = question.name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
+    // A container may have a public name, whose mail and text records are upstream.
+    if labels.len() > 1 && !matches!(question.query_type, RecordType::A | RecordType::AAAA) {
+        return None;
+    }
+    let (mut addresses, mut response) = (addresses_of(&labels.join(".")), response_to(&query));
+    let first = request.seed.checked_rem(addresses.len())?;
+    addresses.rotate_left(first);
+    let records = addresses.into_iter().filter_map(|address| address_record(&question.name, address.into()));
+    response.answers.extend(records.filter(|record| matches_question(question, record)));
+    response.metadata.authoritative = true;
+    encode(response, size_limit(request, &query).into()).map(Action::Respond)
+}
+
+fn size_limit(request: Request<'_>, query: &Message) -> u16 {
+    if request.is_tcp { u16::MAX } else { query.max_payload().min(MAX_UDP_BYTES) }
 }
 
 /// The response to a query that could not be forwarded.

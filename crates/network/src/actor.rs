@@ -5,6 +5,7 @@
 //! would never be detached.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use nix::errno::Errno;
 use tokio::sync::{mpsc, oneshot};
@@ -30,7 +31,9 @@ const NAME_ATTEMPTS: u32 = 8;
 
 /// A request to the actor.
 pub(crate) enum Command {
-    Attach(AttachRequest, oneshot::Sender<Result<Attachment, AttachError>>),
+    Reserve(BTreeSet<Ipv4Addr>, oneshot::Sender<()>),
+    IsReleasing(Ipv4Addr, oneshot::Sender<bool>),
+    Attach(AttachRequest, Option<Ipv4Addr>, oneshot::Sender<Result<Attachment, AttachError>>),
     AttachNone(String, oneshot::Sender<Result<Attachment, AttachError>>),
     Detach(String, oneshot::Sender<Result<(), NetworkError>>),
     Attachments(oneshot::Sender<Vec<Attachment>>),
@@ -85,8 +88,17 @@ impl NetworkActor {
     pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         while let Some(command) = commands.blocking_recv() {
             match command {
-                Command::Attach(request, reply) => {
-                    let attached = self.attach(&request);
+                Command::Reserve(addresses, reply) => {
+                    self.pool.reserved = addresses;
+                    respond(reply, ());
+                }
+                Command::IsReleasing(address, reply) => {
+                    self.reclaim_deleted_links();
+                    let mut links = self.attached.values().flat_map(|entry| &entry.attachment.link);
+                    respond(reply, self.pool.is_taken(address) && links.all(|link| link.address != address));
+                }
+                Command::Attach(request, preferred, reply) => {
+                    let attached = self.attach(&request, preferred);
                     self.respond_to_attach(attached, reply);
                 }
                 Command::AttachNone(id, reply) => {
@@ -124,25 +136,30 @@ impl NetworkActor {
         }
     }
 
-    fn attach(&mut self, request: &AttachRequest) -> Result<Attachment, AttachError> {
+    fn attach(&mut self, request: &AttachRequest, preferred: Option<Ipv4Addr>) -> Result<Attachment, AttachError> {
         self.check_new(&request.id)?;
         let ports = check_ports(&request.id, &request.ports)?;
         self.reclaim_deleted_links();
         self.ports.reserve(&request.id, &ports)?;
-        let attached = self.attach_with_ports(request, &ports);
+        let attached = self.attach_with_ports(request, &ports, preferred);
         if attached.is_err() {
             self.ports.release(&request.id, &ports);
         }
         attached
     }
 
-    fn attach_with_ports(&mut self, request: &AttachRequest, ports: &[Port]) -> Result<Attachment, AttachError> {
+    fn attach_with_ports(
+        &mut self,
+        request: &AttachRequest,
+        ports: &[Port],
+        preferred: Option<Ipv4Addr>,
+    ) -> Result<Attachment, AttachError> {
         if let Some(host_ip) = ports.iter().filter_map(|port| port.host_ip).find(|ip| ip.is_ipv6() && self.config.subnet_ipv6.is_none()) {
             return Err(crate::attachment::RequestError::Ipv6 { id: request.id.clone(), host_ip }.into());
         }
         ports.iter().try_for_each(|port| self.check_port_free(port))?;
-        let address =
-            self.pool.allocate().ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
+        let address = preferred.filter(|address| self.pool.claim(*address).is_ok()).or_else(|| self.pool.allocate());
+        let address = address.ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
         let link = Link {
             interface: INTERFACE.into(),
             host_interface: names::host_interface(&request.id, 0),

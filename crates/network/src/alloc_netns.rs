@@ -51,3 +51,16 @@ pub fn close_ports(netns: &Path, ports: &[u16]) -> Result<(), KernelError> {
     let requests: Vec<_> = families.flat_map(|subnet| nft::guard::write(Ruleset { table: "floe", bridge: "", subnet }, ports)).collect();
     run_in_netns(netns, || Channel::open(Family::Netfilter)?.transaction(&requests))
 }
+
+/// Makes the DNS server at `gateway` respond at Docker's resolver address too, for as long as the namespace exists.
+///
+/// # Errors
+/// If the kernel rejects the rules.
+pub fn forward_docker_resolver(netns: &Path, gateway: Ipv4Addr) -> Result<(), KernelError> {
+    let table = Ruleset { table: "floe-dns", bridge: "", subnet: Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).to_any_family() };
+    let requests = nft::dns::forward_alias(table, Ipv4Addr::new(127, 0, 0, 11), gateway);
+    run_in_netns(netns, || {
+        Channel::open(Family::Netfilter)?.transaction(&requests)?;
+        crate::host::set_sysctl(&format!("conf/{}/route_localnet", crate::attachment::INTERFACE), "1").map(drop)
+    })
+}

@@ -61,7 +61,32 @@ impl Network {
     /// # Errors
     /// If the request is invalid, a port is in use, no address is free, or a kernel operation fails.
     pub async fn attach(&self, request: AttachRequest) -> Result<Attachment, AttachError> {
-        self.call_attach(|reply| Command::Attach(request, reply)).await
+        self.attach_at(request, None).await
+    }
+
+    /// Like [`Self::attach`], with the `preferred` address unless another attachment has it.
+    ///
+    /// # Errors
+    /// As for [`Self::attach`].
+    pub async fn attach_at(&self, request: AttachRequest, preferred: Option<Ipv4Addr>) -> Result<Attachment, AttachError> {
+        let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
+        while let Some(address) = preferred
+            && self.call(|reply| Command::IsReleasing(address, reply)).await?
+        {
+            if tokio::time::Instant::now() >= deadline {
+                return Err(Unavailable::Timeout(REQUEST_TIMEOUT).into());
+            }
+            tokio::time::sleep(crate::janitor::POLL_INTERVAL).await;
+        }
+        self.call_attach(|reply| Command::Attach(request, preferred, reply)).await
+    }
+
+    /// Keeps exactly these addresses for [`Self::attach_at`], as long as others are free.
+    ///
+    /// # Errors
+    /// If the network thread does not respond.
+    pub async fn reserve(&self, addresses: std::collections::BTreeSet<Ipv4Addr>) -> Result<(), NetworkError> {
+        Ok(self.call(|reply| Command::Reserve(addresses, reply)).await?)
     }
 
     /// Creates a namespace with only a loopback interface.

@@ -19,7 +19,7 @@ const QUEUE_CAPACITY: usize = 1_024;
 /// How long the kernel may take to destroy a namespace before its link is deleted explicitly.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Interval between checks of the links that await deletion.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A link that awaits deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]

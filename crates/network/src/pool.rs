@@ -13,6 +13,8 @@ use crate::config::Subnet;
 pub(crate) struct AddressPool {
     subnet: Subnet,
     taken: BTreeSet<u32>,
+    /// Addresses that are allocated only on request, or when no other is free.
+    pub(crate) reserved: BTreeSet<Ipv4Addr>,
     next: u32,
 }
 
@@ -29,7 +31,7 @@ impl AddressPool {
     /// A pool with all addresses free. The network, gateway and broadcast addresses are never allocated.
     pub(crate) fn new(subnet: Subnet) -> Self {
         let next = subnet.gateway().to_bits().saturating_add(1);
-        Self { subnet, taken: BTreeSet::new(), next }
+        Self { subnet, taken: BTreeSet::new(), reserved: BTreeSet::new(), next }
     }
 
     /// The number of allocatable addresses.
@@ -39,10 +41,25 @@ impl AddressPool {
 
     /// Allocates the next free address; `None` if the pool is exhausted.
     pub(crate) fn allocate(&mut self) -> Option<Ipv4Addr> {
+        let mut found = self.advance()?;
+        for _ in 0..self.reserved.len() {
+            if !self.reserved.contains(&found) {
+                break;
+            }
+            found = self.advance()?;
+        }
+        self.taken.insert(found.to_bits());
+        Some(found)
+    }
+
+    fn advance(&mut self) -> Option<Ipv4Addr> {
         let found = self.first_free(self.next, self.last()).or_else(|| self.first_free(self.first(), self.next.saturating_sub(1)))?;
-        self.taken.insert(found);
         self.next = found + 1;
         Some(Ipv4Addr::from_bits(found))
+    }
+
+    pub(crate) fn is_taken(&self, address: Ipv4Addr) -> bool {
+        self.taken.contains(&address.to_bits())
     }
 
     /// Reserves a specific address, such as that of an attachment known from before a restart. The search continues after it.
@@ -96,6 +113,13 @@ mod tests {
 
     fn ip(text: &str) -> Ipv4Addr {
         text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_reserved_address_is_allocated_last() {
+        let mut pool = AddressPool::new(Subnet::new(Ipv4Addr::new(10, 0, 0, 0), 29));
+        pool.reserved = [Ipv4Addr::new(10, 0, 0, 3)].into();
+        assert_eq!(std::iter::from_fn(|| pool.allocate()).map(|ip| ip.octets()[3]).collect::<Vec<_>>(), [2, 4, 5, 6, 3]);
     }
 
     #[test]

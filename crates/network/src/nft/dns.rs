@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use netlink_packet_netfilter::nftables::{InetHookNumber, Operator, Register};
+use netlink_packet_netfilter::nftables::{InetHookNumber, MetaKey, Operator, Register};
 
 use super::expression::{self as expr, End, Expression};
 use super::ruleset::{PRIORITY_DESTINATION_NAT, PRIORITY_RAW, PRIORITY_SOURCE_NAT};
@@ -39,6 +39,26 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
         requests.extend(rewrite_port(table, rules));
     }
     requests
+}
+
+/// Builds the table, inside an allocation's namespace, that forwards the queries for `alias` to `gateway`. `table.subnet` is the loopback range.
+pub(crate) fn forward_alias(table: Ruleset<'_>, alias: Ipv4Addr, gateway: Ipv4Addr) -> Vec<Request> {
+    let to = |address: Ipv4Addr| expr::destination_is_in(Subnet::new(address, 32).to_any_family());
+    let to_gateway = vec![expr::load_value(&gateway.octets()), expr::translate_address(End::Destination)];
+    let drop_from_outside = |matches| {
+        table.rule("guard", vec![expr::interface_is(MetaKey::Iifname, Operator::NotEqual, "lo"), matches, vec![expr::drop_packet()]])
+    };
+    vec![
+        table.create_table(),
+        // The translation needs `route_localnet`, which would let neighbours reach and forge loopback addresses.
+        table.chain("guard", "filter", InetHookNumber::PreRouting, PRIORITY_RAW),
+        drop_from_outside(expr::destination_is_in(table.subnet)),
+        drop_from_outside(expr::source_is_in(table.subnet)),
+        table.chain("local", "nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
+        table.rule("local", vec![to(alias), expr::port_is(End::Destination, DNS_PORT), to_gateway]),
+        table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
+        table.rule("leaving", vec![expr::source_is_in(table.subnet), to(gateway), vec![expr::masquerade()]]),
+    ]
 }
 
 /// Matches loopback destinations other than 127.0.0.1, where local resolvers such as systemd-resolved listen.
