@@ -13,6 +13,7 @@ const REPLICATED_ROOTS: &[&str] = &["state::Entry", "state::State", "consensus/s
 const LOCAL_ROOTS: &[&str] = &[
     "client::Change",
     "client/src/history/frame.rs",
+    "client/src/steps/volume_files/merge.rs",
     "storage/src/volumes/manifest.rs",
     "storage/src/volumes/ledger.rs",
     "store/src/local/mod.rs",

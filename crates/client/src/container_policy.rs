@@ -2,7 +2,7 @@
 
 use floe_model::{
     Node,
-    container::{moved_ports, requirements},
+    container::{compose, moved_ports, requirements},
 };
 
 /// The socket of journald's native protocol.
@@ -34,6 +34,7 @@ impl ContainerPolicy {
     pub(crate) fn write_into(&self, node: &mut Node) {
         let flags = [
             (requirements::EXTENDED_CONFIG, true),
+            (compose::COMPOSE_ATTRIBUTE, true),
             (moved_ports::NODE_ATTRIBUTE, true),
             (requirements::UNCONFINED, self.unconfined),
             (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),

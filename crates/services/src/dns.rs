@@ -4,6 +4,7 @@
 //! The sockets are on port 53, which works without nftables, unless a task needs that port.
 
 pub mod files;
+mod leases;
 mod namespaces;
 mod serve;
 mod sockets;
@@ -18,6 +19,7 @@ use floe_catalog::Catalog;
 use floe_model::{Allocation, Namespace, container_network::mapped_ports, ids::DEFAULT_NAMESPACE};
 use floe_network::{DnsRules, Network, Subnet};
 use floe_node::paths::NodePaths;
+use leases::{Lease, Leases};
 use serde::{Deserialize, Serialize};
 use serve::Server;
 use sockets::Sockets;
@@ -52,6 +54,8 @@ struct Context {
     service_subnet: Option<Subnet>,
     /// Maps a query's source address to its namespace. Covers allocations on the bridge and the per-namespace loopback resolver addresses.
     namespaces: BTreeMap<IpAddr, Namespace>,
+    #[serde(skip_serializing_if = "Leases::is_empty")]
+    leases: Leases,
     /// The number of local allocations in each namespace.
     #[serde(skip)]
     allocations: BTreeMap<Namespace, usize>,
@@ -65,6 +69,8 @@ pub struct Dns {
     /// The address for tasks' `resolv.conf`.
     pub address: Option<Ipv4Addr>,
     resolver_subnet: Subnet,
+    /// Locked while the reserved addresses are sent to it, so that they arrive in order.
+    network: tokio::sync::Mutex<Option<Network>>,
     context: watch::Sender<Context>,
     /// `None` if the server is not on port 53, or cannot move off it.
     moves: Option<mpsc::Sender<MoveRequest>>,
@@ -73,19 +79,41 @@ pub struct Dns {
 /// Registers an allocation as a source of queries until dropped.
 pub struct DnsClient {
     context: watch::Sender<Context>,
-    address: Option<IpAddr>,
+    address: Option<Ipv4Addr>,
     namespace: Namespace,
 }
 
 impl Dns {
     /// Registers an allocation, with its address on the bridge if it has one.
-    pub fn add_client(&self, address: Option<IpAddr>, namespace: &Namespace) -> DnsClient {
+    pub async fn add_client(&self, address: Option<Ipv4Addr>, alloc: &Allocation) -> DnsClient {
+        let (namespace, lease) = (&alloc.namespace, Lease::of(alloc));
+        let has_lease = lease.is_some();
         self.context.send_modify(|context| {
             *context.allocations.entry(namespace.clone()).or_default() += 1;
-            context.namespaces.extend(address.map(|address| (address, namespace.clone())));
+            if let Some(address) = address {
+                context.namespaces.insert(address.into(), namespace.clone());
+                context.leases.assign(address, lease);
+            }
             context.assign_resolver(self.resolver_subnet, namespace);
         });
-        DnsClient { context: self.context.clone(), address, namespace: namespace.clone() }
+        let client = DnsClient { context: self.context.clone(), address, namespace: namespace.clone() };
+        if has_lease {
+            self.reserve_leases().await;
+        }
+        client
+    }
+
+    /// The address that a Compose service had before this allocation.
+    pub fn former_address(&self, alloc: &Allocation) -> Option<Ipv4Addr> {
+        self.context.borrow().leases.former_address(&alloc.namespace, &alloc.name)
+    }
+
+    async fn reserve_leases(&self) {
+        let Some(network) = &*self.network.lock().await else { return };
+        let addresses = self.context.borrow().leases.addresses();
+        if let Err(error) = network.reserve(addresses).await {
+            tracing::warn!(%error, "failed to reserve the addresses of Compose services");
+        }
     }
 
     /// The namespace of the allocation that has this address on the bridge.
@@ -125,7 +153,8 @@ impl Drop for DnsClient {
         self.context.send_modify(|context| {
             context.release(&self.namespace);
             if let Some(address) = self.address {
-                context.namespaces.remove(&address);
+                context.namespaces.remove(&address.into());
+                context.leases.release(address, floe_os::unix_time().as_secs());
             }
         });
     }
@@ -162,7 +191,9 @@ pub async fn prepare(
     let dir = paths.catalog();
     let inherit =
         tokio::task::spawn_blocking(move || (standby::PreviousStandby::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
-    let (inherited, Context { mut namespaces, .. }) = inherit.await.unwrap_or_default();
+    let (inherited, Context { mut namespaces, mut leases, .. }) = inherit.await.unwrap_or_default();
+    // The allocations that still run register again.
+    leases.addresses().into_iter().for_each(|address| leases.release(address, floe_os::unix_time().as_secs()));
     let (predecessor, mut sockets) = inherited.map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
     // Keep the resolver addresses that an earlier agent gave to tasks that are still running.
     namespaces.retain(|address, namespace| address.is_loopback() && live.iter().any(|alloc| alloc.namespace == *namespace));
@@ -187,10 +218,13 @@ pub async fn prepare(
     let address = gateway.filter(|gateway| sockets.addresses().contains(&(*gateway).into()));
     let (datacenter, subnet_ipv6) = (config.datacenter.clone(), config.network.subnet_ipv6);
     let ingress = config.ingress.as_ref().map(|ingress| ingress.directory.clone());
-    let context = Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, ingress, namespaces, allocations: BTreeMap::new() };
+    let context =
+        Context { settings, subnet, subnet_ipv6, service_subnet, datacenter, ingress, namespaces, leases, allocations: BTreeMap::new() };
     let ((context, watched), (move_requests, moves)) = (watch::channel(context), mpsc::channel(1));
     let move_requests = (subnet.is_some() && port == PORT).then_some(move_requests);
-    let dns = Dns { address, resolver_subnet: config.network.resolver_subnet(), context, moves: move_requests };
+    let dns =
+        Dns { address, resolver_subnet: config.network.resolver_subnet(), network: network.cloned().into(), context, moves: move_requests };
+    dns.reserve_leases().await;
     let (network, exe) = (network.cloned(), config.exe.clone());
     (dns, BoundServer { errors, sockets, predecessor, context: watched, moves, network, dir: paths.catalog(), exe })
 }

@@ -16,6 +16,8 @@ pub enum ReadRecords {
     Traffic(Timestamp),
     /// Reads the request log.
     RequestLog(RequestLogQuery),
+    /// Reads what an image declares.
+    Image(String),
 }
 
 wire! {
@@ -46,6 +48,7 @@ wire! {
 
     /// The response to [`ReadRecords`]. Only the requested field is filled.
     pub struct Records {
+        "image" image: Option<floe_model::container::image_details::ImageDetails>,
         "history" history: History,
         "traffic" traffic: TrafficReport,
         "log" log: RequestLog,

@@ -2,12 +2,16 @@
 
 use super::{cni, port_maps};
 use crate::host::Host;
-use floe_model::{AllocId, Allocation, alloc::AllocNetworkStatus, container_network::namespace_mode, network::NetworkMode};
+use floe_model::{
+    AllocId, Allocation, alloc::AllocNetworkStatus, container::compose::is_compose, container_network::namespace_mode,
+    disconnect::group_of, network::NetworkMode,
+};
 use floe_network::{AttachRequest, Attachment, Network, NetworkConfig};
 use floe_node::crash;
+use std::net::Ipv4Addr;
 
 /// Sets up the allocation's network namespace. Returns `None` for host networking. A failed attempt is rolled back.
-pub(crate) async fn attach(host: &Host, alloc: &Allocation) -> Result<Option<Attachment>, String> {
+pub(crate) async fn attach(host: &Host, alloc: &Allocation, preferred: Option<Ipv4Addr>) -> Result<Option<Attachment>, String> {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
     let mode = match group.map_or(NetworkMode::Host, namespace_mode) {
         NetworkMode::Host => return Ok(None),
@@ -18,7 +22,7 @@ pub(crate) async fn attach(host: &Host, alloc: &Allocation) -> Result<Option<Att
     // A crashed attempt may have left state behind.
     detach(host, &alloc.id).await?;
     crash::point("start: no network is in the way");
-    let attached = connect(host, network, alloc, mode).await;
+    let attached = connect(host, network, alloc, mode, preferred).await;
     if attached.is_err() {
         drop(detach(host, &alloc.id).await);
     }
@@ -32,10 +36,16 @@ pub(crate) async fn detach(host: &Host, alloc: &AllocId) -> Result<(), String> {
     network.detach(alloc.as_str()).await.map_err(|e| floe_errors::chain(&e))
 }
 
-async fn connect(host: &Host, network: &Network, alloc: &Allocation, mode: NetworkMode<'_>) -> Result<Attachment, String> {
+async fn connect(
+    host: &Host,
+    network: &Network,
+    alloc: &Allocation,
+    mode: NetworkMode<'_>,
+    preferred: Option<Ipv4Addr>,
+) -> Result<Attachment, String> {
     let id = alloc.id.as_str();
     let attached = if mode == NetworkMode::Bridge {
-        network.attach(AttachRequest { id: id.to_owned(), ports: port_maps(alloc, &host.node())? }).await
+        network.attach_at(AttachRequest { id: id.to_owned(), ports: port_maps(alloc, &host.node())? }, preferred).await
     } else {
         network.attach_none(id).await
     };
@@ -50,6 +60,11 @@ async fn connect(host: &Host, network: &Network, alloc: &Allocation, mode: Netwo
             .await
             .map_err(|e| e.to_string())?;
         closed.map_err(|e| format!("cannot close the ports of connect services: {}", floe_errors::chain(&e)))?;
+    }
+    if let Some(link) = attachment.link.as_ref().filter(|_| group_of(alloc).is_some_and(is_compose)) {
+        let (netns, gateway) = (attachment.netns.clone(), link.gateway);
+        let forwarded = tokio::task::spawn_blocking(move || floe_network::alloc_netns::forward_docker_resolver(&netns, gateway)).await;
+        forwarded.map_err(|e| e.to_string())?.map_err(|e| format!("cannot serve Docker's resolver address: {}", floe_errors::chain(&e)))?;
     }
     attachment.cni = cni::attach(host, alloc, &attachment).await?.map(Box::new);
     Ok(attachment)

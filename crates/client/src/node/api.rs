@@ -216,6 +216,12 @@ impl NodeApi for Client {
     fn read_records(&self, request: ReadRecords) -> BoxFuture<'static, Result<Records, NodeError>> {
         let inner = self.inner.clone();
         Box::pin(async move {
+            let image = match &request {
+                ReadRecords::Image(name) => {
+                    Some(crate::steps::inspect_image(&inner.components.images, name).await.map_err(NodeError::Failed)?)
+                }
+                _ => None,
+            };
             let traffic = inner.components.services.traffic.clone().ok_or("it is not an ingress node");
             // The leader's polls read only memory, and must not wait for users' queries.
             let is_poll = matches!(request, ReadRecords::Traffic(_));
@@ -223,6 +229,7 @@ impl NodeApi for Client {
             let read = tokio::task::spawn_blocking(move || {
                 let (_permit, mut records) = (permit, Records::default());
                 match request {
+                    ReadRecords::Image(_) => records.image = image,
                     ReadRecords::History(query) => records.history = inner.components.processes.history.read(&query)?,
                     ReadRecords::Traffic(cursor) => records.traffic = traffic?.report(cursor),
                     ReadRecords::RequestLog(query) => records.log = traffic?.search(&query)?,

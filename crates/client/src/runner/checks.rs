@@ -9,6 +9,8 @@ use crate::events::{Event, send};
 use floe_api::node::{AllocCheck, AllocChecks};
 use floe_model::{
     Allocation, Nanos, Node,
+    container::compose::is_compose,
+    disconnect::group_of,
     endpoint::endpoint,
     service::{CheckStatus, Service, connect},
 };
@@ -20,6 +22,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The minimum interval and timeout, so that a job that got past validation cannot cause a busy loop.
 const MIN_DURATION: Nanos = Nanos::from_secs(1);
+/// The first interval of a Compose service's check.
+const FIRST_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The running checks, by ID. Dropping an entry stops its probe.
 #[derive(Default)]
@@ -32,7 +36,8 @@ impl Runner {
         self.probes.0.retain(|_, (check, _)| wanted.contains(check));
         for check in wanted.into_iter().filter(|c| !self.probes.0.contains_key(&c.id)).collect::<Vec<_>>() {
             let token = CancellationToken::new();
-            let work = run_probe(check.clone(), self.target(&check), self.mailbox.events.clone());
+            let is_compose = group_of(&self.alloc).is_some_and(is_compose);
+            let work = run_probe(check.clone(), self.target(&check), is_compose, self.mailbox.events.clone());
             tokio::spawn(token.clone().run_until_cancelled_owned(work));
             self.probes.0.insert(check.id.clone(), (check, token.drop_guard()));
         }
@@ -115,11 +120,18 @@ fn address(alloc: &Allocation, node: &Node, check: &Check) -> Result<Target, Str
     Ok(Target::Address { host, port })
 }
 
-async fn run_probe(check: Arc<Check>, target: Result<Target, String>, events: mpsc::Sender<Event>) {
+/// A Compose service has no warnings. Its checks start at short intervals, because ingress and dependent services wait for the first pass.
+async fn run_probe(check: Arc<Check>, target: Result<Target, String>, is_compose: bool, events: mpsc::Sender<Event>) {
     let [interval, timeout] = [check.check.interval, check.check.timeout].map(|span| span.max(MIN_DURATION).to_std());
     let mut probe = Probe::new(check.clone(), target, timeout);
+    let mut pause = if is_compose { FIRST_PAUSE } else { interval };
     loop {
-        send(&events, Event::CheckCompleted(check.id.clone(), probe.run().await)).await;
-        tokio::time::sleep(interval).await;
+        let mut result = probe.run().await;
+        if is_compose && result.status == CheckStatus::Warning {
+            result.status = CheckStatus::Critical;
+        }
+        pause = if result.status == CheckStatus::Passing { interval } else { interval.min(pause + pause / 4) };
+        send(&events, Event::CheckCompleted(check.id.clone(), result)).await;
+        tokio::time::sleep(pause).await;
     }
 }

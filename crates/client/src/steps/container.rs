@@ -4,7 +4,7 @@ use super::step::{Launch, Step, TaskHook};
 use crate::{container_policy::JOURNAL_SOCKET, host::Host, task::config};
 use floe_model::{
     Node, StringMap, Task, Value,
-    container::{SecurityOption, capabilities::Request, config_strings, image_setting, logging::Logging, requirements},
+    container::{SecurityOption, capabilities::Request, compose::Compose, config_strings, image_setting, logging::Logging, requirements},
     validate::mount_path,
 };
 use floe_runtime::{Driver, JournalSpec, TaskSpec};
@@ -59,6 +59,7 @@ fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result
 fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), String> {
     let is_on = |key: &str| task.config.get(key) == Some(&Value::Bool(true));
     spec.options.terminal = is_on("tty");
+    spec.options.fills_empty_volumes = Compose::of(task).is_some();
     spec.options.open_stdin = is_on("interactive");
     spec.options.no_seccomp = SecurityOption::NoSeccomp.is_set(task);
     spec.options.unmasked = SecurityOption::Unmasked.is_set(task);
@@ -71,6 +72,9 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
         let resources = &mut spec.resources;
         resources.memory_max_bytes.get_or_insert(resources.memory_bytes);
         resources.memory_bytes = resources.memory_bytes.min(bytes);
+    }
+    if let Some(compose) = Compose::of(task).filter(|compose| compose.millicores > 0) {
+        spec.resources.cpu_quota = Some(crate::task::confinement::millicore_quota(compose.millicores));
     }
     match Logging::of(task) {
         Some(Logging::Files { max_files: Some(max), .. }) => spec.logs.max_files = spec.logs.max_files.min(max),

@@ -19,11 +19,11 @@ impl DnsRegistration {
     }
 
     async fn register(&self, alloc: &Allocation, attachment: Option<&Attachment>) {
-        let address = attachment.and_then(|attachment| attachment.link.as_ref()).map(|link| link.address.into());
+        let address = attachment.and_then(|attachment| attachment.link.as_ref()).map(|link| link.address);
         let mut client = self.client.lock().await;
         // Dropping an earlier registration removes its address, which may be the same.
         *client = None;
-        *client = Some(self.dns.add_client(address, &alloc.namespace));
+        *client = Some(self.dns.add_client(address, alloc).await);
     }
 }
 

@@ -4,7 +4,7 @@ mod archive;
 mod config;
 mod engine_mounts;
 mod mounts;
-mod pushed;
+pub(super) mod pushed;
 
 use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
 use crate::{
@@ -20,7 +20,10 @@ use crate::{
 };
 use config::{Config, DEFAULT_STOP_SIGNAL, scratch_dir};
 use floe_images::{Image, ImageError, Images, Progress, PullRequest, Source};
-use floe_model::{AllocId, Allocation, container::image_setting};
+use floe_model::{
+    AllocId, Allocation,
+    container::{image_details::ImageDetails, image_setting},
+};
 use floe_node::{
     crash,
     link::Link,
@@ -204,6 +207,16 @@ async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mp
         report(format!("Image pulled: {} ({})", image.name, image.digest)).await;
     }
     Ok(image)
+}
+
+/// Reads what an image declares, with the node's mirrors and credentials.
+pub(crate) async fn inspect_image(images: &Result<Images, String>, name: &str) -> Result<ImageDetails, String> {
+    let images = images.as_ref().map_err(|reason| format!("this node cannot run images: {reason}"))?;
+    let (digest, config) = images.inspect(name.parse::<Source>().map_err(|e| e.to_string())?).await.map_err(|e| floe_errors::chain(&e))?;
+    ImageDetails::parse(
+        digest.filter(|_| !name.contains('@')).map_or_else(|| name.to_owned(), |digest| format!("{name}@{digest}")),
+        &config,
+    )
 }
 
 /// Removes the tasks' scratch directories, which hold their writable layers.

@@ -33,8 +33,9 @@ mod templates;
 mod upstreams;
 mod volume_access;
 mod volume_data;
+mod volume_files;
 
-pub(crate) use images::remove_scratch;
+pub(crate) use images::{inspect_image, remove_scratch};
 pub(crate) use network_volumes::unmount_orphaned_shares;
 pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
 
@@ -69,6 +70,12 @@ impl Steps {
             Box::new(devices::Devices { host: host.clone() }),
             Box::new(system_bus::SystemBus { host_namespaces: host.config.host_namespaces }),
             Box::new(volume_data::VolumeData { ledger: components.ledger.clone() }),
+            Box::new(volume_files::VolumeFiles {
+                has_pulled: false.into(),
+                host: host.clone(),
+                link: link.clone(),
+                images: images.clone(),
+            }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(sandbox::Sandbox { host: host.clone() }),
             Box::new(console::Console),
@@ -76,7 +83,7 @@ impl Steps {
             Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
             // For the allocation. These come last so that its ports and addresses are released first, before any slow disk work.
             Box::new(dirs::Dirs { host: host.clone() }),
-            Box::new(network::Network { host: host.clone(), db: db.clone() }),
+            Box::new(network::Network { host: host.clone(), db: db.clone(), dns: services.dns.clone() }),
             Box::new(dns_client::DnsRegistration::new(services.dns.clone())),
             Box::new(upstreams::Upstreams::new(services.connect.clone())),
             Box::new(sticky_disk::StickyDisk { host: host.clone(), link: link.clone(), dirs_lock: dirs_lock.clone() }),

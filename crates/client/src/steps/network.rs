@@ -14,12 +14,14 @@ use std::sync::Arc;
 pub(super) struct Network {
     pub(super) host: Arc<Host>,
     pub(super) db: Db,
+    pub(super) dns: Arc<floe_services::dns::Dns>,
 }
 
 impl Step for Network {
     fn prepare<'a>(&'a self, preparation: &'a mut Preparation) -> Hook<'a, Result<(), String>> {
         Box::pin(async move {
-            preparation.attachment = networking::attach(&self.host, &preparation.alloc).await?;
+            preparation.attachment =
+                networking::attach(&self.host, &preparation.alloc, self.dns.former_address(&preparation.alloc)).await?;
             crash::point("start: the network is made");
             preparation
                 .changes
@@ -56,7 +58,7 @@ impl Step for Network {
 
 impl Network {
     async fn reconnect(&self, alloc: &Allocation) -> Result<Option<Attachment>, String> {
-        let attachment = networking::attach(&self.host, alloc).await?;
+        let attachment = networking::attach(&self.host, alloc, self.dns.former_address(alloc)).await?;
         if let Some(attachment) = &attachment {
             self.db.write(vec![Change::Network(alloc.id.clone(), attachment.clone())]).await.map_err(|e| e.to_string())?;
         }

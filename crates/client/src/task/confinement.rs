@@ -75,6 +75,11 @@ fn ulimit(name: &str, text: &str) -> Result<Ulimit, String> {
     Ok(Ulimit { name: name.to_owned(), soft: number(soft)?, hard: number(hard)? })
 }
 
+/// The quota for a number of thousandths of a core.
+pub(crate) fn millicore_quota(millicores: u64) -> CpuQuota {
+    CpuQuota { quota_us: millicores.saturating_mul(CPU_PERIOD_US / 1000).max(MIN_QUOTA_US), period_us: CPU_PERIOD_US }
+}
+
 /// The quota that gives the task the same fraction of all cores as `cpu_mhz` is of the node's total.
 fn cpu_quota(node: &Node, cpu_mhz: u64, period_us: Option<u64>) -> Option<CpuQuota> {
     let cpu = &node.node_resources.cpu;

@@ -18,6 +18,8 @@ use std::{collections::BTreeMap, time::Duration};
 /// Size limit of a node's response.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may take to read an image's configuration.
+const REGISTRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
 async fn call<T: DeserializeOwned>(agent: &Agent, node: &Node, path: &str, request: &(impl Serialize + Sync)) -> Result<T, String> {
     let body = msgpack::to_vec(request).map_err(|e| e.to_string())?;
@@ -41,6 +43,7 @@ impl Environment for Agent {
     }
 
     fn read_records<'a>(&'a self, node: &'a Node, request: ReadRecords) -> BoxFuture<'a, Result<Records, String>> {
+        let timeout = if matches!(request, ReadRecords::Image(_)) { REGISTRY_TIMEOUT } else { RECORDS_TIMEOUT };
         let read = async move {
             let result = match self.local_node(&node.id) {
                 Some(local) => local.read_records(request).await.map_err(|error| error.to_string()),
@@ -50,8 +53,8 @@ impl Environment for Agent {
             };
             result.map_err(|error| format!("node {}: {error}", node.name))
         };
-        Box::pin(async {
-            tokio::time::timeout(RECORDS_TIMEOUT, read).await.unwrap_or_else(|_| Err(format!("node {} does not respond", node.name)))
+        Box::pin(async move {
+            tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| Err(format!("node {} does not respond", node.name)))
         })
     }
 

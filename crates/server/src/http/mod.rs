@@ -36,6 +36,7 @@ mod gc;
 mod grant;
 mod history;
 pub(crate) mod identity;
+mod image_details;
 mod job_versions;
 mod jobs;
 mod json;

@@ -107,7 +107,14 @@ impl Server {
         // The host's own queries come from the bridge's address.
         let is_bridged =
             context.subnet.is_some_and(|subnet| matches!(source, IpAddr::V4(ip) if subnet.contains(ip) && ip != subnet.gateway()));
-        dns::handle(&self.catalog.borrow(), Request { packet, namespace, is_tcp, is_bridged, has_consul, seed, node: &self.node })
+        let request = Request { packet, namespace, is_tcp, is_bridged, has_consul, seed, node: &self.node };
+        let local = match source {
+            IpAddr::V4(source) if context.leases.contains(source) => {
+                dns::handle_local(request, |name| context.leases.resolve(source, name))
+            }
+            _ => None,
+        };
+        local.unwrap_or_else(|| dns::handle(&self.catalog.borrow(), request))
     }
 
     /// Executes an action. The target of an alias is resolved like a query from the same sender.

@@ -125,13 +125,18 @@ impl<'a> Supervisor<'a> {
 
     async fn reconcile(&mut self, context: &Context) -> io::Result<()> {
         let has_users = !context.allocations.is_empty() || context.settings.host_address.is_some() || context.ingress.is_some();
-        if !(context.settings.standby && has_users) || self.sockets.0.is_empty() {
+        let is_wanted = context.settings.standby && has_users && !self.sockets.0.is_empty();
+        // The next agent reads the leases from the same file.
+        if !is_wanted && context.leases.is_empty() {
             return self.kill_standby().await;
         }
         let (dir, encoded) = (self.dir.clone(), serde_json::to_vec(context)?);
         if encoded != self.saved {
             let save = move || journal::replace(&dir, CONTEXT_FILE, &encoded).map(|()| encoded);
             self.saved = tokio::task::spawn_blocking(save).await??;
+        }
+        if !is_wanted {
+            return self.kill_standby().await;
         }
         if self.standby.is_none() {
             let (ours, theirs) = UnixStream::pair()?;

@@ -22,6 +22,10 @@ routes! {
     UploadArchitectures: Get "/v1/uploads/architectures", Handler, Server,
         () => Vec<String>, [], uploads::architectures().await;
 
+    /// Read the digest, volumes, ports and health check of `image`. Unless it was pushed, the node with the name `node` looks it up.
+    InspectImage: Get "/v1/uploads/inspect", Namespace(Cap::SubmitJob), Server,
+        () => model::container::image_details::ImageDetails, [slow, query("image node")], image_details::read().await;
+
     /// Remove an image or closure that no job uses. If an image has other tags than `tag`, only that tag is removed.
     DeleteUpload(digest): Delete "/v1/upload/{digest}", Namespace(Cap::SubmitJob), Server,
         () => (), [query("tag")], uploads::remove(digest).await;

@@ -134,7 +134,7 @@ impl Config {
             "labels" => {}
             // These are handled in `container`, `engine_mounts`, the network or placement.
             key if VERSION_13_KEYS.contains(&key) => {}
-            "cap_add" | "cap_drop" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
+            "compose" | "cap_add" | "cap_drop" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
             key if Confinement::KEYS.contains(&key) => {}
             _ => return Err("not supported yet".to_owned()),
         }

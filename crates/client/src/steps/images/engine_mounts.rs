@@ -3,7 +3,9 @@
 use floe_model::{
     Task, Value,
     bind_mount::{BindMount, is_engine_path},
-    container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements},
+    container::{
+        blocks, compose::volume_option, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements,
+    },
 };
 use floe_runtime::{Bind, TaskSpec};
 use floe_tasks::env::TaskEnv;
@@ -32,7 +34,11 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
                 ..BindMount::default()
             };
             let no_copy = block.get("volume_options").into_iter().flat_map(blocks).any(|options| is_on(options, "no_copy"));
-            add_volume(spec, mount, volumes_dir, !no_copy)?;
+            let subpath = volume_option(block, "subpath").map(|path| env.interpolate(path));
+            add_volume(spec, mount, volumes_dir, !no_copy && subpath.is_none())?;
+            if let Some((bind, subpath)) = spec.binds.last_mut().zip(subpath) {
+                bind.below = Some(std::mem::replace(&mut bind.source, subpath.into()));
+            }
         } else if requirements::propagation(block).ends_with("shared") {
             spec.options.shared_mounts.push(text("target").into());
         }

@@ -17,7 +17,7 @@ impl BlobReader for ServerBlobs {
 }
 
 /// The source of a pushed image's blobs. `None` for any other image.
-pub(super) fn uploads_for(source: &Source, link: &Link, alloc: &Allocation) -> Option<Uploads> {
+pub(in crate::steps) fn uploads_for(source: &Source, link: &Link, alloc: &Allocation) -> Option<Uploads> {
     let is_pushed = matches!(source, Source::Registry(reference) if reference.registry.eq_ignore_ascii_case(IMAGE_REGISTRY));
     is_pushed.then(|| Uploads {
         namespace: alloc.namespace.to_string(),

@@ -1,0 +1,150 @@
+//! Creates the parts of named volumes that a task mounts, and copies a project's files into them.
+
+mod entry;
+mod merge;
+#[cfg(test)]
+mod tests;
+
+use super::{
+    images::pushed::uploads_for,
+    step::{Cleanup, Hook, Launch, Step, TaskHook},
+};
+use crate::{
+    events::{Event, send},
+    host::Host,
+    task::{
+        error::{LaunchError, blocking},
+        spec::ResolvedTask,
+    },
+};
+use entry::Entry;
+use floe_images::{Images, PullRequest, Source};
+use floe_model::{
+    AllocId, Allocation, Value,
+    container::{
+        compose::{KEPT_FILES, is_subpath, volume_mounts, volume_option},
+        is_valid_name,
+    },
+};
+use floe_node::{link::Link, paths::shim_id};
+use floe_runtime::TaskSpec;
+use merge::Volume;
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::mpsc;
+
+const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
+/// How many kept files an event names.
+const MAX_NAMED_FILES: usize = 5;
+/// How much of an image's `/etc/passwd` is read.
+const MAX_PASSWD_BYTES: u64 = 1 << 20;
+
+pub(super) struct VolumeFiles {
+    pub(super) host: Arc<Host>,
+    pub(super) link: Link,
+    pub(super) images: Result<Images, String>,
+    pub(super) has_pulled: AtomicBool,
+}
+
+impl Step for VolumeFiles {
+    fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, _: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
+        Box::pin(async move {
+            for image in volume_mounts(task.task).filter_map(|mount| volume_option(mount, "files")).collect::<Vec<_>>() {
+                self.pull(alloc, &task.task.name, image).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
+        Box::pin(async move {
+            let Launch { alloc, draft, events, .. } = launch;
+            for mount in volume_mounts(&draft.task).collect::<Vec<_>>() {
+                let Some(subpath) = volume_option(mount, "subpath").map(|path| draft.env.interpolate(path)) else { continue };
+                let [name, target] =
+                    ["source", "target"].map(|key| draft.env.interpolate(mount.get(key).and_then(Value::as_str).unwrap_or_default()));
+                if !is_valid_name(&name) || !is_subpath(&subpath) {
+                    return Err(format!("config: mount: subpath {subpath:?} must be a relative path in a named volume").into());
+                }
+                let failed = {
+                    let name = name.clone();
+                    move |error: io::Error| LaunchError::retryable(format!("copy files into volume {name:?}: {error}"))
+                };
+                let (path, on_error) = (self.host.paths.named_volumes(alloc.namespace.as_str()).join(name), failed.clone());
+                let mut volume = blocking(move || Volume::lock(&path, subpath).map_err(on_error)).await?;
+                // A console must not change the files of the running version.
+                let is_due = |image: &&str| !volume.has(image) && !alloc.job.as_ref().is_some_and(|job| job.is_console());
+                let files = match volume_option(mount, "files").filter(is_due) {
+                    Some(image) => Some((self.pull(alloc, &draft.task.name, image).await?, image.to_owned())),
+                    None => None,
+                };
+                let (spec, at) = (draft.spec.clone(), target.clone());
+                let fill = move || {
+                    let kept = files.map(|(source, image)| volume.merge(&source, &image)).transpose()?;
+                    volume.hand_over(owner(&spec, &at)).map(|()| kept.unwrap_or_default())
+                };
+                let kept = blocking(move || fill().map_err(failed)).await?;
+                if !kept.is_empty() {
+                    let mut names: Vec<_> = kept.iter().take(MAX_NAMED_FILES).map(|rest| format!("{target}{rest}")).collect();
+                    names.extend((kept.len() > names.len()).then(|| format!("{} more", kept.len() - MAX_NAMED_FILES)));
+                    send(events, Event::DriverMessage(draft.task.name.clone(), format!("{KEPT_FILES}{}", names.join(", ")))).await;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
+        Box::pin(async move {
+            let Some(images) = self.images.clone().ok().filter(|_| self.has_pulled.load(Ordering::Relaxed)) else { return };
+            let holders: Vec<_> = cleanup.tasks.iter().map(|task| holder(&cleanup.alloc, task)).collect();
+            if let Err(error) = tokio::task::spawn_blocking(move || holders.iter().for_each(|holder| images.release(holder))).await {
+                tracing::warn!(%error, "failed to release a project's files");
+            }
+        })
+    }
+}
+
+fn holder(alloc: &AllocId, task: &str) -> String {
+    format!("files.{}", shim_id(alloc, task))
+}
+
+impl VolumeFiles {
+    /// Returns the image's layer, which stays until the task's next pull.
+    async fn pull(&self, alloc: &Allocation, task: &str, image: &str) -> Result<PathBuf, LaunchError> {
+        let source = image.parse::<Source>().map_err(|error| error.to_string())?;
+        let (uploads, holder_id) = (uploads_for(&source, &self.link, alloc), holder(&alloc.id, task));
+        let request = PullRequest { source, credentials: None, uploads, force: false, timeout: PULL_TIMEOUT, holder_id };
+        self.has_pulled.store(true, Ordering::Relaxed);
+        let pulled = self.images.clone()?.acquire(&request, |_| {}).await;
+        match pulled.map_err(|error| LaunchError { message: floe_errors::chain(&error), fatal: error.is_fatal() })?.layers.as_slice() {
+            [layer] => Ok(layer.clone()),
+            _ => Err(format!("{image} does not come from floe image push files:PATH").into()),
+        }
+    }
+}
+
+/// The task's user or, if that is root, the owner of the image's own `target`. The shim reports a user that does not exist.
+fn owner(spec: &TaskSpec, target: &str) -> (u32, u32) {
+    let layers = || spec.image.iter().flat_map(|image| image.layers.iter().rev()).filter_map(|layer| File::open(layer).ok());
+    let text = spec.user.as_deref().unwrap_or_default();
+    let (user, group) = text.split_once(':').unwrap_or((text, ""));
+    let by_name = || {
+        let file = layers().find_map(|layer| Entry::at(&layer, "etc/passwd").and_then(|entry| entry.open()).ok())?;
+        let passwd = io::read_to_string(file.take(MAX_PASSWD_BYTES)).ok()?;
+        let mut ids = passwd.lines().find_map(|line| line.strip_prefix(user)?.strip_prefix(':'))?.split(':').skip(1).map(str::parse);
+        Some((ids.next()?.ok()?, ids.next()?.ok()?))
+    };
+    let of_user = user.parse().ok().map(|uid| (uid, group.parse().unwrap_or(0))).or_else(by_name).filter(|(uid, _)| *uid != 0);
+    let in_image = || layers().find_map(|layer| Entry::at(&layer, target.trim_matches('/')).ok()?.metadata().ok()?);
+    of_user.or_else(|| in_image().map(|found| (found.uid(), found.gid()))).unwrap_or_default()
+}
