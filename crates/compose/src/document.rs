@@ -1,8 +1,9 @@
 //! Interpolates and merges the Compose files with compose-lens.
 
 use crate::{
-    Conversion, Error, Source,
+    Conversion, Error, Form, Input,
     dotenv::Environment,
+    imports,
     node::{Node, Text, Value, child_path},
     yaml::Plain,
 };
@@ -15,13 +16,14 @@ use compose_lens::{
 
 /// Reads the files as one document. `name` chooses the project's name, given the document's `name` key; interpolation can refer to it.
 pub(crate) fn load(
-    sources: &[Source],
+    input: &Input<'_>,
     environment: &mut Environment,
     name: impl FnOnce(Option<&str>) -> Result<String, Error>,
     out: &mut Conversion,
 ) -> Result<Node, Error> {
-    let file_names = sources.iter().map(|source| source.name.as_str()).collect::<Vec<_>>().join(", ");
-    let plain: Vec<Plain> = sources.iter().map(Plain::parse).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
+    let file_names = input.documents.iter().map(|source| source.name.as_str()).collect::<Vec<_>>().join(", ");
+    let plain: Vec<Plain> =
+        imports::resolve(input, environment, out)?.iter().filter(|document| !document.is_empty()).map(Plain::of).collect();
     if plain.is_empty() {
         return Err(Error::new(file_names, "it is empty"));
     }
@@ -39,6 +41,9 @@ pub(crate) fn load(
             let path = plain.path_at(diagnostic.labels().first().map_or(0, |label| label.span().start()));
             match diagnostic.severity() {
                 Severity::Error => return Err(Error::new(path, diagnostic.message())),
+                _ if diagnostic.code() == compose_lens::interpolation::UNSET_VARIABLE && input.form == Form::Release => {
+                    out.refuse(path, format!("{}; set it in .env, where it may be empty", diagnostic.message()));
+                }
                 _ => out.note(path, diagnostic.message()),
             }
         }

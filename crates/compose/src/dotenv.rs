@@ -41,6 +41,11 @@ impl Environment {
         }
     }
 
+    /// Interpolates a value whose errors are reported elsewhere.
+    pub(crate) fn preview(&self, template: &str) -> String {
+        expand(template, &Layers(self, self), "", &mut Conversion::default()).map_or_else(|_| template.to_owned(), |text| text.value)
+    }
+
     /// Adds the variables of a file. References are looked up in `outer`, then among those set so far.
     pub(crate) fn read(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
         let text = source.text.replace("\r\n", "\n").replace('\r', "\n");

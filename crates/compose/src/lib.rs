@@ -1,21 +1,33 @@
-//! Converts a Docker Compose project to job files.
+//! Converts a Docker Compose project to jobs.
 //!
-//! Each service becomes a group of one job, and each one-shot service a batch job. Conversion takes the keys that it understands out of
-//! the document and reports the rest, so no key is dropped silently. Secret values go into [`Variable`]s and never into a job file.
+//! Conversion takes the keys that it understands out of the document and reports the rest, so no key is dropped silently. Secret values go
+//! into [`Variable`]s and never into a job. The caller converts once to learn what the project needs, gathers those [`Facts`], and converts
+//! again.
 
 #![forbid(unsafe_code)]
 
+mod build;
+mod directories;
 mod document;
 mod dotenv;
+mod extension;
 mod hcl;
+mod imports;
+mod mount;
 mod node;
+mod outline;
 mod project;
+mod routes;
 mod secret;
 mod service;
 mod yaml;
 
-pub use project::convert;
-use std::collections::BTreeMap;
+pub use build::Build;
+pub use directories::FileCopy;
+use floe_model::{StringMap, container::image_details::ImageDetails};
+pub use project::{convert, variable};
+pub use secret::split_version;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest file that conversion reads.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
@@ -28,16 +40,43 @@ pub struct Input<'a> {
     pub env_files: &'a [Source],
     /// The caller's environment, which overrides `env_files`.
     pub environment: &'a BTreeMap<String, String>,
-    /// The name of the project's directory, which is the default project name.
-    pub directory_name: &'a str,
+    /// The absolute path of the project's directory, whose name is the default project name.
+    pub directory: &'a str,
     /// A project name that overrides all others.
     pub name: Option<&'a str>,
     /// The enabled profiles.
     pub profiles: &'a [String],
-    /// The default of the jobs' `node` variable.
+    /// The node, in place of `x-floe.node`.
     pub node: Option<&'a str>,
     /// The files that the project refers to.
     pub files: &'a dyn Files,
+    /// What the jobs are for.
+    pub form: Form,
+    /// What is known of the cluster.
+    pub facts: &'a Facts,
+}
+
+/// What the jobs are for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    /// Files that the user keeps: one job with a group for each service, and a batch job for each one-shot service.
+    #[default]
+    JobFiles,
+    /// A release: a job for each service, with pinned images and numbered secrets, so that a rollback restores both.
+    Release,
+}
+
+/// What conversion cannot read from the project. It does not implement `Debug`, because it has secrets.
+#[derive(Default)]
+pub struct Facts {
+    /// By the references in [`Conversion::images`], [`Build::reference`] and [`FileCopy::reference`].
+    pub images: BTreeMap<String, ImageDetails>,
+    /// The named volumes that exist.
+    pub volumes: BTreeSet<String>,
+    /// The stored items of the [`Variable`]s, by path.
+    pub variables: BTreeMap<String, StringMap>,
+    /// Whether ingress reaches the ports behind a password or allow-list on the loopback address.
+    pub guards_on_loopback: bool,
 }
 
 /// A file's text, and its name for messages.
@@ -85,6 +124,15 @@ pub struct Conversion {
     pub jobs: Vec<JobFile>,
     /// Whether the jobs have a `node` variable.
     pub needs_node: bool,
+    /// The node that the caller or the project names.
+    pub node: Option<String>,
+    /// The images that are not built, and whether `pull_policy` asks for the newest.
+    pub images: BTreeMap<String, bool>,
+    /// The files and directories that must be pushed.
+    pub copies: Vec<FileCopy>,
+    /// The jobs of the services whose profiles are not enabled.
+    pub disabled: Vec<String>,
+    form: Form,
     /// The variables that the jobs read.
     pub variables: Vec<Variable>,
     /// The images that must be built and pushed.
@@ -127,16 +175,6 @@ pub enum Item {
     External,
 }
 
-/// An image that Compose builds from source.
-pub struct Build {
-    /// The Compose service.
-    pub service: String,
-    /// The name that Compose gives the image.
-    pub local_name: String,
-    /// The `NAME:TAG` that the job expects in the cluster.
-    pub pushed_name: String,
-}
-
 /// A remark about one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
@@ -144,6 +182,8 @@ pub struct Note {
     pub path: String,
     /// What to know or do. May be empty.
     pub text: String,
+    /// Whether the project must not be released like this.
+    pub is_fatal: bool,
 }
 
 /// Why a project cannot be converted. It never quotes a value that may be a secret.
@@ -162,11 +202,26 @@ impl Error {
 
 impl Conversion {
     fn skip(&mut self, path: &str, text: impl Into<String>) {
-        self.skipped.push(Note { path: path.to_owned(), text: text.into() });
+        self.skipped.push(Note { path: path.to_owned(), text: text.into(), is_fatal: false });
+    }
+
+    /// Reports something without which the project would not work, or not be safe.
+    fn refuse(&mut self, path: &str, text: impl Into<String>) {
+        let note = Note { path: path.to_owned(), text: text.into(), is_fatal: true };
+        if !self.skipped.contains(&note) {
+            self.skipped.push(note);
+        }
+    }
+
+    /// Names a setting of the node. For a release, the caller looks at the node instead.
+    fn needs(&mut self, path: &str, text: impl Into<String>) {
+        if self.form == Form::JobFiles {
+            self.note(path, text);
+        }
     }
 
     fn note(&mut self, path: &str, text: impl Into<String>) {
-        let note = Note { path: path.to_owned(), text: text.into() };
+        let note = Note { path: path.to_owned(), text: text.into(), is_fatal: false };
         if !self.notes.contains(&note) {
             self.notes.push(note);
         }
@@ -175,20 +230,21 @@ impl Conversion {
     /// Reports the keys that nothing has taken. Extension keys mean nothing to Compose either.
     fn skip_rest(&mut self, fields: node::Fields) {
         for (key, node) in fields.into_entries().filter(|(key, node)| !key.starts_with("x-") && !node.is_null()) {
-            self.skip(&node.path, advice(&key));
+            if ["label_file", "post_start", "pre_start", "provider", "use_api_socket"].contains(&key.as_str()) {
+                self.refuse(&node.path, "not supported");
+            } else {
+                self.skip(&node.path, advice(&key));
+            }
         }
     }
 }
 
 fn advice(key: &str) -> &'static str {
     match key {
-        "labels" => "for a reverse proxy's routes, set hostnames in the service block",
-        "develop" | "watch" => "run floe image push and floe job run after a change",
-        "logging" => "floe rotates the logs; see the logs block",
+        "develop" | "watch" => "deploy again after a change",
         "driver" | "driver_opts" => "floe uses its own bridge and local directories",
-        "volumes_from" => "name the volumes in this service",
-        "gpus" | "devices" => "add a device block to the task's resources",
-        "ipv4_address" | "ipv6_address" | "ipam" => "addresses are assigned at each start; use the service's name",
+        "internal" => "its services can reach other networks and the internet",
+        "ipv4_address" | "ipv6_address" | "ipam" => "floe assigns the addresses; use the service's name",
         _ => "",
     }
 }

@@ -187,6 +187,11 @@ impl Fields {
         self.entries.iter().any(|(name, node)| name == key && !node.is_null())
     }
 
+    /// Fails if a key is left. `known` lists those that are allowed.
+    pub(crate) fn finish(self, known: &str) -> Result<(), Error> {
+        self.entries.first().map_or(Ok(()), |(_, node)| Err(node.error(format!("unknown key; use {known}"))))
+    }
+
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (String, Node)> {
         self.entries.into_iter()
     }

@@ -1,14 +1,17 @@
-//! Converts the project as a whole: its name, the services that are enabled, their names and dependencies, and the jobs.
+//! Converts the project as a whole: its name, what it declares, the services that are enabled, and the jobs.
 
 use crate::{
-    Conversion, Error, Input, JobFile, document,
+    Conversion, Error, Form, Input, JobFile, Source, document,
     dotenv::Environment,
+    extension::{self, Extension},
     hcl::{Block, string},
-    node::{Fields, Node, Text},
-    service,
+    mount::Origin,
+    node::{Fields, Text},
+    outline::{Keys, Outline, outlines, task_name},
+    routes, service,
 };
 use floe_model::container::network_volume::NetworkVolume;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The length of a DNS label.
 pub(crate) const MAX_LABEL_BYTES: usize = 63;
@@ -18,18 +21,13 @@ pub(crate) struct Project<'a> {
     pub(crate) input: &'a Input<'a>,
     pub(crate) name: String,
     pub(crate) environment: Environment,
-    pub(crate) volumes: BTreeMap<String, Volume>,
+    pub(crate) extension: Extension,
+    pub(crate) volumes: BTreeMap<String, Origin>,
+    /// The names of the declared networks, which other projects can join.
+    networks: BTreeMap<String, String>,
     pub(crate) secrets: BTreeMap<String, Content>,
     pub(crate) configs: BTreeMap<String, Content>,
     pub(crate) services: BTreeMap<String, Outline>,
-}
-
-/// A declared volume.
-#[derive(Clone)]
-pub(crate) struct Volume {
-    /// Its name in the cluster.
-    pub(crate) name: String,
-    pub(crate) share: Option<Share>,
 }
 
 /// The `driver_opts` of an NFS or CIFS volume.
@@ -47,73 +45,118 @@ pub(crate) enum Content {
     External,
 }
 
-/// What other services need to know about a service.
-#[derive(Default)]
-pub(crate) struct Outline {
-    pub(crate) group: String,
-    pub(crate) job: String,
-    /// Whether it runs to completion, as a batch job.
-    pub(crate) is_one_shot: bool,
-    pub(crate) has_check: bool,
-    /// The host names that lead to it.
-    pub(crate) names: BTreeSet<String>,
-    pub(crate) dependencies: Vec<Dependency>,
-}
-
-pub(crate) struct Dependency {
-    pub(crate) path: String,
-    pub(crate) service: String,
-    /// A `condition` of floe's `depends_on`.
-    pub(crate) condition: &'static str,
-    is_required: bool,
-}
-
 /// Converts a Compose project.
 ///
 /// # Errors
-/// If the project is not valid, or uses `include` or `extends`.
+/// If the project is not valid.
 pub fn convert(input: &Input<'_>) -> Result<Conversion, Error> {
-    let mut out = Conversion::default();
-    let mut environment = environment(input, &mut out)?;
+    let mut out = Conversion { form: input.form, ..Conversion::default() };
+    let mut environment = environment(input.env_files, input.environment, &mut out)?;
     let given = input.name.map(str::to_owned).or_else(|| environment.0.get("COMPOSE_PROJECT_NAME").map(|name| name.value.clone()));
-    let name = |own: Option<&str>| project_name(given.as_deref().filter(|name| !name.is_empty()).or(own).unwrap_or(input.directory_name));
-    let mut root = document::load(input.documents, &mut environment, name, &mut out)?.fields()?;
-    refuse_indirection(&mut root, "include")?;
-    // `name` is already in use, and Compose itself ignores `version`.
-    drop((root.take("name"), root.take("version")));
-
-    let mut services = enabled_services(&mut root, input, &environment, &mut out)?;
-    let project = Project {
-        input,
-        name: out.project.clone(),
-        volumes: volumes(root.map("volumes")?, &mut out)?,
-        secrets: contents(root.map("secrets")?, &environment, &mut out)?,
-        configs: contents(root.map("configs")?, &environment, &mut out)?,
-        services: outlines(&mut services, &mut out)?,
-        environment,
+    let name = |own: Option<&str>| {
+        project_name(
+            given.as_deref().filter(|name| !name.is_empty()).or(own).unwrap_or(input.directory.rsplit('/').next().unwrap_or_default()),
+        )
     };
-    if let Some(networks) = root.take("networks") {
-        out.skip(&networks.path, "all services share the node's bridge, so networks do not separate them");
+    let root = document::load(input, &mut environment, name, &mut out)?.fields()?;
+    match convert_document(input, root, environment, &mut out) {
+        // An unset variable is the cause of whatever is wrong with its key.
+        Err(error) => Err(out
+            .skipped
+            .iter()
+            .find(|note| note.is_fatal && below_key(&note.path, &error.place))
+            .map_or(error, |note| Error::new(&note.path, &note.text))),
+        Ok(()) => Ok(out),
     }
-    out.needs_node = services.len() > 1 || input.node.is_some();
-    let mut jobs = BTreeMap::<(bool, &str), Vec<Block>>::new();
-    for (name, fields) in services {
-        let Some(outline) = project.services.get(&name) else { continue };
-        let group = service::convert(&project, (&name, outline), fields, &mut out)?;
-        jobs.entry((!outline.is_one_shot, &outline.job)).or_default().push(group);
-    }
-    out.skip_rest(root);
-    for ((is_service, id), groups) in jobs {
-        let text = job_text(id, !is_service, groups, out.needs_node, input)?;
-        out.jobs.push(JobFile { id: id.to_owned(), text, is_batch: !is_service });
-    }
-    Ok(out)
 }
 
-fn environment(input: &Input<'_>, out: &mut Conversion) -> Result<Environment, Error> {
+fn below_key(path: &str, key: &str) -> bool {
+    path.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+}
+
+fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environment, out: &mut Conversion) -> Result<(), Error> {
+    // `name` is already in use, and Compose itself ignores `version`.
+    drop((root.take("name"), root.take("version")));
+    let enabled = enabled_services(&mut root, input, &environment, out)?;
+    let mut project = Project {
+        input,
+        name: out.project.clone(),
+        extension: Extension::parse(root.map(extension::KEY)?)?,
+        volumes: volumes(root.map("volumes")?, input, out)?,
+        networks: networks(root.map("networks")?, out)?,
+        secrets: contents(root.map("secrets")?, &environment, out)?,
+        configs: contents(root.map("configs")?, &environment, out)?,
+        services: BTreeMap::new(),
+        environment,
+    };
+    let (mut services, mut left_out, mut may_publish) = (Vec::new(), Vec::new(), true);
+    for mut keys in enabled {
+        let is_skipped = keys.extension.flag("skip")?;
+        if !is_skipped && !routes::is_traefik(&keys) {
+            services.push(keys);
+            continue;
+        }
+        out.skipped.retain(|note| !below_key(&note.path, &keys.fields.path));
+        may_publish &= is_skipped || routes::replace_traefik(&project, &keys, out)?;
+        left_out.push(keys);
+    }
+    project.services = outlines(&project, &mut services, &left_out, out)?;
+    for route in routes::take_all(&project, &mut services, &left_out, out)?.into_iter().filter(|_| may_publish) {
+        project.services.entry(route.service.clone()).and_modify(|outline| outline.routes.push(route));
+    }
+    out.node = input.node.map(str::to_owned).or(project.extension.node.clone());
+    let own_prefix = format!("{}_", project.name);
+    out.needs_node = services.len() > 1 || out.node.is_some() || project.networks.values().any(|name| !name.starts_with(&own_prefix));
+    if services.is_empty() {
+        out.refuse("services", "no service is left to run");
+    }
+    add_jobs(&project, services, out)?;
+    out.skip_rest(root);
+    Ok(())
+}
+
+fn add_jobs(project: &Project<'_>, services: Vec<Keys>, out: &mut Conversion) -> Result<(), Error> {
+    let members = services.into_iter().filter_map(|keys| Some((project.services.get(&keys.name)?, keys)));
+    let (owners, mut guests): (Vec<_>, Vec<_>) = members.partition(|(outline, _)| outline.group == outline.task);
+    let mut jobs = BTreeMap::<(bool, &str), Vec<Block>>::new();
+    for (outline, keys) in owners {
+        let guests = guests.extract_if(.., |(guest, _)| guest.group == outline.group).collect();
+        jobs.entry((!outline.is_one_shot, &outline.job)).or_default().push(service::convert(project, (outline, keys), guests, out)?);
+    }
+    for ((is_service, id), groups) in jobs {
+        let text = job_text(id, !is_service, groups, out)?;
+        out.jobs.push(JobFile { id: id.to_owned(), text, is_batch: !is_service });
+    }
+    Ok(())
+}
+
+impl Project<'_> {
+    pub(crate) fn network(&self, key: &str) -> String {
+        self.networks.get(key).cloned().unwrap_or_else(|| format!("{}_{key}", self.name))
+    }
+
+    /// The reference for a job. Job files keep the tag, which is the user's to change.
+    pub(crate) fn pinned(&self, image: &str) -> String {
+        self.input.facts.images.get(image).filter(|_| self.input.form == Form::Release).map_or(image, |details| &details.image).to_owned()
+    }
+}
+
+/// The non-empty value of a variable in the caller's environment, or else in the env files.
+///
+/// # Errors
+/// If a file is not valid.
+pub fn variable(name: &str, env_files: &[Source], of_caller: &BTreeMap<String, String>) -> Result<Option<String>, Error> {
+    Ok(environment(env_files, of_caller, &mut Conversion::default())?
+        .0
+        .remove(name)
+        .map(|text| text.value)
+        .filter(|value| !value.is_empty()))
+}
+
+fn environment(env_files: &[Source], of_caller: &BTreeMap<String, String>, out: &mut Conversion) -> Result<Environment, Error> {
     let (mut caller, mut files) = (Environment::default(), Environment::default());
-    input.environment.iter().for_each(|(name, value)| caller.set(name, Text::plain(value)));
-    input.env_files.iter().try_for_each(|source| files.read(source, &caller, false, out))?;
+    of_caller.iter().for_each(|(name, value)| caller.set(name, Text::plain(value)));
+    env_files.iter().try_for_each(|source| files.read(source, &caller, false, out))?;
     files.0.extend(caller.0);
     Ok(files)
 }
@@ -123,7 +166,10 @@ fn project_name(given: &str) -> Result<String, Error> {
     let name: String = given.to_ascii_lowercase().chars().filter(|c| c.is_ascii_alphanumeric() || "_-".contains(*c)).collect();
     let name = name.trim_start_matches(['_', '-']);
     if name.is_empty() || name.len() > MAX_LABEL_BYTES {
-        return Err(Error::new("name", format!("the project name {given:?} needs 1 to {MAX_LABEL_BYTES} letters or digits; set -name")));
+        return Err(Error::new(
+            "name",
+            format!("the project name {given:?} needs 1 to {MAX_LABEL_BYTES} letters or digits; set name in the file"),
+        ));
     }
     Ok(name.to_owned())
 }
@@ -134,13 +180,7 @@ pub(crate) fn label(name: &str) -> String {
     name.chars().map(replace).take(MAX_LABEL_BYTES).collect::<String>().trim_matches('-').to_owned()
 }
 
-/// Leaving out such a key would give a job that lacks a part of its definition.
-fn refuse_indirection(fields: &mut Fields, key: &str) -> Result<(), Error> {
-    let advice = "not supported; resolve it with `docker compose config -o resolved.yaml`, and convert that file";
-    fields.take(key).map_or(Ok(()), |node| Err(node.error(advice)))
-}
-
-fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out: &mut Conversion) -> Result<Vec<(String, Fields)>, Error> {
+fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out: &mut Conversion) -> Result<Vec<Keys>, Error> {
     let from_env = env.0.get("COMPOSE_PROFILES").filter(|_| input.profiles.is_empty()).map_or("", |text| &text.value);
     let enabled: Vec<&str> = input.profiles.iter().map(String::as_str).chain(from_env.split(',').map(str::trim)).collect();
     let mut services = Vec::new();
@@ -151,11 +191,12 @@ fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out
         let mut fields = node.fields()?;
         let profiles = fields.strings("profiles")?;
         match profiles.first().filter(|_| !enabled.contains(&"*") && !profiles.iter().any(|name| enabled.contains(&name.as_str()))) {
-            Some(profile) => out.skip(&fields.path, format!("add -profile {profile} to convert it")),
-            None => {
-                refuse_indirection(&mut fields, "extends")?;
-                services.push((name, fields));
+            Some(profile) => {
+                out.skipped.retain(|note| !below_key(&note.path, &fields.path));
+                out.skip(&fields.path, format!("add -profile {profile} to include it"));
+                out.disabled.push(format!("{}-{}", out.project, task_name(&name)));
             }
+            None => services.push(Keys::new(name, fields)?),
         }
     }
     if services.is_empty() {
@@ -164,29 +205,51 @@ fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out
     Ok(services)
 }
 
-fn volumes(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, Volume>, Error> {
+/// The name of a declared volume or network, and whether it is external.
+fn global_name(key: &str, fields: &mut Fields, project: &str) -> Result<(String, bool), Error> {
+    let external = match fields.take("external") {
+        Some(node) if node.is_map() => Some(node.fields()?.required("name")?),
+        Some(node) if node.bool()? => Some(key.to_owned()),
+        _ => None,
+    };
+    Ok((fields.string("name")?.or(external.clone()).unwrap_or_else(|| format!("{project}_{key}")), external.is_some()))
+}
+
+fn networks(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, String>, Error> {
     let mut names = BTreeMap::new();
     for (key, node) in declared.into_entries() {
         let mut fields = node.fields()?;
-        let external = match fields.take("external") {
-            Some(node) if node.is_map() => Some(node.fields()?.required("name")?),
-            Some(node) if node.bool()? => Some(key.clone()),
-            _ => None,
-        };
-        if external.is_some() {
-            out.note(&fields.path, "an external volume is created empty, unless another job of the namespace has created it on the node");
+        names.insert(key.clone(), global_name(&key, &mut fields, &out.project)?.0);
+        if let Some(driver) = fields.take("driver").filter(|driver| !matches!(driver.str(), Ok("bridge" | "overlay"))) {
+            out.refuse(&driver.path, "only bridge networks are supported; a job file can use a CNI network");
         }
-        let name = fields.string("name")?.or(external).unwrap_or_else(|| format!("{}_{key}", out.project));
-        let share = if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
-            out.skip(&driver.path, "the volume is a directory on the node; for other storage, use a CSI volume");
-            None
-        } else {
-            share(fields.map("driver_opts")?, out)?
-        };
-        names.insert(key, Volume { name, share });
+        fields.take("attachable");
         out.skip_rest(fields);
     }
     Ok(names)
+}
+
+fn volumes(declared: Fields, input: &Input<'_>, out: &mut Conversion) -> Result<BTreeMap<String, Origin>, Error> {
+    let mut origins = BTreeMap::new();
+    for (key, node) in declared.into_entries() {
+        let mut fields = node.fields()?;
+        let (name, is_external) = global_name(&key, &mut fields, &out.project)?;
+        if is_external && !input.facts.volumes.contains(&name) {
+            out.note(&fields.path, "an external volume is created empty, unless another job of the namespace has created it on the node");
+        }
+        let mut options = fields.map("driver_opts")?;
+        let origin = if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
+            out.refuse(&driver.path, "the volume would be a directory on the node; for other storage, a job file can use a CSI volume");
+            None
+        } else if options.clone().string("o")?.is_some_and(|list| list.split(',').any(|option| ["bind", "rbind"].contains(&option))) {
+            Some(Origin::of_path(&options.required("device")?, input.directory))
+        } else {
+            share(options, out)?.map(|share| Origin::Share(name.clone(), share))
+        };
+        origins.insert(key, origin.unwrap_or(Origin::Volume(name)));
+        out.skip_rest(fields);
+    }
+    Ok(origins)
 }
 
 fn share(mut fields: Fields, out: &mut Conversion) -> Result<Option<Share>, Error> {
@@ -205,7 +268,7 @@ fn share(mut fields: Fields, out: &mut Conversion) -> Result<Option<Share>, Erro
             return Ok(None);
         }
     }
-    out.note(&path, "the node needs client.images.allow_network_volumes, and client.host_namespaces to write to the share");
+    out.needs(&path, "the node needs client.images.allow_network_volumes, and client.host_namespaces to write to the share");
     Ok(Some(share))
 }
 
@@ -214,7 +277,11 @@ fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -
     for (key, node) in declared.into_entries() {
         let mut fields = node.fields()?;
         let inline = fields.parse("content", |node| node.text().cloned())?;
-        let text = inline.or(fields.string("environment")?.and_then(|name| environment.0.get(&name).cloned()));
+        let variable = fields.string("environment")?;
+        let text = inline.or(variable.as_ref().and_then(|name| environment.0.get(name).cloned()));
+        if let Some(name) = variable.filter(|_| text.is_none() && out.form == Form::Release) {
+            out.refuse(&fields.path, format!("the variable {name} is not set"));
+        }
         // These name the object in Docker. A value that the project lacks has to be supplied either way.
         drop((fields.take("external"), fields.take("name")));
         contents.insert(key, fields.string("file")?.map(Content::File).or(text.map(Content::Text)).unwrap_or(Content::External));
@@ -223,73 +290,16 @@ fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -
     Ok(contents)
 }
 
-/// Takes the keys that relate services to each other.
-fn outlines(services: &mut [(String, Fields)], out: &mut Conversion) -> Result<BTreeMap<String, Outline>, Error> {
-    let (mut all, mut aliases) = (BTreeMap::<String, Outline>::new(), Vec::new());
-    for (name, fields) in services.iter_mut() {
-        let mut outline = Outline { group: name.replace('.', "-"), has_check: fields.has("healthcheck"), ..Outline::default() };
-        if all.values().any(|other| label(&other.group) == label(name)) {
-            return Err(Error::new(&fields.path, "its name differs from another service's only in case or punctuation; rename one"));
-        }
-        outline.names.extend([name.clone()].into_iter().chain(fields.string("container_name")?).chain(fields.clone().string("hostname")?));
-        for (_, network) in fields.pairs("networks")? {
-            let mut network = network.fields()?;
-            outline.names.extend(network.strings("aliases")?);
-            out.skip_rest(network);
-        }
-        outline.dependencies = fields.pairs("depends_on")?.into_iter().map(|entry| dependency(entry, out)).collect::<Result<_, _>>()?;
-        for link in fields.list("links") {
-            let (service, alias) = link.str()?.split_once(':').unwrap_or((link.str()?, link.str()?));
-            aliases.push((service.to_owned(), alias.to_owned()));
-            if !outline.dependencies.iter().any(|known| known.service == service) {
-                let (path, service) = (link.path.clone(), service.to_owned());
-                outline.dependencies.push(Dependency { path, service, condition: "started", is_required: true });
-            }
-        }
-        let serves = ["ports", "expose", "healthcheck"].iter().any(|key| fields.has(key));
-        outline.is_one_shot = !serves && matches!(fields.clone().string("restart")?.as_deref(), Some("no" | "false"));
-        all.insert(name.clone(), outline);
-    }
-    let known: BTreeSet<String> = all.keys().cloned().collect();
-    if let Some(unknown) = all.values().flat_map(|outline| &outline.dependencies).find(|on| on.is_required && !known.contains(&on.service))
-    {
-        return Err(Error::new(&unknown.path, format!("the service {:?} is not defined, or its profile is not enabled", unknown.service)));
-    }
-    let awaited: BTreeSet<_> =
-        all.values().flat_map(|outline| &outline.dependencies).map(|on| (on.service.clone(), on.condition)).collect();
-    for (name, outline) in &mut all {
-        let is_awaited = |condition| awaited.contains(&(name.clone(), condition));
-        outline.is_one_shot = is_awaited("complete") || (outline.is_one_shot && !is_awaited("healthy"));
-        outline.job = if outline.is_one_shot { format!("{}-{}", out.project, outline.group) } else { out.project.clone() };
-        outline.names.extend(aliases.iter().filter(|(service, _)| service == name).map(|(_, alias)| alias.clone()));
-    }
-    Ok(all)
-}
-
-fn dependency((service, node): (String, Node), out: &mut Conversion) -> Result<Dependency, Error> {
-    let mut fields = node.fields()?;
-    let condition = fields.parse("condition", |node| match node.str()? {
-        "service_started" => Ok("started"),
-        "service_healthy" => Ok("healthy"),
-        "service_completed_successfully" => Ok("complete"),
-        _ => Err(node.error("expected service_started, service_healthy or service_completed_successfully")),
-    })?;
-    let is_required = fields.parse("required", Node::bool)?.unwrap_or(true);
-    let path = fields.path.clone();
-    out.skip_rest(fields);
-    Ok(Dependency { path, service, condition: condition.unwrap_or("started"), is_required })
-}
-
-fn job_text(id: &str, is_batch: bool, groups: Vec<Block>, needs_node: bool, input: &Input<'_>) -> Result<String, Error> {
+fn job_text(id: &str, is_batch: bool, groups: Vec<Block>, out: &Conversion) -> Result<String, Error> {
     let mut job = Block::labelled("job", id).comment("Converted from Docker Compose by floe job convert.");
     let mut text = String::new();
     if is_batch {
         job.set("type", string("batch"));
     }
-    if needs_node {
+    if out.node.is_some() || (out.needs_node && out.form == Form::JobFiles) {
         let description = string("The node that runs the project; floe node status lists the names");
         let mut variable = Block::labelled("variable", "node").with("type", "string").with("description", description);
-        input.node.into_iter().for_each(|node| variable.set("default", string(node)));
+        out.node.iter().for_each(|node| variable.set("default", string(node)));
         text = variable.render() + "\n";
         let constraint = Block::new("constraint").with("attribute", "\"${node.unique.name}\"").with("value", "var.node");
         job.push(constraint.comment("As in Compose, the services share one machine, with its bridge and its volumes."));

@@ -1,4 +1,4 @@
-//! Converts one service to a group with one task.
+//! Converts each service to a task, and the services that share a network to a group.
 
 mod container;
 mod environment;
@@ -9,11 +9,27 @@ mod network;
 mod resources;
 
 use crate::{
-    Conversion, Error, Variable,
-    hcl::{self, Block, string},
+    Conversion, Error, Variable, extension,
+    hcl::{self, Block, config_string, string},
     node::{Fields, Node},
-    project::{Outline, Project},
+    outline::{Keys, Outline},
+    project::Project,
 };
+use floe_model::{Nanos, container::image_details::ImageDetails};
+
+/// The parts of a group that any of its services can add to.
+struct Group {
+    block: Block,
+    network: Block,
+    mode: String,
+    ports: Vec<network::Port>,
+    update: Block,
+    /// How long its checks may fail after a start.
+    start_period: Nanos,
+    backup: Option<Node>,
+    writes_volumes: bool,
+    needs_dollar: bool,
+}
 
 /// A service's remaining keys, and the blocks made from the others.
 struct Service<'a> {
@@ -23,83 +39,121 @@ struct Service<'a> {
     fields: Fields,
     deploy: Fields,
     out: &'a mut Conversion,
-    count: u32,
-    /// The directory from which the image is built.
-    build_context: Option<String>,
-    group: Block,
+    group: &'a mut Group,
     task: Block,
     config: Block,
+    /// The `compose` block of `config`.
+    compose: Block,
     /// The entries of the task's `env`, as expressions.
     env: Vec<(String, String)>,
     templates: Vec<Block>,
     variable: Variable,
     has_secret_block: bool,
-    needs_dollar: bool,
 }
 
-pub(crate) fn convert(
-    project: &Project<'_>,
-    (name, outline): (&str, &Outline),
-    mut fields: Fields,
-    out: &mut Conversion,
-) -> Result<Block, Error> {
-    let mut deploy = fields.map("deploy")?;
-    let count = deploy.parse("replicas", Node::number)?.or(fields.parse("scale", Node::number)?).unwrap_or(1);
-    let path = format!("nomad/jobs/{}/{}", outline.job, outline.group);
+type Member<'a> = (&'a Outline, Keys);
+
+/// `guests` are the services in the network of `owner`.
+pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<Member<'a>>, out: &mut Conversion) -> Result<Block, Error> {
+    let outline = owner.0;
+    let mut group = Group {
+        block: Block::labelled("group", &outline.group),
+        network: Block::new("network"),
+        mode: "bridge".to_owned(),
+        ports: Vec::new(),
+        update: Block::new("update"),
+        start_period: Nanos::ZERO,
+        backup: None,
+        writes_volumes: false,
+        needs_dollar: false,
+    };
+    let tasks = [owner].into_iter().chain(guests).map(|member| task(project, member, &mut group, out)).collect::<Result<Vec<_>, _>>()?;
+    let Group { mut block, mut network, .. } = group;
+    if outline.count != 1 {
+        block.set("count", outline.count);
+    }
+    group.ports.iter().for_each(|port| network.push(port.block()));
+    block.push(network.with("mode", string(&group.mode)));
+    if !outline.is_one_shot {
+        block.push(lifecycle::with_update_defaults(group.update, group.start_period));
+    }
+    let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
+    group.backup.or(default).map(extension::backup).transpose()?.flatten().into_iter().for_each(|backup| block.push(backup));
+    if group.needs_dollar {
+        block.push(Block::new("meta").with(hcl::DOLLAR_KEY, string("$")).comment("Keeps the node from expanding a literal ${NAME}."));
+    }
+    tasks.into_iter().for_each(|task| block.push(task));
+    Ok(block)
+}
+
+fn task(project: &Project<'_>, (outline, keys): Member<'_>, group: &mut Group, out: &mut Conversion) -> Result<Block, Error> {
+    let Keys { name, fields, deploy, mut extension, labels } = keys;
+    if let Some(earlier) = extension.take("backup").and_then(|backup| group.backup.replace(backup)) {
+        return Err(earlier.error(format!("it covers the service {name} too, which shares the network; remove one of the two")));
+    }
+    extension.finish(extension::SERVICE_KEYS)?;
+    let of_task = if outline.task == outline.group { String::new() } else { format!("/{}", outline.task) };
     let mut service = Service {
         project,
-        name,
+        name: &name,
         outline,
         fields,
         deploy,
         out,
-        count,
-        build_context: None,
-        group: Block::labelled("group", &outline.group),
-        task: Block::labelled("task", &outline.group).with("driver", string("docker")),
+        group,
+        task: Block::labelled("task", &outline.task).with("driver", string("docker")),
         config: Block::new("config"),
+        compose: Block::new("compose").with("project", config_string(&project.name)),
         env: Vec::new(),
         templates: Vec::new(),
-        variable: Variable { group: outline.group.clone(), path, ..Variable::default() },
+        variable: Variable {
+            group: outline.task.clone(),
+            path: format!("nomad/jobs/{}/{}{of_task}", outline.job, outline.group),
+            ..Variable::default()
+        },
         has_secret_block: false,
-        needs_dollar: false,
     };
-    if count != 1 {
-        service.group.set("count", count);
-    }
     service.image()?;
     service.commands()?;
     service.environment()?;
     service.dependencies();
-    let catalog_entry = service.network()?;
-    service.health(catalog_entry)?;
+    let check = service.health_check()?;
+    service.network(check)?;
     service.restart()?;
+    service.update()?;
     service.container_settings()?;
-    service.mounts()?;
+    service.labels(labels);
+    service.mounts();
     service.secrets_and_configs()?;
     let resources = service.resources()?;
     Ok(service.finish(resources))
 }
 
-impl Service<'_> {
+impl<'a> Service<'a> {
+    /// Whether it is in another service's network.
+    fn is_guest(&self) -> bool {
+        self.outline.task != self.outline.group
+    }
+
+    fn image_details(&self) -> Option<&'a ImageDetails> {
+        self.project.input.facts.images.get(&self.outline.image)
+    }
+
     fn finish(self, resources: Block) -> Block {
-        let Self { mut group, mut task, out, .. } = self;
-        task.push(self.config);
+        let Self { mut config, mut task, out, .. } = self;
+        config.push(self.compose);
+        task.push(config);
         if self.has_secret_block {
             task.push(Block::labelled("secret", environment::SECRET_BLOCK).with("path", string(&self.variable.path)));
         }
         task.push(Block::map("env", self.env));
         self.templates.into_iter().for_each(|template| task.push(template));
         task.push(resources);
-        if self.needs_dollar {
-            group.push(Block::new("meta").with(hcl::DOLLAR_KEY, string("$")).comment("Keeps the node from expanding a literal ${NAME}."));
-        }
-        group.push(task);
         out.skip_rest(self.fields);
         out.skip_rest(self.deploy);
         if !self.variable.items.is_empty() {
             out.variables.push(self.variable);
         }
-        group
+        task
     }
 }

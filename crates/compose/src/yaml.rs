@@ -15,37 +15,44 @@ pub(crate) struct Plain {
     lines: Vec<(usize, String)>,
 }
 
-enum Value {
+pub(crate) type Entries = Vec<(String, Tagged<Value>)>;
+
+#[derive(Clone)]
+pub(crate) enum Value {
     Null,
     Scalar(String),
     List(Vec<Tagged<Value>>),
-    Map(Vec<(String, Tagged<Value>)>),
+    Map(Entries),
+}
+
+/// Parses the documents of a file, of which there is normally one.
+pub(crate) fn parse(source: &Source) -> Result<Vec<Entries>, Error> {
+    let options = serde_saphyr::options! {
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        underscored_numbers_as_strings: true,
+        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
+        // One anchor with the defaults of many services is normal here.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    let invalid = |error: serde_saphyr::Error| Error::new(&source.name, format!("invalid YAML: {}", error.without_snippet()));
+    let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(&source.text, options).map_err(invalid)?;
+    let mut all = Vec::new();
+    for document in documents.into_iter().filter(|document| !matches!(document, Value::Null)) {
+        let Value::Map(mut entries) = document else {
+            return Err(Error::new(&source.name, "it is not a Compose file: expected a mapping with the key services"));
+        };
+        entries.retain(|(key, _)| !key.starts_with("x-") || key == crate::extension::KEY);
+        all.push(entries);
+    }
+    Ok(all)
 }
 
 impl Plain {
-    /// Parses the documents of a file, of which there is normally one.
-    pub(crate) fn parse(source: &Source) -> Result<Vec<Self>, Error> {
-        let options = serde_saphyr::options! {
-            strict_booleans: true,
-            leading_zero_numbers_as_strings: true,
-            underscored_numbers_as_strings: true,
-            non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
-            // One anchor with the defaults of many services is normal here.
-            budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-        };
-        let invalid = |error: serde_saphyr::Error| Error::new(&source.name, format!("invalid YAML: {}", error.without_snippet()));
-        let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(&source.text, options).map_err(invalid)?;
-        let mut all = Vec::new();
-        for document in documents.into_iter().filter(|document| !matches!(document, Value::Null)) {
-            let Value::Map(mut entries) = document else {
-                return Err(Error::new(&source.name, "it is not a Compose file: expected a mapping with the key services"));
-            };
-            entries.retain(|(key, _)| !key.starts_with("x-"));
-            let mut plain = Self::default();
-            plain.write_map(&entries, "", 0, "");
-            all.push(plain);
-        }
-        Ok(all)
+    pub(crate) fn of(document: &Entries) -> Self {
+        let mut plain = Self::default();
+        plain.write_map(document, "", 0, "");
+        plain
     }
 
     /// The path of the key at a byte offset.

@@ -8,7 +8,10 @@ pub(crate) fn refusal(name: &str, source: &str) -> Option<String> {
     let has_key = |wanted: &str| source.lines().any(|line| key(line) == Some(wanted));
     let has_extension = name.rsplit_once('.').is_some_and(|(_, end)| ["yaml", "yml"].iter().any(|yaml| end.eq_ignore_ascii_case(yaml)));
     if starts_like_yaml && source.lines().any(|line| line.split('#').next().is_some_and(|code| code.trim_end() == "services:")) {
-        Some("this command does not read Docker Compose files: `floe job convert` turns one into job files".to_owned())
+        Some(
+            "this command does not read Docker Compose files: `floe deploy` runs one, and `floe job convert` turns it into job files"
+                .to_owned(),
+        )
     } else if starts_like_yaml && (has_extension || has_key("apiVersion")) {
         Some("floe does not read YAML: write the job in HCL, JSON or Nix; `floe job init` creates an example".to_owned())
     } else {

@@ -1,4 +1,4 @@
-//! The flags of `job convert`.
+//! The flags of `job convert`, and those that `deploy` shares.
 
 use clap::Args;
 use std::path::PathBuf;
@@ -10,16 +10,22 @@ pub(crate) struct ConvertArgs {
     /// Name of the project and its job; defaults to Compose's project name
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Name of the node that runs the project; defaults to the cluster's first eligible node
-    #[arg(long)]
-    pub(crate) node: Option<String>,
-    /// Read variables for interpolation from this file instead of .env; may be repeated
-    #[arg(long, value_name = "FILE")]
-    pub(crate) env_file: Vec<PathBuf>,
-    /// Also convert the services of this profile; may be repeated
-    #[arg(long, value_name = "NAME")]
-    pub(crate) profile: Vec<String>,
+    #[command(flatten)]
+    pub(crate) compose: ComposeArgs,
     /// Overwrite existing files
     #[arg(long)]
     pub(crate) force: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+pub(crate) struct ComposeArgs {
+    /// Name of the node that runs the Compose project, in place of x-floe.node
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Read the Compose project's variables from this file instead of .env; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) env_file: Vec<PathBuf>,
+    /// Include the Compose services of this profile; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) profile: Vec<String>,
 }

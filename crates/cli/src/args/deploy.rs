@@ -6,13 +6,19 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct DeployArgs {
-    /// Job file (.nix, .hcl, .nomad or .json) [default: jobs.nix or job.nix beside flake.nix]
-    pub(crate) file: Option<PathBuf>,
-    /// Deploy only this job of the file; may be repeated
+    /// Job files (.nix, .hcl, .nomad or .json), or Compose files (.yaml) [default: jobs.nix or job.nix beside flake.nix, else compose.yaml]
+    #[arg(value_name = "FILE")]
+    pub(crate) files: Vec<PathBuf>,
+    /// Deploy only this job or Compose service; may be repeated
     #[arg(long = "job", value_name = "NAME")]
     pub(crate) jobs: Vec<String>,
     #[command(flatten)]
     pub(crate) variables: VariableArgs,
+    #[command(flatten)]
+    pub(crate) compose: super::convert::ComposeArgs,
+    /// Look up the tags of a Compose project's images again
+    #[arg(long)]
+    pub(crate) pull: bool,
     /// Name of the app [default: the one that the jobs belong to, or the ID of the main job]
     #[arg(long, value_name = "NAME", value_parser = |name: &str| floe_model::release::check_app(name).map(|()| name.to_owned()))]
     pub(crate) app: Option<String>,

@@ -28,6 +28,9 @@ pub(crate) enum ImageCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ImagePushArgs {
+    /// With the source files:PATH, leave out this path in it; may be repeated
+    #[arg(long, value_name = "PATH")]
+    pub(crate) exclude: Vec<std::path::PathBuf>,
     /// Image in Docker or Podman; path of an archive, OCI layout or streamLayeredImage script; or - for standard input
     pub(crate) source: String,
     /// Name in the cluster; defaults to the source's name without its registry
@@ -62,4 +65,13 @@ pub(crate) struct ImageListArgs {
 pub(crate) enum Engine {
     Docker,
     Podman,
+}
+
+impl Engine {
+    pub(crate) fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+        }
+    }
 }

@@ -2,131 +2,68 @@
 
 mod steps;
 
+use super::compose::{Project, inspect_image, is_usable, named_volumes, print_notes};
 use crate::{
     args::{Global, convert::ConvertArgs},
-    files::{create_private_dir, read_bounded, read_text, write_atomic},
+    files::{create_private_dir, write_atomic},
     output,
 };
 use anyhow::{Context, anyhow, bail};
-use floe_api::Rows;
-use floe_compose::{Conversion, Entry, Files, Input, Item, JobFile, MAX_FILE_BYTES, Note, Source, Variable};
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use floe_api::{ApiClient, Rows};
+use floe_compose::{Build, Conversion, Facts, Form, Item, JobFile, Variable};
+use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
 
-/// The names that Compose looks for, in its order.
-const DEFAULT_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 /// How long to wait for the list of nodes. Conversion also works without a cluster.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The directory of the first Compose file.
-struct ProjectDir {
-    /// As the user wrote it; empty for the working directory.
-    path: PathBuf,
-    canonical: PathBuf,
-}
-
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
-    let files = compose_files(&args.files)?;
-    let documents = read_all(&files)?;
-    let path = files.first().and_then(|file| file.parent()).unwrap_or(Path::new("")).to_owned();
-    let dir = ProjectDir { canonical: path.join(".").canonicalize().context("find the project's directory")?, path };
-    let default_env_file = Some(dir.path.join(".env")).filter(|file| args.env_file.is_empty() && file.is_file());
-    let env_files = read_all(&[args.env_file.as_slice(), default_env_file.as_slice()].concat())?;
-    let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect();
-    let directory_name = dir.canonical.file_name().unwrap_or_default().to_string_lossy();
-    let convert = |node: Option<&str>| {
-        floe_compose::convert(&Input {
-            documents: &documents,
-            env_files: &env_files,
-            environment: &environment,
-            directory_name: &directory_name,
-            name: args.name.as_deref(),
-            profiles: &args.profile,
-            node,
-            files: &dir,
-        })
-    };
-    let mut node = args.node.clone();
-    let mut conversion = convert(node.as_deref())?;
-    if conversion.needs_node && node.is_none() {
-        match first_node(global).await {
-            Ok(name) => {
-                output::line(format!("The project runs on the node {name}; -node chooses another."));
-                conversion = convert(Some(&name))?;
-                node = Some(name);
+    let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
+    let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
+    let mut node = draft.node.clone();
+    match first_node(global).await {
+        Ok((client, first)) => {
+            gather(&client, node.as_deref().unwrap_or(&first), &draft, &mut facts).await;
+            if node.is_none() && project.convert(Form::JobFiles, None, &facts)?.needs_node {
+                output::line(format!("The project runs on the node {first}; -node chooses another."));
+                node = Some(first);
             }
-            Err(error) => output::warning(&format!("the job needs -var node=NAME, because no node could be chosen: {error}")),
         }
+        Err(error) if draft.needs_node && node.is_none() => {
+            output::warning(&format!("the job needs -var node=NAME, because no node could be chosen: {error}"))
+        }
+        Err(error) => output::warning(&format!("the project's images and volumes were not looked up: {error}")),
     }
-    dir.write(&conversion, args.force)?;
+    let conversion = project.convert(Form::JobFiles, node.as_deref(), &facts)?;
+    project.write(&conversion, args.force)?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
-    steps::print(&conversion, &dir, (&files, &args.env_file), conversion.needs_node && node.is_none());
+    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), conversion.needs_node && node.is_none());
     Ok(ExitCode::SUCCESS)
 }
 
-fn compose_files(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
-    let override_of =
-        |file: &Path| ["override.yaml", "override.yml"].map(|end| file.with_extension(end)).into_iter().find(|file| file.is_file());
-    let dir = match given {
-        [] => Path::new(""),
-        [dir] if dir.is_dir() => dir,
-        [file] => {
-            if let Some(other) = override_of(file) {
-                output::warning(&format!("{} is not read; to apply it, name it after {}", other.display(), file.display()));
-            }
-            return Ok(given.to_vec());
-        }
-        _ => return Ok(given.to_vec()),
-    };
-    let file = DEFAULT_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file());
-    let file = file.context("the directory has no compose.yaml or docker-compose.yml; name the Compose file")?;
-    let other = override_of(&file);
-    Ok([file].into_iter().chain(other).collect())
-}
-
-fn read_all(files: &[PathBuf]) -> anyhow::Result<Vec<Source>> {
-    let read = |file: &PathBuf| {
-        let name = file.display().to_string();
-        anyhow::Ok(Source { text: read_text(file, MAX_FILE_BYTES).with_context(|| format!("read {name}"))?, name })
-    };
-    files.iter().map(read).collect()
-}
-
 /// The first name among the nodes on which a job of the default pool can be placed.
-async fn first_node(global: &Global) -> anyhow::Result<String> {
+async fn first_node(global: &Global) -> anyhow::Result<(ApiClient, String)> {
     let client = super::client(global)?;
     let nodes =
         tokio::time::timeout(NODE_TIMEOUT, client.nodes(Rows::default())).await.map_err(|_| anyhow!("the cluster did not respond"))??;
-    let usable = nodes.into_iter().filter(|node| {
-        node.status.as_str() == "ready" && node.scheduling_eligibility.as_str() == "eligible" && node.node_pool.as_str() == "default"
-    });
-    usable.map(|node| node.name).min().context("the pool default has no eligible node")
+    let usable = nodes.into_iter().filter(|node| is_usable(node) && node.node_pool.as_str() == "default");
+    Ok((client, usable.map(|node| node.name).min().context("the pool default has no eligible node")?))
 }
 
-fn print_notes(title: &str, notes: &[Note]) {
-    if !notes.is_empty() {
-        output::line(format!("\n{}", output::bold(title)));
+async fn gather(client: &ApiClient, node: &str, draft: &Conversion, facts: &mut Facts) {
+    match named_volumes(client).await {
+        Ok(volumes) => facts.volumes.extend(volumes.into_iter().map(|volume| volume.name)),
+        Err(error) => output::warning(&format!("the project's volumes were not looked up: {error}")),
     }
-    for Note { path, text } in notes {
-        output::line(format!("  {}", output::one_line(&if text.is_empty() { path.clone() } else { format!("{path}: {text}") })));
-    }
-}
-
-impl ProjectDir {
-    fn resolve(&self, path: &str) -> PathBuf {
-        match path.strip_prefix("~/").zip(std::env::home_dir()) {
-            Some((rest, home)) => home.join(rest),
-            None => self.path.join(path.trim_start_matches("./")),
+    for image in draft.images.keys().cloned().chain(draft.builds.iter().map(Build::reference)) {
+        match inspect_image(client, node, &image).await {
+            Ok(details) => facts.images.extend([(image, details)]),
+            Err(error) => output::warning(&error.to_string()),
         }
     }
+}
 
+impl Project {
     fn job_file(&self, job: &JobFile) -> PathBuf {
         self.path.join(format!("{}.nomad.hcl", job.id))
     }
@@ -162,30 +99,5 @@ impl ProjectDir {
             output::line(format!("Wrote the secret values to {}/", dir.display()));
         }
         Ok(())
-    }
-}
-
-impl Files for ProjectDir {
-    fn read(&self, path: &str) -> Result<Entry, String> {
-        let path = Path::new(".").join(self.resolve(path));
-        let metadata = match path.metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Entry::Missing),
-            result => result.map_err(|error| error.to_string())?,
-        };
-        if metadata.is_dir() {
-            let name = |entry: io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().to_string_lossy().into_owned());
-            let names = fs::read_dir(&path).and_then(|entries| entries.map(name).collect::<io::Result<Vec<_>>>());
-            let mut names = names.map_err(|error| error.to_string())?;
-            names.sort();
-            return Ok(Entry::Directory(names));
-        }
-        if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES as u64 {
-            return Ok(Entry::Other);
-        }
-        Ok(Entry::File {
-            bytes: read_bounded(&path, MAX_FILE_BYTES).map_err(|error| error.to_string())?,
-            is_executable: metadata.permissions().mode() & 0o100 != 0,
-            is_inside: path.canonicalize().is_ok_and(|path| path.starts_with(&self.canonical)),
-        })
     }
 }

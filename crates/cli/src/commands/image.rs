@@ -28,10 +28,17 @@ pub(super) async fn command(client: &ApiClient, command: &ImageCommand) -> anyho
 async fn push(client: &ApiClient, args: &ImagePushArgs) -> anyhow::Result<View> {
     let name = args.name.as_deref().map(ImageName::parse).transpose()?;
     let requested = args.platform.as_deref().map(architecture_of).transpose()?;
-    let (source, selected) = Source::parse(&args.source, args.engine)?;
-    // This also finds an unreachable cluster before a large image is saved.
-    let nodes = client.call(endpoint::UploadArchitectures, &[], &()).await.context("read the architectures of the nodes")?.value;
-    let mut image = LocalImage::read(source, selected, requested, nodes).await?;
+    let mut image = if let Some(path) =
+        args.source.strip_prefix("files:").filter(|path| args.engine.is_none() && std::path::Path::new(path).exists())
+    {
+        LocalImage::from_files(path.into(), args.exclude.clone()).await?
+    } else {
+        anyhow::ensure!(args.exclude.is_empty(), "-exclude needs the source files:PATH, with a path that exists");
+        let (source, selected) = Source::parse(&args.source, args.engine)?;
+        // This also finds an unreachable cluster before a large image is saved.
+        let nodes = client.call(endpoint::UploadArchitectures, &[], &()).await.context("read the architectures of the nodes")?.value;
+        LocalImage::read(source, selected, requested, nodes).await?
+    };
     image.name = name.or(image.name);
     let Some(name) = image.name.clone() else {
         bail!("{} has no image name; give one: floe image push {} NAME[:TAG]", image.label, args.source);

@@ -7,6 +7,7 @@ mod batch;
 mod batch_outcome;
 mod ca;
 mod cluster;
+mod compose;
 mod connect;
 mod context;
 mod convert;

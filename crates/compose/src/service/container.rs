@@ -2,14 +2,13 @@
 
 use super::Service;
 use crate::{
-    Build, Error,
+    Error, Form,
     dotenv::Environment,
     hcl::{Block, config_string, list, string},
     node::{Node, Text, Value},
-    project::label,
     secret,
 };
-use floe_model::{Nanos, upload::IMAGE_REGISTRY};
+use floe_model::Nanos;
 
 /// Compose keys that are booleans, and their keys in `config`.
 const FLAGS: &[(&str, &str)] = &[("read_only", "readonly_rootfs"), ("tty", "tty"), ("stdin_open", "interactive"), ("init", "init")];
@@ -25,23 +24,55 @@ const MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 
 impl Service<'_> {
     pub(super) fn image(&mut self) -> Result<(), Error> {
-        let image = self.fields.string("image")?;
-        let Some(build) = self.fields.take("build") else {
-            self.config.set("image", config_string(&image.ok_or_else(|| Error::new(&self.fields.path, "image or build is missing"))?));
-            match self.fields.take("pull_policy") {
-                Some(policy) if policy.str()? == "always" => self.config.set("force_pull", true),
-                Some(policy) if !["missing", "if_not_present"].contains(&policy.str()?) => self.out.skip(&policy.path, ""),
-                _ => {}
+        let image = &self.outline.image;
+        self.config.set("image", config_string(&self.project.pinned(image)));
+        let policy = self.fields.string("pull_policy")?.unwrap_or_default();
+        if self.outline.build_context.is_none() {
+            let wants_newest = !["", "missing", "if_not_present", "never", "build"].contains(&policy.as_str());
+            *self.out.images.entry(image.clone()).or_default() |= wants_newest;
+            if wants_newest && self.project.input.form == Form::JobFiles {
+                self.config.set("force_pull", true);
             }
-            return Ok(());
-        };
-        // The other keys under `build` stay with Compose, which still builds the image.
-        let context = if build.is_map() { build.fields()?.string("context")? } else { Some(build.str()?.to_owned()) };
-        self.build_context = Some(context.unwrap_or_default());
-        let name = format!("{}-{}", self.project.name, self.name);
-        let pushed_name = format!("{}:latest", label(&name));
-        self.config.set("image", config_string(&format!("{IMAGE_REGISTRY}/{pushed_name}")));
-        self.out.builds.push(Build { service: self.name.to_owned(), local_name: image.unwrap_or(name), pushed_name });
+        }
+        if self.image_details().is_none() && self.project.input.form == Form::JobFiles {
+            self.out.skip(
+                &format!("{}.image", self.fields.path),
+                "its VOLUME and HEALTHCHECK, because the cluster could not read the image; convert again when it can",
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn labels(&mut self, labels: Vec<(String, Node)>) {
+        let (routes, mut labels): (Vec<_>, Vec<_>) = labels.into_iter().partition(|(key, _)| key.starts_with("caddy"));
+        if !routes.is_empty() {
+            self.out.skip(&format!("{}.labels", self.fields.path), "the routes for Caddy; x-floe.hostnames gives the service a name");
+        }
+        for (_, node) in
+            labels.extract_if(.., |(key, node)| node.text().is_ok_and(|text| text.is_secret || secret::is_secret(key, &text.value)))
+        {
+            self.out.skip(&node.path, "the job would show this secret");
+        }
+        let labels: std::collections::BTreeMap<_, _> =
+            labels.into_iter().map(|(key, node)| (key, config_string(node.str().unwrap_or_default()))).collect();
+        self.config.push(Block::map("labels", labels.into_iter().collect()));
+    }
+
+    fn logging(&mut self) -> Result<(), Error> {
+        let mut fields = self.fields.map("logging")?;
+        let driver = fields.string("driver")?.unwrap_or_else(|| "json-file".to_owned());
+        if !["json-file", "local", "none"].contains(&driver.as_str()) {
+            self.out.skip(&fields.path, "floe keeps the logs, and the node can forward them");
+        } else if !fields.path.is_empty() {
+            let (mut options, mut limits, mut block) =
+                (fields.map("options")?, Vec::new(), Block::new("logging").with("type", string(&driver)));
+            for key in ["max-size", "max-file"] {
+                limits.extend(options.string(key)?.map(|value| (key.to_owned(), config_string(&value))));
+            }
+            block.push(Block::map("config", limits));
+            self.config.push(block);
+            [fields, options].into_iter().for_each(|fields| self.out.skip_rest(fields));
+        }
         Ok(())
     }
 
@@ -85,7 +116,7 @@ impl Service<'_> {
             self.fields.parse(key, Node::bool)?.into_iter().for_each(|value| self.config.set(config_key, value));
         }
         if self.fields.has("cap_add") {
-            self.out.note(&format!("{path}.cap_add"), "capabilities beyond Docker's defaults need client.images.allow_caps on the node");
+            self.out.needs(&format!("{path}.cap_add"), "capabilities beyond Docker's defaults need client.images.allow_caps on the node");
         }
         for (key, config_key) in LISTS {
             let values = self.fields.strings(key)?;
@@ -93,19 +124,23 @@ impl Service<'_> {
         }
         if self.fields.flag("privileged")? {
             self.config.set("privileged", true);
-            self.out.note(&format!("{path}.privileged"), "the node needs client.images.privileged");
+            self.out.needs(&format!("{path}.privileged"), "the node needs client.images.privileged");
         }
         for (key, config_key) in NAMESPACES {
             match self.fields.take(key) {
                 Some(node) if node.str()? == "host" => {
                     self.config.set(config_key, string("host"));
-                    self.out.note(&node.path, "the node needs client.host_namespaces");
+                    self.out.needs(&node.path, "the node needs client.host_namespaces");
                 }
                 Some(node) => self.out.skip(&node.path, "only host is carried over"),
                 None => {}
             }
         }
         self.fields.parse("shm_size", Node::bytes)?.into_iter().for_each(|bytes| self.config.set("shm_size", bytes));
+        for (key, config_key) in [("runtime", "runtime"), ("cpuset", "cpuset_cpus")] {
+            self.fields.string(key)?.into_iter().for_each(|value| self.config.set(config_key, config_string(&value)));
+        }
+        self.logging()?;
         self.security_options()?;
         self.devices()?;
         self.kernel_limits()
@@ -121,11 +156,12 @@ impl Service<'_> {
         let mut options = Vec::new();
         for node in self.fields.list("security_opt") {
             match node.str()?.replacen(':', "=", 1).as_str() {
+                "no-new-privileges" | "no-new-privileges=true" => options.push("no-new-privileges".to_owned()),
                 // These hold for every task.
-                "no-new-privileges" | "no-new-privileges=true" | "apparmor=unconfined" | "label=disable" => {}
+                "apparmor=unconfined" | "label=disable" => {}
                 option @ ("seccomp=unconfined" | "systempaths=unconfined") => {
                     options.push(option.to_owned());
-                    self.out.note(&node.path, "the node needs client.images.allow_unconfined");
+                    self.out.needs(&node.path, "the node needs client.images.allow_unconfined");
                 }
                 _ => self.out.skip(&node.path, ""),
             }
@@ -137,12 +173,12 @@ impl Service<'_> {
     fn devices(&mut self) -> Result<(), Error> {
         for node in self.fields.list("devices") {
             let Some(text) = node.str().ok().filter(|text| text.starts_with('/')) else {
-                self.out.skip(&node.path, "add a device block to the task's resources");
+                self.out.refuse(&node.path, "write the device's path, or use gpus");
                 continue;
             };
             let parts = ["host_path", "container_path", "cgroup_permissions"].into_iter().zip(text.splitn(3, ':'));
             self.config.push(parts.fold(Block::new("devices"), |block, (key, value)| block.with(key, config_string(value))));
-            self.out.note(&node.path, "the node needs client.images.host_paths");
+            self.out.needs(&node.path, "the node needs client.images.host_paths");
         }
         Ok(())
     }

@@ -1,7 +1,14 @@
 //! The task's environment, and the variable that takes its secrets.
 
 use super::Service;
-use crate::{Entry, Error, Item, Source, dotenv::Environment, hcl, node::Node};
+use crate::{
+    Error, Form, Item,
+    dotenv::Environment,
+    hcl,
+    imports::{read_text, require_text},
+    node::Node,
+    split_version,
+};
 
 /// The label of the task's `secret` block.
 pub(super) const SECRET_BLOCK: &str = "compose";
@@ -19,6 +26,9 @@ impl Service<'_> {
             } else {
                 variables.set(&name, node.text()?.clone());
             }
+        }
+        if self.outline.routes.is_empty() && variables.0.get("VIRTUAL_HOST").is_some_and(|host| !host.value.is_empty()) {
+            self.out.note(&format!("{}.environment", self.fields.path), "VIRTUAL_HOST publishes nothing; x-floe.hostnames does");
         }
         for (name, text) in variables.0 {
             let expression = if text.is_secret { self.secret_reference(&name, text.value) } else { self.env_string(&text.value) };
@@ -38,19 +48,14 @@ impl Service<'_> {
         } else {
             (node.str()?.to_owned(), true, false)
         };
-        let error = |reason: String| Error::new(&place, format!("{name}: {reason}"));
-        let text = match self.project.input.files.read(&name).map_err(error)? {
-            Entry::File { bytes, .. } => floe_jobspec::decode_text(bytes).map_err(|reason| error(reason.to_string()))?,
-            Entry::Missing if !is_required => return Ok(()),
-            Entry::Missing => return Err(error("the file does not exist".to_owned())),
-            Entry::Directory(_) | Entry::Other => return Err(error(format!("expected a file of at most {} bytes", crate::MAX_FILE_BYTES))),
-        };
-        variables.read(&Source { name, text }, &self.project.environment, is_raw, self.out)
+        let files = self.project.input.files;
+        let source = if is_required { Some(require_text(files, &name, &place)?) } else { read_text(files, &name, &place)? };
+        source.map_or(Ok(()), |source| variables.read(&source, &self.project.environment, is_raw, self.out))
     }
 
     /// The expression for a literal in `env` or in a check.
     pub(super) fn env_string(&mut self, text: &str) -> String {
-        self.needs_dollar |= text.contains("${");
+        self.group.needs_dollar |= text.contains("${");
         hcl::env_string(text)
     }
 
@@ -66,8 +71,14 @@ impl Service<'_> {
         if !key.starts_with(|c: char| c.is_ascii_alphabetic()) {
             key.insert_str(0, "item_");
         }
-        while self.variable.items.contains_key(&key) {
+        while self.variable.items.keys().any(|own| *own == key || split_version(own).is_some_and(|(name, _)| name == key)) {
             key.push('_');
+        }
+        // A new value gets a new key. That changes the job, and leaves the old value to the running version.
+        if let (Form::Release, Item::Value(value)) = (self.project.input.form, &item) {
+            let stored = self.project.input.facts.variables.get(&self.variable.path).into_iter().flatten();
+            let versions = stored.filter_map(|(own, old)| Some((old == value, split_version(own).filter(|(name, _)| *name == key)?.1)));
+            key = format!("{key}_v{}", versions.max().map_or(1, |(is_same, number)| number.saturating_add(u32::from(!is_same))));
         }
         self.variable.items.insert(key.clone(), item);
         key

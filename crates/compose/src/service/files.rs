@@ -2,7 +2,7 @@
 
 use super::{Service, mounts::rendered};
 use crate::{
-    Entry, Error, Item,
+    Entry, Error, Form, Item,
     hcl::{Block, long_string, string},
     node::{Fields, Node},
     project::Content,
@@ -11,6 +11,8 @@ use crate::{
 
 /// The most text that one mount may add to a job.
 const MAX_MOUNT_BYTES: usize = 256 << 10;
+/// A variable has to hold several such files, and their earlier versions.
+const MAX_SECRET_BYTES: usize = 8 << 10;
 /// The most files and directories of one mount.
 const MAX_MOUNT_ENTRIES: usize = 64;
 
@@ -69,7 +71,7 @@ impl Service<'_> {
                         self.add_template(&destination, literal(&text.value, long_string(&text.value)), &ownership);
                         Some(destination)
                     }
-                    Content::File(path) => Some(self.secret_template(&name, Item::File(path.clone()), &ownership)),
+                    Content::File(path) => self.secret_file(path, &place).map(|item| self.secret_template(&name, item, &ownership)),
                     Content::Text(text) => Some(self.secret_template(&name, Item::Value(text.value.clone()), &ownership)),
                     Content::External => Some(self.secret_template(&name, Item::External, &ownership)),
                 };
@@ -79,14 +81,33 @@ impl Service<'_> {
         Ok(())
     }
 
+    fn secret_file(&mut self, path: &str, place: &str) -> Option<Item> {
+        match self.project.input.form {
+            Form::JobFiles => Some(Item::File(path.to_owned())),
+            Form::Release => self.text_file(path, place).map(|file| Item::Value(file.text)),
+        }
+    }
+
+    fn text_file(&mut self, path: &str, place: &str) -> Option<File> {
+        let found = self.project.input.files.read(path).and_then(|entry| match entry {
+            Entry::Missing => Err("the file does not exist".to_owned()),
+            entry => File::new(path, entry)
+                .ok_or_else(|| format!("expected a text file of up to {} KiB; mount it under volumes", MAX_MOUNT_BYTES >> 10)),
+        });
+        found.map_err(|reason| self.out.refuse(place, format!("{path}: {reason}"))).ok()
+    }
+
+    /// Whether a mounted file becomes a template. In a release only a small secret does, which its variable keeps encrypted.
+    pub(super) fn suits_template(&self, path: &str, entry: Entry, is_read_only: bool) -> bool {
+        File::new(path, entry).is_some_and(|file| match self.project.input.form {
+            Form::JobFiles => is_read_only || !file.text.is_empty(),
+            Form::Release => is_read_only && file.is_secret() && file.text.len() <= MAX_SECRET_BYTES,
+        })
+    }
+
     /// Adds a template for a file and returns its destination, or reports the key at `place` as not carried over.
     pub(super) fn file_template(&mut self, path: &str, place: &str, ownership: &Ownership) -> Option<String> {
-        let Some(file) = self.project.input.files.read(path).ok().and_then(|entry| File::new(path, entry)) else {
-            let limit = MAX_MOUNT_BYTES >> 10;
-            self.out
-                .skip(place, format!("{path} is not a readable text file of up to {limit} KiB; put it into the image, or use an artifact"));
-            return None;
-        };
+        let file = self.text_file(path, place)?;
         let destination = self.destination(if file.is_secret() { "secrets" } else { "local" }, file.name());
         self.add_file(&file, &destination, ownership);
         Some(destination)
@@ -121,10 +142,11 @@ impl Service<'_> {
 
     fn add_file(&mut self, file: &File, destination: &str, ownership: &Ownership) {
         let ownership = Ownership { mode: ownership.mode.or(file.is_executable.then_some(0o755)), ..*ownership };
-        let template = if file.is_inside && !file.is_secret() {
+        let is_release = self.project.input.form == Form::Release;
+        let template = if file.is_inside && !file.is_secret() && !is_release {
             literal(&file.text, format!("file({})", string(file.path.trim_start_matches("./"))))
         } else if file.is_secret() || secret::has_credentials(&file.text) {
-            self.item_template(file.name(), Item::File(file.path.clone()))
+            self.item_template(file.name(), if is_release { Item::Value(file.text.clone()) } else { Item::File(file.path.clone()) })
         } else {
             literal(&file.text, long_string(&file.text))
         };

@@ -1,4 +1,4 @@
-//! Dependencies, health checks and restarts.
+//! Dependencies, health checks, restarts and updates.
 
 use super::{Service, container::words};
 use crate::{
@@ -26,43 +26,57 @@ impl Service<'_> {
                 self.out.skip(&dependency.path, "the service is not enabled");
                 continue;
             };
+            if target.group == self.outline.group {
+                let state = if dependency.condition == "complete" { "exited" } else { dependency.condition };
+                self.task.push(Block::new("after").with("task", string(&target.task)).with("state", string(state)));
+                continue;
+            }
             let mut block = Block::new("depends_on");
             if target.job != self.outline.job {
                 block.set("job", string(&target.job));
             }
             let condition = if target.is_one_shot && dependency.condition == "healthy" { "complete" } else { dependency.condition };
-            if condition == "healthy" && !target.has_check {
-                self.out.note(&dependency.path, "an image's HEALTHCHECK is not run, so this waits only until the service has run for 10s");
-            }
-            self.group.push(block.with("group", string(&target.group)).with("condition", string(condition)));
+            self.group.block.push(block.with("group", string(&target.group)).with("condition", string(condition)));
         }
     }
 
-    /// Adds the service's catalog entry, with its check.
-    pub(super) fn health(&mut self, mut entry: Block) -> Result<(), Error> {
-        let mut fields = self.fields.map("healthcheck")?;
-        let (is_disabled, has_test) = (fields.flag("disable")?, fields.has("test"));
-        let command =
-            fields.take("test").filter(|_| !is_disabled).map(|test| test_command(test, &self.project.environment)).transpose()?.flatten();
-        if let Some(command) = command {
-            let mut time = |key| fields.parse(key, Node::duration).map(|time| time.filter(|time| time.0 > 0));
-            let (interval, timeout, start_period) = (time("interval")?, time("timeout")?, time("start_period")?);
-            let mut check = self.script_check(command);
-            for (key, time) in [("interval", interval), ("timeout", timeout)] {
-                check.set(key, string(&time.unwrap_or(CHECK_TIME).max(MIN_CHECK_TIME).to_string()));
-            }
-            // Exit code 1 is a warning, which also has to repeat before it counts.
-            let retries = fields.parse("retries", Node::number::<u32>)?.filter(|retries| *retries > 0).unwrap_or(3);
-            entry.push(check.with("failures_before_warning", retries).with("failures_before_critical", retries));
-            if let Some(period) = start_period.filter(|period| !self.outline.is_one_shot && *period > Nanos::from_secs(60)) {
-                let deadline = |times: i64| string(&Nanos(period.0.saturating_add(times * HEALTHY_DEADLINE.0)).to_string());
-                self.group.push(Block::new("update").with("healthy_deadline", deadline(1)).with("progress_deadline", deadline(2)));
-            }
-            self.out.skip_rest(fields);
-        } else if !is_disabled && !has_test && !fields.path.is_empty() {
-            self.out.skip(&fields.path, "it has no test, and an image's HEALTHCHECK is not run");
+    /// The check of `healthcheck`, whose keys default to the image's.
+    pub(super) fn health_check(&mut self) -> Result<Option<Block>, Error> {
+        let (mut fields, image) = (self.fields.map("healthcheck")?, self.image_details().cloned().unwrap_or_default());
+        let node = |value: Value| Node { path: format!("{}.image", self.fields.path), value };
+        let inherited = (!image.test.is_empty())
+            .then(|| node(Value::List(image.test.iter().map(|word| node(Value::Text(Text::plain(word)))).collect())));
+        let is_enabled = !fields.flag("disable")? && !self.outline.is_one_shot;
+        let test = fields.take("test").or(inherited).filter(|_| is_enabled);
+        let Some(command) = test.map(|test| test_command(test, &self.project.environment)).transpose()?.flatten() else { return Ok(None) };
+        let mut time =
+            |key, default: Nanos| fields.parse(key, Node::duration).map(|time| time.into_iter().chain([default]).find(|time| time.0 > 0));
+        let mut check = self.script_check(command);
+        for (key, default) in [("interval", image.interval), ("timeout", image.timeout)] {
+            check.set(key, string(&time(key, default)?.unwrap_or(CHECK_TIME).max(MIN_CHECK_TIME).to_string()));
         }
-        self.group.push(entry);
+        self.group.start_period = self.group.start_period.max(time("start_period", image.start_period)?.unwrap_or_default());
+        let retries =
+            fields.parse("retries", Node::number::<i64>)?.into_iter().chain([image.retries]).find(|retries| *retries > 0).unwrap_or(3);
+        self.out.skip_rest(fields);
+        Ok(Some(check.with("failures_before_warning", retries).with("failures_before_critical", retries)))
+    }
+
+    pub(super) fn update(&mut self) -> Result<(), Error> {
+        if self.is_guest() {
+            return Ok(());
+        }
+        let mut fields = self.deploy.map("update_config")?;
+        if let Some(count) = fields.parse("parallelism", Node::number::<u32>)? {
+            self.group.update.set("max_parallel", if count == 0 { self.outline.count.max(1) } else { count });
+        }
+        if fields.string("failure_action")?.as_deref() == Some("rollback") {
+            self.group.update.set("auto_revert", true);
+        }
+        if let Some(order) = fields.take("order").filter(|order| order.str() != Ok("stop-first")) {
+            self.out.skip(&order.path, "an instance stops first and hands over its address; two replicas avoid the gap");
+        }
+        self.out.skip_rest(fields);
         Ok(())
     }
 
@@ -79,12 +93,16 @@ impl Service<'_> {
     }
 
     pub(super) fn restart(&mut self) -> Result<(), Error> {
-        let (mut limit, mut may_fail) = (None, false);
+        // The number of restarts, and whether exit code 0 is final.
+        let (mut limit, mut may_exit) = (Some(0), true);
+        if !self.fields.has("restart") && !self.deploy.has("restart_policy") && !self.outline.is_one_shot {
+            self.out.note(&self.fields.path, "it has no restart key, so it stays stopped after a crash");
+        }
         if let Some(node) = self.fields.take("restart") {
             match node.str()?.split_once(':').unwrap_or((node.str()?, "")) {
-                ("no" | "false", "") => limit = Some(0),
-                ("always" | "unless-stopped" | "", "") => {}
-                ("on-failure", "") => may_fail = true,
+                ("no" | "false" | "", "") => {}
+                ("always" | "unless-stopped", "") => (limit, may_exit) = (None, false),
+                ("on-failure", "" | "0") => limit = None,
                 ("on-failure", count) => limit = Some(count.parse::<u32>().map_err(|_| node.error("expected on-failure:NUMBER"))?),
                 _ => return Err(node.error("expected no, always, on-failure or unless-stopped")),
             }
@@ -92,25 +110,46 @@ impl Service<'_> {
         let mut policy = self.deploy.map("restart_policy")?;
         let attempts = policy.parse("max_attempts", Node::number::<u32>)?.filter(|attempts| *attempts > 0);
         match policy.string("condition")?.as_deref() {
-            Some("none") => limit = Some(0),
-            condition => (limit, may_fail) = (attempts.or(limit), may_fail || condition == Some("on-failure")),
+            _ if policy.path.is_empty() => {}
+            Some("none" | "no") => (limit, may_exit) = (Some(0), true),
+            condition => (limit, may_exit) = (attempts, condition == Some("on-failure")),
         }
-        let delay = policy.parse("delay", Node::duration)?.unwrap_or(Nanos::from_secs(2));
+        let delay = policy.parse("delay", Node::duration)?.unwrap_or(Nanos::from_secs(1));
         self.out.skip_rest(policy);
 
-        let limit = limit.or((self.outline.is_one_shot && !may_fail).then_some(0));
+        let limit = limit.or((self.outline.is_one_shot && !may_exit).then_some(0));
         let (attempts, shortest, mode) = limit.map_or((10, 60, "delay"), |limit| (limit, 24 * 3600, "fail"));
         let interval = Nanos(delay.0.saturating_mul(i64::from(attempts) + 1)).max(Nanos::from_secs(shortest));
         let mut restart = Block::new("restart").with("attempts", attempts);
         if attempts > 0 {
             restart = restart.with("interval", string(&interval.to_string())).with("delay", string(&delay.to_string()));
         }
-        self.group.push(restart.with("mode", string(mode)));
+        restart.set("mode", string(mode));
+        if may_exit && !self.outline.is_one_shot {
+            self.compose.set("may_exit", true);
+        }
+        if self.is_guest() {
+            self.task.push(restart);
+            return Ok(());
+        }
+        self.group.block.push(restart);
+        if may_exit && !self.outline.is_one_shot && self.group.ports.is_empty() {
+            self.group
+                .block
+                .push(Block::new("disconnect").with("replace", false).comment("A replacement would run a finished service again."));
+        }
         if limit.is_some() {
-            self.group.push(Block::new("reschedule").with("attempts", 0).with("unlimited", false));
+            self.group.block.push(Block::new("reschedule").with("attempts", 0).with("unlimited", false));
         }
         Ok(())
     }
+}
+
+/// As in Compose, the old container stops before the new one starts.
+pub(super) fn with_update_defaults(update: Block, start_period: Nanos) -> Block {
+    let update = update.with("order", string("stop_first")).with("min_healthy_time", string("3s"));
+    let deadline = |times: i64| string(&Nanos(start_period.0.saturating_add(times * HEALTHY_DEADLINE.0)).to_string());
+    if start_period > Nanos::ZERO { update.with("healthy_deadline", deadline(1)).with("progress_deadline", deadline(2)) } else { update }
 }
 
 /// The program and arguments of a health check's `test`, or `None` if it turns the check off.

@@ -2,30 +2,22 @@
 
 use super::{Service, files::Ownership};
 use crate::{
-    Entry, Error,
+    Entry, Form,
+    directories::{below, join},
     hcl::{Block, config_string, string},
-    node::Node,
-    project::{Share, Volume, label},
+    mount::{Mount, Origin},
+    project::Share,
 };
 use floe_model::container::network_volume::split_options;
+use std::collections::BTreeMap;
 
 /// A writable directory that is mounted below one of these holds configuration. Anywhere else it may hold data.
 const CONFIG_TARGETS: &[&str] = &["/etc/", "/docker-entrypoint", "/usr/local/etc/", "/usr/share/nginx/"];
 /// A directory with one of these in its name holds data, even in the build context.
 const DATA_NAMES: &[&str] = &["data", "db", "upload", "storage", "media", "logs", "backup", "cache"];
-/// Short options that change nothing here.
-const NEUTRAL_OPTIONS: &[&str] = &["", "rw", "z", "Z", "cached", "delegated", "consistent", "private", "rprivate"];
-
-#[derive(Default)]
-struct Mount {
-    path: String,
-    is_bind: bool,
-    source: String,
-    target: String,
-    is_read_only: bool,
-    no_copy: bool,
-    propagation: Option<String>,
-}
+/// A missing source with one of these endings was meant to be a file.
+const FILE_ENDINGS: &str =
+    "yml yaml json toml conf cnf cfg config ini env xml txt sh sql js py php rb pem crt key html properties template db sqlite sqlite3";
 
 impl Mount {
     fn block(&self, kind: &str, source: &str) -> Block {
@@ -37,9 +29,18 @@ impl Mount {
         if self.is_read_only {
             block.set("readonly", true);
         }
+        block
+    }
+
+    /// `source` is an expression.
+    fn volume(&self, source: &str, files: Option<String>) -> Block {
+        let (mut block, mut options) = (self.block("volume", "").with("source", source), Block::new("volume_options"));
         if self.no_copy {
-            block.push(Block::new("volume_options").with("no_copy", true));
+            options.set("no_copy", true);
         }
+        self.subpath.iter().for_each(|path| options.set("subpath", config_string(path)));
+        files.iter().for_each(|image| options.set("files", config_string(image)));
+        block.push(options);
         block
     }
 }
@@ -50,96 +51,32 @@ pub(super) fn rendered(source: &str, target: &str, is_read_only: bool) -> Block 
 }
 
 impl Service<'_> {
-    pub(super) fn mounts(&mut self) -> Result<(), Error> {
-        let mut tmpfs = Vec::new();
-        for node in self.fields.list("tmpfs") {
-            let (target, options) = node.str()?.split_once(':').unwrap_or((node.str()?, ""));
-            let options = options.split(',').filter(|option| !["", "rw", "nosuid", "nodev", "noexec"].contains(option));
-            let (kept, others): (Vec<_>, Vec<_>) = options.partition(|option| option.starts_with("size=") || option.starts_with("mode="));
-            others.iter().for_each(|option| self.out.skip(&node.path, format!("the option {option}")));
-            tmpfs.push(if kept.is_empty() { target.to_owned() } else { format!("{target}:{}", kept.join(",")) });
-        }
-        self.set_list("tmpfs", &tmpfs);
-        for node in self.fields.list("volumes") {
-            let mount = if node.is_map() { self.long_mount(node)? } else { Some(self.short_mount(&node)?) };
-            let Some(mount) = mount else { continue };
-            match mount.source.chars().next() {
-                _ if !mount.target.starts_with('/') => return Err(Error::new(mount.path, "the path in the container must be absolute")),
-                _ if !mount.is_bind => self.volume(&mount)?,
-                Some('/') => self.host_path(&mount),
-                _ => self.project_path(&mount),
+    pub(super) fn mounts(&mut self) {
+        let mut created = Vec::new();
+        for mount in &self.outline.mounts {
+            match &mount.origin {
+                Origin::Anonymous => self.volume(mount, &string(""), None),
+                Origin::Volume(name) => self.volume(mount, &config_string(name), None),
+                Origin::PerReplica(name) => self.volume(mount, &format!("\"{name}.${{NOMAD_ALLOC_INDEX}}\""), None),
+                Origin::Share(name, share) => self.share(mount, name, share),
+                Origin::Node(path) => self.host_path(mount, path, &mut created),
+                Origin::Project(path) => self.project_path(mount, path),
+                Origin::Tmpfs { size, mode } => {
+                    let (mut block, mut options) = (mount.block("tmpfs", ""), Block::new("tmpfs_options"));
+                    size.iter().for_each(|size| options.set("size", size));
+                    mode.iter().for_each(|mode| options.set("mode", mode));
+                    block.push(options);
+                    self.config.push(block);
+                }
             }
         }
-        Ok(())
+        self.set_list("volumes", &created);
     }
 
-    fn short_mount(&mut self, node: &Node) -> Result<Mount, Error> {
-        let (source, target, options) = match *node.str()?.split(':').collect::<Vec<_>>() {
-            [target] => ("", target, ""),
-            [source, target] if !source.is_empty() => (source, target, ""),
-            [source, target, options] if !source.is_empty() && target.starts_with('/') => (source, target, options),
-            _ => return Err(node.error("expected SOURCE:TARGET[:OPTIONS]")),
-        };
-        let (path, is_bind) = (node.path.clone(), source.starts_with(['.', '/', '~']));
-        let mut mount = Mount { path, is_bind, source: source.to_owned(), target: target.to_owned(), ..Mount::default() };
-        for option in options.split(',').filter(|option| !NEUTRAL_OPTIONS.contains(option)) {
-            match option {
-                "ro" => mount.is_read_only = true,
-                "nocopy" => mount.no_copy = true,
-                "slave" | "rslave" | "shared" | "rshared" => mount.propagation = Some(option.to_owned()),
-                _ => self.out.skip(&node.path, format!("the option {option}")),
-            }
-        }
-        Ok(mount)
-    }
-
-    /// Returns `None` for a mount that needs nothing more.
-    fn long_mount(&mut self, node: Node) -> Result<Option<Mount>, Error> {
-        let mut fields = node.fields()?;
-        let kind = fields.required("type")?;
-        let (mut bind, mut volume, mut tmpfs) = (fields.map("bind")?, fields.map("volume")?, fields.map("tmpfs")?);
-        let mount = Mount {
-            path: fields.path.clone(),
-            is_bind: kind == "bind",
-            source: fields.string("source")?.unwrap_or_default(),
-            target: fields.required("target")?,
-            is_read_only: fields.flag("read_only")?,
-            no_copy: volume.flag("nocopy")?,
-            propagation: bind.string("propagation")?,
-        };
-        match kind.as_str() {
-            "bind" | "volume" => {}
-            "tmpfs" => {
-                let (mut block, mut options) = (mount.block("tmpfs", ""), Block::new("tmpfs_options"));
-                tmpfs.parse("size", Node::bytes)?.into_iter().for_each(|size| options.set("size", size));
-                tmpfs.parse("mode", Node::mode)?.into_iter().for_each(|mode| options.set("mode", mode));
-                block.push(options);
-                self.config.push(block);
-            }
-            _ => self.out.skip(&mount.path, format!("a mount of type {kind}")),
-        }
-        [fields, bind, volume, tmpfs].into_iter().for_each(|fields| self.out.skip_rest(fields));
-        Ok(["bind", "volume"].contains(&kind.as_str()).then_some(mount))
-    }
-
-    fn volume(&mut self, mount: &Mount) -> Result<(), Error> {
-        let name = match self.project.volumes.get(&mount.source) {
-            Some(Volume { name, share: Some(share) }) => {
-                self.share(mount, name, share);
-                return Ok(());
-            }
-            Some(volume) => volume.name.clone(),
-            // Compose keeps an anonymous volume when it recreates the container, so this one gets a name.
-            None if mount.source.is_empty() && self.count == 1 => format!("{}_{}_{}", self.project.name, self.name, label(&mount.target)),
-            None if mount.source.is_empty() => {
-                self.out.note(&mount.path, "each replica has its own volume, which is emptied when its allocation is replaced");
-                String::new()
-            }
-            None => return Err(Error::new(&mount.path, format!("the volume {:?} is not declared under volumes", mount.source))),
-        };
-        self.out.needs_node |= self.count > 1 && !name.is_empty();
-        self.config.push(mount.block("volume", &name));
-        Ok(())
+    fn volume(&mut self, mount: &Mount, source: &str, files: Option<String>) {
+        self.out.needs_node |= self.outline.count > 1;
+        self.group.writes_volumes |= !mount.is_read_only;
+        self.config.push(mount.volume(source, files));
     }
 
     /// Mounts an NFS or CIFS share. Its password moves into the service's variable.
@@ -155,78 +92,129 @@ impl Service<'_> {
         let (mut driver, mut volume_options) = (Block::new("driver_config"), Block::new("volume_options"));
         driver.push(options.with("o", format!("\"{list}\"")));
         volume_options.push(driver);
-        // A share is never filled from the image, so `nocopy` needs no block.
-        let mut block = Mount { target: mount.target.clone(), is_read_only: mount.is_read_only, ..Mount::default() }.block("volume", name);
+        let mut block = mount.block("volume", name);
         block.push(volume_options);
         self.config.push(block);
     }
 
-    fn host_path(&mut self, mount: &Mount) {
-        if mount.source.ends_with("/docker.sock") {
-            return self.out.skip(&mount.path, "nodes run no Docker daemon");
+    /// The node creates the missing sources of `created`, which are entries of `volumes`.
+    fn host_path(&mut self, mount: &Mount, path: &str, created: &mut Vec<String>) {
+        if mount.is_engine_socket() {
+            return self.out.refuse(&mount.path, "nodes run no Docker daemon; remove the mount, or leave the service out with x-floe.skip");
         }
-        if ["/etc/localtime", "/etc/timezone"].contains(&mount.source.as_str()) {
-            return self.out.skip(&mount.path, "set TZ in the task's env");
+        if ["/etc/localtime", "/etc/timezone"].contains(&path) {
+            return self.out.skip(&mount.path, "the time zone is UTC, unless environment sets TZ");
         }
-        let mut block = mount.block("bind", &mount.source);
+        self.out.needs(&mount.path, format!("{path} is a path on the node, which needs client.images.host_paths"));
+        if !mount.is_read_only && (self.group.backup.is_some() || self.project.extension.backup.is_some()) {
+            self.out.note(&mount.path, format!("{path} is not a volume, so it is not backed up"));
+        }
+        if mount.creates && !looks_like_file(path, &mount.target) && !path.contains(':') && !mount.target.contains(':') {
+            let options = [if mount.is_read_only { "ro" } else { "rw" }].into_iter().chain(mount.propagation.as_deref());
+            return created.push(format!("{path}:{}:{}", mount.target, options.collect::<Vec<_>>().join(",")));
+        }
+        let mut block = mount.block("bind", path);
         mount.propagation.iter().for_each(|mode| block.push(Block::new("bind_options").with("propagation", string(mode))));
         self.config.push(block);
-        self.out.note(&mount.path, format!("{} must exist on the node, which needs client.images.host_paths", mount.source));
     }
 
     /// Converts a bind mount of a path beside the Compose file. The node does not have that path.
-    fn project_path(&mut self, mount: &Mount) {
-        let entry = self.project.input.files.read(&mount.source).unwrap_or(Entry::Other);
-        if !mount.is_read_only && matches!(&entry, Entry::File { bytes, .. } if bytes.is_empty()) {
-            let advice = "an empty, writable file holds data, which only a volume keeps; mount a named volume on its directory";
-            return self.out.skip(&mount.path, advice);
-        }
-        if matches!(entry, Entry::File { .. }) {
-            if let Some(file) = self.file_template(&mount.source, &mount.path, &Ownership::default()) {
-                self.config.push(rendered(&file, &mount.target, mount.is_read_only));
-                self.note_lost_changes(mount);
+    fn project_path(&mut self, mount: &Mount, path: &str) {
+        let (project, location) = (self.project, self.project.locate(path));
+        let is_shared = project.overlapping(path).count() > 1 && project.overlapping(path).any(|(_, other)| !other.is_read_only);
+        let is_excluded = project.copy_of(path).is_none();
+        match project.input.files.read(path) {
+            _ if is_excluded => {}
+            Err(reason) => {
+                return self
+                    .out
+                    .refuse(&mount.path, format!("{path}: {reason}; if the node does not need it, list it under x-floe.exclude"));
             }
-            return;
+            Ok(Entry::Missing) if looks_like_file(path, &mount.target) || !(mount.creates || location.exists) => {
+                self.out.refuse(&mount.path, format!("{path} does not exist; create it"));
+            }
+            Ok(Entry::Missing) if !location.exists => self.out.note(&mount.path, format!("{path} does not exist here, so it starts empty")),
+            Ok(entry) => {
+                if !is_shared && !location.exists && self.without_volume(mount, path, entry) {
+                    return;
+                }
+            }
         }
-        let is_config = mount.is_read_only || CONFIG_TARGETS.iter().any(|prefix| mount.target.starts_with(prefix));
-        if is_config && let Some(directory) = self.directory_templates(&mount.source) {
-            self.config.push(rendered(&directory, &mount.target, mount.is_read_only));
-            self.note_lost_changes(mount);
-            return;
+        let same_name = |(other, _): &(&str, &Mount)| *other != path && project.volume_names(other) == project.volume_names(path);
+        if let Some((other, _)) = project.path_mounts().find(same_name) {
+            self.out.refuse(&mount.path, format!("{path} and {other} would get the same volume; rename one"));
         }
-        let has_files = matches!(&entry, Entry::Directory(names) if !names.is_empty());
-        let context = self.build_context.as_deref().map(components);
-        let last = components(&mount.source).last().map(|name| name.to_ascii_lowercase()).unwrap_or_default();
-        if has_files
-            && !DATA_NAMES.iter().any(|name| last.contains(name))
-            && context.is_some_and(|context| components(&mount.source).starts_with(&context))
-        {
-            self.out
-                .skip(&mount.path, "it is part of the build context, so the image should contain it; if it holds data, use a named volume");
-        } else if matches!(entry, Entry::Other) && mount.target.rsplit('/').next().is_some_and(|name| name.contains('.')) {
-            self.out.skip(&mount.path, format!("{} cannot become a template; put it into the image, or use an artifact", mount.source));
-        } else {
-            // The name follows from the path, so that services which share a directory share the volume.
-            let parts: Vec<String> =
-                components(&mount.source).iter().map(|part| part.replace("..", "parent").replace('~', "home")).collect();
-            let keep =
-                |c: char| if c.is_ascii_alphanumeric() || "_.-".contains(c) { c.to_string() } else { format!("-{:x}", u32::from(c)) };
-            let name = format!("{}_dir.{}", self.project.name, parts.join(".").chars().map(keep).collect::<String>());
-            let advice =
-                if matches!(entry, Entry::Missing) { "" } else { "; copy its files to DATA_DIR/named_volumes/NAMESPACE on the node" };
-            self.out.note(&mount.path, format!("{} becomes the volume {name}, which starts without its files{advice}", mount.source));
-            self.out.needs_node |= self.count > 1;
-            self.config.push(mount.block("volume", &name));
+        self.located(mount, path);
+        let inner: BTreeMap<&str, &str> = project.path_mounts().filter_map(|(other, _)| Some((other, below(other, path)?))).collect();
+        // A path that had a volume before the one around it was mounted.
+        for (other, rest) in inner.iter().filter(|(other, _)| project.locate(other).volume != location.volume) {
+            let nested = Mount { target: join(&mount.target, rest), ..mount.clone() };
+            if self.outline.mounts.iter().all(|own| own.target != nested.target) {
+                self.located(&nested, other);
+            }
+        }
+        let prefixes = project.volume_names(path).map(|name| format!("{}.", name.trim_end_matches('.')));
+        let is_hidden = |volume: &&String| {
+            prefixes.iter().any(|prefix| volume.starts_with(prefix))
+                && project.path_mounts().all(|(other, _)| project.locate(other).volume != **volume)
+        };
+        for volume in project.input.facts.volumes.iter().filter(is_hidden) {
+            self.out.note(
+                &mount.path,
+                format!("it does not show the data of the volume {volume}, unless a service still mounts that path itself"),
+            );
         }
     }
 
-    fn note_lost_changes(&mut self, mount: &Mount) {
-        if !mount.is_read_only {
-            self.out.note(&mount.path, format!("the task gets a copy of {}; what it writes there is lost at an update", mount.source));
+    fn located(&mut self, mount: &Mount, path: &str) {
+        let location = self.project.locate(path);
+        let mut copy = self.project.copy_of(path).filter(|_| !matches!(self.project.input.files.read(path), Ok(Entry::Missing)));
+        if copy.take_if(|_| !location.has_record).is_some() && self.project.has_files(path) {
+            self.out.skip(&mount.path, format!("the files of {path}: the volume {} from floe job convert keeps its own", location.volume));
         }
+        if copy.is_some() && below(path, "").is_none() {
+            self.out.note(&mount.path, format!("{path} is copied from outside the project"));
+        }
+        let files = copy.as_ref().map(|copy| self.project.pinned(&copy.reference()));
+        self.out.copies.extend(copy.filter(|copy| !self.out.copies.contains(copy)));
+        let mount = Mount { subpath: Some(location.subpath).filter(|path| !path.is_empty()), ..mount.clone() };
+        self.volume(&mount, &config_string(&location.volume), files);
+    }
+
+    /// Handles a path that templates or the image provide, which keeps a job file self-contained. Returns false for any other.
+    fn without_volume(&mut self, mount: &Mount, path: &str, entry: Entry) -> bool {
+        let is_directory = self.project.input.form == Form::JobFiles && matches!(entry, Entry::Directory(_));
+        let is_config = mount.is_read_only || CONFIG_TARGETS.iter().any(|prefix| mount.target.starts_with(prefix));
+        let source = if self.suits_template(path, entry, mount.is_read_only) {
+            self.file_template(path, &mount.path, &Ownership::default())
+        } else if is_directory && is_config {
+            self.directory_templates(if path.is_empty() { "." } else { path })
+        } else {
+            None
+        };
+        if let Some(source) = source {
+            self.config.push(rendered(&source, &mount.target, mount.is_read_only));
+            if !mount.is_read_only {
+                self.out.note(&mount.path, format!("the task gets a copy of {path}; what it writes there is lost at an update"));
+            }
+            return true;
+        }
+        let last = path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+        let is_code = is_directory
+            && self.project.has_files(path)
+            && !DATA_NAMES.iter().any(|name| last.contains(name))
+            && self.outline.build_context.as_ref().is_some_and(|context| below(path, context).is_some());
+        if is_code {
+            self.out
+                .skip(&mount.path, "it is part of the build context, so the image should contain it; if it holds data, use a named volume");
+        }
+        is_code
     }
 }
 
-fn components(path: &str) -> Vec<&str> {
-    path.split('/').filter(|part| !["", "."].contains(part)).collect()
+fn looks_like_file(source: &str, target: &str) -> bool {
+    [source, target].iter().all(|path| {
+        let (stem, ending) = path.rsplit('/').next().and_then(|name| name.rsplit_once('.')).unwrap_or_default();
+        path.ends_with("Caddyfile") || ending == "env" || (!stem.is_empty() && FILE_ENDINGS.split(' ').any(|known| known == ending))
+    })
 }

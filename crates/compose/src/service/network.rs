@@ -1,16 +1,14 @@
-//! Published ports, and the names under which services reach each other.
-//!
-//! All groups register the project's name as a service, with their own host names as tags and their address on the bridge. The search
-//! domain `PROJECT.service.consul` then turns `db` into a lookup of that tag. It gives the container's own address, so every port works,
-//! declared or not, and no port of the node is opened for it.
+//! Published ports, ingress routes, and the names under which services reach each other.
 
 use super::Service;
 use crate::{
-    Error,
+    Error, Form,
     hcl::{Block, config_string, list, string},
     node::Node,
     project::label,
+    routes::Route,
 };
+use floe_model::container::compose::LOOPBACK_NETWORK;
 use std::{net::IpAddr, ops::RangeInclusive};
 
 /// The most ports that one service may publish.
@@ -24,7 +22,7 @@ struct Mapping {
     protocol: String,
 }
 
-struct Port {
+pub(super) struct Port {
     label: String,
     published: Option<u16>,
     target: u16,
@@ -33,66 +31,112 @@ struct Port {
 }
 
 impl Service<'_> {
-    /// Adds the network and the host names. Returns the service block that is for callers outside the project.
-    pub(super) fn network(&mut self) -> Result<Block, Error> {
-        let mode = match self.fields.take("network_mode") {
-            Some(node) if ["host", "none", "bridge"].contains(&node.str()?) => node.str()?.to_owned(),
-            Some(node) => {
-                self.out.skip(&node.path, "the service has a network of its own; to share one, move its task into the other group");
-                "bridge".to_owned()
+    /// Adds the network, the host names, and the catalog entries for callers outside the project.
+    pub(super) fn network(&mut self, check: Option<Block>) -> Result<(), Error> {
+        match self.fields.take("network_mode") {
+            Some(node) if ["host", "none", "bridge"].contains(&node.str()?) => node.str()?.clone_into(&mut self.group.mode),
+            Some(node) if node.str()? != "default" => {
+                self.out.refuse(&node.path, "use host, none, bridge, or a service of this project with as many replicas")
             }
-            None => "bridge".to_owned(),
-        };
-        let (mut ports, mut targets) = (Vec::new(), Vec::new());
+            _ => {}
+        }
+        let (is_bridged, first_port, mut targets) = (self.group.mode == "bridge", self.group.ports.len(), Vec::new());
         for node in self.fields.list("ports") {
-            if mode == "bridge" {
-                targets.push(self.add_ports(node, &mut ports)?);
+            if is_bridged {
+                targets.extend(self.add_ports(node)?);
             } else {
-                self.out.skip(&node.path, format!("it has no effect with network_mode {mode}"));
+                self.out.skip(&node.path, format!("it has no effect with network_mode {}", self.group.mode));
             }
         }
-        for node in self.fields.list("expose") {
+        for node in self.fields.list("expose").iter().filter(|node| !node.str().is_ok_and(|port| port.ends_with("/udp"))) {
             targets.push(*range(node.str()?.split('/').next().unwrap_or_default(), &node.path)?.start());
         }
-        let mut network = Block::new("network").with("mode", string(&mode));
-        ports.iter().for_each(|port| network.push(port.block()));
-        let domain = label(&self.project.name);
-        if mode != "none" {
-            network.push(self.dns(&domain)?);
+        targets.extend(self.image_details().into_iter().flat_map(|image| &image.ports));
+        self.hosts()?;
+        let on_bridge = |block: Block| if is_bridged { block.with("address_mode", string("alloc")) } else { block };
+        if self.group.mode != "none" && !self.is_guest() {
+            self.names(on_bridge(Block::new("service")))?;
         }
-        self.group.push(network);
-        self.hosts(&mode)?;
-
-        let on_bridge = |block: Block| if mode == "bridge" { block.with("address_mode", string("alloc")) } else { block };
-        if mode != "none" {
-            let tags = list(self.outline.names.iter().map(|name| string(name)));
-            let names = on_bridge(Block::new("service").with("name", string(&domain)).with("tags", tags));
-            self.group.push(names.comment("The other services reach this one by these tags, on any port."));
+        let mut entries = Vec::new();
+        for route in &self.outline.routes {
+            entries.extend(self.route(route, targets.iter().min().copied()));
         }
-        let entry = Block::new("service").with("name", string(&label(&format!("{domain}-{}", self.name))));
-        Ok(match (ports.first(), targets.first()) {
-            (Some(port), _) => entry.with("port", string(&port.label)),
-            (None, Some(target)) => on_bridge(entry.with("port", string(&target.to_string()))),
-            (None, None) => on_bridge(entry),
-        })
+        let listens = Block::new("check")
+            .with("name", string("port"))
+            .with("type", string("tcp"))
+            .with("interval", string("10s"))
+            .with("timeout", string("2s"));
+        let mut check = check.or((!entries.is_empty()).then_some(listens));
+        let published = self.group.ports.iter().skip(first_port).find(|port| port.host_network.as_deref() != Some(LOOPBACK_NETWORK));
+        entries.extend(entries.is_empty().then(|| match (published, targets.first()) {
+            (Some(port), _) => Block::new("service").with("port", string(&port.label)),
+            (None, Some(target)) if is_bridged => on_bridge(Block::new("service").with("port", string(&target.to_string()))),
+            _ => on_bridge(Block::new("service")),
+        }));
+        for (mut entry, number) in entries.into_iter().zip(1..) {
+            let suffix = if number == 1 { String::new() } else { format!("-route-{number}") };
+            entry.set("name", string(&label(&format!("{}-{}{suffix}", label(&self.project.name), self.name))));
+            check.take().into_iter().for_each(|check| entry.push(check));
+            self.group.block.push(entry.with("task", string(&self.outline.task)));
+        }
+        Ok(())
     }
 
-    fn dns(&mut self, domain: &str) -> Result<Block, Error> {
+    /// Like Traefik, a route without a port uses the lowest that is exposed.
+    fn route(&mut self, route: &Route, lowest: Option<u16>) -> Option<Block> {
+        let Some(target) = route.port.or(lowest) else {
+            let reason = "the route needs a port, because neither the service nor its image is known to expose one";
+            if self.image_details().is_some() || self.project.input.form == Form::JobFiles {
+                self.out.refuse(&route.place, reason);
+            }
+            return None;
+        };
+        let is_guarded = self.outline.routes.iter().any(|other| other.port.or(lowest) == Some(target) && other.rules.is_guarded());
+        let host_network = (is_guarded && self.project.input.facts.guards_on_loopback).then(|| LOOPBACK_NETWORK.to_owned());
+        let (label, published) = (format!("ingress_{target}"), (self.group.mode == "host").then_some(target));
+        let entry = Block::new("service").with("port", string(&label));
+        if self.group.ports.iter().all(|port| port.label != label) {
+            self.group.ports.push(Port { label, published, target, protocol: "tcp", host_network });
+        }
+        let mut entry = entry.with("hostnames", list(route.hosts.iter().map(|host| string(host))));
+        entry.push(route.ingress_block());
+        Some(entry)
+    }
+
+    /// `entry` lists the service under the project's name.
+    fn names(&mut self, entry: Block) -> Result<(), Error> {
         if let Some(servers) = self.fields.take("dns") {
             self.out.skip(&servers.path, "the node's DNS server resolves the services' names; set client.dns.upstreams for other names");
         }
-        let searches = [format!("{domain}.service.consul")].into_iter().chain(self.fields.strings("dns_search")?);
-        let mut dns = Block::new("dns").with("searches", list(searches.map(|name| string(&name))));
-        let options = self.fields.strings("dns_opt")?;
-        if !options.is_empty() {
-            dns.set("options", list(options.iter().map(|option| string(option))));
+        let (mut searches, mut options) = (self.fields.strings("dns_search")?, self.fields.strings("dns_opt")?);
+        if self.group.mode == "bridge" {
+            let names = self.outline.names.iter().flat_map(|(network, names)| names.iter().map(move |name| format!("{network}/{name}")));
+            self.compose.set("names", list(names.map(|name| config_string(&name))));
         }
-        Ok(dns)
+        if self.project.input.form == Form::JobFiles {
+            let (domain, tags) =
+                (label(&self.project.name), self.outline.names.values().flatten().collect::<std::collections::BTreeSet<_>>());
+            searches.insert(0, format!("{domain}.service.consul"));
+            self.group.block.push(
+                entry
+                    .with("name", string(&domain))
+                    .with("tags", list(tags.into_iter().map(|name| string(name))))
+                    .comment("Other jobs reach this service as TAG.NAME.service.consul, on any port."),
+            );
+        } else if self.group.mode == "bridge" {
+            // A service's name must win over the same name in a search domain.
+            options.insert(0, "ndots:0".to_owned());
+        }
+        let lists = [("searches", searches), ("options", options)].into_iter().filter(|(_, values)| !values.is_empty());
+        self.group
+            .network
+            .push(lists.fold(Block::new("dns"), |dns, (key, values)| dns.with(key, list(values.iter().map(|value| string(value))))));
+        Ok(())
     }
 
-    fn hosts(&mut self, mode: &str) -> Result<(), Error> {
-        // With its own name as the host name, a service resolves itself before it is registered.
-        let default = Some(self.name.to_owned()).filter(|name| mode == "bridge" && self.count == 1 && label(name) == *name);
+    fn hosts(&mut self) -> Result<(), Error> {
+        let default =
+            Some(self.name.to_owned()).filter(|name| self.group.mode == "bridge" && self.outline.count == 1 && label(name) == *name);
         self.fields.string("hostname")?.or(default).into_iter().for_each(|name| self.config.set("hostname", config_string(&name)));
         let mut hosts = Vec::new();
         for (name, node) in self.fields.pairs("extra_hosts")? {
@@ -104,14 +148,14 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// Adds the ports of one entry, and returns its first container port.
-    fn add_ports(&mut self, node: Node, ports: &mut Vec<Port>) -> Result<u16, Error> {
+    /// Adds the ports of one entry, and returns its first container port if that is for TCP.
+    fn add_ports(&mut self, node: Node) -> Result<Option<u16>, Error> {
         let path = node.path.clone();
         let mapping = self.mapping(node)?;
         let protocol = ["tcp", "udp"].into_iter().find(|name| mapping.protocol.eq_ignore_ascii_case(name));
         let protocol = protocol.ok_or_else(|| Error::new(&path, "the protocol must be tcp or udp"))?;
         let targets = range(&mapping.target, &path)?;
-        let first = *targets.start();
+        let first = (protocol == "tcp").then(|| *targets.start());
         let mut published = if ["", "0"].contains(&mapping.published.as_str()) { None } else { Some(range(&mapping.published, &path)?) };
         if published.as_ref().is_some_and(|published| published.len() != targets.len() && targets.len() > 1) {
             return Err(Error::new(path, "the two port ranges differ in length"));
@@ -119,23 +163,26 @@ impl Service<'_> {
         let address = mapping.host_ip.trim_matches(['[', ']']);
         let address = Some(address).filter(|address| !address.is_empty()).map(str::parse::<IpAddr>).transpose();
         let address = address.map_err(|_| Error::new(&path, "the host address is not an IP address"))?.filter(|ip| !ip.is_unspecified());
-        if address.is_some_and(|ip| ip.is_loopback()) {
-            let service = label(&format!("{}-{}", self.project.name, self.name));
-            self.out.skip(&path, format!("a port on the loopback address is not published; use floe proxy {service}:{first}"));
+        if address.is_some_and(|ip| ip.is_loopback() && ip.is_ipv6()) {
+            self.out.skip(&path, "a port cannot be published on ::1; use 127.0.0.1");
             return Ok(first);
         }
-        if published.take_if(|published| published.len() > targets.len() || self.count > 1).is_some() {
+        if published.take_if(|published| published.len() > targets.len() || self.outline.count > 1).is_some() {
             self.out.note(&path, "each instance gets a dynamic port; floe service info lists them");
         }
         let host_network = address.map(|ip| {
+            if ip == std::net::Ipv4Addr::LOCALHOST {
+                return LOOPBACK_NETWORK.to_owned();
+            }
             let (name, bits) = (label(&format!("ip-{ip}")), if ip.is_ipv4() { 32 } else { 128 });
             self.out.note(&path, format!("the node's client block needs host_network \"{name}\" {{ cidr = \"{ip}/{bits}\" }}"));
             name
         });
+        let host_network = host_network.or_else(|| self.project.extension.host_network.clone());
         for target in targets {
             let published = published.as_mut().and_then(Iterator::next);
             Port { label: format!("port_{target}"), published, target, protocol, host_network: host_network.clone() }
-                .add_to(ports, &path)?;
+                .add_to(&mut self.group.ports, &path)?;
         }
         Ok(first)
     }
@@ -183,7 +230,7 @@ impl Port {
         Ok(())
     }
 
-    fn block(&self) -> Block {
+    pub(super) fn block(&self) -> Block {
         let mut block = Block::labelled("port", &self.label);
         self.published.into_iter().for_each(|port| block.set("static", port));
         block.set("to", self.target);

@@ -4,7 +4,7 @@ use super::Service;
 use crate::{
     Error,
     hcl::Block,
-    node::{Node, thousandths},
+    node::{Fields, Node, thousandths},
 };
 
 /// The memory that a service reserves unless it states a reservation. It is not a limit.
@@ -21,12 +21,17 @@ impl Service<'_> {
         let mut block = Block::new("resources");
 
         let cpu_limit = limits.take("cpus").or(self.fields.take("cpus"));
-        let limit_mhz = cpu_limit.as_ref().map(megahertz).transpose()?.filter(|mhz| *mhz > 0);
-        if let (Some(node), Some(mhz)) = (cpu_limit, limit_mhz) {
-            block.set("cpu", mhz);
-            self.config.set("cpu_hard_limit", true);
-            self.out.note(&node.path, format!("the limit is {mhz} MHz, which the task also reserves"));
-        } else if let Some(mhz) = reservations.parse("cpus", megahertz)?.filter(|mhz| *mhz > 0) {
+        cpu_limit
+            .as_ref()
+            .map(megahertz)
+            .transpose()?
+            .filter(|mhz| *mhz > 0)
+            .into_iter()
+            .for_each(|mhz| self.compose.set("millicores", mhz * 1000 / MHZ_PER_CORE));
+        for request in [reservations.list("devices"), self.fields.list("gpus")].concat() {
+            block.push(self.gpus(request)?);
+        }
+        if let Some(mhz) = reservations.parse("cpus", megahertz)?.filter(|mhz| *mhz > 0) {
             block.set("cpu", mhz);
         }
 
@@ -40,6 +45,20 @@ impl Service<'_> {
         pids.filter(|pids| *pids > 0).into_iter().for_each(|pids| self.config.set("pids_limit", pids));
         [limits, reservations, resources].into_iter().for_each(|fields| self.out.skip_rest(fields));
         Ok(block)
+    }
+
+    fn gpus(&mut self, request: Node) -> Result<Block, Error> {
+        let path = request.path.clone();
+        let mut fields = if request.is_map() { request.fields()? } else { Fields::default() };
+        let count = fields.string("count")?.and_then(|count| count.parse::<u32>().ok());
+        if count.is_none() {
+            self.out.note(&path, "the service reserves one GPU; count asks for more");
+        }
+        let vendor = fields.string("driver")?.filter(|driver| driver != "cdi").unwrap_or_else(|| "nvidia".to_owned());
+        // The node's CDI specification gives all of them.
+        fields.take("capabilities");
+        self.out.skip_rest(fields);
+        Ok(Block::labelled("device", &format!("{vendor}/gpu")).with("count", count.unwrap_or(1)))
     }
 }
 

@@ -1,12 +1,12 @@
 //! Prints the commands that take a converted project to the cluster.
 
-use super::ProjectDir;
+use super::Project;
 use crate::output::{self, quote};
 use floe_compose::{Conversion, Item};
 use std::path::{Path, PathBuf};
 
 /// `lacks_node` says that the jobs' `node` variable has no default.
-pub(super) fn print(conversion: &Conversion, dir: &ProjectDir, (files, env_files): (&[PathBuf], &[PathBuf]), lacks_node: bool) {
+pub(super) fn print(conversion: &Conversion, dir: &Project, (files, env_files): (&[PathBuf], &[PathBuf]), lacks_node: bool) {
     let mut steps = Vec::new();
     if !conversion.builds.is_empty() {
         let env_files = env_files.iter().map(|file| format!(" --env-file {}", path(file)));
@@ -16,9 +16,14 @@ pub(super) fn print(conversion: &Conversion, dir: &ProjectDir, (files, env_files
     }
     steps.extend(conversion.builds.iter().map(|build| format!("floe image push {} {}", quote(&build.local_name), build.pushed_name)));
 
+    for copy in &conversion.copies {
+        let excluded = copy.excluded.iter().filter(|rest| dir.resolve(&copy.path).join(rest).exists());
+        let excluded: String = excluded.map(|rest| format!(" -exclude={}", quote(rest))).collect();
+        steps.push(format!("floe image push{excluded} files:{} {}", path(&dir.resolve(&copy.path)), copy.pushed_name));
+    }
     let mut has_values = false;
     for variable in &conversion.variables {
-        let mut words = vec![format!("floe var put {}", variable.path)];
+        let mut words = vec![format!("floe var set -detach {}", variable.path)];
         if let Some((file, _)) = dir.secrets_file(conversion, variable) {
             words.push(format!("@{}", path(&file)));
             has_values = true;
@@ -36,11 +41,9 @@ pub(super) fn print(conversion: &Conversion, dir: &ProjectDir, (files, env_files
     steps.extend(has_values.then(|| format!("rm -r {}", path(&dir.secrets_dir(conversion)))));
 
     let node = if lacks_node { " -var node=NAME" } else { "" };
-    for job in &conversion.jobs {
-        // A batch job may wait for a service that is submitted after it.
-        let detach = if job.is_batch && conversion.jobs.len() > 1 { " -detach" } else { "" };
-        steps.push(format!("floe job run{detach}{node} {}", path(&dir.job_file(job))));
-    }
+    let files: String = conversion.jobs.iter().map(|job| format!(" {}", path(&dir.job_file(job)))).collect();
+    // A release reports a migration that fails, and repeats it the next time.
+    steps.push(format!("floe {}{node}{files}", if conversion.jobs.len() > 1 { "deploy" } else { "job run" }));
     output::line(format!("\n{}", output::bold("Next steps")));
     steps.iter().for_each(|step| output::line(format!("  {}", output::one_line(step))));
 }

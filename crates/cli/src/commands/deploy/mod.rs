@@ -1,4 +1,4 @@
-//! `floe deploy`: builds jobs with Nix, uploads their store paths, and releases them.
+//! `floe deploy`: builds jobs with Nix or from a Compose project, uploads what they need, and releases them.
 
 mod architecture;
 mod build;
@@ -17,7 +17,7 @@ pub(super) use closure::Store;
 pub(super) use nix::NotInstalled;
 pub(super) use uploads::{Transfer, attach_uploads};
 
-use super::{block_on, client, job, plan, source};
+use super::{block_on, client, compose, job, plan, source};
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
 use floe_api::{ApiError, route::endpoint};
@@ -32,8 +32,16 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         Some(destination) => Store::Remote(Arc::new(host::BuildHost::new(destination)?)),
         None => Store::Local,
     };
-    let file = args.file.clone().map_or_else(default_file, Ok)?;
-    let file = JobFileArgs { file, json: false, jobs: Vec::new(), variables: args.variables.clone() };
+    let (files, is_compose) = match (args.files.first(), default_file()) {
+        (Some(first), _) => (args.files.clone(), compose::is_project(first)),
+        (None, Err(_)) if compose::default_file("".as_ref()).is_some() => (Vec::new(), true),
+        (None, found) => (vec![found?], false),
+    };
+    anyhow::ensure!(
+        is_compose || (args.compose == Default::default() && !args.pull),
+        "-node, -env-file, -profile and -pull are for Compose projects"
+    );
+    let job_file = |file: &PathBuf| JobFileArgs { file: file.clone(), json: false, jobs: Vec::new(), variables: args.variables.clone() };
     let client = client(global)?;
     let target = super::release::target(global, &client)?;
     let verb = if args.dry_run { "Planning for" } else { "Deploying to" };
@@ -46,7 +54,15 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             _ => Ok(ExitCode::SUCCESS),
         }
     })?;
-    let all = source::read_all(global, &file, Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?;
+    let Some(file) = files.first().filter(|_| !is_compose).map(job_file) else { return block_on(deploy_project(global, &client, args)) };
+    let mut all = Vec::new();
+    for path in &files {
+        all.extend(source::read_all(global, &job_file(path), Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?);
+    }
+    if files.len() > 1 {
+        // A release has one source text for all its jobs.
+        all.iter_mut().for_each(|source| source.submission = None);
+    }
     let left_out =
         all.iter().map(|source| source.job.id.clone()).filter(|id| !args.jobs.is_empty() && !args.jobs.contains(&id.to_string()));
     let (left_out, mut sources) = (left_out.collect(), source::select(all, &args.jobs)?);
@@ -94,11 +110,32 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     })
 }
 
+async fn deploy_project(global: &Global, client: &floe_api::ApiClient, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    let stage = global.stage.as_deref();
+    let project = compose::Project::read(&args.files, args.app.as_deref(), &args.compose, stage)?;
+    let compose::Prepared { app, mut sources, left_out } = compose::prepare(client, &project, stage, args).await?;
+    if let Some(stage) = stage {
+        super::stage::prepare(client, stage, &mut sources, args).await?;
+    }
+    let mut request = release::request(&sources, left_out, project.files.first().context("the project has no file")?, args);
+    // A renamed service would otherwise run twice on one volume.
+    (request.app, request.prune) = (app, true);
+    match release::run(client, &sources, request, args).await? {
+        release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
+        release::Attempt::Ended(code) if code != ExitCode::SUCCESS || args.dry_run || args.detach => Ok(code),
+        release::Attempt::Ended(code) => {
+            compose::warn_of_outcome(client, &sources).await.map(|()| code).context("the release succeeded, but its tasks cannot be read")
+        }
+    }
+}
+
 /// The job file beside the nearest flake.nix, or in the current directory if there is no flake.
 pub(super) fn default_file() -> anyhow::Result<PathBuf> {
     let current = std::env::current_dir().context("read the current directory")?;
     let dir = flake::find(&current).unwrap_or(&current);
     let file = DEFAULT_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file());
-    let file = file.with_context(|| format!("{} has no jobs.nix or job.nix; write one, or run floe deploy FILE", dir.display()))?;
+    let file = file.with_context(|| {
+        format!("{} has no jobs.nix or job.nix, and there is no compose.yaml; write one, or run floe deploy FILE", dir.display())
+    })?;
     Ok(file.strip_prefix(&current).unwrap_or(&file).to_owned())
 }

@@ -4,14 +4,18 @@ use super::{
     name::ImageName,
     source::{Opened, Source},
 };
+use crate::args::image::Engine;
 use crate::commands::upload::{self, LocalBlob, Push, Pushed};
 use anyhow::{Context, anyhow};
 use floe_api::ApiClient;
 use floe_images::{Digest, PortableImage, ReadImageError, Selection};
-use floe_model::upload::{Blob, UploadKind};
+use floe_model::{
+    container::{compose::FILES_ROOT, image_details::ImageDetails},
+    upload::{Blob, UploadKind},
+};
 use std::{
     io::{Cursor, Read},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -28,7 +32,7 @@ pub(crate) struct LocalImage {
     image: PortableImage,
     pub(super) name: Option<ImageName>,
     /// Describes the source in messages.
-    pub(super) label: String,
+    pub(crate) label: String,
 }
 
 impl LocalImage {
@@ -41,6 +45,29 @@ impl LocalImage {
     /// As [`Self::from_path`], for the archive that `command` prints. `label` describes it in messages.
     pub(crate) async fn from_output(command: Command, label: String, architectures: &[String]) -> anyhow::Result<Self> {
         Self::read(Source::Output(Box::new(command), label), None, None, architectures.to_vec()).await
+    }
+
+    /// Reads an image from the first of the `engines` that has it.
+    pub(crate) async fn from_engine(name: &str, engines: Vec<Engine>, architecture: &str) -> anyhow::Result<Self> {
+        Self::read(Source::Engine(name.to_owned(), engines), None, None, vec![architecture.to_owned()]).await
+    }
+
+    /// Packs a file or directory for a mount's `files`.
+    pub(crate) async fn from_files(path: PathBuf, excluded: Vec<PathBuf>) -> anyhow::Result<Self> {
+        let label = path.display().to_string();
+        Ok(Self {
+            image: tokio::task::spawn_blocking(move || PortableImage::pack(&path, FILES_ROOT, &excluded)).await??,
+            name: None,
+            label,
+        })
+    }
+
+    pub(crate) fn named(self, name: &str) -> anyhow::Result<Self> {
+        Ok(Self { name: Some(ImageName::parse(name)?), ..self })
+    }
+
+    pub(crate) fn details(&self) -> anyhow::Result<ImageDetails> {
+        ImageDetails::parse(self.reference(), &self.image.config).map_err(|reason| anyhow!(reason))
     }
 
     /// Reads the image called `selected`, or the only one, for the `requested` architecture or else for one of the `nodes`.

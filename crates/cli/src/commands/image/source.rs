@@ -144,10 +144,7 @@ fn last_lines(text: &[u8]) -> String {
 fn save_from_engine(name: &str, engines: &[Engine]) -> anyhow::Result<Opened> {
     let mut reasons = String::new();
     for engine in engines {
-        let program = match engine {
-            Engine::Docker => "docker",
-            Engine::Podman => "podman",
-        };
+        let program = engine.program();
         let id = match image_id(program, name) {
             Ok(id) => id,
             Err(reason) => {

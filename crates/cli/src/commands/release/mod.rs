@@ -113,7 +113,9 @@ fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>
             releases.iter().find(|release| release.app == *name).or_else(|| releases.iter().find(|release| release.job(name).is_some()));
         return Ok(Some(found.with_context(|| format!("{name:?} has no release in this namespace{}", choices(releases)))?.app.clone()));
     }
-    let Ok(file) = deploy::default_file() else { return Ok(None) };
+    let Ok(file) = deploy::default_file() else {
+        return Ok(super::compose::current_app().filter(|app| releases.iter().any(|release| release.app == *app)));
+    };
     let (text, ids) = (source::read_file(&file)?, source::job_ids(&file)?);
     fn declared(release: &Release) -> impl Iterator<Item = &str> {
         release.jobs.iter().filter(|job| matches!(job.action, ReleaseAction::Run | ReleaseAction::Migrate)).map(|job| job.id.as_str())

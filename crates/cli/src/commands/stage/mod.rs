@@ -68,11 +68,16 @@ async fn create(client: &ApiClient, name: &str) -> anyhow::Result<View> {
 
 /// Creates the stage, and the volumes that its jobs lack.
 pub(super) async fn prepare(client: &ApiClient, stage: &str, sources: &mut [Source], args: &DeployArgs) -> anyhow::Result<()> {
+    create_if_missing(client, stage, args).await?;
+    if args.dry_run { Ok(()) } else { volumes::provide(client, stage, sources, args.from.as_deref()).await }
+}
+
+pub(super) async fn create_if_missing(client: &ApiClient, stage: &str, args: &DeployArgs) -> anyhow::Result<()> {
     if !exists(client, stage).await? {
         ensure!(!args.dry_run, "a plan needs the stage's namespace: floe stage create {stage}");
         create(client, stage).await?.print();
     }
-    if args.dry_run { Ok(()) } else { volumes::provide(client, stage, sources, args.from.as_deref()).await }
+    Ok(())
 }
 
 async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: bool) -> anyhow::Result<View> {

@@ -2,7 +2,7 @@
 
 use crate::{
     args::VolumeWaitArgs,
-    commands::{source::Source, volume},
+    commands::{compose::pinned_node, source::Source, volume},
     output,
 };
 use anyhow::{Context, ensure};
@@ -55,7 +55,7 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
         return Ok(());
     }
     if let Some(from) = from {
-        restore_missing(client, stage, &wanted, from).await?;
+        restore_missing(client, stage, &wanted, from, sources).await?;
     }
     let existing = list(client).await?;
     let mut nodes: Vec<_> = wanted.iter().filter_map(|volume| Some((volume, find(&existing, volume)?.volume.node_id.clone()))).collect();
@@ -68,7 +68,7 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
         nodes.push((volume, create(client, &volume.name, node, sources).await.with_context(|| format!("create {volume}"))?));
     }
     // Until a job has claimed a restored named volume, any other node would give it an empty one.
-    for group in sources.iter_mut().flat_map(|source| &mut source.job.task_groups) {
+    for group in sources.iter_mut().filter(|source| pinned_node(&source.job).is_none()).flat_map(|source| &mut source.job.task_groups) {
         let named = DataVolume::of_group(group, "").into_iter().filter(|volume| volume.is_named);
         let unclaimed = named.filter_map(|volume| find(&existing, &volume)).find(|found| found.jobs.is_empty());
         group.constraints.extend(unclaimed.map(|found| equals("${node.unique.id}", found.volume.node_id.as_str())));
@@ -76,7 +76,7 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
     Ok(())
 }
 
-async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume], from: &str) -> anyhow::Result<()> {
+async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume], from: &str, sources: &[Source]) -> anyhow::Result<()> {
     let existing = list(client).await?;
     let (kept, missing): (Vec<_>, Vec<_>) = wanted.iter().partition(|volume| find(&existing, volume).is_some());
     kept.iter().for_each(|volume| output::line(format!("The {volume} keeps its data; remove the stage to start from a backup again")));
@@ -96,10 +96,12 @@ async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume],
             continue;
         };
         let kind = if volume.is_named { VolumeKind::Named.as_str() } else { "host" };
+        let mut writers = sources.iter().map(|source| &source.job).filter(|job| written_volumes([*job]).contains(volume));
         let request = VolumeRestoreRequest {
             volume: VolumeSelector { name: backup.name.clone(), kind: kind.to_owned(), node: String::new() },
             source_namespace: from.into(),
             target_name: volume.name.clone(),
+            target_node: writers.find_map(pinned_node).unwrap_or_default().to_owned(),
             only: true,
             ..VolumeRestoreRequest::default()
         };

@@ -1,0 +1,144 @@
+//! Builds, looks up and pushes a project's images, and packs its mounted files.
+
+use super::{Project, node::Target, running::Running, tasks};
+use crate::{
+    args::image::Engine,
+    commands::image::{LocalImage, Tagging},
+    output::{self, Progress},
+};
+use anyhow::{Context, anyhow, ensure};
+use floe_api::{ApiClient, ApiError, route::endpoint};
+use floe_compose::{Build, Conversion, Facts};
+use floe_model::{
+    Job,
+    container::{
+        compose::{volume_mounts, volume_option},
+        image_details::ImageDetails,
+        image_setting,
+    },
+    upload::UploadRef,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::{Command, Stdio},
+};
+
+/// The key of a job's `meta` with the details of its images. As under Docker, a tag is looked up once, and later deploys need no registry.
+const META_KEY: &str = "compose_images";
+const ENGINES: [Engine; 2] = [Engine::Docker, Engine::Podman];
+
+pub(in crate::commands) async fn inspect_image(client: &ApiClient, node: &str, image: &str) -> Result<ImageDetails, ApiError> {
+    Ok(client.call(endpoint::InspectImage, &[("image", image.to_owned()), ("node", node.to_owned())], &()).await?.value)
+}
+
+pub(super) fn remember(job: &mut Job, conversion: &Conversion, facts: &Facts) -> anyhow::Result<()> {
+    let is_own = |(name, details): &(&String, &ImageDetails)| {
+        conversion.images.contains_key(*name) && tasks(job).any(|task| image_setting(task, "image") == Some(&details.image))
+    };
+    let own: BTreeMap<_, _> = facts.images.iter().filter(is_own).collect();
+    if !own.is_empty() {
+        job.meta.insert(META_KEY.to_owned(), serde_json::to_string(&own)?);
+    }
+    Ok(())
+}
+
+pub(super) async fn push(client: &ApiClient, images: Vec<LocalImage>) -> anyhow::Result<()> {
+    for image in images {
+        let (mut progress, pushed) = (Progress::new(), image.push(client, Tagging::Untagged).await?);
+        if pushed.sent_blobs > 0 {
+            progress.done(&format!("{}: sent {}", output::one_line(&image.label), output::bytes(pushed.sent_bytes)));
+        }
+    }
+    Ok(())
+}
+
+pub(super) struct Images<'a> {
+    pub(super) client: &'a ApiClient,
+    pub(super) project: &'a Project,
+    pub(super) target: &'a Target,
+    pub(super) running: &'a Running,
+    /// Whether all tags are looked up again.
+    pub(super) pull: bool,
+}
+
+impl Images<'_> {
+    /// Adds the details of what `jobs` use to the facts, and returns what has to be pushed.
+    pub(super) async fn gather(&self, draft: &Conversion, jobs: &[&Job], facts: &mut Facts) -> anyhow::Result<Vec<LocalImage>> {
+        let references = |task| volume_mounts(task).filter_map(|mount| volume_option(mount, "files")).chain(image_setting(task, "image"));
+        let used: BTreeSet<&str> = jobs.iter().flat_map(|job| tasks(job)).flat_map(references).collect();
+        let mut local = Vec::new();
+        for copy in draft.copies.iter().filter(|copy| used.contains(&*copy.reference())) {
+            let packed = LocalImage::from_files(self.project.resolve(&copy.path), copy.excluded.iter().map(Into::into).collect()).await;
+            local.push((
+                copy.reference(),
+                packed.map_err(|error| anyhow!("cannot copy {error}; x-floe.exclude leaves paths out"))?.named(&copy.pushed_name)?,
+            ));
+        }
+        for (name, wants_newest) in &draft.images {
+            let known = self.remembered(name)?;
+            let (details, image) =
+                if used.contains(&**name) { self.find(name, known.filter(|_| !wants_newest && !self.pull)).await? } else { (known, None) };
+            facts.images.extend(details.map(|details| (name.clone(), details)));
+            local.extend(image.map(|image| (name.clone(), image)));
+        }
+        for build in draft.builds.iter().filter(|build| used.contains(&*build.reference())) {
+            local.push((build.reference(), self.build(build).await.with_context(|| format!("build the service {:?}", build.service))?));
+        }
+        for (name, image) in &local {
+            facts.images.insert(name.clone(), image.details()?);
+        }
+        Ok(local.into_iter().map(|(_, image)| image).collect())
+    }
+
+    fn remembered(&self, name: &str) -> anyhow::Result<Option<ImageDetails>> {
+        let mut jobs: Vec<_> = self.running.jobs.iter().filter_map(|job| Some((job, job.meta.get(META_KEY)?))).collect();
+        jobs.sort_by_key(|(job, _)| (!job.stop, !job.job_type.is_batch(), job.job_modify_index));
+        let mut all = BTreeMap::<String, ImageDetails>::new();
+        for (job, text) in jobs {
+            all.append(&mut serde_json::from_str(text).with_context(|| format!("read {META_KEY} of job {:?}", job.id))?);
+        }
+        Ok(all.remove(name).filter(|_| UploadRef::image(name).is_none()))
+    }
+
+    /// An image that the node cannot pull comes from this machine, and keeps doing so.
+    async fn find(&self, name: &str, known: Option<ImageDetails>) -> anyhow::Result<(Option<ImageDetails>, Option<LocalImage>)> {
+        let local = || LocalImage::from_engine(name, ENGINES.into(), &self.target.architecture);
+        match known {
+            Some(known) if UploadRef::image(&known.image).is_some() => {
+                let image = local().await.inspect_err(|error| output::warning(&format!("{name} stays as it was last sent: {error:#}")));
+                Ok((Some(known), image.ok()))
+            }
+            Some(known) => Ok((Some(known), None)),
+            None => match inspect_image(self.client, &self.target.name, name).await {
+                Ok(details) => Ok((Some(details), None)),
+                Err(error) => {
+                    let image = local().await.map_err(|local| anyhow!("{error}\n{local:#}"))?;
+                    output::warning(&format!("using {}, because {error}", image.label));
+                    Ok((None, Some(image)))
+                }
+            },
+        }
+    }
+
+    async fn build(&self, build: &Build) -> anyhow::Result<LocalImage> {
+        let responds = |engine: &Engine| {
+            Command::new(engine.program()).arg("version").stdin(Stdio::null()).output().is_ok_and(|output| output.status.success())
+        };
+        let engine = ENGINES.into_iter().find(responds).context("neither Docker nor Podman responds on this machine")?;
+        output::line(format!("Building {} with {}", build.service, engine.program()));
+        let (scratch, mut command) = (tempfile::tempdir().context("create a temporary directory")?, Command::new(engine.program()));
+        let tag = format!("localhost/{}", build.pushed_name);
+        command.args(["build", &format!("--platform=linux/{}", self.target.architecture), "--tag", &tag]).args(&build.options);
+        // Podman's default format has no HEALTHCHECK.
+        command.env("BUILDAH_FORMAT", "docker").envs(&build.environment).args(self.pull.then_some("--pull"));
+        if let Some(text) = &build.dockerfile {
+            let file = scratch.path().join("Dockerfile");
+            std::fs::write(&file, text).context("write dockerfile_inline")?;
+            command.arg("--file").arg(file);
+        }
+        command.args(["--", &build.context]).current_dir(&self.project.canonical).stdin(Stdio::null()).stdout(std::io::stderr());
+        let status = tokio::task::spawn_blocking(move || command.status()).await??;
+        ensure!(status.success(), "{} build failed ({status}), so nothing was deployed", engine.program());
+        LocalImage::from_engine(&tag, vec![engine], &self.target.architecture).await?.named(&build.pushed_name)
+    }
+}

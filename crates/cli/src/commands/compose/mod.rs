@@ -1,0 +1,114 @@
+//! Turns a Compose project into the jobs of a release. Whatever can fail comes first, and nothing that is sent changes a running job.
+
+mod images;
+mod node;
+mod project;
+mod report;
+mod running;
+mod secrets;
+
+pub(super) use images::inspect_image;
+pub(super) use node::{is_usable, pinned_node};
+pub(super) use project::{Project, default_file};
+pub(super) use report::{print_notes, warn_of_outcome};
+pub(super) use running::named_volumes;
+
+use super::source::{self, Source};
+use crate::{args::deploy::DeployArgs, output};
+use anyhow::{anyhow, ensure};
+use floe_api::ApiClient;
+use floe_compose::{Conversion, Facts, Form};
+use floe_jobspec::{Format, JobFileError, NoFiles, ParseInput};
+use floe_model::{Job, JobId};
+use running::Running;
+use std::path::Path;
+
+/// Whether the argument of `floe deploy` is a Compose file, or a directory with one.
+pub(super) fn is_project(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "yaml" || end == "yml") || default_file(path).is_some()
+}
+
+/// The name of the working directory's project; `None` if there is none, or it cannot be read.
+pub(super) fn current_app() -> Option<String> {
+    let project = Project::read(&[], None, &Default::default(), None).ok()?;
+    project.convert(Form::Release, None, &Facts::default()).ok().map(|conversion| conversion.project)
+}
+
+pub(super) struct Prepared {
+    pub(super) app: String,
+    pub(super) sources: Vec<Source>,
+    /// The project's jobs that stay as they are.
+    pub(super) left_out: Vec<JobId>,
+}
+
+pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option<&str>, args: &DeployArgs) -> anyhow::Result<Prepared> {
+    let has_job_flags =
+        args.system.is_some() || args.build_host.is_some() || !args.variables.vars.is_empty() || !args.variables.var_file.is_empty();
+    ensure!(!has_job_flags, "-var, -var-file, -system and -build-host are for job files; a Compose project has .env and DOCKER_HOST");
+    let mut facts = Facts::default();
+    let app = project.convert(Form::Release, None, &facts)?.project;
+    let running = Running::read(client, &app).await?;
+    facts.volumes = running.volume_names(client, args.from.as_deref()).await?;
+    let draft = project.convert(Form::Release, args.compose.node.as_deref(), &facts)?;
+    report::refuse(&draft, Vec::new())?;
+    let jobs = parse(&draft, stage)?;
+    running.check(client, &jobs, args.prune).await?;
+    let target = node::Target::choose(client, draft.node.clone(), &jobs, &running).await?;
+    report::refuse(&draft, target.obstacles(&jobs, &running))?;
+    facts.guards_on_loopback = target.guards_on_loopback();
+    output::line(format!("Compose project {app:?} on node {}", target.name));
+    if let Some(stage) = stage {
+        super::stage::create_if_missing(client, stage, args).await?;
+    }
+    let job_of = |name: &String| {
+        Some(format!("{app}-{}", name.replace('.', "-"))).filter(|id| jobs.iter().any(|job| job.id == **id)).unwrap_or_else(|| name.clone())
+    };
+    let names: Vec<String> = args.jobs.iter().map(job_of).collect();
+    let is_selected = |job: &Job| names.is_empty() || names.iter().any(|name| job.id == **name);
+    let selected: Vec<&Job> = jobs.iter().filter(|job| is_selected(job)).collect();
+    let local = images::Images { client, project, target: &target, running: &running, pull: args.pull }
+        .gather(&draft, &selected, &mut facts)
+        .await?;
+    let stored = secrets::read(client, &project.convert(Form::Release, None, &facts)?, &mut facts).await?;
+    let conversion = project.convert(Form::Release, Some(&target.name), &facts)?;
+    let mut jobs = parse(&conversion, stage)?;
+    report::refuse(&conversion, [secrets::missing(client, &conversion, &facts), target.obstacles(&jobs, &running)].concat())?;
+    print_notes("Not carried over", &conversion.skipped);
+    print_notes("Notes", &conversion.notes);
+    target.warnings(&jobs).iter().for_each(|warning| output::warning(warning));
+    for job in &mut jobs {
+        images::remember(job, &conversion, &facts)?;
+        target.set_pool(job);
+    }
+    let left_out =
+        jobs.iter().filter(|job| !is_selected(job)).map(|job| job.id.clone()).chain(conversion.disabled.iter().map(JobId::new)).collect();
+    let sources = jobs.into_iter().map(|job| Source { job, submission: None, is_built: false, plan_warnings: Default::default() });
+    let sources = source::select(sources.collect(), &names)?;
+    if !args.dry_run {
+        images::push(client, local).await?;
+        secrets::store(client, &conversion, stored, &running).await?;
+    }
+    Ok(Prepared { app, sources, left_out })
+}
+
+fn parse(conversion: &Conversion, stage: Option<&str>) -> anyhow::Result<Vec<Job>> {
+    let mut jobs = Vec::new();
+    for file in &conversion.jobs {
+        let (variables, limits) = Default::default();
+        let input = ParseInput { source: &file.text, name: &file.id, format: Format::Hcl2, files: &NoFiles, variables, limits };
+        match floe_jobspec::parse_jobs(&input) {
+            Ok(parsed) => jobs.extend(parsed.jobs),
+            Err(JobFileError::Invalid(errors)) => anyhow::bail!("{errors}"),
+            Err(JobFileError::NeedsNix(needs)) => anyhow::bail!("{}", needs.reason),
+        }
+    }
+    jobs.iter_mut().for_each(floe_admission::clear_unstated);
+    if let Some(stage) = stage {
+        floe_model::stage::apply(stage, &mut jobs.iter_mut().collect::<Vec<_>>()).map_err(|reason| anyhow!(reason))?;
+    }
+    Ok(floe_model::release::dependencies_first(jobs))
+}
+
+fn tasks(job: &Job) -> impl Iterator<Item = &floe_model::Task> {
+    job.task_groups.iter().flat_map(|group| &group.tasks)
+}

@@ -1,0 +1,263 @@
+//! Chooses a project's node, and compares what the project needs with what that node permits.
+
+use super::{
+    running::{Running, jobs_with_prefix},
+    tasks,
+};
+use anyhow::{Context, ensure};
+use floe_api::{
+    ApiClient, ApiError, Rows,
+    route::endpoint,
+    types::{NodeListStub, VolumeLocation},
+};
+use floe_model::{
+    Job, Node, Task,
+    container::{
+        compose::{COMPOSE_ATTRIBUTE, Compose},
+        config_strings,
+        requirements::{self, added_capabilities, allow_caps, required_attributes},
+    },
+    data_volume::mounted_named_volumes,
+    host_network,
+    network::Port,
+    node::{HOST_NAMESPACES, host_paths_attribute, parse_port_list, privileged_attribute},
+    service::{
+        ingress::{INGRESS_PORT, claimed_hostnames},
+        routes::services,
+    },
+    task::{DEFAULT_CAPABILITIES, capability_name},
+    upload::ARCHITECTURE_ATTRIBUTE,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(in crate::commands) fn is_usable(node: &NodeListStub) -> bool {
+    node.status.as_str() == "ready" && node.scheduling_eligibility.as_str() == "eligible"
+}
+
+/// The name of the only node that the job may run on.
+pub(in crate::commands) fn pinned_node(job: &Job) -> Option<&str> {
+    job.constraints
+        .iter()
+        .find(|c| c.l_target == "${node.unique.name}" && ["", "="].contains(&c.operand.as_str()))
+        .map(|c| c.r_target.as_str())
+}
+
+pub(super) struct Target {
+    pub(super) name: String,
+    pub(super) architecture: String,
+    /// `None` if the token may not read nodes.
+    node: Option<Node>,
+    ingress_nodes: Vec<String>,
+    /// The networks that the project shares with others, and the nodes of those.
+    neighbours: BTreeSet<(String, String)>,
+    /// The project's running jobs, for what the token cannot read from the node.
+    previous: Vec<Job>,
+}
+
+fn networks(job: &Job) -> impl Iterator<Item = String> {
+    tasks(job).filter_map(Compose::of).flat_map(|compose| compose.names).filter_map(|name| Some(name.split_once('/')?.0.to_owned()))
+}
+
+fn ports(job: &Job) -> impl Iterator<Item = &Port> {
+    job.task_groups.iter().flat_map(|group| &group.networks).flat_map(|network| network.ports())
+}
+
+/// The existing volumes of the jobs, except for read-only copies of the project's files.
+fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
+    let written =
+        floe_model::stage::written_volumes(jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id))));
+    let read: BTreeSet<_> = jobs.iter().flat_map(tasks).flat_map(mounted_named_volumes).filter(|name| !name.contains("_path.")).collect();
+    running.volumes.iter().filter(|volume| read.contains(&volume.name) || written.iter().any(|own| own.name == volume.name)).collect()
+}
+
+impl Target {
+    /// The node that is named, or that has the project's data, its jobs or its networks, or else the first that suits it best.
+    pub(super) async fn choose(client: &ApiClient, named: Option<String>, jobs: &[Job], running: &Running) -> anyhow::Result<Self> {
+        let listed = match client.nodes(Rows::default()).await {
+            Err(ApiError::Refused { status: 403, .. }) => None,
+            listed => Some(listed.context("list the nodes")?),
+        };
+        let mut nodes = Vec::new();
+        for stub in listed.iter().flatten() {
+            nodes.push((is_usable(stub), client.node(stub.id.as_str()).await?));
+        }
+        let neighbours = neighbours(client, jobs, running).await?;
+        let previous: Vec<Job> = running.jobs.iter().filter(|job| !job.stop).cloned().collect();
+        let (current, data) = (previous.iter().find_map(pinned_node), data(jobs, running));
+        let of_data = data.iter().map(|volume| volume.node_name.as_str()).max_by_key(|name| Some(*name) == current);
+        let mut name = named.or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
+        if name.is_none() {
+            ensure!(listed.is_some(), "this token may not read nodes: name one with x-floe.node or -node");
+            let usable = nodes.iter().filter(|(is_usable, _)| *is_usable).map(|(_, node)| node);
+            name = usable
+                .min_by_key(|node| (node.node_pool.as_str() != "default", lacks(node, jobs).len(), &node.name))
+                .map(|node| node.name.clone());
+        }
+        let name = name.context("the cluster has no eligible node")?;
+        let ingress_nodes =
+            nodes.iter().filter(|(_, node)| node.attributes.contains_key(INGRESS_PORT)).map(|(_, node)| node.name.clone()).collect();
+        let node = nodes.into_iter().find(|(is_usable, node)| *is_usable && node.name == name).map(|(_, node)| node);
+        ensure!(node.is_some() || listed.is_none(), "the project's node {name:?} is unknown, down or ineligible: see floe node status");
+        let architecture = match node.as_ref().and_then(|node| node.attributes.get(ARCHITECTURE_ATTRIBUTE)) {
+            Some(architecture) => architecture.clone(),
+            None => {
+                client.call(endpoint::UploadArchitectures, &[], &()).await?.value.into_iter().next().context("the cluster has no node")?
+            }
+        };
+        Ok(Self { name, architecture, node, ingress_nodes, neighbours, previous })
+    }
+
+    pub(super) fn set_pool(&self, job: &mut Job) {
+        job.node_pool =
+            self.node.as_ref().map(|node| &node.node_pool).or(self.previous.first().map(|old| &old.node_pool)).cloned().unwrap_or_default();
+    }
+
+    /// A port on another address would lead around ingress.
+    pub(super) fn guards_on_loopback(&self) -> bool {
+        match &self.node {
+            Some(node) => {
+                self.ingress_nodes == [self.name.as_str()] && (host_network::binds_wildcard(node) || host_network::has_public_default(node))
+            }
+            None => self
+                .previous
+                .iter()
+                .flat_map(ports)
+                .any(|port| port.label.starts_with("ingress_") && !host_network::is_default(&port.host_network)),
+        }
+    }
+
+    fn has_open_guarded_port(&self, jobs: &[Job]) -> bool {
+        !self.guards_on_loopback()
+            && jobs
+                .iter()
+                .flat_map(services)
+                .flat_map(|service| &service.ingress)
+                .any(|rules| !rules.allow.is_empty() || !rules.basic_auth.is_empty())
+    }
+
+    /// Why the jobs must not go to this node.
+    pub(super) fn obstacles(&self, jobs: &[Job], running: &Running) -> Vec<String> {
+        let (name, data) = (&self.name, data(jobs, running));
+        let elsewhere = data.iter().filter(|volume| !data.iter().any(|other| other.name == volume.name && other.node_name == *name));
+        let mut all: Vec<_> = elsewhere
+            .map(|volume| {
+                format!(
+                    "the volume {0} is on node {1}: stop the project's jobs, and run floe volume move {0} {name}",
+                    volume.name, volume.node_name
+                )
+            })
+            .collect();
+        if let Some(node) = &self.node {
+            all.extend(lacks(node, jobs));
+            if self.has_open_guarded_port(jobs)
+                && (host_network::has_public_default(node) || node.attributes.contains_key(host_network::EXPOSED_ADDRESS))
+            {
+                all.push(format!(
+                    "the port behind a protected route would be public on node {name}: {}",
+                    host_network::private_ports_advice(node)
+                ));
+            }
+        }
+        all
+    }
+
+    pub(super) fn warnings(&self, jobs: &[Job]) -> Vec<String> {
+        let name = &self.name;
+        let apart = self.neighbours.iter().filter(|(_, node)| node != name);
+        let mut all: Vec<_> = apart
+            .map(|(network, node)| format!("the services of network {network:?} on node {node} cannot be resolved from node {name}"))
+            .collect();
+        let Some(node) = &self.node else {
+            all.push("this token may not read nodes, so the node's permissions and addresses were not checked".to_owned());
+            return all;
+        };
+        if self.ingress_nodes.is_empty() && jobs.iter().flat_map(claimed_hostnames).next().is_some() {
+            all.push(format!("no node serves host names; in the inventory, set hosts.{name}.ingress = true;"));
+        }
+        if host_network::binds_wildcard(node) {
+            all.extend(self.has_open_guarded_port(jobs).then(|| {
+                format!(
+                    "the port behind a protected route is open on all addresses of node {name}: {}",
+                    host_network::private_ports_advice(node)
+                )
+            }));
+        } else if jobs.iter().flat_map(ports).any(|port| port.value > 0 && host_network::is_default(&port.host_network)) {
+            let address = host_network::address(node, "").unwrap_or_default();
+            all.push(format!("published ports listen only on {address}; x-floe.host_network selects another of the node's host networks"));
+        }
+        all
+    }
+}
+
+async fn neighbours(client: &ApiClient, jobs: &[Job], running: &Running) -> Result<BTreeSet<(String, String)>, ApiError> {
+    let shared: BTreeSet<_> = jobs.iter().flat_map(networks).filter(|network| !network.starts_with(&format!("{}_", running.app))).collect();
+    let others = if shared.is_empty() { Vec::new() } else { jobs_with_prefix(client, "").await? };
+    let others = others.iter().filter(|job| !job.stop && job.app() != Some(&running.app));
+    Ok(others
+        .flat_map(|job| {
+            networks(job).filter(|network| shared.contains(network)).filter_map(|network| Some((network, pinned_node(job)?.to_owned())))
+        })
+        .collect())
+}
+
+/// What the node lacks for the jobs, with the lines that grant it.
+fn lacks(node: &Node, jobs: &[Job]) -> Vec<String> {
+    let (name, mut all) = (&node.name, Vec::new());
+    if !node.attributes.contains_key(COMPOSE_ATTRIBUTE) {
+        all.push(format!("node {name} runs an older version: upgrade it"));
+    }
+    if !node.attributes.contains_key("floe.dns_address") && jobs.len() > 1 {
+        all.push(format!("node {name} runs no DNS server for the services' names: see client.dns"));
+    }
+    let reserved = parse_port_list(&node.reserved_resources.networks.reserved_host_ports).unwrap_or_default();
+    for (job, port) in jobs.iter().flat_map(|job| ports(job).map(move |port| (&job.id, port))) {
+        if reserved.iter().any(|number| i64::from(*number) == port.value) {
+            all.push(format!("{job}: node {name} reserves port {}; for a site, replace the port with x-floe.hostnames", port.value));
+        } else if host_network::address(node, &port.host_network).is_none() {
+            all.push(format!(
+                "{job}: node {name} needs the inventory line hosts.{name}.hostNetworks.{}.cidr = \"ADDRESS/32\";",
+                port.host_network
+            ));
+        }
+    }
+    let mut settings = BTreeMap::<String, BTreeSet<&str>>::new();
+    for task in jobs.iter().flat_map(tasks) {
+        missing_settings(node, task, jobs).into_iter().for_each(|line| settings.entry(line).or_default().extend([task.name.as_str()]));
+    }
+    if !settings.is_empty() {
+        all.push(format!("node {name} lacks permissions. Add hosts.{name}.modules = [ \"permissions.nix\" ]; to the inventory, with this file, and apply it:"));
+        let lines = settings.into_iter().map(|(line, tasks)| format!("    services.floe.{line}; # {}", Vec::from_iter(tasks).join(", ")));
+        all.extend(["  {".to_owned()].into_iter().chain(lines).chain(["  }".to_owned()]));
+    }
+    all.dedup();
+    all
+}
+
+fn missing_settings(node: &Node, task: &Task, jobs: &[Job]) -> Vec<String> {
+    let is_required = |name: &str| required_attributes(task).iter().any(|(attribute, _)| *attribute == name);
+    let switches = [
+        (task.wants_host_paths(), &*host_paths_attribute(&task.driver), "client.images.allowHostPaths = true"),
+        (task.is_privileged(), &privileged_attribute(&task.driver), "client.images.allowPrivileged = true"),
+        (task.wants_host_namespaces(), HOST_NAMESPACES, "settings.client.host_namespaces = true"),
+        (false, requirements::UNCONFINED, "client.images.allowUnconfined = true"),
+        (false, requirements::NETWORK_VOLUMES, "client.images.allowNetworkVolumes = true"),
+        (false, requirements::NVIDIA_RUNTIME, "client.images.allowRuntimes = [ \"nvidia\" ]"),
+    ];
+    let missing = switches.iter().filter(|(is_needed, name, _)| {
+        (*is_needed || is_required(name)) && node.attributes.get(*name).is_none_or(|value| !["true", "1"].contains(&value.as_str()))
+    });
+    let mut lines: Vec<String> = missing.map(|(.., line)| (*line).to_owned()).collect();
+    let allowed = node.attributes.get(allow_caps(&task.driver).0).map(String::as_str);
+    if added_capabilities(task).is_some_and(|request| request.first_denied(allowed).is_some()) {
+        // The option replaces the default list.
+        let current = allowed.map_or_else(
+            || [&DEFAULT_CAPABILITIES[..], &["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE"]].concat(),
+            |list| list.split_terminator(',').collect(),
+        );
+        let added = jobs.iter().flat_map(tasks).filter(|task| !task.is_privileged()).flat_map(|task| config_strings(task, "cap_add"));
+        let names: BTreeSet<_> =
+            current.into_iter().chain(added).map(|name| format!("{:?}", capability_name(name).to_ascii_lowercase())).collect();
+        lines.push(format!("client.images.allowCaps = [ {} ]", Vec::from_iter(names).join(" ")));
+    }
+    lines
+}

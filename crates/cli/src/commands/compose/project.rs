@@ -1,0 +1,143 @@
+//! Reads a Compose project from this machine.
+
+use crate::{
+    args::convert::ComposeArgs,
+    files::{read_bounded, read_text},
+    output,
+};
+use anyhow::Context;
+use floe_compose::{Conversion, Entry, Facts, Files, Form, Input, MAX_FILE_BYTES, Source};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+/// The names that Compose looks for, in its order.
+const DEFAULT_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+
+pub(in crate::commands) struct Project {
+    pub(in crate::commands) files: Vec<PathBuf>,
+    /// The directory of the first file as the user wrote it; empty for the working directory.
+    pub(in crate::commands) path: PathBuf,
+    pub(super) canonical: PathBuf,
+    documents: Vec<Source>,
+    env_files: Vec<Source>,
+    environment: BTreeMap<String, String>,
+    name: Option<String>,
+    profiles: Vec<String>,
+}
+
+pub(in crate::commands) fn default_file(dir: &Path) -> Option<PathBuf> {
+    DEFAULT_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file())
+}
+
+impl Project {
+    /// `given` is empty, a directory, or Compose files. A stage's `.env.STAGE` overrides `.env`.
+    pub(in crate::commands) fn read(
+        given: &[PathBuf],
+        name: Option<&str>,
+        args: &ComposeArgs,
+        stage: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let mut environment: BTreeMap<String, String> =
+            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect();
+        // The shell's may lead through a link, and so seem to be outside the project.
+        environment.insert("PWD".to_owned(), std::env::current_dir().context("read the current directory")?.display().to_string());
+        let parent = |files: &[PathBuf]| files.first().and_then(|file| file.parent()).unwrap_or(Path::new("")).to_owned();
+        let searched = match given {
+            [] => Some(PathBuf::new()),
+            [dir] if dir.is_dir() => Some(dir.clone()),
+            _ => None,
+        };
+        let dir = searched.clone().unwrap_or_else(|| parent(given));
+        let defaults = [".env".to_owned()].into_iter().chain(stage.map(|stage| format!(".env.{stage}"))).map(|name| dir.join(name));
+        let env_files =
+            read_all(&defaults.filter(|file| args.env_file.is_empty() && file.is_file()).chain(args.env_file.clone()).collect::<Vec<_>>())?;
+        let files = match (searched, floe_compose::variable("COMPOSE_FILE", &env_files, &environment)?) {
+            (Some(dir), Some(list)) => list.split(':').map(|name| dir.join(name)).collect(),
+            (Some(dir), None) => {
+                let file = default_file(&dir).context("the directory has no compose.yaml or docker-compose.yml; name the Compose file")?;
+                [Some(file.clone()), override_of(&file)].into_iter().flatten().collect()
+            }
+            (None, _) => given.to_vec(),
+        };
+        if let [file] = files.as_slice()
+            && let Some(other) = override_of(file)
+        {
+            output::warning(&format!("{} is not read; to apply it, name it after {}", other.display(), file.display()));
+        }
+        let (documents, path) = (read_all(&files)?, parent(&files));
+        let canonical = path.join(".").canonicalize().context("find the project's directory")?;
+        Ok(Self {
+            files,
+            path,
+            canonical,
+            documents,
+            env_files,
+            environment,
+            name: name.map(str::to_owned),
+            profiles: args.profile.clone(),
+        })
+    }
+
+    pub(in crate::commands) fn convert(&self, form: Form, node: Option<&str>, facts: &Facts) -> Result<Conversion, floe_compose::Error> {
+        floe_compose::convert(&Input {
+            documents: &self.documents,
+            env_files: &self.env_files,
+            environment: &self.environment,
+            directory: &self.canonical.to_string_lossy(),
+            name: self.name.as_deref(),
+            profiles: &self.profiles,
+            node,
+            files: self,
+            form,
+            facts,
+        })
+    }
+
+    pub(in crate::commands) fn resolve(&self, path: &str) -> PathBuf {
+        match Path::new(path).strip_prefix("~").ok().zip(std::env::home_dir()) {
+            Some((rest, home)) => home.join(rest),
+            None => self.path.join(if path.is_empty() { "." } else { path.trim_start_matches("./") }),
+        }
+    }
+}
+
+fn override_of(file: &Path) -> Option<PathBuf> {
+    ["override.yaml", "override.yml"].map(|end| file.with_extension(end)).into_iter().find(|file| file.is_file())
+}
+
+fn read_all(files: &[PathBuf]) -> anyhow::Result<Vec<Source>> {
+    let read = |file: &PathBuf| {
+        let name = file.display().to_string();
+        anyhow::Ok(Source { text: read_text(file, MAX_FILE_BYTES).with_context(|| format!("read {name}"))?, name })
+    };
+    files.iter().map(read).collect()
+}
+
+impl Files for Project {
+    fn read(&self, path: &str) -> Result<Entry, String> {
+        let path = Path::new(".").join(self.resolve(path));
+        let metadata = match path.metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Entry::Missing),
+            result => result.map_err(|error| error.to_string())?,
+        };
+        if metadata.is_dir() {
+            let name = |entry: io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().to_string_lossy().into_owned());
+            let names = fs::read_dir(&path).and_then(|entries| entries.map(name).collect::<io::Result<Vec<_>>>());
+            let mut names = names.map_err(|error| error.to_string())?;
+            names.sort();
+            return Ok(Entry::Directory(names));
+        }
+        if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES as u64 {
+            return Ok(Entry::Other);
+        }
+        Ok(Entry::File {
+            bytes: read_bounded(&path, MAX_FILE_BYTES).map_err(|error| error.to_string())?,
+            is_executable: metadata.permissions().mode() & 0o100 != 0,
+            is_inside: path.canonicalize().is_ok_and(|path| path.starts_with(&self.canonical)),
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Adds a project's new secret values to its variables. Earlier ones stay, for the running jobs and for rollbacks.
+
+use super::running::Running;
+use anyhow::Context;
+use floe_api::{ApiClient, types::Variable};
+use floe_compose::{Conversion, Facts, Item, split_version};
+use floe_model::{StringMap, variable::MAX_ITEMS_BYTES};
+
+/// How many values of one secret are kept.
+const KEPT_VERSIONS: u32 = 10;
+
+/// The stored variables, in the conversion's order.
+pub(super) async fn read(client: &ApiClient, conversion: &Conversion, facts: &mut Facts) -> anyhow::Result<Vec<Variable>> {
+    let mut all = Vec::new();
+    for path in conversion.variables.iter().map(|variable| &variable.path) {
+        let stored = match client.variable(path).await {
+            Err(error) if error.is_not_found() => Variable { path: path.clone(), ..Variable::default() },
+            found => found.with_context(|| format!("read the variable {path}"))?,
+        };
+        facts.variables.insert(path.clone(), stored.items.clone());
+        all.push(stored);
+    }
+    Ok(all)
+}
+
+/// The external secrets that have no value.
+pub(super) fn missing(client: &ApiClient, conversion: &Conversion, facts: &Facts) -> Vec<String> {
+    let flag = client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default();
+    let items = conversion.variables.iter().flat_map(|variable| variable.items.iter().map(move |(key, item)| (&variable.path, key, item)));
+    let absent = items
+        .filter(|(path, key, item)| **item == Item::External && facts.variables.get(*path).is_none_or(|stored| !stored.contains_key(*key)));
+    absent.map(|(path, key, _)| format!("an external secret or config has no value: floe var set{flag} {path} {key}=@FILE")).collect()
+}
+
+pub(super) async fn store(client: &ApiClient, conversion: &Conversion, stored: Vec<Variable>, running: &Running) -> anyhow::Result<()> {
+    let jobs = serde_json::to_string(&running.jobs)?;
+    for (wanted, mut variable) in conversion.variables.iter().zip(stored) {
+        let before = variable.items.len();
+        variable.items.extend(
+            wanted
+                .items
+                .iter()
+                .filter_map(|(key, item)| if let Item::Value(value) = item { Some((key.clone(), value.clone())) } else { None }),
+        );
+        if variable.items.len() > before {
+            trim(&mut variable.items, |key| {
+                wanted.items.contains_key(key) || [' ', '}'].iter().any(|end| jobs.contains(&format!(".{key}{end}")))
+            });
+            client
+                .put_variable(&variable, Some(variable.modify_index))
+                .await
+                .with_context(|| format!("store the secrets of {}", wanted.group))?;
+        }
+    }
+    Ok(())
+}
+
+/// Drops the oldest values that are not in use. The newest of each secret stays, so that no number is given twice.
+fn trim(items: &mut StringMap, is_used: impl Fn(&str) -> bool) {
+    let age = |key: &String| {
+        let (name, number) = split_version(key).filter(|_| !is_used(key))?;
+        let newest = items.keys().filter_map(|other| split_version(other)).filter(|(other, _)| *other == name).max()?.1;
+        (newest > number).then(|| (newest - number, key.clone()))
+    };
+    for (age, key) in items.keys().filter_map(age).collect::<std::collections::BTreeSet<_>>().into_iter().rev() {
+        if age >= KEPT_VERSIONS || items.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_ITEMS_BYTES {
+            items.remove(&key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn old_values_go_unless_a_job_uses_them() {
+        let mut items = (1..=13).map(|number| format!("A_v{number}")).chain(["own".to_owned()]).map(|key| (key, String::new())).collect();
+        super::trim(&mut items, |key| key == "A_v2");
+        assert_eq!(["A_v1", "A_v2", "A_v3", "A_v4", "own"].map(|key| items.contains_key(key)), [false, true, false, true, true]);
+    }
+}

@@ -1,0 +1,117 @@
+//! The `build` key, as options for `docker build` and `podman build`.
+
+use crate::{
+    Conversion, Error,
+    node::Node,
+    project::{Content, Project, label},
+};
+use floe_model::{StringMap, upload::IMAGE_REGISTRY};
+
+/// An image that is built from source. Paths are relative to the project's directory.
+#[derive(Default)]
+pub struct Build {
+    /// The Compose service.
+    pub service: String,
+    /// The name that Compose gives the image.
+    pub local_name: String,
+    /// The `NAME:TAG` that the job expects in the cluster.
+    pub pushed_name: String,
+    /// A directory or a Git URL.
+    pub context: String,
+    /// The text of `dockerfile_inline`.
+    pub dockerfile: Option<String>,
+    /// Options that both engines have.
+    pub options: Vec<String>,
+    /// The secret values that the options refer to.
+    pub environment: StringMap,
+}
+
+pub(crate) fn is_remote(context: &str) -> bool {
+    context.contains("://") || context.starts_with("git@") || context.starts_with("github.com/")
+}
+
+impl Build {
+    /// The image in the job, before it is pinned.
+    pub fn reference(&self) -> String {
+        format!("{IMAGE_REGISTRY}/{}", self.pushed_name)
+    }
+
+    pub(crate) fn parse(
+        project: &Project<'_>,
+        service: &str,
+        image: Option<String>,
+        node: Node,
+        out: &mut Conversion,
+    ) -> Result<Self, Error> {
+        let (name, mut fields) = (format!("{}-{service}", project.name), node.fields()?);
+        let mut build = Self {
+            service: service.to_owned(),
+            pushed_name: format!("{}:latest", label(&name)),
+            local_name: image.unwrap_or(name),
+            context: fields.string("context")?.unwrap_or_else(|| ".".to_owned()),
+            dockerfile: fields.string("dockerfile_inline")?,
+            ..Self::default()
+        };
+        if let Some(file) = fields.string("dockerfile")? {
+            build.options.push(if file.starts_with('/') || is_remote(&build.context) {
+                format!("--file={file}")
+            } else {
+                format!("--file={}/{file}", build.context)
+            });
+        }
+        for (key, option) in [("target", "target"), ("network", "network"), ("shm_size", "shm-size"), ("cache_from", "cache-from")] {
+            build.options.extend(fields.strings(key)?.iter().map(|value| format!("--{option}={value}")));
+        }
+        for (key, option) in [("no_cache", "--no-cache"), ("pull", "--pull")] {
+            build.options.extend(fields.flag(key)?.then(|| option.to_owned()));
+        }
+        for (key, option, separator) in
+            [("labels", "label", '='), ("additional_contexts", "build-context", '='), ("ssh", "ssh", '='), ("extra_hosts", "add-host", ':')]
+        {
+            for (name, value) in fields.pairs(key)? {
+                build.options.push(if value.is_null() {
+                    format!("--{option}={name}")
+                } else {
+                    format!("--{option}={name}{separator}{}", value.str()?)
+                });
+            }
+        }
+        for (name, value) in fields.pairs("args")? {
+            match if value.is_null() { project.environment.0.get(&name) } else { Some(value.text()?) } {
+                Some(text) if text.is_secret => {
+                    build.options.push(format!("--build-arg={name}"));
+                    build.environment.insert(name, text.value.clone());
+                }
+                text => build.options.extend(text.map(|text| format!("--build-arg={name}={}", text.value))),
+            }
+        }
+        fields.list("secrets").into_iter().try_for_each(|node| build.add_secret(project, node))?;
+        // The image goes to one node, under one name.
+        drop((fields.take("platforms"), fields.take("tags")));
+        out.skip_rest(fields);
+        Ok(build)
+    }
+
+    fn add_secret(&mut self, project: &Project<'_>, node: Node) -> Result<(), Error> {
+        let missing = node.error("the secret needs a file or an environment variable that is set");
+        let (name, target) = if node.is_map() {
+            let mut fields = node.fields()?;
+            (fields.required("source")?, fields.string("target")?)
+        } else {
+            (node.str()?.to_owned(), None)
+        };
+        let source = match project.secrets.get(&name) {
+            Some(Content::File(path)) => format!("src={path}"),
+            Some(Content::Text(text)) => {
+                let variable = format!("FLOE_BUILD_SECRET_{}", self.environment.len());
+                self.environment.insert(variable.clone(), text.value.clone());
+                format!("env={variable}")
+            }
+            // Compose builds the images of job files, and may have the value by then.
+            _ if project.input.form == crate::Form::JobFiles => return Ok(()),
+            _ => return Err(missing),
+        };
+        self.options.push(format!("--secret=id={},{source}", target.unwrap_or(name)));
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! The `x-floe` keys of the project. Compose ignores them, so a misspelled one is an error here.
+
+use crate::{
+    Error,
+    directories::normalize,
+    hcl::{Block, list, string},
+    node::{Fields, Node, Value},
+    routes::Rules,
+};
+use std::collections::BTreeMap;
+
+pub(crate) const KEY: &str = "x-floe";
+pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup or skip";
+
+#[derive(Default)]
+pub(crate) struct Extension {
+    pub(crate) node: Option<String>,
+    /// The host network of the ports that name no address.
+    pub(crate) host_network: Option<String>,
+    /// The default of the services' `backup`.
+    pub(crate) backup: Option<Node>,
+    /// The paths that are not copied.
+    pub(crate) exclude: Vec<String>,
+    /// What stands for Traefik's middlewares, by lower-case name.
+    pub(crate) middlewares: BTreeMap<String, Rules>,
+}
+
+impl Extension {
+    pub(crate) fn parse(mut fields: Fields) -> Result<Self, Error> {
+        let exclude = fields.strings("exclude")?.iter().map(|path| normalize(path)).collect();
+        let mut extension = Self {
+            node: fields.string("node")?,
+            host_network: fields.string("host_network")?,
+            backup: fields.take("backup"),
+            exclude,
+            ..Self::default()
+        };
+        for (name, node) in fields.map("middlewares")?.into_entries() {
+            let mut fields = node.fields()?;
+            extension.middlewares.insert(name.to_ascii_lowercase(), Rules::take(&mut fields)?);
+            fields.finish("allow or basic_auth")?;
+        }
+        fields.finish("node, host_network, backup, exclude or middlewares").map(|()| extension)
+    }
+}
+
+/// The `backup` block for `true` or a mapping. Without a dump command, only stopping the service makes any database consistent.
+pub(crate) fn backup(node: Node) -> Result<Option<Block>, Error> {
+    let mut fields = match node.is_map() {
+        true => node.fields()?,
+        false if node.bool()? => Fields::default(),
+        false => return Ok(None),
+    };
+    let default = if fields.has("before") { "live" } else { "stop" };
+    let mut block = Block::new("backup").with("consistency", string(fields.string("consistency")?.as_deref().unwrap_or(default)));
+    for key in ["schedule", "time_zone", "keep", "timeout", "task"] {
+        fields.string(key)?.into_iter().for_each(|value| block.set(key, string(&value)));
+    }
+    for key in ["before", "after"] {
+        let Some(node) = fields.take(key) else { continue };
+        let mut words = if matches!(node.value, Value::Text(_)) { vec![string("/bin/sh"), string("-c")] } else { Vec::new() };
+        for word in node.items() {
+            if word.text()?.is_secret {
+                return Err(word.error("the job would show this secret; write $$NAME to read it from the service's environment"));
+            }
+            words.push(string(word.str()?));
+        }
+        block.set(key, list(words));
+    }
+    fields.finish("schedule, time_zone, keep, consistency, before, after, timeout or task").map(|()| Some(block))
+}

@@ -1,0 +1,257 @@
+//! Resolves `include` and `extends` into further documents, which precede the one that names them and are merged like override files.
+
+use crate::{
+    Conversion, Entry, Error, Files, Input, MAX_FILE_BYTES, Source,
+    directories::normalize,
+    dotenv::Environment,
+    yaml::{self, Entries, Value},
+};
+use serde_saphyr::Tagged;
+
+/// Bounds the work for files that import each other.
+const MAX_IMPORTS: usize = 1_000;
+const MAX_DEPTH: usize = 16;
+
+/// The keys of a document that hold a path. `*` is any entry, and a list stands for its items.
+const PATHS: [&str; 9] = [
+    "services.*.build.context",
+    "services.*.env_file",
+    "services.*.env_file.path",
+    "secrets.*.file",
+    "configs.*.file",
+    // These are paths only if they start with a dot.
+    "services.*.volumes?",
+    "services.*.volumes.source?",
+    "services.*.build.additional_contexts.*?",
+    "volumes.*.driver_opts.device?",
+];
+
+/// A text file of the project; `None` if it does not exist.
+pub(crate) fn read_text(files: &dyn Files, name: &str, place: &str) -> Result<Option<Source>, Error> {
+    let error = |reason: String| Error::new(place, format!("{name}: {reason}"));
+    match files.read(name).map_err(error)? {
+        Entry::File { bytes, .. } => {
+            Ok(Some(Source { name: name.to_owned(), text: floe_jobspec::decode_text(bytes).map_err(|reason| error(reason.to_string()))? }))
+        }
+        Entry::Missing => Ok(None),
+        Entry::Directory(_) | Entry::Other => Err(error(format!("expected a file of at most {MAX_FILE_BYTES} bytes"))),
+    }
+}
+
+pub(crate) fn require_text(files: &dyn Files, name: &str, place: &str) -> Result<Source, Error> {
+    read_text(files, name, place)?.ok_or_else(|| Error::new(place, format!("{name}: the file does not exist")))
+}
+
+pub(crate) fn resolve(input: &Input<'_>, environment: &mut Environment, out: &mut Conversion) -> Result<Vec<Entries>, Error> {
+    let mut resolver = Resolver { files: input.files, environment, out, documents: Vec::new(), imports: 0 };
+    for source in input.documents {
+        yaml::parse(source)?.into_iter().try_for_each(|document| resolver.add(document, &Scope::default()))?;
+    }
+    Ok(resolver.documents)
+}
+
+/// What a document's paths and variables are relative to.
+#[derive(Clone, Default)]
+struct Scope {
+    directory: String,
+    /// The variables that only the env files of an included project set.
+    variables: Environment,
+    depth: usize,
+}
+
+struct Resolver<'a> {
+    files: &'a dyn Files,
+    environment: &'a mut Environment,
+    out: &'a mut Conversion,
+    documents: Vec<Entries>,
+    imports: usize,
+}
+
+fn parent(path: &str) -> String {
+    normalize(&format!("{path}/.."))
+}
+
+fn single(key: &str, value: Value) -> Entries {
+    vec![(key.to_owned(), Tagged(value, None))]
+}
+
+impl Value {
+    fn take(&mut self, key: &str) -> Option<Self> {
+        let Self::Map(entries) = self else { return None };
+        Some(entries.remove(entries.iter().position(|(name, _)| name == key)?).1.0)
+    }
+
+    fn items(self) -> Vec<Self> {
+        match self {
+            Self::List(items) => items.into_iter().map(|item| item.0).collect(),
+            Self::Null => Vec::new(),
+            one => vec![one],
+        }
+    }
+
+    /// Calls `change` for the values at a path in the form of [`PATHS`].
+    fn visit(&mut self, path: &str, change: &mut dyn FnMut(&mut Self)) {
+        let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+        match self {
+            Self::List(items) => items.iter_mut().for_each(|item| item.0.visit(path, change)),
+            _ if path.is_empty() => change(self),
+            Self::Map(entries) => {
+                entries.iter_mut().filter(|(key, _)| first == "*" || key == first).for_each(|(_, value)| value.0.visit(rest, change))
+            }
+            _ => {}
+        }
+    }
+
+    fn each_text(&mut self, change: &dyn Fn(&str) -> String) {
+        match self {
+            Self::Scalar(text) => *text = change(text),
+            Self::List(items) => items.iter_mut().for_each(|item| item.0.each_text(change)),
+            Self::Map(entries) => entries.iter_mut().for_each(|(_, value)| value.0.each_text(change)),
+            Self::Null => {}
+        }
+    }
+}
+
+impl Resolver<'_> {
+    fn add(&mut self, document: Entries, scope: &Scope) -> Result<(), Error> {
+        let mut document = Value::Map(document);
+        document.take("include").into_iter().flat_map(Value::items).try_for_each(|entry| self.include(entry, scope))?;
+        let services = document.clone().take("services").unwrap_or(Value::Null);
+        if let Value::Map(entries) = &services {
+            entries.iter().try_for_each(|(name, service)| self.add_bases(name, service.0.clone(), &services, scope))?;
+        }
+        self.push(document, scope);
+        Ok(())
+    }
+
+    fn visible(&self, scope: &Scope) -> Environment {
+        Environment(scope.variables.0.clone().into_iter().chain(self.environment.0.clone()).collect())
+    }
+
+    fn text(&self, value: Option<Value>, scope: &Scope, place: &str) -> Result<String, Error> {
+        match value {
+            Some(Value::Scalar(text)) => Ok(self.visible(scope).preview(&text)),
+            _ => Err(Error::new(place, "expected a name")),
+        }
+    }
+
+    fn paths(&self, value: Option<Value>, scope: &Scope, place: &str) -> Result<Vec<String>, Error> {
+        let locate = |path: String| {
+            if path.starts_with(['/', '~']) || scope.directory.is_empty() {
+                path
+            } else {
+                normalize(&format!("{}/{path}", scope.directory))
+            }
+        };
+        value.into_iter().flat_map(Value::items).map(|item| self.text(Some(item), scope, place).map(locate)).collect()
+    }
+
+    fn descend(&mut self, scope: &Scope, place: &str) -> Result<Scope, Error> {
+        self.imports += 1;
+        if scope.depth == MAX_DEPTH || self.imports > MAX_IMPORTS {
+            return Err(Error::new(
+                place,
+                format!("it refers to itself, or there are more than {MAX_DEPTH} levels or {MAX_IMPORTS} references"),
+            ));
+        }
+        Ok(Scope { depth: scope.depth + 1, ..scope.clone() })
+    }
+
+    fn include(&mut self, mut entry: Value, outer: &Scope) -> Result<(), Error> {
+        let (place, mut scope) = ("include", self.descend(outer, "include")?);
+        let (directory, env_files) =
+            (self.paths(entry.take("project_directory"), outer, place)?.pop(), self.paths(entry.take("env_file"), outer, place)?);
+        let paths = self.paths(entry.take("path").or(Some(entry)), outer, place)?;
+        scope.directory =
+            directory.or_else(|| paths.first().map(|path| parent(path))).filter(|path| !path.is_empty()).unwrap_or_else(|| ".".to_owned());
+        let mut sources: Vec<Source> = env_files.iter().map(|name| require_text(self.files, name, place)).collect::<Result<_, _>>()?;
+        if sources.is_empty() {
+            sources.extend(read_text(self.files, &format!("{}/.env", scope.directory), place)?);
+        }
+        let (visible, mut own) = (self.visible(outer), Environment::default());
+        sources.iter().try_for_each(|source| own.read(source, &visible, false, self.out))?;
+        scope.variables.0.extend(own.0.into_iter().filter(|(name, _)| !visible.0.contains_key(name)));
+        for path in paths {
+            for mut document in yaml::parse(&require_text(self.files, &path, place)?)? {
+                document.retain(|(key, _)| key != "name");
+                self.add(document, &scope)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what `service` extends, under `name`. `siblings` are the services of its file.
+    fn add_bases(&mut self, name: &str, mut service: Value, siblings: &Value, outer: &Scope) -> Result<(), Error> {
+        let Some(mut extends) = service.take("extends") else { return Ok(()) };
+        let place = &format!("services.{name}.extends");
+        let (mut scope, mut siblings) = (self.descend(outer, place)?, siblings.clone());
+        if let Some(file) = self.paths(extends.take("file"), outer, place)?.pop() {
+            let documents = yaml::parse(&require_text(self.files, &file, place)?)?;
+            siblings = documents.into_iter().find_map(|document| Value::Map(document).take("services")).unwrap_or(Value::Null);
+            scope.directory = parent(&file);
+        }
+        let wanted = self.text(extends.take("service").or(Some(extends)), outer, place)?;
+        let base = siblings.clone().take(&wanted).ok_or_else(|| Error::new(place, format!("the service {wanted:?} is not defined")))?;
+        self.add_bases(name, base.clone(), &siblings, &scope)?;
+        self.push(Value::Map(single("services", Value::Map(single(name, base)))), &scope);
+        Ok(())
+    }
+
+    /// Adds a document, with the paths and variables of the project's own scope.
+    fn push(&mut self, mut document: Value, scope: &Scope) {
+        document.visit("services.*", &mut |service| drop(service.take("extends")));
+        // Both forms of `build` must merge with each other.
+        document.visit("services.*.build", &mut |build| {
+            if matches!(build, Value::Scalar(_)) {
+                *build = Value::Map(single("context", build.clone()));
+            }
+        });
+        if !normalize(&scope.directory).is_empty() {
+            relocate(&mut document, &scope.directory, &self.visible(scope));
+        }
+        let suffix = format!("__{}", self.documents.len());
+        let is_own = |name: &str| scope.variables.0.contains_key(name);
+        document.visit("services.*.environment", &mut |value| match value {
+            Value::Scalar(name) if is_own(name) => *name = format!("{name}=${{{name}}}"),
+            Value::Map(entries) => {
+                let inherited = entries.iter_mut().filter(|(name, value)| is_own(name) && matches!(value, Tagged(Value::Null, None)));
+                inherited.for_each(|(name, value)| value.0 = Value::Scalar(format!("${{{name}}}")));
+            }
+            _ => {}
+        });
+        document.each_text(&|text| rename_variables(text, &is_own, &suffix));
+        self.environment.0.extend(scope.variables.0.iter().map(|(name, text)| (format!("{name}{suffix}"), text.clone())));
+        if let Value::Map(entries) = document {
+            self.documents.push(entries);
+        }
+    }
+}
+
+fn relocate(document: &mut Value, directory: &str, variables: &Environment) {
+    document.visit("services.*.build", &mut |build| {
+        if let Value::Map(entries) = build
+            && entries.iter().all(|(key, _)| key != "context")
+        {
+            entries.extend(single("context", Value::Scalar(".".to_owned())));
+        }
+    });
+    let prefix = format!("{}{}/", if directory.starts_with(['/', '~']) { "" } else { "./" }, directory.replace('$', "$$"));
+    for key in PATHS {
+        document.visit(key.trim_end_matches('?'), &mut |value| {
+            let Value::Scalar(text) = value else { return };
+            let path = variables.preview(text);
+            if path.starts_with('.') || !(key.ends_with('?') || path.starts_with(['/', '~']) || crate::build::is_remote(&path)) {
+                text.insert_str(0, &prefix);
+            }
+        });
+    }
+}
+
+fn rename_variables(text: &str, is_own: &dyn Fn(&str) -> bool, suffix: &str) -> String {
+    let rename = |(index, part): (usize, &str)| {
+        let rest = part.strip_prefix('{').unwrap_or(part);
+        let name = rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
+        if index > 0 && is_own(name) { part.replacen(name, &format!("{name}{suffix}"), 1) } else { part.to_owned() }
+    };
+    text.split("$$").map(|span| span.split('$').enumerate().map(rename).collect::<Vec<_>>().join("$")).collect::<Vec<_>>().join("$$")
+}
