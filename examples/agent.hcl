@@ -119,7 +119,7 @@ server {
 #   min_quorum                = 0       # removing dead servers leaves at least this many voters
 # }
 
-# The leader saves and verifies a snapshot at each interval, and deletes the oldest (docs/guide/backup.md).
+# The leader saves and verifies a snapshot at each interval, and deletes the oldest (docs/reference/snapshots.md).
 # snapshot {
 #   interval = "1h"
 #   retain   = 30     # how many are kept
@@ -157,7 +157,7 @@ server {
 #     username        = "" # Basic authentication, in place of token_file
 #     password_file   = ""
 #   }
-#   # For the policies of node pools (docs/guide/node-autoscaling.md).
+#   # For the policies of node pools (docs/guide/scaling.md).
 #   hcloud {
 #     address    = "https://api.hetzner.cloud/v1"
 #     token_file = "/run/secrets/hcloud"
@@ -179,7 +179,7 @@ server {
 #   }
 # }
 
-# The restic repository for volumes and the cluster's state, on servers and clients (docs/guide/backup-repository.md).
+# The restic repository for volumes and the cluster's state, on servers and clients (docs/reference/backups.md).
 # backup {
 #   repository       = "sftp://backup@store.example.com:23/floe" # or a directory, s3:https://... or rest:https://...
 #   password_file    = "/run/keys/restic-password"
@@ -190,7 +190,7 @@ server {
 #   #   ca_file a private CA.
 # }
 
-# Messages about problems, from the leader (docs/guide/notifications.md).
+# Messages about problems, from the leader (docs/guide/monitoring.md).
 # notifications {
 #   delay = "30s"
 #   ui_url = "https://floe.example.com:4646"
@@ -208,7 +208,7 @@ server {
 #   }
 # }
 
-# One public address for the ingress nodes (docs/guide/floating-ip.md).
+# One public address for the ingress nodes (docs/guide/ingress.md).
 # floating_ip {
 #   id      = 42
 #   address = "203.0.113.80"
@@ -220,7 +220,7 @@ server {
 #   }
 # }
 
-# Key-encryption keys encrypt the root keys in the Raft log and in snapshots (docs/guide/key-encryption-keys.md).
+# Key-encryption keys encrypt the root keys in the Raft log and in snapshots (docs/guide/keys.md).
 # Every server needs one that decrypts what the others wrote. Keep it outside data_dir.
 # A key with active set to false only decrypts.
 # keyring "file" {
@@ -246,7 +246,7 @@ server {
 #   tls_server_name = "" # the name in the server's certificate; default: the host of address
 # }
 
-# External stores for templates, on clients (docs/guide/templates.md).
+# External stores for templates, on clients (docs/guide/variables.md).
 # vault {
 #   enabled       = true
 #   address       = "https://vault:8200"   # Vault or OpenBao
@@ -324,7 +324,7 @@ client {
   #   ignore_system_jobs = false
   # }
 
-  # Forward task logs (docs/guide/logs.md). Each destination may have labels.
+  # Forward task logs (docs/guide/monitoring.md). Each destination may have labels.
   # log_forward "journal" {
   #   type = "journald"
   #   labels {
@@ -389,7 +389,7 @@ client {
   #   "/usr" = "/usr"
   # }
 
-  # Artifact downloads: docs/guide/artifacts.md.
+  # Artifact downloads: docs/guide/host-programs.md.
   # artifact {
   #   http_read_timeout              = "30m"
   #   http_max_size                  = "100GB"
@@ -400,7 +400,7 @@ client {
   #   file_folders                   = [] # directories from which jobs may fetch files
   # }
 
-  # Nix packages: docs/guide/nix-tasks.md.
+  # Nix packages: docs/guide/deploy.md.
   # nix {
   #   trust_nodes = false # accept packages from other nodes without a trusted signature
   # }
@@ -413,7 +413,7 @@ client {
   #   consul_address = "" # where unknown .consul names go; 127.0.0.1:8600 with a consul block
   # }
 
-  # The catalog on Consul's port, for this machine and its tasks: docs/guide/consul.md.
+  # The catalog on Consul's port, for this machine and its tasks: docs/guide/from-nomad.md.
   # consul_api {
   #   enabled        = false
   #   port           = 8500

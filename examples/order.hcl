@@ -1,5 +1,5 @@
 # A group whose tasks have an order. Run it with: floe job run order.hcl
-# What happens when: docs/guide/order.md
+# What happens when: docs/guide/dependencies.md
 job "order" {
   type        = "service"
   datacenters = ["*"]

@@ -2,7 +2,7 @@
 #   consul kv put default/shop/greeting hello
 #   vault kv put secret/default/shop password=hunter2
 #   floe job run vault.hcl
-# What the agents' configuration needs, and what a job may read: docs/guide/templates.md
+# What the agents' configuration needs, and what a job may read: docs/guide/variables.md
 job "shop" {
   type        = "service"
   datacenters = ["*"]

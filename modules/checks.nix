@@ -273,6 +273,6 @@ in
             && server.keyringKeyFile == null
             && !(cfg.settings ? keyring)
           )
-          "services.floe.server.keyringKeyFile: is not set, so snapshots do not include the CA key; see docs/guide/key-encryption-keys.md";
+          "services.floe.server.keyringKeyFile: is not set, so snapshots do not include the CA key; see docs/guide/keys.md";
   };
 }

@@ -1,4 +1,4 @@
-# The examples of docs/guide/nixos-companions.md.
+# The examples of docs/guide/nixos.md.
 { self, lib }:
 let
   example = name: import (../../hosts/companions + "/${name}.nix");

@@ -22,7 +22,7 @@
     #   hostKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIReplaceWithTheKeyOfYourStorageServer0000000";
     # };
 
-    # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/notifications.md in floe.
+    # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/monitoring.md in floe.
     # notifications = {
     #   webhook.chat = {
     #     format = "slack";

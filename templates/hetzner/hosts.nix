@@ -24,7 +24,7 @@
     #   hostKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIReplaceWithTheKeyOfYourStorageServer0000000";
     # };
 
-    # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/notifications.md in floe.
+    # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/monitoring.md in floe.
     # notifications = {
     #   webhook.chat = {
     #     format = "slack";
@@ -101,7 +101,7 @@
     };
   };
 
-  # Cloud servers that come and go with demand. See docs/guide/node-autoscaling.md in floe.
+  # Cloud servers that come and go with demand. See docs/guide/scaling.md in floe.
   # pools.workers = {
   #   max = 5;
   #   serverTypes = [ "cx33" "cpx32" ];

@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn each_command_is_documented_and_shadows_no_real_command() {
-        let (root, guide) = (crate::args::Cli::command(), include_str!("../../../docs/guide/from-nomad.md"));
+        let (root, guide) = (crate::args::Cli::command(), include_str!("../../../docs/reference/nomad.md"));
         for (command, _) in REASONS {
             assert!(command.split(' ').try_fold(&root, |parent, word| parent.find_subcommand(word)).is_none(), "{command}");
             assert!(guide.contains(&format!("`{command}`")), "{command}");

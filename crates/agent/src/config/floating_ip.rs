@@ -36,7 +36,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::{super::tests::load, *};
 
-    const GUIDE: &str = include_str!("../../../../docs/guide/floating-ip.md");
+    const GUIDE: &str = include_str!("../../../../docs/guide/ingress.md");
 
     /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
     fn load_example(from: &str, to: &str) -> Result<FloatingIpConfig, String> {

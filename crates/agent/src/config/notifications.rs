@@ -174,7 +174,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::{super::tests::load, *};
 
-    const GUIDE: &str = include_str!("../../../../docs/guide/notifications.md");
+    const GUIDE: &str = include_str!("../../../../docs/guide/monitoring.md");
 
     /// Loads the guide's example with `from` replaced by `to`. Loading sends nothing.
     fn load_example(from: &str, to: &str) -> Result<NotificationConfig, String> {

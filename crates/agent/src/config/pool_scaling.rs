@@ -91,7 +91,7 @@ mod tests {
     use super::super::tests::load;
     use floe_server::AutoscalerConfig;
 
-    const GUIDE: &str = include_str!("../../../../docs/guide/node-autoscaling.md");
+    const GUIDE: &str = include_str!("../../../../docs/reference/autoscaling.md");
 
     /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
     fn load_example(from: &str, to: &str) -> Result<AutoscalerConfig, String> {

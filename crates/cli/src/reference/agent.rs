@@ -105,7 +105,7 @@ fn page_is_current() {
     page.text += &key_list("reloadable");
     page.text += "\n## Unsupported Nomad keys\n\nThe agent rejects these keys with \"not supported yet\".\n\n";
     page.text += &key_list("notYet");
-    page.text += "\n## Ignored Nomad keys\n\nThese keys give a warning, unless they are [translated](../guide/from-nomad.md#agent-configuration).\n\n";
+    page.text += "\n## Ignored Nomad keys\n\nThese keys give a warning, unless they are [translated](../reference/nomad.md#agent-configuration).\n\n";
     page.text += &key_list("ignored");
     super::assert_page_is_current("agent", &page.text);
 }

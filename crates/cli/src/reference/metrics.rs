@@ -31,7 +31,7 @@ All metrics are exposed as gauges, including the cumulative ones, which restart 
   Without `honor_labels`, Prometheus renames `job` to `exported_job`.
 - The other `nomad_client_*` metrics have `datacenter`, `host`, `node_class`, `node_id` and `node_pool`, and `cpu` or `disk` where it applies.
 - CPU percentages cover the time since the last scrape. If that is over a minute, the agent measures for 250 ms.
-- Only the leader serves `floe_problems` and `floe_problem`, from the [problems](../guide/problems.md). The `namespace` and `object` labels of a job's
+- Only the leader serves `floe_problems` and `floe_problem`, from the [problems](../reference/problems.md). The `namespace` and `object` labels of a job's
   problem are empty unless job names may be shown.
 - Only the leader serves `floe_ingress_*`, for all ingress nodes and from zero in each term. Like job summaries, they need job names to be shown. Their
   labels are `namespace`, `hostname` and `service`, and `job` and `version` for requests that went to an instance.

@@ -3,11 +3,11 @@
 routes! {
     events "Events, search and overviews";
 
-    /// Stream the [events](../guide/events.md) of the objects that the token may read.
+    /// Stream the [events](../reference/events.md) of the objects that the token may read.
     EventStream: Get "/v1/event/stream", Handler, Server,
         () => Lines<crate::events::EventFrame>, [query("topic:list index:int live:bool stale:bool")], events::stream().await;
 
-    /// [Search](../guide/events.md#search) the objects that the token may read by ID prefix.
+    /// [Search](../reference/events.md#search) the objects that the token may read by ID prefix.
     Search: Put "/v1/search", Handler, Server,
         crate::search::SearchRequest => crate::search::SearchResponse, [query("stale:bool")], search::prefix().await;
 

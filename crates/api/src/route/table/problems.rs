@@ -3,7 +3,7 @@
 routes! {
     problems "Problems and notifications";
 
-    /// List the open [problems](../guide/problems.md) that the token may read. `job` selects those of one job.
+    /// List the open [problems](../reference/problems.md) that the token may read. `job` selects those of one job.
     Problems: Get "/v1/problems", Handler, Server,
         () => Vec<model::problem::Problem>, [list, query("job")], problems::list().await;
 

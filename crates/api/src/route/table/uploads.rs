@@ -3,7 +3,7 @@
 routes! {
     uploads "Pushed images and closures";
 
-    /// List the [pushed images and Nix closures](../guide/uploads.md). `kind` is `image` or `closure`.
+    /// List the [pushed images and Nix closures](../reference/uploads.md). `kind` is `image` or `closure`.
     Uploads: Get "/v1/uploads", Namespace(Cap::ListJobs), Server,
         () => Vec<crate::uploads::UploadListStub>, [list, query("kind")], uploads::list().await;
 

@@ -12,7 +12,7 @@ routes! {
         () => types::Variable, [blocking], variables::read(path).await;
 
     /// Create or replace a variable. With `cas`, a different modify index returns 409. The `lock-*` parameters operate its
-    /// [lock](../guide/variables.md#locks).
+    /// [lock](../reference/variables.md#locks).
     PutVariable(path): Put "/v1/var/{path*}", Variable(VariableCapability::Write), Server,
         types::Variable => types::Variable,
         [idempotent, query("cas:int lock-acquire:bool lock-renew:bool lock-release:bool")], variables::put(path).await;
