@@ -31,6 +31,29 @@ fn file_names(dir: &Path) -> Vec<String> {
     file_names
 }
 
+/// The scenario `install` covers `add` and `apply`, which need machines. Here they only have to accept their arguments.
+#[test]
+fn install_guide_creates_a_flake_with_backups() {
+    const GUIDE: &str = include_str!("../../../../docs/guide/install.md");
+    world(|world| {
+        world.file(".ssh/id_ed25519.pub", KEY);
+        let page = GUIDE.replace("~/", "").replace("\"git+file://$PWD\"", "git+file:///src/floe");
+        for line in page.lines().filter_map(|line| line.strip_prefix("    floe cluster ")) {
+            let mut args: Vec<&str> = line.split(' ').collect();
+            if args[0] != "init" {
+                args.push("-help");
+            }
+            cluster(world, &args).ok();
+        }
+        let backup = GUIDE.lines().find(|line| line.starts_with("backup.repository")).unwrap();
+        let inventory = read(world, "cluster/hosts.nix").replace("cluster = {", &format!("cluster = {{ {backup}"));
+        world.file("cluster/hosts.nix", inventory);
+        world.file(".floe-secrets/cluster/backup-credentials", "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n");
+        cluster(world, &["secrets", "cluster"]).ok();
+        assert!(world.dir().join(".floe-secrets/cluster/backup-password").exists());
+    });
+}
+
 #[test]
 fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
     world(|world| {

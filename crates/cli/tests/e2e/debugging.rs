@@ -1,4 +1,4 @@
-//! Checks that every command in docs/guide/debugging.md works.
+//! Checks that every command in docs/guide/troubleshooting.md works.
 
 use crate::{
     files::floe,
@@ -8,20 +8,23 @@ use crate::{
 
 #[test]
 fn debugging_guide_commands_work() {
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guide/debugging.md")).unwrap();
+    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guide/troubleshooting.md")).unwrap();
     let commands: Vec<Vec<&str>> = guide
         .lines()
         .filter_map(|line| line.strip_prefix("    floe "))
         .map(|line| line.split('#').next().unwrap_or_default().split_whitespace().collect())
         .collect();
-    assert!(commands.len() >= 14, "{commands:?}");
+    assert!(commands.len() >= 20, "{commands:?}");
     world(|world| {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&service("shop", "echo data >/local/data; echo said; exec sleep 10000"));
         agent.api().wait_output(&alloc, "t", "said");
         for command in commands {
             let args: Vec<&str> = command.iter().map(|arg| if *arg == "5c8a" { alloc.as_str() } else { arg }).collect();
-            let output = floe(world, &agent, &args).ok();
+            let outcome = floe(world, &agent, &args);
+            // These exit with 2 if they find something, such as missing snapshots or the test machine's full disk.
+            let has_findings = matches!(args[0], "doctor" | "problems") && outcome.code == Some(2);
+            let output = if has_findings { outcome.stdout } else { outcome.ok() };
             assert!(!output.is_empty(), "{command:?}");
         }
         eventually("no exec process is left", || {

@@ -1,4 +1,4 @@
-//! Follows docs/guide/app.md with real Django, PostgreSQL, restic, sshd and Caddy. A script stands in for Docker.
+//! Follows docs/guide/app.md and data.md with real Django, PostgreSQL, restic, sshd and Caddy. A script stands in for Docker.
 
 use super::{NAME, REPOSITORY, Workstation, assert_contains, page, running, start_ingress, wait_page};
 use crate::{
@@ -44,7 +44,8 @@ fn guide_takes_django_through_a_week() {
         let commit =
             laptop.sh("git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test; git rev-parse HEAD");
 
-        let prose: Vec<_> = guide.split("```").step_by(2).collect();
+        let data = fs::read_to_string(format!("{REPOSITORY}/docs/guide/data.md")).unwrap();
+        let prose: Vec<_> = guide.split("```").step_by(2).chain(data.split("```").step_by(2)).collect();
         let mut blocks = prose.iter().flat_map(|text| text.split("\n\n")).filter(|block| block.starts_with("    "));
         let mut next = |command: &str| blocks.next().inspect(|block| assert_contains(block, command)).unwrap();
         let mut migrations = guide.split("```").filter_map(|block| block.strip_prefix("python\n"));
@@ -55,6 +56,7 @@ fn guide_takes_django_through_a_week() {
         laptop.sh(next("var set")).ok();
         let first = laptop.sh(next("floe deploy")).ok();
         assert!(first.contains("Deploying to context prod") && first.ends_with(&format!("https://{NAME}\n")), "{first}");
+        laptop.sh(next("volume backup")).ok();
         assert_contains(&laptop.sh(next("-monitor")).ok(), &commit.ok()[..7]);
         wait_page(world, "Products: 0");
 
@@ -98,6 +100,15 @@ fn guide_takes_django_through_a_week() {
         laptop.sh(&format!("export FLOE_TOKEN={secret} GITHUB_ACTOR=runner\n{}", next("floe deploy"))).ok();
         let release = server.api().get("/v1/release/shop");
         assert_eq!((&release["Person"], &release["Token"]), (&json!("runner"), &json!("ci")));
-        assert_eq!(blocks.next(), None, "the guide has commands that this test does not run");
+
+        laptop.sh(next("volume backups")).ok();
+        laptop.sh("floe exec -job db psql -U postgres -c 'DELETE FROM product'").ok();
+        wait_page(world, "Available: 0");
+        laptop.sh(next("restore -yes")).ok();
+        wait_page(world, "Available: 1");
+        for command in ["repository check", "restore -to", "snapshot save"] {
+            laptop.sh(next(command)).ok();
+        }
+        assert_eq!(blocks.next(), None, "the guides have commands that this test does not run");
     });
 }
