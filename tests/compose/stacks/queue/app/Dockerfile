@@ -1,0 +1,2 @@
+FROM notes:1
+COPY notes.php .

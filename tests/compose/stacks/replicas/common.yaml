@@ -1,0 +1,5 @@
+services:
+  notes:
+    image: notes:1
+    restart: always
+    environment: [APP_SECRET]
