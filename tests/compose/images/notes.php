@@ -1,4 +1,5 @@
 <?php
+ini_set('display_errors', 0);
 if ($_SERVER['REQUEST_URI'] == '/health') exit;
 $note = file_get_contents('php://input');
 if (getenv('REDIS_HOST')) {

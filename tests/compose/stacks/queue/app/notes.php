@@ -1,4 +1,5 @@
 <?php
+ini_set('display_errors', 0);
 function db() {
     return new PDO('pgsql:host=db', 'postgres', getenv('DB_PASSWORD'), [PDO::ATTR_TIMEOUT => 2]);
 }
