@@ -39,6 +39,9 @@ use floe_model::{
 pub use oom::OomKills;
 pub use recover::Recovered;
 
+/// The delay after a failed start that the restart policy does not cover.
+const START_RETRY_DELAY: Nanos = Nanos::from_secs(10);
+
 /// A task's exit status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
@@ -122,8 +125,8 @@ pub struct TaskMachine {
     shutdown_delay: Nanos,
     /// Whether the next start waits for the task's start condition, as the first one did, because the other tasks may have exited too.
     awaits_start_condition: bool,
-    /// Whether it starts again after a reboot, whatever its restart policy. That of a Compose service covers only its own exits.
-    survives_reboots: bool,
+    /// Whether it is a Compose service whose restart policy covers only its own exits, and not reboots or failed starts.
+    pub(crate) may_exit: bool,
 }
 
 impl TaskMachine {
@@ -138,7 +141,7 @@ impl TaskMachine {
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
             awaits_start_condition: false,
-            survives_reboots: !job_type.is_batch() && floe_model::container::compose::may_exit(task),
+            may_exit: !job_type.is_batch() && floe_model::container::compose::may_exit(task),
         }
     }
 
@@ -244,6 +247,10 @@ impl TaskMachine {
                 self.fail(now);
                 Vec::new()
             }
+            Phase::Starting if self.may_exit && self.has_run() => {
+                self.state.push_event(event);
+                self.follow(Verdict::Restart { delay: START_RETRY_DELAY, reason: crate::restart::WITHIN_POLICY.to_owned() }, now)
+            }
             Phase::Starting => {
                 self.state.push_event(event);
                 self.apply_restart_policy(false, now, jitter)
@@ -293,7 +300,12 @@ impl TaskMachine {
     }
 
     fn apply_restart_policy(&mut self, success: bool, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
-        match self.tracker.record_exit(success, now, jitter) {
+        let verdict = self.tracker.record_exit(success, now, jitter);
+        self.follow(verdict, now)
+    }
+
+    fn follow(&mut self, verdict: Verdict, now: Timestamp) -> Vec<TaskAction> {
+        match verdict {
             Verdict::Done => {
                 self.mark_dead(now);
                 Vec::new()

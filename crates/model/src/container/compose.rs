@@ -10,8 +10,10 @@ pub const COMPOSE_ATTRIBUTE: &str = "driver.docker.compose";
 pub const COMPOSE_SINCE: u32 = 15;
 /// The host network of 127.0.0.1, unless the node defines one of this name.
 pub const LOOPBACK_NETWORK: &str = "loopback";
-/// The only entry at the top of an image of files: the file or directory that is copied.
+/// The entry at the top of an image of files: the file or directory that is copied.
 pub const FILES_ROOT: &str = "content";
+/// Starts the task event that lists the files which the project no longer has.
+pub const REMOVED_FILES: &str = "Moved to removed/ in the volume, because the project no longer has them: ";
 /// Starts the task event that lists the files which were not replaced.
 pub const KEPT_FILES: &str = "Kept the app's own version of ";
 

@@ -22,7 +22,7 @@ impl AllocMachine {
         }
         // Tasks that prepare the data run again, because it may have been replaced.
         if !self.may_have_processes() {
-            for task in self.tasks.values_mut().filter(|task| task.is_dead()) {
+            for task in self.tasks.values_mut().filter(|task| task.is_dead() && !task.may_exit) {
                 task.restart_in_order(&format!("Resumed after {name}"), RestartScope::Process, now);
             }
         }

@@ -66,6 +66,10 @@ impl TaskMachine {
             }
             Recovered::Exited(exit) => {
                 self.record_start(exit.at);
+                // A machine's shutdown ends the agent first, and then its tasks.
+                if self.may_exit && !exit.is_success() {
+                    self.phase = Phase::Restarting { signal_at: None, kill_at: now, forced: false, is_counted: false };
+                }
                 self.mark_stop_requested(stop_reason, now);
                 let actions = self.exited(&exit, now, jitter);
                 self.defer_start(actions, now)
@@ -143,7 +147,7 @@ impl TaskMachine {
             self.mark_dead(now);
             return Vec::new();
         }
-        if self.survives_reboots || matches!(self.phase, Phase::Restarting { is_counted: false, .. }) {
+        if self.may_exit || matches!(self.phase, Phase::Restarting { is_counted: false, .. }) {
             return self.restart_as_requested(now);
         }
         self.apply_restart_policy(false, now, jitter)

@@ -596,4 +596,5 @@ fn group_restart_stops_tasks_then_reruns_prestart() {
     }
 }
 
+mod may_exit;
 mod random;
