@@ -22,7 +22,7 @@ use floe_images::{Images, PullRequest, Source};
 use floe_model::{
     AllocId, Allocation, Value,
     container::{
-        compose::{KEPT_FILES, is_subpath, volume_mounts, volume_option},
+        compose::{KEPT_FILES, REMOVED_FILES, is_subpath, volume_mounts, volume_option},
         is_valid_name,
     },
 };
@@ -43,7 +43,7 @@ use std::{
 use tokio::sync::mpsc;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
-/// How many kept files an event names.
+/// How many files an event names.
 const MAX_NAMED_FILES: usize = 5;
 /// How much of an image's `/etc/passwd` is read.
 const MAX_PASSWD_BYTES: u64 = 1 << 20;
@@ -89,14 +89,14 @@ impl Step for VolumeFiles {
                 };
                 let (spec, at) = (draft.spec.clone(), target.clone());
                 let fill = move || {
-                    let kept = files.map(|(source, image)| volume.merge(&source, &image)).transpose()?;
-                    volume.hand_over(owner(&spec, &at)).map(|()| kept.unwrap_or_default())
+                    let paths = files.map(|(source, image)| volume.merge(&source, &image)).transpose()?;
+                    volume.hand_over(owner(&spec, &at)).map(|()| paths.unwrap_or_default())
                 };
-                let kept = blocking(move || fill().map_err(failed)).await?;
-                if !kept.is_empty() {
-                    let mut names: Vec<_> = kept.iter().take(MAX_NAMED_FILES).map(|rest| format!("{target}{rest}")).collect();
-                    names.extend((kept.len() > names.len()).then(|| format!("{} more", kept.len() - MAX_NAMED_FILES)));
-                    send(events, Event::DriverMessage(draft.task.name.clone(), format!("{KEPT_FILES}{}", names.join(", ")))).await;
+                let lists = blocking(move || fill().map_err(failed)).await?;
+                for (paths, title) in lists.iter().zip([KEPT_FILES, REMOVED_FILES]).filter(|(files, _)| !files.is_empty()) {
+                    let mut names: Vec<_> = paths.iter().take(MAX_NAMED_FILES).map(|rest| format!("{target}{rest}")).collect();
+                    names.extend((paths.len() > names.len()).then(|| format!("{} more", paths.len() - MAX_NAMED_FILES)));
+                    send(events, Event::DriverMessage(draft.task.name.clone(), format!("{title}{}", names.join(", ")))).await;
                 }
             }
             Ok(())

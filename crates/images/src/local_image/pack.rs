@@ -16,6 +16,9 @@ const MAX_BYTES: u64 = 1 << 30;
 const MAX_ENTRIES: usize = 100_000;
 
 impl PortableImage {
+    /// The file beside a packed directory that lists its excluded paths, in JSON.
+    pub const EXCLUDED_LIST: &str = "excluded.json";
+
     /// Packs `source` under the name `top`. Links in it stay links. Sockets, pipes, devices, `.git` and the relative paths in `excluded`
     /// are left out. Blocks on disk I/O.
     ///
@@ -26,6 +29,11 @@ impl PortableImage {
         for (path, metadata) in list(source, excluded)? {
             let name: PathBuf = Path::new(top).iter().chain(path.strip_prefix(source).unwrap_or(&path)).collect();
             append(&mut archive, &path, &name, &metadata).map_err(|error| at(&path, error))?;
+        }
+        if !excluded.is_empty() {
+            let (list, mut header) = (serde_json::to_vec(excluded)?, header(0o644));
+            header.set_size(list.len() as u64);
+            archive.append_data(&mut header, Self::EXCLUDED_LIST, list.as_slice())?;
         }
         let mut file = archive.into_inner()?.into_inner()?;
         file.rewind()?;
@@ -72,11 +80,16 @@ fn list(source: &Path, excluded: &[PathBuf]) -> io::Result<Vec<(PathBuf, Metadat
     Ok(all)
 }
 
-fn append(archive: &mut tar::Builder<BufWriter<File>>, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
+fn header(mode: u32) -> Header {
     let mut header = Header::new_gnu();
-    header.set_mode(if metadata.is_symlink() { 0o777 } else { metadata.mode() & 0o1777 });
+    header.set_mode(mode);
     header.set_uid(0);
     header.set_gid(0);
+    header
+}
+
+fn append(archive: &mut tar::Builder<BufWriter<File>>, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
+    let mut header = header(if metadata.is_symlink() { 0o777 } else { metadata.mode() & 0o1777 });
     header.set_size(if metadata.is_file() { metadata.len() } else { 0 });
     if metadata.is_symlink() {
         header.set_entry_type(EntryType::Symlink);

@@ -11,6 +11,7 @@
 
 use super::entry::{DIRECTORY, Entry};
 use floe_errors::IfExists;
+use floe_images::PortableImage;
 use floe_model::container::compose::{FILES_ROOT, is_subpath};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -45,6 +46,11 @@ pub(super) struct Volume {
     record: FilesRecord,
 }
 
+fn read_json<T: Default + serde::de::DeserializeOwned>(dir: &File, name: &str) -> io::Result<T> {
+    let Some(file) = Entry::at(dir, name)?.open().if_exists()? else { return Ok(T::default()) };
+    Ok(serde_json::from_reader(BufReader::new(file.take(MAX_RECORD_BYTES)))?)
+}
+
 fn is_within(path: &str, dir: &str) -> bool {
     Path::new(path).starts_with(dir)
 }
@@ -64,11 +70,9 @@ impl Volume {
         }
         let root = File::open(path)?;
         root.lock()?;
-        let file = Entry::at(&root, RECORD)?.open().if_exists()?;
-        let record = file.map(|file| serde_json::from_reader(BufReader::new(file.take(MAX_RECORD_BYTES)))).transpose();
-        let record =
-            record.map_err(|error| io::Error::other(format!("{RECORD} is damaged ({error}); without it, all files count as the app's")))?;
-        Ok(Self { root, subpath, record: record.unwrap_or_default() })
+        let record = read_json(&root, RECORD)
+            .map_err(|error| io::Error::other(format!("read {RECORD}: {error}; without it, all files count as the app's")))?;
+        Ok(Self { root, subpath, record })
     }
 
     pub(super) fn has(&self, image: &str) -> bool {
@@ -101,12 +105,14 @@ impl Volume {
         paths.try_for_each(|path| of_root(path)?.map_or(Ok(()), |entry| lchown(&entry.path, Some(uid), Some(gid))))
     }
 
-    /// Applies the files in `layer`, which is the unpacked `image`. Returns those that are kept, by their paths after the subpath.
-    pub(super) fn merge(&mut self, layer: &Path, image: &str) -> io::Result<Vec<String>> {
+    /// Applies the files in `layer`, which is the unpacked `image`. Returns the kept and the removed ones, by their paths after the subpath.
+    pub(super) fn merge(&mut self, layer: &Path, image: &str) -> io::Result<[Vec<String>; 2]> {
         let layer = File::open(layer)?;
         let mut changed = self.list(&layer)?;
-        let removed: Vec<String> =
+        let mut removed: Vec<String> =
             self.record.files.keys().filter(|path| is_within(path, &self.subpath) && !changed.contains_key(*path)).cloned().collect();
+        let excluded: Vec<String> = read_json(&layer, PortableImage::EXCLUDED_LIST)?;
+        removed.retain(|path| !excluded.iter().any(|rest| is_within(path, &format!("{}/{rest}", self.subpath))));
         changed.retain(|path, new| self.record.files.get(path) != Some(new));
         let in_database = self.in_databases(changed.keys().chain(&removed))?;
         if !changed.is_empty() || !removed.is_empty() {
@@ -128,8 +134,10 @@ impl Volume {
         }
         // After a power cut, a file without its content would count as the app's.
         nix::unistd::syncfs(&self.root)?;
-        let time = floe_os::unix_nanos();
-        removed.iter().rev().filter(|path| !in_database.contains(*path)).try_for_each(|path| self.remove(path, time))?;
+        let (time, mut moved) = (floe_os::unix_nanos(), Vec::new());
+        for path in removed.iter().filter(|path| !in_database.contains(*path)) {
+            moved.extend(self.remove(path, time)?.then(|| self.rest(path).to_owned()));
+        }
         self.subpath.rsplit_once('/').map_or(Ok(()), |(above, _)| self.create_dirs(above))?;
         for (number, (path, new)) in changed.into_iter().enumerate() {
             if !in_database.contains(&path) && self.replace(&path, &new, &Entry::at(&staged, &number.to_string())?)? {
@@ -143,7 +151,7 @@ impl Volume {
         nix::unistd::syncfs(&self.root)?;
         let record = Entry::at(&self.root, RECORD)?;
         floe_os::write_atomic(&record.path, &serde_json::to_vec(&self.record)?, 0o600, floe_os::Durability::SyncFileAndDir)?;
-        Ok(kept)
+        Ok([kept, moved])
     }
 
     fn rest<'a>(&self, path: &'a str) -> &'a str {
@@ -188,16 +196,16 @@ impl Volume {
         Ok(found)
     }
 
-    fn remove(&mut self, path: &str, time: i64) -> io::Result<()> {
-        let Some(((content, _), entry)) = self.record.files.remove(path).zip(Entry::find(&self.root, path)?) else { return Ok(()) };
+    fn remove(&mut self, path: &str, time: i64) -> io::Result<bool> {
+        let Some(((content, _), entry)) = self.record.files.remove(path).zip(Entry::find(&self.root, path)?) else { return Ok(false) };
         // A directory stays, because a task may have mounted it.
         if content == DIRECTORY || entry.content()? != Some(content) {
-            return Ok(());
+            return Ok(false);
         }
         let aside = format!("{REMOVED}/{time}/{path}");
         aside.rsplit_once('/').map_or(Ok(()), |(above, _)| self.create_dirs(above))?;
         let aside = Entry::at(&self.root, &aside)?;
-        fs::rename(&entry.path, &aside.path)
+        fs::rename(&entry.path, &aside.path).map(|()| true)
     }
 
     /// Returns false if the app has written something else there.

@@ -16,7 +16,7 @@ fn write(dir: &Path, files: &[(&str, &str)]) {
 fn deploy(volume: &Path, files: &[(&str, &str)]) -> Vec<String> {
     let layer = tempfile::tempdir().unwrap();
     write(layer.path(), files);
-    Volume::lock(volume, "content".to_owned()).unwrap().merge(layer.path(), "image").unwrap()
+    Volume::lock(volume, "content".to_owned()).unwrap().merge(layer.path(), "image").unwrap()[0].clone()
 }
 
 fn read(volume: &Path, names: &str) -> String {
@@ -64,4 +64,24 @@ fn a_link_of_the_app_is_not_followed() {
     assert_eq!(deploy(volume, &[("a/file", "2")]), ["/a/file"]);
     deploy(volume, &[("b", "")]);
     assert_eq!(read(outside, "file"), "1");
+}
+
+#[test]
+fn a_stored_record_of_files_opens() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &[("a", "1")]);
+    let record =
+        r#"{"images":{"content":"i"},"files":{"content/a":["6b86b273ff34fce19d6b804eff5a3f5747ada4eaa22f1d49c01e52ddb7875b4b",420]}}"#;
+    fs::write(dir.path().join(".floe-files.json"), record).unwrap();
+    assert!(Volume::lock(dir.path(), "content".to_owned()).unwrap().has("i"));
+    deploy(dir.path(), &[("a", "2")]);
+    assert_eq!(read(dir.path(), "a"), "2");
+}
+
+#[test]
+fn an_excluded_path_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    deploy(dir.path(), &[("uploads/a", "1"), ("b", "1")]);
+    deploy(dir.path(), &[("c", "1"), ("../excluded.json", r#"["uploads"]"#)]);
+    assert_eq!(read(dir.path(), "uploads/a b"), "1 -");
 }
