@@ -10,6 +10,8 @@ use std::{
 
 /// How long an address waits for its instance, in seconds.
 const RETENTION: u64 = 7 * 24 * 3600;
+/// How long a stopped service hides another project's of the same name, in seconds.
+const PRECEDENCE: u64 = 120;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Lease {
@@ -87,12 +89,18 @@ impl Leases {
 
     /// The addresses of a lower-case name in the networks of `source`. A stopped service keeps its bare names, so that its callers can
     /// start before it after a reboot.
-    pub(super) fn resolve(&self, source: Ipv4Addr, name: &str) -> Vec<Ipv4Addr> {
+    pub(super) fn resolve(&self, source: Ipv4Addr, name: &str, now: u64) -> Vec<Ipv4Addr> {
         let Some(caller) = self.0.get(&source) else { return Vec::new() };
         let rank = |lease: &Lease| {
             let has_name = lease.networks.iter().any(|(network, names)| caller.networks.contains_key(network) && names.contains(name));
             let is_usable = lease.namespace == caller.namespace && (lease.released.is_none() || !name.contains('.'));
-            (has_name && is_usable).then(|| (lease.project != caller.project, lease.released.is_some()))
+            (has_name && is_usable).then(|| {
+                (
+                    lease.released.is_some_and(|since| now.saturating_sub(since) > PRECEDENCE),
+                    lease.project != caller.project,
+                    lease.released.is_some(),
+                )
+            })
         };
         let found: Vec<_> = self.0.iter().filter_map(|(address, lease)| Some((rank(lease)?, *address))).collect();
         let best = found.iter().map(|(rank, _)| *rank).min();
@@ -127,9 +135,13 @@ mod tests {
             ("default", "blog", "db", &["proxy"]),
             ("staging", "shop", "web", &["shop", "proxy"]),
         ]);
-        assert_eq!((all.resolve(ip(2), "web"), all.resolve(ip(2), "db"), all.resolve(ip(3), "db")), (vec![ip(0)], vec![ip(2)], vec![]));
+        assert_eq!(
+            (all.resolve(ip(2), "web", 0), all.resolve(ip(2), "db", 0), all.resolve(ip(3), "db", 0)),
+            (vec![ip(0)], vec![ip(2)], vec![])
+        );
         all.release(ip(1), 0);
-        assert_eq!(all.resolve(ip(0), "db"), [ip(1)], "even while it is stopped");
+        assert_eq!(all.resolve(ip(0), "db", 0), [ip(1)], "even while it is stopped");
+        assert_eq!(all.resolve(ip(0), "db", PRECEDENCE + 1), [ip(2)]);
         assert_eq!(all.former_address(&"default".into(), "shop-db"), Some(ip(1)));
         all.release(ip(3), RETENTION);
         assert_eq!(all.former_address(&"default".into(), "shop-db"), None);
