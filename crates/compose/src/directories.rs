@@ -5,7 +5,7 @@
 use crate::{
     Entry, Form,
     mount::{Mount, Origin},
-    project::{Project, label},
+    project::{Content, Project, label},
 };
 use floe_model::{container::compose::FILES_ROOT, upload::IMAGE_REGISTRY};
 
@@ -109,6 +109,12 @@ impl Project<'_> {
     pub(crate) fn copy_of(&self, path: &str) -> Option<FileCopy> {
         let mut excluded = self.extension.exclude.clone();
         excluded.push(format!("{}.secrets", self.name));
+        // A mount of the whole project must not store its secrets unencrypted.
+        if path.is_empty() {
+            excluded.extend(
+                self.secrets.values().filter_map(|secret| if let Content::File(file) = secret { Some(normalize(file)) } else { None }),
+            );
+        }
         // The usual way to use the image's packages below a mounted source directory.
         for mounts in self.services.values().map(|outline| &outline.mounts) {
             for cover in

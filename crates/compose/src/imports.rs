@@ -8,6 +8,8 @@ use crate::{
 };
 use serde_saphyr::Tagged;
 
+/// In an `env_file` of an included project, the suffix of the variables that only that project has.
+pub(crate) const SUFFIX_KEY: &str = "x-floe-suffix";
 /// Bounds the work for files that import each other.
 const MAX_IMPORTS: usize = 1_000;
 const MAX_DEPTH: usize = 16;
@@ -172,7 +174,11 @@ impl Resolver<'_> {
         sources.iter().try_for_each(|source| own.read(source, &visible, false, self.out))?;
         scope.variables.0.extend(own.0.into_iter().filter(|(name, _)| !visible.0.contains_key(name)));
         for path in paths {
-            for mut document in yaml::parse(&require_text(self.files, &path, place)?)? {
+            let documents = yaml::parse(&require_text(self.files, &path, place)?)?;
+            if documents.is_empty() {
+                return Err(Error::new(place, format!("{path} is empty")));
+            }
+            for mut document in documents {
                 document.retain(|(key, _)| key != "name");
                 self.add(document, &scope)?;
             }
@@ -191,7 +197,10 @@ impl Resolver<'_> {
             scope.directory = parent(&file);
         }
         let wanted = self.text(extends.take("service").or(Some(extends)), outer, place)?;
-        let base = siblings.clone().take(&wanted).ok_or_else(|| Error::new(place, format!("the service {wanted:?} is not defined")))?;
+        let base = siblings
+            .clone()
+            .take(&wanted)
+            .ok_or_else(|| Error::new(place, format!("the service {wanted:?} is not defined in that file")))?;
         self.add_bases(name, base.clone(), &siblings, &scope)?;
         self.push(Value::Map(single("services", Value::Map(single(name, base)))), &scope);
         Ok(())
@@ -199,7 +208,18 @@ impl Resolver<'_> {
 
     /// Adds a document, with the paths and variables of the project's own scope.
     fn push(&mut self, mut document: Value, scope: &Scope) {
-        document.visit("services.*", &mut |service| drop(service.take("extends")));
+        document.visit("services.*", &mut |service| {
+            service.take("extends");
+            // A single value is merged like a list of one.
+            let Value::Map(entries) = service else { return };
+            for (_, Tagged(value, _)) in
+                entries.iter_mut().filter(|(key, _)| ["env_file", "dns", "dns_search", "tmpfs"].contains(&key.as_str()))
+            {
+                if matches!(value, Value::Scalar(_)) {
+                    *value = Value::List(vec![Tagged(value.clone(), None)]);
+                }
+            }
+        });
         // Both forms of `build` must merge with each other.
         document.visit("services.*.build", &mut |build| {
             if matches!(build, Value::Scalar(_)) {
@@ -219,6 +239,16 @@ impl Resolver<'_> {
             }
             _ => {}
         });
+        for key in ["secrets.*.environment", "configs.*.environment"] {
+            document
+                .visit(key, &mut |value| value.each_text(&|name| if is_own(name) { format!("{name}{suffix}") } else { name.to_owned() }));
+        }
+        if !scope.variables.0.is_empty() {
+            document.visit("services.*.env_file", &mut |value| {
+                let entries = if let Value::Map(entries) = value { entries.clone() } else { single("path", value.clone()) };
+                *value = Value::Map([entries, single(SUFFIX_KEY, Value::Scalar(suffix.clone()))].concat());
+            });
+        }
         document.each_text(&|text| rename_variables(text, &is_own, &suffix));
         self.environment.0.extend(scope.variables.0.iter().map(|(name, text)| (format!("{name}{suffix}"), text.clone())));
         if let Value::Map(entries) = document {

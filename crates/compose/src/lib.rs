@@ -229,7 +229,7 @@ impl Conversion {
 
     /// Reports the keys that nothing has taken. Extension keys mean nothing to Compose either.
     fn skip_rest(&mut self, fields: node::Fields) {
-        for (key, node) in fields.into_entries().filter(|(key, node)| !key.starts_with("x-") && !node.is_null()) {
+        for (key, node) in fields.into_entries().filter(|(key, node)| !key.starts_with("x-") && !node.is_null() && node.str() != Ok("")) {
             if ["label_file", "post_start", "pre_start", "provider", "use_api_socket"].contains(&key.as_str()) {
                 self.refuse(&node.path, "not supported");
             } else {

@@ -4,7 +4,7 @@ use crate::{
     Conversion, Error,
     directories::{below, normalize},
     node::{Fields, Node},
-    project::{Project, Share, label},
+    project::{Project, Share},
 };
 
 /// Short options that change nothing here.
@@ -12,7 +12,7 @@ const NEUTRAL_OPTIONS: &[&str] = &["", "rw", "z", "Z", "cached", "delegated", "c
 
 #[derive(Clone, Default)]
 pub(crate) enum Origin {
-    /// An unnamed volume, until [`Mount::name_volume`].
+    /// An unnamed volume, until its service names it.
     #[default]
     Anonymous,
     Volume(String),
@@ -74,14 +74,6 @@ impl Mount {
             distinct.push(mount);
         }
         Ok(distinct)
-    }
-
-    /// Names an anonymous volume, because Compose keeps it when it recreates the container.
-    pub(crate) fn name_volume(&mut self, project: &str, service: &str, count: u32) {
-        if matches!(self.origin, Origin::Anonymous) {
-            let name = format!("{project}_{service}_{}", label(&self.target));
-            self.origin = if count > 1 { Origin::PerReplica(name) } else { Origin::Volume(name) };
-        }
     }
 
     pub(crate) fn is_engine_socket(&self) -> bool {

@@ -67,8 +67,12 @@ type Outlines = BTreeMap<String, Outline>;
 pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &[Keys], out: &mut Conversion) -> Result<Outlines, Error> {
     for Keys { name, fields, .. } in services.iter_mut() {
         if let Some(node) = fields.take("build") {
-            let build = Build::parse(project, name, fields.string("image")?, node, out)?;
-            out.builds.push(build);
+            let build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
+            let is_same =
+                |other: &Build| (&other.local_name, &other.context, &other.options) == (&build.local_name, &build.context, &build.options);
+            if !out.builds.iter().any(is_same) {
+                out.builds.push(build);
+            }
         }
     }
     let mut all = Outlines::new();
@@ -111,7 +115,7 @@ impl Outline {
         let is_same = |build: &Build| {
             image.as_ref().is_some_and(|image| image.trim_end_matches(":latest") == build.local_name.trim_end_matches(":latest"))
         };
-        let build = out.builds.iter().find(|build| build.service == *name || is_same(build));
+        let build = out.builds.iter().find(|build| build.service == *name).or_else(|| out.builds.iter().find(|build| is_same(build)));
         outline.build_context = build.map(|build| normalize(&build.context));
         outline.image = build.map(Build::reference).or(image).ok_or_else(|| Error::new(&fields.path, "image or build is missing"))?;
         outline.mounts = Mount::take_all(fields, project, out)?;
@@ -124,18 +128,25 @@ impl Outline {
         Ok(outline)
     }
 
-    /// Adds the image's volumes, and names the anonymous ones.
+    /// Adds the image's volumes, and names the anonymous ones, because Compose keeps them when it recreates a container.
     fn add_volumes(&mut self, project: &Project<'_>, service: &str, path: &str) -> Result<(), Error> {
+        let name_of = |target: &str| format!("{}_{service}_{}", project.name, label(target));
+        // Whether there is a volume for a single instance, and one for replicas.
+        let existing = |target: &str| {
+            let has = |suffix: &str| project.input.facts.volumes.contains(&(name_of(target) + suffix));
+            [has(""), has(".0") || has(".${NOMAD_ALLOC_INDEX}")]
+        };
         for volume in project.input.facts.images.get(&self.image).into_iter().flat_map(|image| &image.volumes) {
             let target = normalize(&format!("/{volume}"));
             // A writable mount above keeps the data too. In mounted source code, though, the image's content is wanted.
-            let keeps = |mount: &Mount| match mount.origin {
+            let keeps = |mount: &Mount| match &mount.origin {
                 Origin::Tmpfs { .. } => false,
-                Origin::Project(_) => !mount.is_read_only && self.build_context.is_none(),
+                Origin::Project(path) => !mount.is_read_only && (self.build_context.is_none() || project.locate(path).exists),
                 _ => !mount.is_read_only,
             };
-            let is_mounted =
-                self.mounts.iter().any(|mount| below(&target, &mount.target).is_some_and(|rest| rest.is_empty() || keeps(mount)));
+            let is_mounted = self.mounts.iter().any(|mount| {
+                below(&target, &mount.target).is_some_and(|rest| rest.is_empty() || (keeps(mount) && existing(&target) == [false; 2]))
+            });
             if !is_mounted && target != "/" && ["/dev", "/proc", "/sys"].iter().all(|dir| below(&target, dir).is_none()) {
                 self.mounts.push(Mount { path: format!("{path}.image"), target, ..Mount::default() });
             }
@@ -148,7 +159,18 @@ impl Outline {
                     format!("{} would get the same volume as a similar path; mount a named volume there", mount.target),
                 ));
             }
-            mount.name_volume(&project.name, service, self.count);
+            let name = name_of(&mount.target);
+            mount.origin = match existing(&mount.target) {
+                [true, false] if self.count > 1 => {
+                    let reason = format!(
+                        "replicas would start without the data of volume {name}; mount a volume at {}, or stop the job and delete that one",
+                        mount.target
+                    );
+                    return Err(Error::new(&mount.path, reason));
+                }
+                [_, false] if self.count <= 1 => Origin::Volume(name),
+                _ => Origin::PerReplica(name),
+            };
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ fn below_key(path: &str, key: &str) -> bool {
 fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environment, out: &mut Conversion) -> Result<(), Error> {
     // `name` is already in use, and Compose itself ignores `version`.
     drop((root.take("name"), root.take("version")));
-    let enabled = enabled_services(&mut root, input, &environment, out)?;
+    let (enabled, disabled) = enabled_services(&mut root, input, &environment, out)?;
     let mut project = Project {
         input,
         name: out.project.clone(),
@@ -89,19 +89,26 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
         services: BTreeMap::new(),
         environment,
     };
-    let (mut services, mut left_out, mut may_publish) = (Vec::new(), Vec::new(), true);
+    let (mut services, mut left_out, mut proxies) = (Vec::new(), Vec::new(), routes::Proxies::default());
+    for mut keys in disabled {
+        if !keys.extension.flag("skip")? {
+            proxies.add(&project, &keys)?;
+        }
+    }
     for mut keys in enabled {
         let is_skipped = keys.extension.flag("skip")?;
-        if !is_skipped && !routes::is_traefik(&keys) {
+        if !is_skipped && !proxies.add(&project, &keys)? {
             services.push(keys);
             continue;
         }
         out.skipped.retain(|note| !below_key(&note.path, &keys.fields.path));
-        may_publish &= is_skipped || routes::replace_traefik(&project, &keys, out)?;
+        if !is_skipped {
+            out.skip(&keys.fields.path, "floe's ingress takes its place, with the routes of the other services' labels");
+        }
         left_out.push(keys);
     }
     project.services = outlines(&project, &mut services, &left_out, out)?;
-    for route in routes::take_all(&project, &mut services, &left_out, out)?.into_iter().filter(|_| may_publish) {
+    for route in routes::take_all(&project, &mut services, (&left_out, &proxies), out)? {
         project.services.entry(route.service.clone()).and_modify(|outline| outline.routes.push(route));
     }
     out.node = input.node.map(str::to_owned).or(project.extension.node.clone());
@@ -180,10 +187,16 @@ pub(crate) fn label(name: &str) -> String {
     name.chars().map(replace).take(MAX_LABEL_BYTES).collect::<String>().trim_matches('-').to_owned()
 }
 
-fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out: &mut Conversion) -> Result<Vec<Keys>, Error> {
+/// The services whose profiles are enabled, and the others.
+fn enabled_services(
+    root: &mut Fields,
+    input: &Input<'_>,
+    env: &Environment,
+    out: &mut Conversion,
+) -> Result<(Vec<Keys>, Vec<Keys>), Error> {
     let from_env = env.0.get("COMPOSE_PROFILES").filter(|_| input.profiles.is_empty()).map_or("", |text| &text.value);
     let enabled: Vec<&str> = input.profiles.iter().map(String::as_str).chain(from_env.split(',').map(str::trim)).collect();
-    let mut services = Vec::new();
+    let (mut services, mut disabled) = (Vec::new(), Vec::new());
     for (name, node) in root.map("services")?.into_entries() {
         if label(&name).is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c)) {
             return Err(node.error("a service's name must be letters, digits, '_', '.' and '-'"));
@@ -195,14 +208,18 @@ fn enabled_services(root: &mut Fields, input: &Input<'_>, env: &Environment, out
                 out.skipped.retain(|note| !below_key(&note.path, &fields.path));
                 out.skip(&fields.path, format!("add -profile {profile} to include it"));
                 out.disabled.push(format!("{}-{}", out.project, task_name(&name)));
+                disabled.push(Keys::new(name, fields)?);
             }
             None => services.push(Keys::new(name, fields)?),
         }
     }
     if services.is_empty() {
-        return Err(Error::new("services", "there is no service to convert; if all have profiles, choose one with -profile"));
+        return Err(Error::new(
+            "services",
+            if disabled.is_empty() { "the key is missing or empty" } else { "all have profiles; choose one with -profile" },
+        ));
     }
-    Ok(services)
+    Ok((services, disabled))
 }
 
 /// The name of a declared volume or network, and whether it is external.

@@ -5,7 +5,7 @@
 mod rule;
 mod traefik;
 
-pub(crate) use traefik::{is_traefik, replace_traefik};
+pub(crate) use traefik::Proxies;
 
 use crate::{
     Conversion, Error,
@@ -112,11 +112,16 @@ impl Route {
 }
 
 /// The routes of all services. Those that are `left_out` can still define middlewares.
-pub(crate) fn take_all(project: &Project<'_>, services: &mut [Keys], left_out: &[Keys], out: &mut Conversion) -> Result<Vec<Route>, Error> {
+pub(crate) fn take_all(
+    project: &Project<'_>,
+    services: &mut [Keys],
+    (left_out, proxies): (&[Keys], &Proxies),
+    out: &mut Conversion,
+) -> Result<Vec<Route>, Error> {
     let (mut all, mut refusals) = (Vec::new(), Vec::new());
     let middlewares = traefik::Middlewares::of(services.iter().chain(left_out), &project.extension.middlewares);
     for keys in services {
-        let (own, labelled) = (from_extension(keys)?, traefik::take(keys, &middlewares, &mut refusals, out));
+        let (own, labelled) = (from_extension(keys)?, traefik::take(keys, proxies.is_opt_in, &middlewares, &mut refusals, out));
         if let Some(route) = own.iter().find(|route| labelled.iter().any(|other| other.rules.guards_more_than(&route.rules))) {
             refusals.push(Error::new(
                 &route.place,
@@ -125,6 +130,10 @@ pub(crate) fn take_all(project: &Project<'_>, services: &mut [Keys], left_out: &
         }
         all.extend(own.into_iter().chain(labelled));
     }
+    let reason = "Traefik's ports or configuration may restrict access; once the labels say all that matters, set x-floe.skip here";
+    refusals.extend(
+        proxies.restricting.iter().filter(|_| all.iter().any(|route| route.priority.is_some())).map(|place| Error::new(place, reason)),
+    );
     let mut merged = Vec::<Route>::new();
     for route in &all {
         let invalid = route.hosts.iter().find(|host| !is_hostname(host)).map(|host| format!("{host:?} is not a host name with a domain"));

@@ -3,18 +3,20 @@
 use super::{Route, Rules, rule};
 use crate::{
     Conversion, Entry, Error,
+    directories::join,
     mount::{Mount, Origin},
     node::{Node, Value},
     outline::Keys,
     project::Project,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 /// An entry point with another name may listen on a private address.
 const PUBLIC_ENTRY_POINTS: [&str; 8] = ["web", "http", "insecure", "websecure", "web-secure", "web-secured", "https", "secure"];
 /// Middlewares without which a site works and is as private.
 const OPTIONAL_MIDDLEWARES: [&str; 9] =
     ["headers", "ratelimit", "inflightreq", "retry", "buffering", "circuitbreaker", "errors", "contenttype", "stripprefix"];
+const SECRET: &str = "secret header";
 /// Bounds chains that name each other.
 const MAX_MIDDLEWARES: usize = 64;
 
@@ -27,6 +29,8 @@ fn objects<'a>(labels: impl Iterator<Item = &'a (String, Node)>, kind: &str) -> 
         if let Some((name, key)) =
             key.to_ascii_lowercase().strip_prefix(&format!("traefik.http.{kind}.")).and_then(|rest| rest.split_once('.'))
         {
+            // No setting has this key, so a header with a secret is refused, and never shown in the job.
+            let key = if key.starts_with("headers.") && value.text().is_ok_and(|text| text.is_secret) { SECRET } else { key };
             all.entry(name.to_owned()).or_default().insert(key.to_owned(), value.str().unwrap_or_default().to_owned());
         }
     }
@@ -50,43 +54,71 @@ fn setting(keys: &Keys, key: &str) -> String {
     keys.fields.clone().take(key).as_ref().map(text_of).unwrap_or_default()
 }
 
-/// Whether the service is a Traefik that reads labels from Docker.
-pub(crate) fn is_traefik(keys: &Keys) -> bool {
-    setting(keys, "image").rsplit('/').next().and_then(|name| name.split([':', '@']).next()) == Some("traefik")
-        && setting(keys, "volumes").contains("docker.sock")
+/// What the project's own Traefik services mean for its labels.
+#[derive(Default)]
+pub(crate) struct Proxies {
+    /// Those whose configuration may restrict access to all routes.
+    pub(super) restricting: Vec<String>,
+    /// Whether a service needs `traefik.enable`.
+    pub(super) is_opt_in: bool,
 }
 
-/// Reports that ingress replaces the service. Returns false if Traefik's own configuration may restrict access.
-pub(crate) fn replace_traefik(project: &Project<'_>, keys: &Keys, out: &mut Conversion) -> Result<bool, Error> {
-    let restricts = |text: &str| text.contains("clientauth") || (text.contains("entrypoints") && text.contains("middlewares"));
-    let mut may_restrict = restricts(&(setting(keys, "command") + &setting(keys, "environment")))
-        || ["env_file", "configs"].iter().any(|key| keys.fields.has(key));
-    let is_private = |port: &str| port.contains('.') && !port.contains("0.0.0.0") && !port.ends_with(":8080");
-    may_restrict |= setting(keys, "ports").lines().any(is_private);
-    let is_configuration = |name: &str| [".yml", ".yaml", ".toml"].iter().any(|ending| name.ends_with(ending));
-    for mount in Mount::take_all(&mut keys.fields.clone(), project, &mut Conversion::default())? {
-        let paths = match &mount.origin {
-            Origin::Project(path) => match project.input.files.read(path) {
-                Ok(Entry::Directory(names)) => {
-                    names.iter().filter(|name| is_configuration(name)).map(|name| crate::directories::join(path, name)).collect()
-                }
-                _ => Vec::from_iter(is_configuration(&mount.target).then(|| path.clone())),
-            },
-            _ => {
-                may_restrict |= is_configuration(&mount.target) || mount.target == "/etc/traefik";
-                continue;
-            }
+impl Proxies {
+    /// Returns whether the service is a Traefik that reads labels from Docker's socket, so that ingress takes its place.
+    pub(crate) fn add(&mut self, project: &Project<'_>, keys: &Keys) -> Result<bool, Error> {
+        self.is_opt_in |= is_enabled(&keys.labels) == Some(true);
+        if keys.name != "traefik"
+            && setting(keys, "image").rsplit('/').next().and_then(|name| name.split([':', '@']).next()) != Some("traefik")
+        {
+            return Ok(false);
+        }
+        let options = [setting(keys, "command"), setting(keys, "environment")].join("\n");
+        let mut texts = configuration_files(project, keys)?;
+        let is_hidden =
+            ["env_file", "configs", "build"].iter().any(|key| keys.fields.has(key)) || (options.contains("configfile") && texts.is_empty());
+        texts.push(Some(options));
+        let has_address = |line: &str| {
+            line.split(|c: char| !c.is_ascii_digit() && c != '.').any(|word| word.parse::<Ipv4Addr>().is_ok_and(|ip| !ip.is_unspecified()))
         };
-        let is_harmless =
-            |entry| matches!(entry, Ok(Entry::File { bytes, .. }) if !restricts(&String::from_utf8_lossy(&bytes).to_lowercase()));
-        may_restrict |= !paths.iter().all(|path| is_harmless(project.input.files.read(path)));
+        let restricts = |text: &String| {
+            let is_private = text.lines().any(|line| line.contains("address") && has_address(line));
+            text.contains("clientauth") || (text.contains("entrypoints") && (text.contains("middlewares") || is_private))
+        };
+        // Port 8080 is the dashboard.
+        let is_private = setting(keys, "ports").lines().any(|port| has_address(port) && !port.ends_with(":8080"));
+        if is_hidden || is_private || texts.iter().any(|text| text.as_ref().is_none_or(restricts)) {
+            self.restricting.push(keys.fields.path.clone());
+        }
+        self.is_opt_in |=
+            texts.iter().flatten().flat_map(|text| text.lines()).any(|line| line.contains("exposedbydefault") && line.contains("false"));
+        Ok(setting(keys, "volumes").contains("docker.sock"))
     }
-    if may_restrict {
-        out.refuse(&keys.fields.path, "no route is published: Traefik's ports or configuration may restrict access; once the labels say all that matters, set x-floe.skip here");
-    } else {
-        out.skip(&keys.fields.path, "floe's ingress takes its place, with the routes of the other services' labels");
+}
+
+fn is_enabled(labels: &[(String, Node)]) -> Option<bool> {
+    labels.iter().rfind(|(key, _)| key.eq_ignore_ascii_case("traefik.enable")).map(|(_, value)| value.bool() == Ok(true))
+}
+
+/// The lower-case text of each mounted configuration file; `None` for one that cannot be read here.
+fn configuration_files(project: &Project<'_>, keys: &Keys) -> Result<Vec<Option<String>>, Error> {
+    let is_configuration = |name: &str| [".yml", ".yaml", ".toml"].iter().any(|ending| name.ends_with(ending));
+    let read = |path: &str| match project.input.files.read(path) {
+        Ok(Entry::File { bytes, .. }) => Some(String::from_utf8_lossy(&bytes).to_lowercase()),
+        _ => None,
+    };
+    let mut texts = Vec::new();
+    for Mount { origin, target, .. } in Mount::take_all(&mut keys.fields.clone(), project, &mut Conversion::default())? {
+        match origin {
+            Origin::Project(path) => match project.input.files.read(&path) {
+                Ok(Entry::Directory(names)) => {
+                    texts.extend(names.iter().filter(|name| is_configuration(name)).map(|name| read(&join(&path, name))))
+                }
+                _ => texts.extend(is_configuration(&target).then(|| read(&path))),
+            },
+            _ => texts.extend((is_configuration(&target) || target == "/etc/traefik").then_some(None)),
+        }
     }
-    Ok(!may_restrict)
+    Ok(texts)
 }
 
 pub(super) struct Middlewares<'a> {
@@ -151,6 +183,7 @@ fn apply_setting(key: &str, value: &str, route: &mut Route) -> Result<bool, &'st
         ["ipallowlist" | "ipwhitelist", "sourcerange"] => {
             guard(rules, Rules { allow: items(value).map(str::to_owned).collect(), ..Rules::default() })?
         }
+        [SECRET] => return Err("has a secret, which the job would show"),
         ["redirectscheme", ..] => route.redirects_to_https = true,
         ["compress", ..] => rules.compress = true,
         ["stripprefix", "prefixes"] if items(value).any(|prefix| prefix.trim_end_matches('/').eq_ignore_ascii_case(&path)) => {
@@ -172,10 +205,22 @@ fn apply_setting(key: &str, value: &str, route: &mut Route) -> Result<bool, &'st
 }
 
 /// Takes the service's Traefik labels, and returns one route for each host name and path.
-pub(super) fn take(keys: &mut Keys, middlewares: &Middlewares<'_>, refusals: &mut Vec<Error>, out: &mut Conversion) -> Vec<Route> {
+pub(super) fn take(
+    keys: &mut Keys,
+    is_opt_in: bool,
+    middlewares: &Middlewares<'_>,
+    refusals: &mut Vec<Error>,
+    out: &mut Conversion,
+) -> Vec<Route> {
     let labels: Vec<_> = keys.labels.extract_if(.., |(key, _)| key.to_ascii_lowercase().starts_with("traefik.")).collect();
-    if labels.is_empty() || labels.iter().any(|(key, value)| key.eq_ignore_ascii_case("traefik.enable") && value.bool() != Ok(true)) {
-        return Vec::new();
+    match is_enabled(&labels) {
+        _ if labels.is_empty() => return Vec::new(),
+        Some(false) => return Vec::new(),
+        None if is_opt_in => {
+            out.skip(&format!("{}.labels", keys.fields.path), "they lack traefik.enable=true, which this project uses");
+            return Vec::new();
+        }
+        _ => {}
     }
     let known = ["enable", "docker.", "http.routers.", "http.services.", "http.middlewares."].map(|rest| format!("traefik.{rest}"));
     let unknown = labels.iter().filter(|(key, _)| !known.iter().any(|prefix| key.to_ascii_lowercase().starts_with(prefix)));
@@ -211,7 +256,7 @@ fn router(
         return Err(format!("the entry point {entry_points:?} may be private; if it is public, call it websecure"));
     }
     let has_tls = !settings.is_empty() || items(&entry_points).any(|name| !["web", "http", "insecure"].contains(&name));
-    route.priority = priority.parse().ok().or(i64::try_from(rule.len()).ok());
+    route.priority = priority.parse().ok().filter(|number| *number != 0).or(i64::try_from(rule.len()).ok());
     let found = match backends.get(backend.to_ascii_lowercase().trim_end_matches("@docker")) {
         None if (backend.is_empty() && backends.len() < 2) || backend == "noop@internal" => backends.values().next(),
         None => return Err("its service must be one that this container's labels define".to_owned()),

@@ -38,9 +38,18 @@ impl Service<'_> {
     }
 
     fn read_env_file(&mut self, node: Node, variables: &mut Environment) -> Result<(), Error> {
-        let place = node.path.clone();
+        let (place, mut outer) = (node.path.clone(), self.project.environment.clone());
         let (name, is_required, is_raw) = if node.is_map() {
             let mut fields = node.fields()?;
+            if let Some(suffix) = fields.string(crate::imports::SUFFIX_KEY)? {
+                outer.0.extend(
+                    self.project
+                        .environment
+                        .0
+                        .iter()
+                        .filter_map(|(name, text)| Some((name.strip_suffix(&suffix)?.to_owned(), text.clone()))),
+                );
+            }
             let is_raw = fields.string("format")?.as_deref() == Some("raw");
             let options = (fields.required("path")?, fields.parse("required", Node::bool)?.unwrap_or(true), is_raw);
             self.out.skip_rest(fields);
@@ -50,7 +59,7 @@ impl Service<'_> {
         };
         let files = self.project.input.files;
         let source = if is_required { Some(require_text(files, &name, &place)?) } else { read_text(files, &name, &place)? };
-        source.map_or(Ok(()), |source| variables.read(&source, &self.project.environment, is_raw, self.out))
+        source.map_or(Ok(()), |source| variables.read(&source, &outer, is_raw, self.out))
     }
 
     /// The expression for a literal in `env` or in a check.

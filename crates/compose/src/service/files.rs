@@ -92,7 +92,7 @@ impl Service<'_> {
         let found = self.project.input.files.read(path).and_then(|entry| match entry {
             Entry::Missing => Err("the file does not exist".to_owned()),
             entry => File::new(path, entry)
-                .ok_or_else(|| format!("expected a text file of up to {} KiB; mount it under volumes", MAX_MOUNT_BYTES >> 10)),
+                .ok_or_else(|| format!("expected UTF-8 text of up to {} KiB; mount it under volumes", MAX_MOUNT_BYTES >> 10)),
         });
         found.map_err(|reason| self.out.refuse(place, format!("{path}: {reason}"))).ok()
     }

@@ -159,10 +159,10 @@ impl Service<'_> {
                 && project.path_mounts().all(|(other, _)| project.locate(other).volume != **volume)
         };
         for volume in project.input.facts.volumes.iter().filter(is_hidden) {
-            self.out.note(
-                &mount.path,
-                format!("it does not show the data of the volume {volume}, unless a service still mounts that path itself"),
+            let text = format!(
+                "it would not show the data of volume {volume}; keep a mount of that inner path, or stop its job and delete the volume"
             );
+            if location.exists { self.out.note(&mount.path, text) } else { self.out.refuse(&mount.path, text) }
         }
     }
 
@@ -174,6 +174,13 @@ impl Service<'_> {
         }
         if copy.is_some() && below(path, "").is_none() {
             self.out.note(&mount.path, format!("{path} is copied from outside the project"));
+        }
+        let has_env_file = |copy: &&crate::FileCopy| {
+            copy.excluded.iter().all(|rest| rest != ".env")
+                && matches!(self.project.input.files.read(&join(path, ".env")), Ok(Entry::File { .. }))
+        };
+        if copy.as_ref().filter(has_env_file).is_some() {
+            self.out.note(&mount.path, "its .env is copied too, unencrypted and also to stages; x-floe.exclude leaves it out");
         }
         let files = copy.as_ref().map(|copy| self.project.pinned(&copy.reference()));
         self.out.copies.extend(copy.filter(|copy| !self.out.copies.contains(copy)));

@@ -77,7 +77,7 @@ impl Images<'_> {
         for (name, wants_newest) in &draft.images {
             let known = self.remembered(name)?;
             let (details, image) =
-                if used.contains(&**name) { self.find(name, known.filter(|_| !wants_newest && !self.pull)).await? } else { (known, None) };
+                if used.contains(&**name) { self.find(name, known, *wants_newest || self.pull).await? } else { (known, None) };
             facts.images.extend(details.map(|details| (name.clone(), details)));
             local.extend(image.map(|image| (name.clone(), image)));
         }
@@ -101,16 +101,23 @@ impl Images<'_> {
     }
 
     /// An image that the node cannot pull comes from this machine, and keeps doing so.
-    async fn find(&self, name: &str, known: Option<ImageDetails>) -> anyhow::Result<(Option<ImageDetails>, Option<LocalImage>)> {
+    async fn find(
+        &self,
+        name: &str,
+        known: Option<ImageDetails>,
+        is_due: bool,
+    ) -> anyhow::Result<(Option<ImageDetails>, Option<LocalImage>)> {
         let local = || LocalImage::from_engine(name, ENGINES.into(), &self.target.architecture);
-        match known {
-            Some(known) if UploadRef::image(&known.image).is_some() => {
+        let is_from_registry = known.as_ref().is_some_and(|known| UploadRef::image(&known.image).is_none());
+        match known.filter(|_| !is_due) {
+            Some(known) if !is_from_registry => {
                 let image = local().await.inspect_err(|error| output::warning(&format!("{name} stays as it was last sent: {error:#}")));
                 Ok((Some(known), image.ok()))
             }
             Some(known) => Ok((Some(known), None)),
             None => match inspect_image(self.client, &self.target.name, name).await {
                 Ok(details) => Ok((Some(details), None)),
+                Err(error) if is_from_registry => Err(error.into()),
                 Err(error) => {
                     let image = local().await.map_err(|local| anyhow!("{error}\n{local:#}"))?;
                     output::warning(&format!("using {}, because {error}", image.label));

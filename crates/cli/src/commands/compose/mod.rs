@@ -9,7 +9,7 @@ mod secrets;
 
 pub(super) use images::inspect_image;
 pub(super) use node::{is_usable, pinned_node};
-pub(super) use project::{Project, default_file};
+pub(super) use project::Project;
 pub(super) use report::{print_notes, warn_of_outcome};
 pub(super) use running::named_volumes;
 
@@ -19,13 +19,16 @@ use anyhow::{anyhow, ensure};
 use floe_api::ApiClient;
 use floe_compose::{Conversion, Facts, Form};
 use floe_jobspec::{Format, JobFileError, NoFiles, ParseInput};
-use floe_model::{Job, JobId};
+use floe_model::{
+    Job, JobId,
+    container::compose::{volume_mounts, volume_option},
+};
 use running::Running;
 use std::path::Path;
 
 /// Whether the argument of `floe deploy` is a Compose file, or a directory with one.
 pub(super) fn is_project(path: &Path) -> bool {
-    path.extension().is_some_and(|end| end == "yaml" || end == "yml") || default_file(path).is_some()
+    path.extension().is_some_and(|end| end == "yaml" || end == "yml") || project::default_file(path).is_some()
 }
 
 /// The name of the working directory's project; `None` if there is none, or it cannot be read.
@@ -60,10 +63,7 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     if let Some(stage) = stage {
         super::stage::create_if_missing(client, stage, args).await?;
     }
-    let job_of = |name: &String| {
-        Some(format!("{app}-{}", name.replace('.', "-"))).filter(|id| jobs.iter().any(|job| job.id == **id)).unwrap_or_else(|| name.clone())
-    };
-    let names: Vec<String> = args.jobs.iter().map(job_of).collect();
+    let names = selection(&draft, &jobs, &running, args)?;
     let is_selected = |job: &Job| names.is_empty() || names.iter().any(|name| job.id == **name);
     let selected: Vec<&Job> = jobs.iter().filter(|job| is_selected(job)).collect();
     let local = images::Images { client, project, target: &target, running: &running, pull: args.pull }
@@ -89,6 +89,38 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
         secrets::store(client, &conversion, stored, &running).await?;
     }
     Ok(Prepared { app, sources, left_out })
+}
+
+/// The jobs that `-job` names, and those that share their files, which would otherwise put their own version back. Empty means all.
+fn selection(draft: &Conversion, jobs: &[Job], running: &Running, args: &DeployArgs) -> anyhow::Result<Vec<String>> {
+    let has = |id: &str| jobs.iter().any(|job| job.id == id);
+    let removed = running
+        .jobs
+        .iter()
+        .find(|job| !job.stop && !job.runs_once() && !has(job.id.as_str()) && !draft.disabled.contains(&job.id.to_string()));
+    if let Some(job) = removed.filter(|_| !args.jobs.is_empty() && !args.prune) {
+        anyhow::bail!("-job: the project no longer has the job {:?}; deploy all services, or add -prune to stop it", job.id);
+    }
+    let job_of =
+        |name: &String| Some(format!("{}-{}", draft.project, name.replace('.', "-"))).filter(|id| has(id)).unwrap_or_else(|| name.clone());
+    let mut names: Vec<String> = args.jobs.iter().map(job_of).collect();
+    let paths = |job: &Job| {
+        let copied = tasks(job).flat_map(volume_mounts).filter(|mount| volume_option(mount, "files").is_some());
+        copied
+            .filter_map(|mount| Some(Path::new(mount.get("source")?.as_str()?).join(volume_option(mount, "subpath")?)))
+            .collect::<Vec<_>>()
+    };
+    loop {
+        let (chosen, others): (Vec<&Job>, Vec<_>) = jobs.iter().partition(|job| names.contains(&job.id.to_string()));
+        let shared: Vec<_> = chosen.into_iter().flat_map(paths).collect();
+        match others
+            .iter()
+            .find(|job| paths(job).iter().any(|own| shared.iter().any(|path| own.starts_with(path) || path.starts_with(own))))
+        {
+            Some(job) => names.push(job.id.to_string()),
+            None => return Ok(names),
+        }
+    }
 }
 
 fn parse(conversion: &Conversion, stage: Option<&str>) -> anyhow::Result<Vec<Job>> {

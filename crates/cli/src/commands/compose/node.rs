@@ -21,10 +21,7 @@ use floe_model::{
     host_network,
     network::Port,
     node::{HOST_NAMESPACES, host_paths_attribute, parse_port_list, privileged_attribute},
-    service::{
-        ingress::{INGRESS_PORT, claimed_hostnames},
-        routes::services,
-    },
+    service::{ingress::INGRESS_PORT, routes::services},
     task::{DEFAULT_CAPABILITIES, capability_name},
     upload::ARCHITECTURE_ATTRIBUTE,
 };
@@ -171,9 +168,6 @@ impl Target {
             all.push("this token may not read nodes, so the node's permissions and addresses were not checked".to_owned());
             return all;
         };
-        if self.ingress_nodes.is_empty() && jobs.iter().flat_map(claimed_hostnames).next().is_some() {
-            all.push(format!("no node serves host names; in the inventory, set hosts.{name}.ingress = true;"));
-        }
         if host_network::binds_wildcard(node) {
             all.extend(self.has_open_guarded_port(jobs).then(|| {
                 format!(

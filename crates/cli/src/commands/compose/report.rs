@@ -6,7 +6,7 @@ use floe_compose::{Conversion, Note};
 use floe_model::{
     Nanos,
     alloc::{TaskPhase, event},
-    container::compose::KEPT_FILES,
+    container::compose::{KEPT_FILES, REMOVED_FILES},
 };
 
 /// One line for each text, with all the keys that it is about.
@@ -36,7 +36,8 @@ pub(super) fn refuse(conversion: &Conversion, others: Vec<String>) -> anyhow::Re
 }
 
 /// Names the files that were not replaced, and the services that do not run.
-pub(in crate::commands) async fn warn_of_outcome(client: &ApiClient, sources: &[Source]) -> anyhow::Result<()> {
+pub(in crate::commands) async fn warn_of_outcome(client: &ApiClient, app: String, sources: &[Source]) -> anyhow::Result<()> {
+    let release = client.call(floe_api::route::endpoint::Release(app), &[], &()).await?.value;
     for Source { job, .. } in sources {
         for alloc in
             client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await?.value.iter().filter(|alloc| !alloc.client_status.is_terminal())
@@ -44,7 +45,10 @@ pub(in crate::commands) async fn warn_of_outcome(client: &ApiClient, sources: &[
             for (task, state) in &alloc.task_states {
                 let last_start = state.events.iter().rev().take_while(|e| e.event_type != event::RESTARTING);
                 last_start
-                    .filter(|e| e.display_message.starts_with(KEPT_FILES))
+                    .filter(|e| {
+                        e.display_message.starts_with(KEPT_FILES)
+                            || (e.display_message.starts_with(REMOVED_FILES) && alloc.create_index > release.create_index)
+                    })
                     .for_each(|e| output::warning(&output::one_line(&format!("{task}: {}", e.display_message))));
                 if state.state == TaskPhase::Dead && !state.failed {
                     let flag = crate::commands::volume::namespace_flag(client, &alloc.namespace);

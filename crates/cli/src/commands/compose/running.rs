@@ -46,7 +46,11 @@ impl Running {
         if let Some(from) = from {
             all.extend(named_volumes(&client.in_namespace(from)).await.context("-from")?);
         }
-        Ok(all.into_iter().map(|volume| volume.name).chain(self.jobs.iter().flat_map(tasks).flat_map(mounted_named_volumes)).collect())
+        Ok(all
+            .into_iter()
+            .map(|volume| volume.name)
+            .chain(self.jobs.iter().filter(|job| !job.stop).flat_map(tasks).flat_map(mounted_named_volumes))
+            .collect())
     }
 
     /// Refuses to take the place, or the data, of something else.

@@ -32,11 +32,8 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         Some(destination) => Store::Remote(Arc::new(host::BuildHost::new(destination)?)),
         None => Store::Local,
     };
-    let (files, is_compose) = match (args.files.first(), default_file()) {
-        (Some(first), _) => (args.files.clone(), compose::is_project(first)),
-        (None, Err(_)) if compose::default_file("".as_ref()).is_some() => (Vec::new(), true),
-        (None, found) => (vec![found?], false),
-    };
+    let is_compose = is_compose(args);
+    let files = if args.files.is_empty() && !is_compose { vec![default_file()?] } else { args.files.clone() };
     anyhow::ensure!(
         is_compose || (args.compose == Default::default() && !args.pull),
         "-node, -env-file, -profile and -pull are for Compose projects"
@@ -110,6 +107,10 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     })
 }
 
+fn is_compose(args: &DeployArgs) -> bool {
+    args.files.first().map_or_else(|| default_file().is_err() && compose::is_project("".as_ref()), |file| compose::is_project(file))
+}
+
 async fn deploy_project(global: &Global, client: &floe_api::ApiClient, args: &DeployArgs) -> anyhow::Result<ExitCode> {
     let stage = global.stage.as_deref();
     let project = compose::Project::read(&args.files, args.app.as_deref(), &args.compose, stage)?;
@@ -119,13 +120,14 @@ async fn deploy_project(global: &Global, client: &floe_api::ApiClient, args: &De
     }
     let mut request = release::request(&sources, left_out, project.files.first().context("the project has no file")?, args);
     // A renamed service would otherwise run twice on one volume.
-    (request.app, request.prune) = (app, true);
+    (request.app, request.prune) = (app.clone(), true);
     match release::run(client, &sources, request, args).await? {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
         release::Attempt::Ended(code) if code != ExitCode::SUCCESS || args.dry_run || args.detach => Ok(code),
-        release::Attempt::Ended(code) => {
-            compose::warn_of_outcome(client, &sources).await.map(|()| code).context("the release succeeded, but its tasks cannot be read")
-        }
+        release::Attempt::Ended(code) => compose::warn_of_outcome(client, app, &sources)
+            .await
+            .map(|()| code)
+            .context("the release succeeded, but its tasks cannot be read"),
     }
 }
 

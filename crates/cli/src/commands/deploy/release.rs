@@ -15,8 +15,9 @@ use floe_api::{
     ApiClient, ApiError,
     releases::{MAX_RELEASE_JOBS, ReleaseRequest},
     route::endpoint,
+    types::JobPlanResponse,
 };
-use floe_model::{JobId, ids::DEFAULT_NAMESPACE};
+use floe_model::{JobId, diff::DiffType, ids::DEFAULT_NAMESPACE, secret::UNUSABLE};
 use std::{path::Path, process::ExitCode};
 
 pub(super) enum Attempt {
@@ -60,7 +61,11 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
         Err(error) if release::is_unsupported(&error) => return Ok(Attempt::Impossible("not all servers are upgraded")),
         planned => planned?.value,
     };
-    planned.warnings.iter().for_each(|warning| output::warning(warning));
+    let is_compose = super::is_compose(args);
+    // The deploy itself sends what these ask for.
+    let is_premature =
+        |text: &str| is_compose && args.dry_run && [UNUSABLE, "floe var put", "floe image push"].iter().any(|part| text.contains(part));
+    planned.warnings.iter().filter(|warning| !is_premature(warning)).for_each(|warning| output::warning(warning));
     let detail = match (args.verbose, output::is_terminal() && !args.dry_run) {
         (true, _) => Detail::Verbose,
         (false, true) => Detail::Brief,
@@ -69,14 +74,20 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
     for Source { job, .. } in sources {
         warn_of_own_region(selected, job);
         unreachable::warn_for_job(client, job.id.as_str()).await?;
-        if let Some(mut plan) = planned.plans.get(job.id.as_str()).filter(|_| detail != Detail::Brief).cloned() {
+        // Every field of a job that the user has not written would bury the notes.
+        let is_news = |plan: &&JobPlanResponse| {
+            plan.diff.as_ref().is_some_and(|diff| diff.diff_type == DiffType::Edited) || !plan.failed_tg_allocs.is_empty()
+        };
+        let shown =
+            planned.plans.get(job.id.as_str()).filter(|plan| detail != Detail::Brief && (!is_compose || args.verbose || is_news(plan)));
+        if let Some(mut plan) = shown.cloned() {
             plan::count_whole_rollouts(&mut plan);
             plan::show_changes(&plan, job.job_type, args.verbose);
             output::line("");
         }
     }
     release::summarize(&planned).print();
-    if !planned.plans.values().any(plan::has_changes) {
+    if !is_compose && !planned.plans.values().any(plan::has_changes) {
         let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
         services.flat_map(|source| image_hints(client, &source.job)).for_each(|hint| output::line(format!("  {hint}")));
     }
