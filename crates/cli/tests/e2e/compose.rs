@@ -1,5 +1,8 @@
 //! `floe job convert`: converted Compose projects validate, run, and keep users' text and secrets intact.
 
+mod deploy;
+mod forms;
+
 use crate::{
     agent::Agent,
     api::id,
@@ -94,8 +97,7 @@ mod slow {
                 let printed = shell(world, dir, &address, "floe job convert").ok();
                 let jobs = shell(world, dir, &address, "cat *.nomad.hcl").ok();
                 assert!(["s3cr", "k3y"].iter().all(|secret| !jobs.contains(secret) && !printed.contains(secret)), "{printed}{jobs}");
-                let steps = printed.split_once("Next steps\n").unwrap().1.replace("job run -detach", "job run");
-                shell(world, dir, &address, &steps.replace("job run", "job run -detach")).ok();
+                shell(world, dir, &address, printed.split_once("Next steps\n").unwrap().1).ok();
             }
             for project in ["shop", "my_blog"] {
                 let text = r#"${HOME} %{x} %%{y} $${z} ${NOMAD_JOB_ID} $${a} {{ b }} %{c} "d" \e s3cr $et""#;
@@ -159,8 +161,8 @@ fn settings_are_carried_over_or_named() {
         let printed = floe("job convert").ok();
         let skipped = printed.split_once("Not carried over\n").unwrap().1.split_once("\n\n").unwrap().0;
         let skipped: Vec<_> = skipped.lines().map(|line| line.trim().trim_start_matches("services.").split(':').next().unwrap()).collect();
-        let expected = "debug web.ports[4] web.ports[5].name web.healthcheck.start_interval web.volumes[1] web.volumes[2] web.labels \
-                        web.mispelled web.deploy.placement";
+        let expected = "debug web.labels web.image, services.worker.image web.healthcheck.start_interval web.ports[5].name web.volumes[1] \
+                        web.volumes[2] web.mispelled web.deploy.placement";
         assert_eq!(skipped.join(" "), expected);
         for step in ["floe image push site-web site-web:latest", "@site.secrets/web.json", "floe job run -var node=NAME site.nomad.hcl"] {
             assert!(printed.contains(step), "{step} is not in {printed}");
@@ -182,7 +184,7 @@ fn settings_are_carried_over_or_named() {
         let (web, worker) = (&job["Job"]["TaskGroups"][0], &job["Job"]["TaskGroups"][1]);
         let port = |port: &Value| format!("{}:{}/{}", port["Value"], port["To"], port["Protocol"].as_str().unwrap_or("both"));
         let ports: Vec<_> = web["Networks"][0]["ReservedPorts"].as_array().unwrap().iter().map(port).collect();
-        assert_eq!(ports, ["8000:9000/tcp", "8001:9001/tcp", "53:53/both", "8443:443/tcp"]);
+        assert_eq!(ports, ["8000:9000/tcp", "8001:9001/tcp", "53:53/both", "9090:9090/tcp", "8443:443/tcp"]);
         assert_eq!(port(&web["Networks"][0]["DynamicPorts"][0]), "0:80/tcp");
         let task = &web["Tasks"][0];
         assert_eq!(task["Config"]["image"], "images.floe/site-web:latest");
@@ -190,11 +192,11 @@ fn settings_are_carried_over_or_named() {
             task["Config"]["args"],
             json!(["serve", "--color", "#fff", "--token", "${secret.compose.command_5}", "two words", "${secret.compose.command_7}"])
         );
-        assert_eq!(task["Config"]["mount"][0]["source"], "site_dir.uploads");
+        assert_eq!(task["Config"]["mount"][1]["source"], "site_path.uploads");
         assert_eq!(task["Config"]["extra_hosts"], json!(["a:10.0.0.1", "b:10.0.0.2"]));
         assert_eq!(task["Env"], json!({ "MODE": "prod", "a.b": "1", "EMPTY": "", "DATABASE_URL": "${secret.compose.DATABASE_URL}" }));
         assert_eq!((&task["Templates"][0]["EmbeddedTmpl"], &task["Templates"][0]["Perms"]), (&json!("${a} {{ b }}\n"), &json!("0440")));
-        assert_eq!((&task["Resources"]["MemoryMaxMB"], &task["Resources"]["CPU"]), (&json!(1536), &json!(1000)));
+        assert_eq!((&task["Resources"]["MemoryMaxMB"], &task["Config"]["compose"][0]["millicores"]), (&json!(1536), &json!(500)));
         assert_eq!((&web["RestartPolicy"]["Attempts"], &worker["Count"]), (&json!(5), &json!(3)));
         assert_eq!(worker["Tasks"][0]["Resources"]["MemoryMaxMB"], -1);
         assert!(!worker.to_string().contains("port_1"), "{worker}");
@@ -217,7 +219,7 @@ fn an_empty_data_file_does_not_become_a_template() {
     world(|world| {
         let dir = write_project(world, "p", &[("compose.yaml", "services: { a: { image: a, volumes: [./db:/data/db] } }"), ("db", "")]);
         let output = shell(world, &dir, "http://127.0.0.1:1", "floe job convert; cat p.nomad.hcl").ok();
-        assert!(output.contains("services.a.volumes[0]: an empty, writable file holds data") && !output.contains("template"), "{output}");
+        assert!(output.contains("floe image push files:db ") && !output.contains("template"), "{output}");
     });
 }
 
@@ -232,9 +234,11 @@ fn invalid_projects_are_refused_by_path() {
             ("{ image: a, ports: [1-257] }", "more than 256 ports"),
             ("{ image: a, volumes: [data:/data] }", "services.a.volumes[0]: the volume \"data\" is not declared"),
             ("{ image: a, depends_on: [b] }", "services.a.depends_on[0]: the service \"b\" is not defined"),
-            ("{ image: a, env_file: missing.env }", "services.a.env_file: missing.env: the file does not exist"),
+            ("{ image: a, env_file: missing.env }", "services.a.env_file[0]: missing.env: the file does not exist"),
             ("{ image: a, env_file: open.env }", "open.env:2: the quote is not closed"),
-            ("{ image: a, extends: b }", "services.a.extends: not supported"),
+            ("{ image: a, extends: b }", "services.a.extends: the service \"b\" is not defined"),
+            ("{ image: a, extends: a }", "services.a.extends: it refers to itself"),
+            ("{ image: a, x-floe: { hostname: a } }", "services.a.x-floe.hostname: unknown key"),
         ]
         .into_iter()
         .enumerate()

@@ -1,0 +1,196 @@
+//! `floe deploy` of Compose projects, with what Docker does without a key. tests/compose runs whole stacks.
+
+use super::*;
+use crate::volume_backups::fixtures::assert_contains;
+use std::sync::Arc;
+
+/// A node, and a registry whose `app` has a `VOLUME` and a `HEALTHCHECK`.
+struct Site<'a> {
+    world: &'a World,
+    agent: Arc<Agent>,
+    registry: Registry,
+}
+
+impl<'a> Site<'a> {
+    fn start(world: &'a World) -> Self {
+        let (registry, mut image) = (Registry::start(), image(world, "app"));
+        registry.push("plain", "latest", &image);
+        image.run["Volumes"] = json!({ "/kept": {} });
+        image.run["Healthcheck"] = json!({ "Test": ["CMD-SHELL", "test -e /kept/ready"] });
+        registry.push("app", "latest", &image);
+        let agent = world.agent("n1").set(|c| {
+            c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } });
+            c["client"]["images"]["host_paths"] = json!(false);
+        });
+        Self { world, agent: agent.start(), registry }
+    }
+
+    /// `BASE` stands for the keys of a plain service.
+    fn write(&self, project: &str, text: &str) {
+        let text = text.replace("BASE", "image: REGISTRY/plain, init: true").replace("REGISTRY/", &self.registry.name(""));
+        write_project(self.world, project, &[("compose.yaml", &text)]);
+    }
+
+    fn sh(&self, project: &str, line: &str) -> Outcome {
+        shell(self.world, &self.world.dir().join(project), &format!("http://{}", self.agent.http()), line)
+    }
+
+    fn exec(&self, job: &str, script: &str) -> String {
+        self.sh("", &format!("floe exec -job {job} sh -c '{script}'")).ok()
+    }
+
+    fn live(&self) -> Vec<String> {
+        self.agent
+            .api()
+            .get("/v1/allocations")
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|alloc| alloc["ClientStatus"] == "running")
+            .map(id)
+            .collect()
+    }
+}
+
+const SHOP: &str = r#"
+services:
+  app:
+    image: REGISTRY/app
+    init: true
+    restart: always
+    command: ['sleep 1; echo $$DB_PASSWORD >> /kept/ready; exec busybox httpd -f -p 8000 -h /kept']
+    environment: [DB_PASSWORD]
+    volumes: [./site:/site]
+  proxy: { BASE, user: web, volumes: ['./site/public:/in:ro', 'rows:/rows'] }
+  seed: { BASE, command: ['busybox wget -qO- http://app:8000/ready >> /rows/all'], volumes: ['rows:/rows'], depends_on: { app: { condition: service_healthy } } }
+volumes: { rows: }
+"#;
+
+#[test]
+fn a_project_keeps_its_data_and_addresses_through_updates_and_a_rollback() {
+    world(|world| {
+        let site = Site::start(world);
+        site.write("shop", SHOP);
+        write_project(world, "shop", &[(".env", "DB_PASSWORD=first"), ("site/public/page", "p1 "), ("site/both", "b1 ")]);
+        assert_contains(&site.sh("shop", "floe deploy").ok(), &["seed has exited with code 0"]);
+        let lookup = || site.exec("shop-proxy", "busybox nslookup -type=a app. 127.0.0.11");
+        let (address, before) = (lookup(), site.live());
+        assert_contains(&address, &["Name:"]);
+        site.registry.clear_log();
+        site.sh("shop", "floe deploy").ok();
+        assert_eq!((site.live(), site.registry.requests("").len()), (before, 0));
+
+        site.exec("shop-app", "echo app > /site/both; echo upload > /site/public/upload");
+        write_project(world, "shop", &[(".env", "DB_PASSWORD=second"), ("site/public/page", "p2 "), ("site/both", "b2 ")]);
+        let output = site.sh("shop", "floe deploy 2>&1; floe job inspect shop-app").ok();
+        assert!(output.contains("Warning: app: Kept the app's own version of /site/both") && !output.contains("second"), "{output}");
+        let read = "cat /in/page /in/upload /rows/all; busybox wget -qO- http://app:8000/ready";
+        let wait_for = |text: &str| {
+            site.agent.api().wait(text, "/v1/jobs", |_| (site.exec("shop-proxy", &format!("{read} || :")) == text).then_some(()))
+        };
+        wait_for("p2 upload\nfirst\nfirst\nsecond\n");
+        assert_eq!(lookup(), address);
+
+        site.sh("shop", "floe rollback -yes").ok();
+        wait_for("p1 upload\nfirst\nfirst\nsecond\nfirst\n");
+        assert_eq!(site.sh("shop", "floe console shop-app -- cat /site/both").ok(), "app\n");
+    });
+}
+
+#[test]
+fn bad_input_is_named_before_anything_is_sent() {
+    world(|world| {
+        let site = Site::start(world);
+        write_project(world, "p", &[("big/file", "")]);
+        fs::File::create(world.dir().join("p/big/file")).unwrap().set_len(2 << 30).unwrap();
+        for (keys, expected) in [
+            ("BASE, command: $UNSET", "`UNSET` is not set"),
+            ("BASE, volumes: [./app.yml:/app.yml]", "app.yml does not exist"),
+            ("BASE, volumes: [/var/run/docker.sock:/s]", "no Docker daemon"),
+            ("BASE, volumes: [./big:/big]", "more than 1 GiB"),
+            ("BASE, volumes: [/srv/x:/x]", "services.floe.client.images.allowHostPaths = true; # a"),
+            ("BASE, secrets: [outside]", "floe var set nomad/jobs/p-a/a outside=@FILE"),
+            ("BASE, network_mode: 'container:vpn'", "a service of this project"),
+            ("image: REGISTRY/missing", "/missing"),
+        ] {
+            site.write(
+                "p",
+                &format!("services: {{ a: {{ {keys}, environment: [TOKEN=x] }} }}\nsecrets: {{ outside: {{ external: true }} }}"),
+            );
+            site.sh("p", "PATH=; floe deploy").fails(1, &[expected]);
+        }
+        ["/v1/jobs", "/v1/vars", "/v1/uploads"].iter().for_each(|path| assert_eq!(site.agent.api().get(path), json!([])));
+    });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn failed_services_run_again_at_the_next_deploy() {
+        world(|world| {
+            let site = Site::start(world);
+            site.write(
+                "p",
+                r#"
+services:
+  migrate: { BASE, command: ['test -e /d/tried || { touch /d/tried; echo no table; exit 1; }'], volumes: ['d:/d'] }
+  app: { BASE, volumes: ['d:/d'], depends_on: { migrate: { condition: service_completed_successfully } } }
+volumes: { d: }"#,
+            );
+            assert_contains(&site.sh("p", "floe deploy 2>&1 || echo exit $?").ok(), &["no table", "exit 2"]);
+            site.sh("p", "floe deploy").ok();
+            let crashed = site.live().remove(0);
+            site.sh("p", &format!("floe alloc signal -s KILL {crashed}")).ok();
+            site.agent.api().wait_status(&crashed, "failed");
+            site.sh("p", "floe deploy").ok();
+
+            let app = site.live().remove(0);
+            crate::storage::power_off(&site.agent, &[(&app, "app")]);
+            site.agent.start();
+            site.agent.api().wait_output(&app, "app", "hello from app\nhello from app\n");
+
+            site.write("p", "services: { renamed: { BASE, volumes: ['d:/d'] } }\nvolumes: { d: }");
+            site.sh("p", "floe deploy").fails(1, &["has none of these services"]);
+            site.sh("p", "floe deploy -prune").ok();
+            assert_eq!((site.exec("p-renamed", "echo /d/*").as_str(), site.live().len()), ("/d/tried\n", 1));
+        });
+    }
+
+    #[test]
+    fn projects_share_an_external_network_and_services_a_namespace() {
+        world(|world| {
+            let site = Site::start(world);
+            site.write(
+                "one",
+                r#"
+services:
+  vpn: { BASE, container_name: gate, networks: [shared], ports: ['127.0.0.1:18080:8000'] }
+  web: { BASE, network_mode: 'service:vpn', command: ['exec busybox httpd -f -p 8000 -h /etc'] }
+  private: { BASE }
+networks: { shared: { external: true } }"#,
+            );
+            site.write("two", "services: { app: { BASE } }\nnetworks: { default: { name: shared, external: true } }");
+            site.sh("", "floe deploy one; floe deploy two/compose.yaml").ok();
+            assert_eq!(site.exec("two-app", "busybox wget -qO- http://gate:8000/hello"), "hello from app\n");
+            assert!(!site.exec("two-app", "busybox timeout 3 busybox nslookup -type=a private. || :").contains("Name:"));
+            assert_eq!(
+                site.sh("", "curl -s 127.0.0.1:18080/hello; curl -s 127.0.0.2:18080 || echo refused").ok(),
+                "hello from app\nrefused\n"
+            );
+        });
+    }
+
+    #[test]
+    fn the_steps_of_a_conversion_apply_a_changed_secret() {
+        world(|world| {
+            let site = Site::start(world);
+            site.write("p", "services: { a: { BASE, environment: [TOKEN] } }");
+            for value in ["old", "new"] {
+                let printed = site.sh("p", &format!("export TOKEN={value}; floe job convert -force")).ok();
+                site.sh("p", printed.split_once("Next steps\n").unwrap().1).ok();
+                assert_eq!(site.exec("p", "echo $TOKEN").trim(), value);
+            }
+        });
+    }
+}
