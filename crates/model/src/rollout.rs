@@ -168,7 +168,8 @@ impl Allocation {
         let states = self.task_states.unpack();
         let main_tasks = || lasting_tasks(group, &states);
         let is_up = main_tasks().all(|task| task.state == TaskPhase::Running) && !self.health_check_results(group).contains(&Some(false));
-        main_tasks().map(|task| task.started_at).max().filter(|_| is_up)
+        let all = group.tasks.iter().filter(|task| task.lifecycle.is_none()).filter_map(|task| states.get(&task.name));
+        all.map(|task| task.started_at).max().filter(|_| is_up)
     }
 
     /// The result of each check that counts towards health; `None` for a check that the client has not reported.
@@ -231,7 +232,5 @@ fn lasting_tasks<'a>(
     states: &'a std::collections::BTreeMap<String, crate::TaskState>,
 ) -> impl Iterator<Item = &'a crate::TaskState> {
     let main = group.tasks.iter().filter(|task| task.lifecycle.is_none());
-    main.filter_map(|task| {
-        states.get(&task.name).filter(|state| state.state != TaskPhase::Dead || state.failed || !crate::container::compose::may_exit(task))
-    })
+    main.filter_map(|task| states.get(&task.name).filter(|state| !crate::container::compose::has_finished(task, state)))
 }

@@ -1,7 +1,7 @@
 //! What a Compose service needs beyond other containers: the `compose` block of its task, and its mounts of a part of a volume.
 
 use super::{blocks, requirements::is_volume};
-use crate::{Task, TaskGroup, Value, validate::runs_images};
+use crate::{Task, TaskGroup, TaskState, Value, alloc::TaskPhase, validate::runs_images};
 use serde::Deserialize;
 
 /// The attribute of nodes that implement this module's settings, and the host network [`LOOPBACK_NETWORK`].
@@ -52,6 +52,11 @@ pub fn is_compose(group: &TaskGroup) -> bool {
 /// See [`Compose::may_exit`].
 pub fn may_exit(task: &Task) -> bool {
     Compose::of(task).is_some_and(|compose| compose.may_exit)
+}
+
+/// Whether the task may exit, and has succeeded. It then counts as healthy.
+pub fn has_finished(task: &Task, state: &TaskState) -> bool {
+    state.state == TaskPhase::Dead && !state.failed && may_exit(task)
 }
 
 /// Whether the task needs [`COMPOSE_ATTRIBUTE`] and [`COMPOSE_SINCE`].

@@ -8,8 +8,9 @@ use crate::{
     text::{job_command, one_line},
 };
 use floe_model::{
-    AllocClientStatus, Allocation, Job, Nanos, TaskGroup, Timestamp,
+    AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, TaskState, Timestamp,
     alloc::{TaskPhase, event},
+    container::compose::has_finished,
     problem::Severity,
     service::{CheckState, CheckStatus},
 };
@@ -22,6 +23,11 @@ const DEFAULT_START_TIME: Nanos = Nanos::from_mins(5);
 /// Missing instances are usually replaced within this time.
 const DEGRADED_GRACE: Nanos = Nanos::from_mins(5);
 
+/// Whether a Compose service has finished its work. One with a route has visitors, who still need it.
+fn is_done(group: &TaskGroup, task: &Task, state: &TaskState) -> bool {
+    has_finished(task, state) && group.services.iter().chain(&task.services).all(|service| service.ingress.is_none())
+}
+
 /// Whether the allocation is meant to run, and all its main tasks do.
 fn is_running(state: &State, alloc: &Allocation) -> bool {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
@@ -30,7 +36,11 @@ fn is_running(state: &State, alloc: &Allocation) -> bool {
         return false;
     }
     let states = alloc.task_states.unpack();
-    main_tasks.all(|task| states.get(&task.name).is_some_and(|task| task.state == TaskPhase::Running))
+    main_tasks.all(|task| {
+        states
+            .get(&task.name)
+            .is_some_and(|state| state.state == TaskPhase::Running || group.is_some_and(|group| is_done(group, task, state)))
+    })
 }
 
 pub(super) fn failing_check(alloc: &Allocation) -> Option<&CheckState> {
