@@ -1,13 +1,18 @@
 //! Warns about pinned allocations: those that a drain cannot move, because their data is on the node.
 
-use crate::output::{self, REGION};
+use crate::{
+    commands::compose::pinned_node,
+    output::{self, REGION},
+};
 use floe_api::{ApiClient, ApiError, Rows};
 use floe_model::{
     Allocation, Node, NodeId,
+    container::compose::is_compose,
     data_volume::{DataVolume, Mobility},
     disconnect::group_of,
     host_volume::VolumeClaim,
 };
+use std::collections::BTreeSet;
 
 /// Whether a claim keeps its allocation from other nodes. It is assumed to, unless its allocation is among `allocs` and is free to move.
 pub(in crate::commands) fn pins(claim: &VolumeClaim, allocs: &[Allocation]) -> bool {
@@ -20,7 +25,11 @@ pub(in crate::commands) fn pins(claim: &VolumeClaim, allocs: &[Allocation]) -> b
 
 /// Prints the pinned allocations, and returns them.
 pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation> {
-    let found = or_warn(find(client, node).await);
+    let mut projects = BTreeSet::new();
+    let found = or_warn(find(client, node, &mut projects).await);
+    for app in projects {
+        output::warning(&format!("the Compose project {app:?} cannot move by a drain: it stops until the node is eligible again"));
+    }
     for (alloc, volume, claim) in &found {
         output::warning(&format!(
             "{} ({}) cannot move: its data is in {volume} on this node. It runs until the drain's deadline, if there is one, and starts again \
@@ -56,14 +65,19 @@ fn or_warn<T>(result: Result<Vec<T>, ApiError>) -> Vec<T> {
     })
 }
 
-/// Finds the node's pinned allocations, each with its volume and claim ID.
-async fn find(client: &ApiClient, node: &NodeId) -> Result<Vec<(Allocation, DataVolume, String)>, ApiError> {
+/// Finds the node's pinned allocations, each with its volume and claim ID, and its Compose projects.
+async fn find(
+    client: &ApiClient,
+    node: &NodeId,
+    projects: &mut BTreeSet<String>,
+) -> Result<Vec<(Allocation, DataVolume, String)>, ApiError> {
     let allocs = client.node_allocations(node.as_str()).await?;
     let mut candidates = Vec::new();
     // Include allocations that a forced drain has already stopped.
     let is_unreplaced = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
     for alloc in allocs.iter().filter(is_unreplaced) {
         let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { continue };
+        projects.extend(job.app().filter(|_| is_compose(group) && pinned_node(job).is_some()).map(str::to_owned));
         let volumes = DataVolume::all(job, group, &alloc.name).into_iter().filter(|volume| volume.mobility(group) != Mobility::Free);
         candidates.extend(volumes.map(|volume| (alloc, volume)));
     }
