@@ -131,7 +131,7 @@ pub(crate) enum Command {
     /// Run jobs on a temporary local node, and clean up on Ctrl-C
     #[command(hide = !cfg!(feature = "agent"))]
     Up(UpArgs),
-    /// Release an app: build and upload its jobs, run its migration, and follow the rollout
+    /// Release an app or a Compose project: build and upload its jobs, run its migration, and follow the rollout
     Deploy(deploy::DeployArgs),
     /// List an app's releases, or show, cancel or retry one
     Releases(release::ReleasesArgs),

@@ -125,7 +125,7 @@ fn path_of(host: &Host, alloc: &Allocation, volume: &DataVolume) -> Option<PathB
     }
     let mut name = volume.name.clone();
     if name.contains("${") {
-        let task = group_of(alloc)?.tasks.iter().find(|task| mounted_named_volumes(task).contains(&name))?;
+        let task = group_of(alloc)?.tasks.iter().find(|task| mounted_named_volumes(task, &alloc.name).contains(&name))?;
         // Configuration errors are reported when the task starts.
         if let Ok(resolved) = spec::resolve(host, alloc, &task.name) {
             name = resolved.env.interpolate(&name);

@@ -134,7 +134,7 @@ impl Outline {
         // Whether there is a volume for a single instance, and one for replicas.
         let existing = |target: &str| {
             let has = |suffix: &str| project.input.facts.volumes.contains(&(name_of(target) + suffix));
-            [has(""), has(".0") || has(".${NOMAD_ALLOC_INDEX}")]
+            [has(""), has(".0")]
         };
         for volume in project.input.facts.images.get(&self.image).into_iter().flat_map(|image| &image.volumes) {
             let target = normalize(&format!("/{volume}"));

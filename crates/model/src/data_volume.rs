@@ -5,7 +5,9 @@
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{blocks, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements::is_volume},
+    container::{
+        blocks, compose::Compose, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements::is_volume,
+    },
     host_volume::{AccessMode, VolumeClaim},
     ids::alloc_index,
     validate::runs_images,
@@ -19,7 +21,7 @@ pub const LOCAL_ATTRIBUTE: &str = "unique.volumes.local.";
 /// A host volume or named volume that an allocation writes, or requests with `sticky`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataVolume {
-    /// The volume's name on the node. The name of a named volume is not interpolated.
+    /// The volume's name on the node. The name of a named volume is not interpolated, except for a Compose replica's index.
     pub name: String,
     /// Whether this is a container's named volume rather than a host volume.
     pub is_named: bool,
@@ -52,7 +54,7 @@ impl DataVolume {
                 *found.entry((false, request.source_of(alloc_index(alloc_name)))).or_default() |= request.sticky;
             }
         }
-        found.extend(group.tasks.iter().flat_map(written_named_volumes).map(|name| ((true, name), false)));
+        found.extend(group.tasks.iter().flat_map(|task| written_named_volumes(task, alloc_name)).map(|name| ((true, name), false)));
         found.into_iter().map(|((is_named, name), is_sticky)| Self { name, is_named, is_sticky }).collect()
     }
 
@@ -61,7 +63,14 @@ impl DataVolume {
         let volume = |name, is_named| Self { name, is_named, is_sticky: false };
         let host = group.volumes.iter().filter(|(label, request)| request.volume_type == HOST_VOLUME && is_written(group, label, request));
         let host = host.map(|(_, request)| (volume(request.source_of(alloc_index(alloc_name)), false), AccessMode::of(request)));
-        host.chain(group.tasks.iter().flat_map(written_named_volumes).map(|name| (volume(name, true), AccessMode::Writer))).collect()
+        host.chain(
+            group
+                .tasks
+                .iter()
+                .flat_map(|task| written_named_volumes(task, alloc_name))
+                .map(|name| (volume(name, true), AccessMode::Writer)),
+        )
+        .collect()
     }
 
     /// Whether `claim` is for a volume of this kind and name.
@@ -99,17 +108,17 @@ fn is_written(group: &TaskGroup, label: &str, request: &VolumeRequest) -> bool {
     !request.read_only && (mounts.peek().is_none() || mounts.any(|mount| mount.read_only != Some(true)))
 }
 
-/// The named volumes that a task mounts, writable or not.
-pub fn mounted_named_volumes(task: &Task) -> Vec<String> {
-    named_volumes(task, |_| true)
+/// The named volumes that a task of the named allocation mounts, writable or not.
+pub fn mounted_named_volumes(task: &Task, alloc_name: &str) -> Vec<String> {
+    named_volumes(task, alloc_name, |_| true)
 }
 
-fn written_named_volumes(task: &Task) -> Vec<String> {
-    named_volumes(task, |is_read_only| !is_read_only)
+fn written_named_volumes(task: &Task, alloc_name: &str) -> Vec<String> {
+    named_volumes(task, alloc_name, |is_read_only| !is_read_only)
 }
 
 /// The task's named volumes. `accepts` is told whether a mount is read-only.
-fn named_volumes(task: &Task, accepts: fn(bool) -> bool) -> Vec<String> {
+fn named_volumes(task: &Task, alloc_name: &str, accepts: fn(bool) -> bool) -> Vec<String> {
     if !runs_images(&task.driver) {
         return Vec::new();
     }
@@ -124,5 +133,10 @@ fn named_volumes(task: &Task, accepts: fn(bool) -> bool) -> Vec<String> {
     // Of the names with placeholders, keep only those that replacements share. Skip names that contain the allocation ID, which differs for
     // each replacement, and names that expand to paths.
     let is_stable_name = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
-    short_form.chain(long_form).filter(|name| is_valid_name(name) || is_stable_name(name)).collect()
+    // Other tasks have stored claims on the literal name.
+    let resolve = |name: String| match name.strip_suffix("${NOMAD_ALLOC_INDEX}").filter(|_| Compose::of(task).is_some()) {
+        Some(stem) => format!("{stem}{}", alloc_index(alloc_name).unwrap_or(0)),
+        None => name,
+    };
+    short_form.chain(long_form).map(resolve).filter(|name| is_valid_name(name) || is_stable_name(name)).collect()
 }

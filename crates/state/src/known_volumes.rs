@@ -9,6 +9,7 @@ use crate::{State, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
     AllocId, Allocation, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
     backup_policy::BackupPolicy,
+    container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
     host_volume::VolumeClaim,
@@ -17,6 +18,7 @@ use floe_model::{
     volume_operation::{DataOperation, HoldReason, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -92,6 +94,12 @@ impl VolumePolicy {
     /// Whether backups start on a schedule. Those of a stopped job do not.
     pub fn is_scheduled(&self) -> bool {
         !self.job.stop && self.policy.periodic().is_some()
+    }
+
+    /// The jobs of a Compose project have no meaningful age. A dump command comes first, and then the larger set of volumes.
+    fn compose_rank(&self) -> (bool, usize) {
+        let group = self.job.group(&self.group).filter(|group| is_compose(group));
+        group.map_or((false, 0), |group| (self.policy.has_commands(), self.policy.covered(group, &self.alloc_name).len()))
     }
 
     /// Whether this block makes the backups that `block` asks for in `namespace`. Retention may differ, since every block's counts.
@@ -285,7 +293,7 @@ impl State {
     /// The block that makes each volume's backups. Of several, a scheduled one applies, and then that of the oldest job.
     pub fn volume_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found: BTreeMap<VolumeKey, (VolumeRef, VolumePolicy)> = BTreeMap::new();
-        let rank = |policy: &VolumePolicy| (!policy.is_scheduled(), policy.job.create_index);
+        let rank = |policy: &VolumePolicy| (!policy.is_scheduled(), Reverse(policy.compose_rank()), policy.job.create_index);
         for (volume, policy) in self.backup_blocks() {
             if found.get(&volume.key()).is_none_or(|(_, first)| rank(&policy) < rank(first)) {
                 found.insert(volume.key(), (volume, policy));
@@ -329,7 +337,14 @@ impl State {
             |known: &KnownVolume| known.is_visible_in(query.namespace) && (known.volume.name == query.name || has_prefix(&known.volume.id));
         let mut matches: Vec<KnownVolume> = self.volumes_on(query.node).into_values().filter(is_match).collect();
         let rank = |known: &KnownVolume| {
-            (known.volume.name == query.name, known.is_stale() == query.stale, !known.users.is_empty(), !known.owners.is_empty())
+            let is_arriving = known.operation.as_ref().is_some_and(|op| !op.is_committed && op.volume.key() != known.volume.key());
+            (
+                known.volume.name == query.name,
+                known.is_stale() == query.stale,
+                !known.users.is_empty(),
+                !known.owners.is_empty(),
+                !is_arriving,
+            )
         };
         let best = matches.iter().map(rank).max();
         matches.retain(|known| Some(rank(known)) == best);

@@ -22,7 +22,12 @@ pub fn mounted_volumes(pending: PendingAlloc<'_>, node: &NodeId) -> Vec<VolumeKe
     let key = |named_in, name| VolumeKey { node: node.clone(), named_in, name };
     let requests = pending.group.volumes.values().filter(|request| request.volume_type == HOST_VOLUME);
     let host = requests.map(|request| key(None, request.source_of(alloc_index(pending.name))));
-    let named = pending.group.tasks.iter().flat_map(mounted_named_volumes).map(|name| key(Some(pending.job.namespace.clone()), name));
+    let named = pending
+        .group
+        .tasks
+        .iter()
+        .flat_map(|task| mounted_named_volumes(task, pending.name))
+        .map(|name| key(Some(pending.job.namespace.clone()), name));
     host.chain(named).collect()
 }
 

@@ -30,7 +30,9 @@ impl Step for VolumeData {
         Box::pin(async move {
             let (uses, task) = (uses(&launch.alloc), &launch.draft.task);
             let is_poststop = task.hook() == Some(LifecycleHook::Poststop);
-            if uses.is_empty() || (is_poststop && task.volume_mounts.is_empty() && mounted_named_volumes(task).is_empty()) {
+            if uses.is_empty()
+                || (is_poststop && task.volume_mounts.is_empty() && mounted_named_volumes(task, &launch.alloc.name).is_empty())
+            {
                 return Ok(());
             }
             let mut reported = String::new();
@@ -65,7 +67,7 @@ fn uses(alloc: &Allocation) -> Vec<VolumeUse> {
     let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { return Vec::new() };
     let written = DataVolume::of_group(group, &alloc.name);
     let host = used_by(job, alloc).into_iter().map(|(name, _)| (VolumeKind::Static, name));
-    let named = group.tasks.iter().flat_map(mounted_named_volumes).map(|name| (VolumeKind::Named, name));
+    let named = group.tasks.iter().flat_map(|task| mounted_named_volumes(task, &alloc.name)).map(|name| (VolumeKind::Named, name));
     let describe = |(kind, name)| {
         let volume = VolumeRef { namespace: alloc.namespace.clone(), kind, name, ..VolumeRef::default() };
         let data = written.iter().find(|data| data.name == volume.name && data.is_named == volume.is_named());

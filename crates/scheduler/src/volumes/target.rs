@@ -2,7 +2,8 @@
 
 use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_and_pool, volumes::per_alloc_filter_reason};
 use floe_model::{
-    Node,
+    JobStatus, Node,
+    container::compose::is_compose,
     volume::HOST_VOLUME,
     volume_operation::{VolumeKey, VolumeKind, VolumeRef},
 };
@@ -47,6 +48,10 @@ fn obstacle(view: &State, pending: PendingAlloc<'_>, node: &Node, arriving: &[Vo
         if is_reachable && !arriving.contains(&other.key()) {
             return Some(format!("it also claims {other}; move both volumes together"));
         }
+    }
+    // The next deploy pins a Compose project to the node of its data.
+    if is_compose(pending.group) && (pending.job.stop || pending.job.status == JobStatus::Dead) {
+        return None;
     }
     if !is_in_datacenter_and_pool(pending.job, node) {
         return Some("the node is outside the job's datacenters or node pool".to_owned());

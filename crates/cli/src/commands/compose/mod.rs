@@ -103,6 +103,10 @@ fn selection(draft: &Conversion, jobs: &[Job], running: &Running, args: &DeployA
     }
     let job_of =
         |name: &String| Some(format!("{}-{}", draft.project, name.replace('.', "-"))).filter(|id| has(id)).unwrap_or_else(|| name.clone());
+    let is_disabled = |name: &&String| draft.disabled.iter().any(|id| id == *name || *id == format!("{}-{name}", draft.project));
+    if let Some(name) = args.jobs.iter().find(is_disabled) {
+        anyhow::bail!("-job: the service {name:?} has a profile; enable it with -profile");
+    }
     let mut names: Vec<String> = args.jobs.iter().map(job_of).collect();
     let paths = |job: &Job| {
         let copied = tasks(job).flat_map(volume_mounts).filter(|mount| volume_option(mount, "files").is_some());

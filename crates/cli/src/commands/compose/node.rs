@@ -1,7 +1,7 @@
 //! Chooses a project's node, and compares what the project needs with what that node permits.
 
 use super::{
-    running::{Running, jobs_with_prefix},
+    running::{Running, jobs_with_prefix, mounted_volumes},
     tasks,
 };
 use anyhow::{Context, ensure};
@@ -17,7 +17,6 @@ use floe_model::{
         config_strings,
         requirements::{self, added_capabilities, allow_caps, required_attributes},
     },
-    data_volume::mounted_named_volumes,
     host_network,
     network::Port,
     node::{HOST_NAMESPACES, host_paths_attribute, parse_port_list, privileged_attribute},
@@ -63,7 +62,7 @@ fn ports(job: &Job) -> impl Iterator<Item = &Port> {
 fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
     let written =
         floe_model::stage::written_volumes(jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id))));
-    let read: BTreeSet<_> = jobs.iter().flat_map(tasks).flat_map(mounted_named_volumes).filter(|name| !name.contains("_path.")).collect();
+    let read: BTreeSet<_> = jobs.iter().flat_map(mounted_volumes).filter(|name| !name.contains("_path.")).collect();
     running.volumes.iter().filter(|volume| read.contains(&volume.name) || written.iter().any(|own| own.name == volume.name)).collect()
 }
 
@@ -93,8 +92,13 @@ impl Target {
         let name = name.context("the cluster has no eligible node")?;
         let ingress_nodes =
             nodes.iter().filter(|(_, node)| node.attributes.contains_key(INGRESS_PORT)).map(|(_, node)| node.name.clone()).collect();
+        let reason = match listed.iter().flatten().filter(|stub| stub.name == name).max_by_key(|stub| stub.status.as_str() == "ready") {
+            None => "unknown",
+            Some(stub) if stub.status.as_str() == "ready" => "ineligible",
+            Some(stub) => stub.status.as_str(),
+        };
         let node = nodes.into_iter().find(|(is_usable, node)| *is_usable && node.name == name).map(|(_, node)| node);
-        ensure!(node.is_some() || listed.is_none(), "the project's node {name:?} is unknown, down or ineligible: see floe node status");
+        ensure!(node.is_some() || listed.is_none(), "the project's node {name:?} is {reason}: see floe node status");
         let architecture = match node.as_ref().and_then(|node| node.attributes.get(ARCHITECTURE_ATTRIBUTE)) {
             Some(architecture) => architecture.clone(),
             None => {
@@ -136,14 +140,11 @@ impl Target {
     pub(super) fn obstacles(&self, jobs: &[Job], running: &Running) -> Vec<String> {
         let (name, data) = (&self.name, data(jobs, running));
         let elsewhere = data.iter().filter(|volume| !data.iter().any(|other| other.name == volume.name && other.node_name == *name));
-        let mut all: Vec<_> = elsewhere
-            .map(|volume| {
-                format!(
-                    "the volume {0} is on node {1}: stop the project's jobs, and run floe volume move {0} {name}",
-                    volume.name, volume.node_name
-                )
-            })
-            .collect();
+        let volumes = Vec::from_iter(BTreeSet::from_iter(elsewhere.map(|volume| volume.name.as_str()))).join(" ");
+        let mut all = Vec::new();
+        if !volumes.is_empty() {
+            all.push(format!("the project has data on another node: stop its jobs, and run floe volume move {volumes} {name}"));
+        }
         if let Some(node) = &self.node {
             all.extend(lacks(node, jobs));
             if self.has_open_guarded_port(jobs)

@@ -53,7 +53,7 @@ pub(in crate::commands) async fn warn_of_outcome(client: &ApiClient, app: String
                 if state.state == TaskPhase::Dead && !state.failed {
                     let flag = crate::commands::volume::namespace_flag(client, &alloc.namespace);
                     output::line(format!(
-                        "{task} has exited with code 0; floe alloc restart{flag} -all-tasks {} runs it again",
+                        "{task} has exited with code 0; floe alloc restart {flag}-all-tasks {} runs it again",
                         output::id(alloc.id.as_str(), false)
                     ));
                 }

@@ -1,9 +1,10 @@
 //! What the cluster already has of a Compose project, and of its neighbours.
 
-use super::tasks;
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, Rows, route::endpoint, types::VolumeLocation};
-use floe_model::{Job, JobStatus, data_volume::mounted_named_volumes, stage::written_volumes, volume_operation::VolumeKind};
+use floe_model::{
+    Job, JobStatus, data_volume::mounted_named_volumes, ids::alloc_name, stage::written_volumes, volume_operation::VolumeKind,
+};
 use std::collections::BTreeSet;
 
 pub(super) struct Running {
@@ -18,6 +19,17 @@ pub(super) struct Running {
 pub(in crate::commands) async fn named_volumes(client: &ApiClient) -> Result<Vec<VolumeLocation>, ApiError> {
     let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
     Ok(all.into_iter().filter(|found| found.volume.kind == VolumeKind::Named.as_str() && !found.moved).map(|found| found.volume).collect())
+}
+
+/// The named volumes of all the job's replicas.
+pub(super) fn mounted_volumes(job: &Job) -> Vec<String> {
+    let mut all = Vec::new();
+    for group in &job.task_groups {
+        for name in (0..group.count().max(1)).map(|index| alloc_name(&job.id, &group.name, index)) {
+            all.extend(group.tasks.iter().flat_map(|task| mounted_named_volumes(task, &name)));
+        }
+    }
+    all
 }
 
 pub(super) async fn jobs_with_prefix(client: &ApiClient, prefix: &str) -> Result<Vec<Job>, ApiError> {
@@ -46,11 +58,7 @@ impl Running {
         if let Some(from) = from {
             all.extend(named_volumes(&client.in_namespace(from)).await.context("-from")?);
         }
-        Ok(all
-            .into_iter()
-            .map(|volume| volume.name)
-            .chain(self.jobs.iter().filter(|job| !job.stop).flat_map(tasks).flat_map(mounted_named_volumes))
-            .collect())
+        Ok(all.into_iter().map(|volume| volume.name).chain(self.jobs.iter().filter(|job| !job.stop).flat_map(mounted_volumes)).collect())
     }
 
     /// Refuses to take the place, or the data, of something else.
@@ -62,6 +70,13 @@ impl Running {
                 "the job {:?} has this project's name or volumes; stop it first, which keeps its data, or name the project with -app",
                 other.id
             );
+        }
+        let (mounted, mut operations) = (BTreeSet::from_iter(new.iter().flat_map(mounted_volumes)), BTreeSet::new());
+        for found in client.call(endpoint::VolumeOverviews, &[], &()).await?.value.into_iter().filter(|found| !found.moved) {
+            // Only an operation between nodes has two copies.
+            let is_moving =
+                mounted.contains(&found.volume.name) && !found.operation_id.is_empty() && !operations.insert(found.operation_id);
+            ensure!(!is_moving, "the volume {} is on its way to another node; deploy when it has arrived", found.volume.name);
         }
         let last = match client.call(endpoint::Release(app.clone()), &[], &()).await {
             Err(error) if crate::commands::release::is_unsupported(&error) => bail!("a Compose project needs all servers to be upgraded"),

@@ -1,7 +1,7 @@
 //! `floe deploy` of Compose projects, with what Docker does without a key. tests/compose runs whole stacks.
 
 use super::*;
-use crate::volume_backups::fixtures::assert_contains;
+use crate::volume_backups::fixtures::{Repository, assert_contains};
 use std::sync::Arc;
 
 /// A node, and a registry whose `app` has a `VOLUME` and a `HEALTHCHECK`.
@@ -18,7 +18,7 @@ impl<'a> Site<'a> {
         image.run["Volumes"] = json!({ "/kept": {} });
         image.run["Healthcheck"] = json!({ "Test": ["CMD-SHELL", "test -e /kept/ready"] });
         registry.push("app", "latest", &image);
-        let agent = world.agent("n1").set(|c| {
+        let agent = world.agent("n1").backs_up_to(&Repository::new(world)).set(|c| {
             c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } });
             c["client"]["images"]["host_paths"] = json!(false);
         });
@@ -125,6 +125,37 @@ fn bad_input_is_named_before_anything_is_sent() {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn replicas_and_a_finished_service_are_saved_restored_and_moved() {
+        world(|world| {
+            let site = Site::start(world);
+            site.write(
+                "p",
+                r#"
+x-floe: { backup: true }
+services:
+  seed: { BASE, command: ['echo row >> /d/rows'], volumes: ['d:/d'] }
+  web: { BASE, volumes: ['d:/d', './up:/up'], depends_on: [seed] }
+  worker: { BASE, volumes: [/v], deploy: { replicas: 2 } }
+volumes: { d: }"#,
+            );
+            site.sh("p", "floe deploy; floe volume backup p_worker_v.1").ok();
+            assert_contains(&site.sh("p", "floe volume backup p_d").ok(), &["p_path.up"]);
+            site.exec("p-web", "echo later >> /d/rows");
+            site.sh("p", "floe volume restore -yes p_d p_path.up").ok();
+            assert_eq!(site.exec("p-web", "cat /d/rows"), "row\n");
+            let problems = site.agent.api().get("/v1/problems").to_string();
+            assert!(!problems.contains("-down"), "{problems}");
+
+            let _second = world.agent("n2").client_of(&site.agent).start();
+            let command = "floe volume move p_d p_path.up p_worker_v.0 p_worker_v.1 n2";
+            site.sh("p", "floe deploy -node n2").fails(1, &[command]);
+            site.sh("p", "floe job stop p-seed; floe job stop p-web; floe job stop -purge p-worker").ok();
+            site.sh("p", command).ok();
+            assert_contains(&site.sh("p", "floe deploy -dry-run").ok(), &["on node n2"]);
+        });
+    }
 
     #[test]
     fn failed_services_run_again_at_the_next_deploy() {
