@@ -25,7 +25,7 @@ const DEGRADED_GRACE: Nanos = Nanos::from_mins(5);
 
 /// Whether a Compose service has finished its work. One with a route has visitors, who still need it.
 fn is_done(group: &TaskGroup, task: &Task, state: &TaskState) -> bool {
-    has_finished(task, state) && group.services.iter().chain(&task.services).all(|service| service.ingress.is_none())
+    has_finished(task, state) && group.services.iter().chain(&task.services).all(|service| service.hostnames.is_empty())
 }
 
 /// Whether the allocation is meant to run, and all its main tasks do.
