@@ -57,7 +57,7 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     let jobs = parse(&draft, stage)?;
     running.check(client, &jobs, args.prune).await?;
     let target = node::Target::choose(client, draft.node.clone(), &jobs, &running).await?;
-    report::refuse(&draft, target.obstacles(&jobs, &running))?;
+    report::refuse(&draft, target.obstacles(&jobs))?;
     facts.guards_on_loopback = target.guards_on_loopback();
     output::line(format!("Compose project {app:?} on node {}", target.name));
     if let Some(stage) = stage {
@@ -72,7 +72,11 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     let stored = secrets::read(client, &project.convert(Form::Release, None, &facts)?, &mut facts).await?;
     let conversion = project.convert(Form::Release, Some(&target.name), &facts)?;
     let mut jobs = parse(&conversion, stage)?;
-    report::refuse(&conversion, [secrets::missing(client, &conversion, &facts), target.obstacles(&jobs, &running)].concat())?;
+    report::refuse(
+        &conversion,
+        [secrets::missing(client, &conversion, &facts), target.obstacles(&jobs), Vec::from_iter(target.missing_data(&jobs, &running))]
+            .concat(),
+    )?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
     target.warnings(&jobs).iter().for_each(|warning| output::warning(warning));

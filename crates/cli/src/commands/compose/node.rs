@@ -60,10 +60,14 @@ fn ports(job: &Job) -> impl Iterator<Item = &Port> {
 
 /// The existing volumes of the jobs, except for read-only copies of the project's files.
 fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
-    let written =
-        floe_model::stage::written_volumes(jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id))));
-    let read: BTreeSet<_> = jobs.iter().flat_map(mounted_volumes).filter(|name| !name.contains("_path.")).collect();
-    running.volumes.iter().filter(|volume| read.contains(&volume.name) || written.iter().any(|own| own.name == volume.name)).collect()
+    let all = || jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id)));
+    let mut names: BTreeSet<_> = all().flat_map(mounted_volumes).filter(|name| !name.contains("_path.")).collect();
+    names.extend(floe_model::stage::written_volumes(all()).into_iter().map(|volume| volume.name));
+    // The volume of a removed replica is used again when the service grows.
+    let is_of_replica = |name: &str| {
+        name.rsplit_once('.').is_some_and(|(stem, index)| index.parse::<u32>().is_ok() && names.contains(&format!("{stem}.0")))
+    };
+    running.volumes.iter().filter(|volume| names.contains(&volume.name) || is_of_replica(&volume.name)).collect()
 }
 
 impl Target {
@@ -136,15 +140,18 @@ impl Target {
                 .any(|rules| !rules.allow.is_empty() || !rules.basic_auth.is_empty())
     }
 
-    /// Why the jobs must not go to this node.
-    pub(super) fn obstacles(&self, jobs: &[Job], running: &Running) -> Vec<String> {
+    /// Names the volumes that are on other nodes. The jobs must include those of their images.
+    pub(super) fn missing_data(&self, jobs: &[Job], running: &Running) -> Option<String> {
         let (name, data) = (&self.name, data(jobs, running));
         let elsewhere = data.iter().filter(|volume| !data.iter().any(|other| other.name == volume.name && other.node_name == *name));
         let volumes = Vec::from_iter(BTreeSet::from_iter(elsewhere.map(|volume| volume.name.as_str()))).join(" ");
-        let mut all = Vec::new();
-        if !volumes.is_empty() {
-            all.push(format!("the project has data on another node: stop its jobs, and run floe volume move {volumes} {name}"));
-        }
+        (!volumes.is_empty())
+            .then(|| format!("the project has data on another node: stop its jobs, and run floe volume move {volumes} {name}"))
+    }
+
+    /// Why the jobs must not go to this node.
+    pub(super) fn obstacles(&self, jobs: &[Job]) -> Vec<String> {
+        let (name, mut all) = (&self.name, Vec::new());
         if let Some(node) = &self.node {
             all.extend(lacks(node, jobs));
             if self.has_open_guarded_port(jobs)

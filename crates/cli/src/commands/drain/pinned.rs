@@ -23,14 +23,21 @@ pub(in crate::commands) fn pins(claim: &VolumeClaim, allocs: &[Allocation]) -> b
     !allocs.iter().any(|alloc| alloc.id == claim.alloc_id && is_free(alloc))
 }
 
+fn project_of(alloc: &Allocation) -> Option<&str> {
+    alloc.job.as_deref().filter(|job| group_of(alloc).is_some_and(is_compose) && pinned_node(job).is_some())?.app()
+}
+
 /// Prints the pinned allocations, and returns them.
 pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation> {
     let mut projects = BTreeSet::new();
     let found = or_warn(find(client, node, &mut projects).await);
     for app in projects {
-        output::warning(&format!("the Compose project {app:?} cannot move by a drain: it stops until the node is eligible again"));
+        output::warning(&format!(
+            "the Compose project {app:?} stops until the node is eligible again. To move it, stop its jobs first, move its volumes, \
+             and deploy it again"
+        ));
     }
-    for (alloc, volume, claim) in &found {
+    for (alloc, volume, claim) in found.iter().filter(|(alloc, ..)| project_of(alloc).is_none()) {
         output::warning(&format!(
             "{} ({}) cannot move: its data is in {volume} on this node. It runs until the drain's deadline, if there is one, and starts again \
              when the node is eligible. Use -force to stop it now, or `floe volume claim delete{REGION} -namespace {} {}` to move it without its data",
@@ -77,7 +84,7 @@ async fn find(
     let is_unreplaced = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
     for alloc in allocs.iter().filter(is_unreplaced) {
         let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { continue };
-        projects.extend(job.app().filter(|_| is_compose(group) && pinned_node(job).is_some()).map(str::to_owned));
+        projects.extend(project_of(alloc).map(str::to_owned));
         let volumes = DataVolume::all(job, group, &alloc.name).into_iter().filter(|volume| volume.mobility(group) != Mobility::Free);
         candidates.extend(volumes.map(|volume| (alloc, volume)));
     }

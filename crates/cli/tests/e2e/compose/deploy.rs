@@ -137,10 +137,10 @@ x-floe: { backup: true }
 services:
   seed: { BASE, command: ['echo row >> /d/rows'], volumes: ['d:/d'] }
   web: { BASE, volumes: ['d:/d', './up:/up'], depends_on: [seed] }
-  worker: { BASE, volumes: [/v], deploy: { replicas: 2 } }
+  worker: { image: REGISTRY/app, init: true, healthcheck: { disable: true }, deploy: { replicas: 2 } }
 volumes: { d: }"#,
             );
-            site.sh("p", "floe deploy; floe volume backup p_worker_v.1").ok();
+            site.sh("p", "floe deploy; floe volume backup p_worker_kept.1").ok();
             assert_contains(&site.sh("p", "floe volume backup p_d").ok(), &["p_path.up"]);
             site.exec("p-web", "echo later >> /d/rows");
             site.sh("p", "floe volume restore -yes p_d p_path.up").ok();
@@ -149,7 +149,7 @@ volumes: { d: }"#,
             assert!(!problems.contains("-down"), "{problems}");
 
             let _second = world.agent("n2").client_of(&site.agent).start();
-            let command = "floe volume move p_d p_path.up p_worker_v.0 p_worker_v.1 n2";
+            let command = "floe volume move p_d p_path.up p_worker_kept.0 p_worker_kept.1 n2";
             site.sh("p", "floe deploy -node n2").fails(1, &[command]);
             site.sh("p", "floe job stop p-seed; floe job stop p-web; floe job stop -purge p-worker").ok();
             site.sh("p", command).ok();
