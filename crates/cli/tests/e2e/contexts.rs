@@ -89,7 +89,9 @@ fn commands_work_over_ssh() {
             session.join().unwrap()
         });
         assert_ne!(lost.code, Some(0));
-        assert!(lost.stderr.contains("lost the SSH connection to ssh://root@n1: ") && lost.stderr.contains(&HOST.to_string()), "{lost:#?}");
+        // What ssh says depends on whether a read or a write notices the cut.
+        let has_reason = lost.stderr.contains(&HOST.to_string()) || lost.stderr.contains("Broken pipe");
+        assert!(lost.stderr.contains("lost the SSH connection to ssh://root@n1: ") && has_reason, "{lost:#?}");
 
         // The task API's socket needs a token.
         let pid = agent.task_pid(&alloc, "t");
