@@ -26,12 +26,12 @@ impl State {
     /// A copy with only the content. All cluster-specific fields have their default values.
     #[must_use]
     pub fn content(&self) -> State {
-        State { derived: self.derived.clone(), ..State::default() }.with_tables_of(self, &[Backup::Content])
+        State::default().with(|state| state.derived = self.derived.clone()).with_tables_of(self, &[Backup::Content])
     }
 
     /// The state to back up: everything except the tables declared as [`Backup::Excluded`], such as join tokens, and staged restore chunks.
     pub(crate) fn for_backup(&self) -> State {
-        State { staging: None, ..self.clone() }.with_tables_of(&State::default(), &[Backup::Excluded])
+        self.clone().with(|state| state.staging = None).with_tables_of(&State::default(), &[Backup::Excluded])
     }
 
     /// The highest modify index of any row.

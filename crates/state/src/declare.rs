@@ -212,7 +212,11 @@ macro_rules! tables {
         $field:ident: $type:ty,
     )*}) => {
         $(#[$meta])*
-        pub struct State { $($(#[doc = $doc])* pub(crate) $field: $type,)* }
+        pub struct State(pub(crate) std::sync::Arc<Tables>);
+
+        /// The fields of a [`State`], which its clones share until one of them is written.
+        #[derive(Clone, Debug, Default)]
+        pub struct Tables { $($(#[doc = $doc])* pub(crate) $field: $type,)* }
 
         /// A table that can be watched. The state records the index that last changed it, for blocking queries.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

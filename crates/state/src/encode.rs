@@ -226,15 +226,15 @@ fn table_index(first: &[u64], later: &[u64]) -> [u64; TABLES] {
 fn build(body: &Fields<'_>, executor: Executor) -> Result<State, DecodeError> {
     let first: [u64; INITIAL_TABLES] = body.get("table_index")?;
     let later: Vec<u64> = body.get("later_table_index")?;
-    let mut state = State {
+    let mut state = State(Arc::new(crate::tables::Tables {
         log_index: body.get("index")?,
         offset: body.get("offset")?,
         cluster_version: body.get("cluster_version")?,
         table_index: TableIndexes(table_index(&first, &later)),
         restored: body.get("restored")?,
         staging: body.get::<Option<_>>("staging")?.map(Arc::new),
-        ..State::default()
-    };
+        ..Default::default()
+    }));
     load_workload(&mut state, body, executor)?;
     load_other_tables(&mut state, body)?;
     Ok(state)

@@ -297,7 +297,7 @@ impl State {
             refused_clients.insert(id.clone(), ());
         }
         let restored = Restored { id: request.id.clone(), index, digest: request.digest };
-        Ok(State {
+        Ok(State(Arc::new(crate::tables::Tables {
             log_index: self.log_index,
             offset: index - self.log_index,
             cluster_version: self.cluster_version,
@@ -308,7 +308,7 @@ impl State {
             restored,
             staging: None,
             root_keys,
-            ..backup.with_tables_of(self, &[Backup::Kept, Backup::Excluded])
-        })
+            ..Arc::unwrap_or_clone(backup.with_tables_of(self, &[Backup::Kept, Backup::Excluded]).0)
+        })))
     }
 }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 impl State {
     pub(crate) fn set_job(&mut self, job: Arc<floe_model::Job>) {
         let key = job.key();
-        self.derived.change_job(self.jobs.get(&key).map(|old| &**old), Some(&job));
-        self.jobs.insert(key, job);
+        let old = self.jobs.insert(key, job.clone());
+        self.derived.change_job(old.as_deref(), Some(&job));
     }
 
     /// Returns whether the job existed.

@@ -9,10 +9,13 @@ use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration,
     job::{JobSubmission, JobSummary, TaskGroupSummary},
 };
-use std::sync::Arc;
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
 
-pub(crate) use crate::tables::TABLES;
 pub use crate::tables::{State, Table};
+pub(crate) use crate::tables::{TABLES, Tables};
 
 /// The number of table indexes at cluster version 12. The indexes of newer tables are stored only once those tables have been written.
 pub(crate) const BASE_TABLES: usize = 12;
@@ -33,7 +36,26 @@ pub const TRACKED_JOB_VERSIONS: usize = 6;
 /// A service registration's key: namespace, name and ID.
 pub(crate) type ServiceKey = (Namespace, String, String);
 
+impl Deref for State {
+    type Target = Tables;
+    fn deref(&self) -> &Tables {
+        &self.0
+    }
+}
+
+impl DerefMut for State {
+    fn deref_mut(&mut self) -> &mut Tables {
+        Arc::make_mut(&mut self.0)
+    }
+}
+
 impl State {
+    /// This state with some fields changed.
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Tables)) -> Self {
+        change(&mut self);
+        self
+    }
+
     /// The public index of the last applied entry, as used in rows and API responses. It never decreases, and is at least the index of
     /// every row, including restored ones.
     pub fn index(&self) -> u64 {

@@ -213,7 +213,7 @@ mod tests {
         let group = TaskGroup { volumes: [("data".into(), request)].into(), ..TaskGroup::default() };
         let alloc = Allocation { job: Some(Arc::new(Job { task_groups: vec![group], ..Job::default() })), ..Allocation::default() };
         for (cluster_version, kept) in [(MARKS_SINCE - 1, 0), (MARKS_SINCE, 1)] {
-            let mut state = State { cluster_version, ..State::default() };
+            let mut state = State::default().with(|state| state.cluster_version = cluster_version);
             let offering = Node { host_volumes: [("data".into(), HostVolumeInfo::default())].into(), ..Node::default() };
             for (node, claims) in [(offering, 1), (Node::default(), kept)] {
                 state.set_node(Arc::new(node));

@@ -51,7 +51,7 @@ fn outer_state(inner: &Metadata) -> State {
         wraps: vec![Wrapped { kek: "-".to_owned(), bytes: Vec::new() }; TOO_MANY_WRAPS],
         signing: None,
     };
-    let mut state = State { cluster_version: OUTER_VERSION, log_index: inner.index, ..State::default() };
+    let mut state = State::default().with(|state| (state.cluster_version, state.log_index) = (OUTER_VERSION, inner.index));
     state.root_keys.insert(key.id.clone(), Arc::new(key));
     state
 }

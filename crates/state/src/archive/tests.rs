@@ -6,7 +6,7 @@ use floe_model::{Job, Node};
 use std::sync::Arc;
 
 fn state() -> State {
-    let mut state = State { cluster_version: 1, ..State::default() };
+    let mut state = State::default().with(|state| state.cluster_version = 1);
     state.skip(7);
     state.set_node(Arc::new(Node { id: "n".into(), modify_index: 7, ..Node::default() }));
     let job = Arc::new(Job { id: "j".into(), ..Job::default() });
@@ -29,7 +29,7 @@ fn an_archive_is_refused_when_it_is_one_byte_too_large() {
 
 #[test]
 fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
-    let bytes = encode(&State { cluster_version: crate::command::CLUSTER_VERSION + 1, ..state() }, origin()).unwrap();
+    let bytes = encode(&state().with(|state| state.cluster_version = crate::command::CLUSTER_VERSION + 1), origin()).unwrap();
     assert!(decode(&bytes).is_err());
     assert_eq!(verify_for_transfer(&bytes).unwrap().index, 7);
     assert!(verify_for_transfer(&bytes[..bytes.len() - 1]).is_err());
@@ -37,7 +37,8 @@ fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
 
 #[test]
 fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
-    let [old, new] = [14, 15].map(|cluster_version| encode(&State { cluster_version, ..state() }, origin()).unwrap());
+    let [old, new] =
+        [14, 15].map(|cluster_version| encode(&state().with(|state| state.cluster_version = cluster_version), origin()).unwrap());
     assert_eq!(envelope::wrap(old.clone()).unwrap(), old);
     let wrapped = envelope::wrap(new.clone()).unwrap();
     assert_eq!(envelope::content(&wrapped).unwrap(), new);
