@@ -6,6 +6,7 @@
 mod children;
 mod job;
 mod node;
+mod subsets;
 mod variables;
 
 use crate::{digest::Digest, encode::WorkItem, state::ServiceKey};
@@ -24,6 +25,7 @@ pub(crate) struct Index {
     services_by_alloc: OrdMap<AllocId, OrdSet<ServiceKey>>,
     variables: VariableTotals,
     children: OrdMap<JobKey, Arc<children::Children>>,
+    pub(crate) subsets: subsets::Subsets,
 }
 
 /// The index entry of one node or job. Empty entries are removed.
@@ -54,6 +56,7 @@ impl Index {
 
     /// Records an allocation change. An existing allocation may have moved to another node.
     pub(crate) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
+        self.subsets.change_alloc(old, new);
         reindex(&mut self.jobs, Allocation::job_key, old, new, JobIndex::change_alloc);
         if !old.zip(new).is_some_and(|(old, new)| node::has_same_usage(old, new)) {
             reindex(&mut self.nodes, |a| a.node_id.clone(), old, new, NodeIndex::change_alloc);
@@ -62,10 +65,11 @@ impl Index {
 
     /// Returns the work items that index a batch of new, distinct allocations.
     pub(crate) fn add_allocs<'a>(&'a mut self, allocs: &'a [(Arc<Allocation>, Digest)]) -> Vec<WorkItem<'a>> {
-        let Index { nodes, jobs, .. } = self;
+        let Index { nodes, jobs, subsets, .. } = self;
         let add_to_jobs = || allocs.iter().for_each(|(a, _)| edit(jobs, a.job_key(), |entry| entry.change_alloc(None, Some(a))));
         let add_to_nodes = || allocs.iter().for_each(|(a, _)| edit(nodes, a.node_id.clone(), |entry| entry.change_alloc(None, Some(a))));
-        vec![Box::new(add_to_jobs), Box::new(add_to_nodes)]
+        let add_to_subsets = || allocs.iter().for_each(|(a, _)| subsets.change_alloc(None, Some(a)));
+        vec![Box::new(add_to_jobs), Box::new(add_to_nodes), Box::new(add_to_subsets)]
     }
 
     /// Records an evaluation change.

@@ -6,7 +6,7 @@ use crate::{
     disconnect::DISCONNECTS,
     fit::EXCLUSIVE_DEVICES,
 };
-use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, JobType, Node, NodeId, NodeStatus, node::NodeEvent};
+use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, Node, NodeId, NodeStatus, node::NodeEvent};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// For `status_updated_at`, which is in seconds.
@@ -145,11 +145,8 @@ impl Writer<'_> {
         let is_finished = |job: &Job| {
             job.status == floe_model::JobStatus::Dead && (!job.parent_id.is_empty() || self.state.has_only_retained_allocs(&job.key()))
         };
-        for job in self
-            .state
-            .jobs()
-            .filter(|j| matches!(j.job_type, JobType::System | JobType::Sysbatch) && !j.stop && !j.is_template() && !is_finished(j))
-        {
+        let system_jobs = self.state.derived.subsets.system_jobs.iter().filter_map(|key| self.state.job(key));
+        for job in system_jobs.filter(|j| !j.is_template() && !is_finished(j)) {
             jobs.entry(job.key()).or_insert_with(|| (job.clone(), EvalTrigger::NodeUpdate));
         }
         // Only the evaluations of system jobs and of reconnects depend on their node.

@@ -40,6 +40,7 @@ impl Index {
 
     /// Records that a job's row changes from `old` to `new`.
     pub(crate) fn change_job(&mut self, old: Option<&Job>, new: Option<&Job>) {
+        self.subsets.change_job(old, new);
         for (job, delta) in [(old, -1), (new, 1)] {
             if let Some((job, parent)) = job.filter(|job| !job.is_console()).zip(job.and_then(Job::parent_key)) {
                 edit(&mut self.children, parent, |children| children.count(job, delta));

@@ -118,10 +118,11 @@ impl Writer<'_> {
         let is_other = |other: &Job| (&other.id, &other.namespace) != (&job.id, &job.namespace);
         let check =
             |owner: &Job, reservation| routes::services(owner).try_for_each(|service| requested.check(job, (owner, service, reservation)));
-        let others = || self.state.jobs().filter(|other| !other.stop && is_other(other));
+        let subsets = &self.state.derived.subsets;
+        let others = || subsets.site_jobs.iter().filter_map(|key| self.state.job(key)).filter(|other| is_other(other));
         others().try_for_each(|other| check(other, Reservation::Declared))?;
         let mut checked = std::collections::BTreeSet::new();
-        for alloc in self.state.allocs().filter(|alloc| !alloc.client_status.is_terminal()) {
+        for alloc in subsets.site_allocs.iter().filter_map(|id| self.state.alloc(id)) {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
             let is_serving = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
             if is_serving && checked.insert((std::ptr::from_ref(owner), &alloc.task_group)) {
