@@ -109,6 +109,12 @@ impl State {
         self.derived.variable_count(id)
     }
 
+    /// The variables of one namespace whose paths start with a prefix. Reads no other rows.
+    pub fn variables_with_prefix(&self, prefix: VariableKey) -> impl Iterator<Item = &Arc<Variable>> {
+        let rows = self.variables.range(prefix.clone()..).map(|(_, row)| row);
+        rows.take_while(move |row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path))
+    }
+
     /// All variables in order of namespace and path.
     pub fn variables(&self) -> impl Iterator<Item = &Arc<Variable>> {
         self.variables.values()

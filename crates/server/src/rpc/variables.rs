@@ -45,13 +45,13 @@ impl<'a> TaskView<'a> {
 
     /// The variables whose paths start with `prefix` and that the task may read.
     pub(super) fn readable(&self, prefix: &VariableKey) -> Vec<&'a Variable> {
-        let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));
+        let matching = self.state.variables_with_prefix(prefix.clone());
         matching.filter(|row| self.allows(&row.key, VariableCapability::Read)).map(|row| &**row).collect()
     }
 
     /// The variables whose paths start with `prefix`, without their items.
     pub(super) fn list(&self, prefix: &VariableKey) -> BTreeMap<String, VariableValue> {
-        let matching = self.state.variables().filter(|row| row.key.namespace == prefix.namespace && row.key.path.starts_with(&prefix.path));
+        let matching = self.state.variables_with_prefix(prefix.clone());
         let listed = matching.filter(|row| self.allows(&row.key, VariableCapability::List)).map(|row| {
             let (namespace, create_index, modify_index) = (row.key.namespace.clone(), row.create_index, row.modify_index);
             (row.key.path.clone(), VariableValue { namespace, create_index, modify_index, ..VariableValue::default() })
