@@ -1,6 +1,6 @@
 //! Measures floe against Nomad: idle cost, writes, reads, lists, task starts, dispatches and event streams.
 //!
-//! usage: nomad [PATH-TO-NOMAD] [--floe PATH] [--small] [idle|write|read|wrk|allocs|tasks|short|nodes|dispatch|events]...
+//! usage: nomad [PATH-TO-NOMAD] [--floe PATH] [--small] [idle|write|writers|read|wrk|allocs|tasks|short|nodes|dispatch|events]...
 //!
 //! Each scenario starts a fresh floe agent, then a fresh Nomad agent, in a network namespace without routes. Both get the same HTTP
 //! requests. Without a path to Nomad, only floe runs. `nodes` uses floe's RPC protocol, so it has no results for Nomad. `--small` runs at a

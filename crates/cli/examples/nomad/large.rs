@@ -41,6 +41,7 @@ impl Run {
         self.record("  server CPU (ms)", milliseconds(usage::cpu_time(pid) - cpu) / LIST_REPEATS as f64);
         self.record("  size (MiB)", usage::mib(bytes));
         self.record("  growth of peak memory (MiB)", usage::memory_mib(pid, "VmHWM") - memory);
+        self.time_wrk(&format!("a job's {JOB_SIZE} allocations"), "/v1/job/job-0/allocations");
     }
 
     async fn add_silent_nodes(&mut self) {

@@ -7,13 +7,16 @@ use crate::{
 use serde_json::{Value, json};
 use std::{
     fs,
+    os::unix::fs::FileExt,
     path::Path,
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tokio::{task::JoinSet, time::sleep};
 
-pub(crate) const SCENARIOS: [&str; 10] = ["idle", "write", "read", "wrk", "allocs", "tasks", "short", "nodes", "dispatch", "events"];
+pub(crate) const SCENARIOS: [&str; 11] =
+    ["idle", "write", "writers", "read", "wrk", "allocs", "tasks", "short", "nodes", "dispatch", "events"];
 const DISPATCH_CLIENTS: usize = 10;
+const WRITERS: usize = 64;
 
 /// Runs one of [`SCENARIOS`], with counts and durations divided by `divisor`. Returns labelled results.
 pub(crate) async fn measure(scenario: &str, program: &Path, kind: Kind, divisor: u16) -> Vec<(String, f64)> {
@@ -25,6 +28,7 @@ pub(crate) async fn measure(scenario: &str, program: &Path, kind: Kind, divisor:
     match scenario {
         "idle" => run.idle().await,
         "write" => run.write().await,
+        "writers" => run.writers().await,
         "read" => run.read().await,
         "wrk" => run.wrk().await,
         "allocs" => run.allocs().await,
@@ -107,6 +111,32 @@ impl Run {
         let watched = self.time_write(&format!("{count} unrelated blocking queries")).await;
         assert!(queries.try_join_next().is_none(), "a blocking query ended early");
         self.record("  slowdown", watched / baseline);
+        let (file, start) = (tempfile::tempfile_in("/var/tmp").unwrap(), Instant::now());
+        (0..count).try_for_each(|_| file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data())).unwrap();
+        self.record("bare write and fdatasync (ms)", milliseconds(start.elapsed()) / count as f64);
+    }
+
+    /// Writes from many clients. The last round starts with ten times as many jobs as the first one leaves.
+    async fn writers(&mut self) {
+        let (each, mut jobs) = (self.count(16), 0);
+        self.time_writers("variable writes", 20 * each, |number| (format!("/v1/var/{}", number % WRITERS), variable(number as u64))).await;
+        for each in [each, 9 * each, each] {
+            let request = |number| ("/v1/jobs".to_owned(), job(&format!("job-{}", jobs + number), 0, "true"));
+            self.time_writers(&format!("new jobs after {jobs}"), each, request).await;
+            jobs += each * WRITERS;
+        }
+    }
+
+    async fn time_writers(&mut self, label: &str, each: usize, request: impl Fn(usize) -> (String, Value)) {
+        let client = async |client| {
+            let mut api = Api::new();
+            for (path, body) in (0..each).map(|round| request(round * WRITERS + client)) {
+                api.call("PUT", &path, body).await;
+            }
+        };
+        let start = Instant::now();
+        futures::future::join_all((0..WRITERS).map(client)).await;
+        self.record(format!("{label}, {WRITERS} clients (ms per 1000)"), milliseconds(start.elapsed()) * 1000.0 / (each * WRITERS) as f64);
     }
 
     /// Submits jobs without allocations, and returns their number.
@@ -126,15 +156,21 @@ impl Run {
         self.time(&format!("list {count} jobs"), "GET", "/v1/jobs", |_| Value::Null).await;
     }
 
-    /// Records the inverse of the throughput, so that it is a cost like the other results.
     async fn wrk(&mut self) {
         let count = self.submit_idle_jobs().await;
-        for (label, path) in [("read a job".to_owned(), "/v1/job/job-0"), (format!("list {count} jobs"), "/v1/jobs")] {
-            let (cpu, period) = (self.subject.cpu_time(), self.seconds(10).max(Duration::from_secs(1)));
-            let (requests, per_second) = run_wrk(path, period);
-            self.record(format!("{label} under wrk (ms per 1000 requests)"), 1e6 / per_second);
-            self.record("  agent CPU (ms per 1000 requests)", milliseconds(self.subject.cpu_time() - cpu) * 1000.0 / requests);
+        self.time_wrk("read a job", "/v1/job/job-0");
+        self.time_wrk(&format!("list {count} jobs"), "/v1/jobs");
+        if matches!(self.subject.kind, Kind::Floe) {
+            self.time_wrk("empty handler", "/livez");
         }
+    }
+
+    /// Records the inverse of the throughput, so that it is a cost like the other results.
+    pub(crate) fn time_wrk(&mut self, label: &str, path: &str) {
+        let (cpu, period) = (self.subject.cpu_time(), self.seconds(10).max(Duration::from_secs(1)));
+        let (requests, per_second) = run_wrk(path, period);
+        self.record(format!("{label} under wrk (ms per 1000 requests)"), 1e6 / per_second);
+        self.record("  agent CPU (ms per 1000 requests)", milliseconds(self.subject.cpu_time() - cpu) * 1000.0 / requests);
     }
 
     async fn tasks(&mut self) {
