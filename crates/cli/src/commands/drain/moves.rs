@@ -45,7 +45,10 @@ pub(super) fn volumes(claims: &[VolumeClaim], node: &Node) -> Vec<(Option<String
 
 /// Prints the commands that move the node's claimed volumes. `pinned::report` has warned if the claims cannot be read.
 pub(super) async fn offer(client: &ApiClient, node: &Node) {
-    let claims = claims(client, node).await.unwrap_or_default();
+    let (claims, allocs) = tokio::try_join!(claims(client, node), client.node_allocations(node.id.as_str())).unwrap_or_default();
+    let is_of_project =
+        |claim: &VolumeClaim| allocs.iter().any(|alloc| alloc.job_key() == claim.job_key() && super::pinned::project_of(alloc).is_some());
+    let (of_projects, claims): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_of_project);
     if claims.is_empty() {
         return;
     }
@@ -63,12 +66,12 @@ pub(super) async fn offer(client: &ApiClient, node: &Node) {
         .collect();
     commands.sort();
     commands.dedup();
-    output::note(&format!(
-        "The data stays on node {} unless you move it:\n  {}\nOr move all of it as part of the drain:\n  floe node drain{REGION} -enable -move-volumes \
-         {target} {source}",
-        node.name,
-        commands.join("\n  ")
-    ));
+    let mut text = format!("The data stays on node {} unless you move it:\n  {}", node.name, commands.join("\n  "));
+    if of_projects.is_empty() {
+        text =
+            format!("{text}\nOr move all of it as part of the drain:\n  floe node drain{REGION} -enable -move-volumes {target} {source}");
+    }
+    output::note(&text);
 }
 
 /// Warns about the volumes that still have their data on the node after the moves, such as those of purged jobs.

@@ -23,7 +23,8 @@ pub(in crate::commands) fn pins(claim: &VolumeClaim, allocs: &[Allocation]) -> b
     !allocs.iter().any(|alloc| alloc.id == claim.alloc_id && is_free(alloc))
 }
 
-fn project_of(alloc: &Allocation) -> Option<&str> {
+/// The Compose project that keeps the allocation on its node.
+pub(super) fn project_of(alloc: &Allocation) -> Option<&str> {
     alloc.job.as_deref().filter(|job| group_of(alloc).is_some_and(is_compose) && pinned_node(job).is_some())?.app()
 }
 
@@ -33,8 +34,7 @@ pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation>
     let found = or_warn(find(client, node, &mut projects).await);
     for app in projects {
         output::warning(&format!(
-            "the Compose project {app:?} stops until the node is eligible again. To move it, stop its jobs first, move its volumes, \
-             and deploy it again"
+            "the Compose project {app:?} stops until the node is eligible again. `floe deploy -node NAME` says how to move it"
         ));
     }
     for (alloc, volume, claim) in found.iter().filter(|(alloc, ..)| project_of(alloc).is_none()) {

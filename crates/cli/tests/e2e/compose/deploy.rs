@@ -151,6 +151,8 @@ volumes: { d: }"#,
             let _second = world.agent("n2").client_of(&site.agent).start();
             let command = "floe volume move p_d p_path.up p_worker_kept.0 p_worker_kept.1 n2";
             site.sh("p", "floe deploy -node n2").fails(1, &[command]);
+            let advice = site.sh("p", "floe node drain -enable -detach n1 2>&1").ok();
+            assert!(advice.contains("floe deploy -node NAME") && !advice.contains("volume"), "{advice}");
             site.sh("p", "floe job stop p-seed; floe job stop p-web; floe job stop -purge p-worker").ok();
             site.sh("p", command).ok();
             assert_contains(&site.sh("p", "floe deploy -dry-run").ok(), &["on node n2"]);
