@@ -8,7 +8,7 @@ use crate::{
     job::{seconds, web},
     keyring::kek,
     volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
-    world::world,
+    world::{eventually, world},
 };
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -172,8 +172,13 @@ fn restore_names_the_migration_that_it_interrupts() {
         let app = Project::deployed(world);
         app.floe("operator snapshot save before.snap").ok();
         let deploy = app.hold(2);
+        let allocs = app.agent.api().get("/v1/job/migrate/allocations");
+        let migration = allocs.as_array().unwrap().iter().max_by_key(|alloc| alloc["CreateIndex"].as_u64()).unwrap();
+        let dir = app.agent.data().join("alloc").join(text(&migration["ID"]));
+        assert!(dir.exists());
         app.floe("operator snapshot restore before.snap").fails(0, &["interrupts migration \"migrate\""]);
         assert_eq!(deploy.wait().code(), Some(2));
+        eventually("the node has removed the migration", || (!dir.exists()).then_some(()));
         app.serving("1 a");
     });
 }

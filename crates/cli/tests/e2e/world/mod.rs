@@ -256,6 +256,9 @@ impl World {
         for server in agents.iter().filter(|a| a.is_server() && a.is_running()) {
             server.api().stop_all_jobs();
         }
+        if agents.iter().any(|a| a.is_server() && a.is_running()) {
+            Self::wait_for_cleanup(&agents);
+        }
         for agent in agents.iter().rev().filter(|a| a.is_running()) {
             let status = agent.terminate();
             assert!(status.success(), "agent {} exited with {status}", agent.name());
@@ -263,6 +266,17 @@ impl World {
         self.check_logs(&agents);
         self.remove_hosts();
         self.assert_no_leaks();
+    }
+
+    /// Gives the nodes time to stop the allocations that the servers have forgotten or marked lost. An agent that exits before then keeps
+    /// its mounts, which the leak check reports.
+    fn wait_for_cleanup(agents: &[Arc<Agent>]) {
+        let dirs: Vec<_> = agents.iter().filter(|a| a.is_running()).map(|a| format!(" {}/alloc/", a.data().display())).collect();
+        let has_tasks = |mounts: String| dirs.iter().any(|dir| mounts.contains(dir));
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
+        while has_tasks(fs::read_to_string("/proc/thread-self/mountinfo").unwrap()) && Instant::now() < deadline {
+            thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Takes a snapshot of the world's current resources.
