@@ -92,6 +92,7 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     if let Some(directory) = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from).filter(|directory| directory.is_dir()) {
         credentials::check_no_placeholders(&directory)?;
     }
+    floe_runtime::Allocator::use_mimalloc();
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

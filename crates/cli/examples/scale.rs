@@ -72,7 +72,12 @@ struct Options {
     events: Vec<Event>,
 }
 
+/// The nodes allocate like real agents.
+#[global_allocator]
+static ALLOCATOR: floe_runtime::Allocator = floe_runtime::Allocator;
+
 fn main() -> anyhow::Result<()> {
+    floe_runtime::Allocator::use_mimalloc();
     let options = Options::parse();
     ensure!([1, 3].contains(&options.servers), "--servers must be 1 or 3");
     ensure!(options.nodes >= 10, "--nodes must be at least 10");

@@ -32,6 +32,10 @@ use std::process::ExitCode;
 const _: () =
     assert!(!floe_consensus::INJECTED_BUGS, "floe must not be built with the feature planted-bugs; build floe-sim by itself: -p floe-sim");
 
+#[cfg(feature = "agent")]
+#[global_allocator]
+static ALLOCATOR: floe_runtime::Allocator = floe_runtime::Allocator;
+
 /// The version of this build.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The build identifier: a hash of the compiled sources.

@@ -17,6 +17,7 @@
 //! with the shim and its container, except the tmpfs directories and shares that the agent requests; this crate knows nothing about jobs, servers or
 //! cluster time.
 
+mod allocator;
 mod btrfs;
 mod cgroup;
 mod command;
@@ -53,6 +54,7 @@ mod user;
 mod volumes;
 mod zygote;
 
+pub use allocator::Allocator;
 pub use btrfs::{create_btrfs_snapshot, delete_btrfs_snapshot};
 pub use cgroup::{Cgroup, Hierarchy, Layout, REQUIRED_CONTROLLERS, TaskStats};
 pub use devices::{DeviceEdits, DeviceMount, DeviceNode, Hook, NodeType};
