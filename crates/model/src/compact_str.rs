@@ -9,7 +9,11 @@ const INLINE_BYTES: usize = 38;
 /// no other memory.
 #[derive(Clone)]
 pub(crate) enum CompactStr {
-    Inline { len: u8, bytes: [u8; INLINE_BYTES] },
+    /// The unused bytes are zero.
+    Inline {
+        len: u8,
+        bytes: [u8; INLINE_BYTES],
+    },
     Shared(Arc<str>),
 }
 
@@ -35,6 +39,7 @@ impl CompactStr {
 
     pub(crate) fn as_str(&self) -> &str {
         match self {
+            Self::Inline { len: 0, .. } => "",
             Self::Inline { .. } => str::from_utf8(self.as_bytes()).expect("invariant: the bytes were copied from a string"),
             Self::Shared(text) => text,
         }
@@ -50,7 +55,7 @@ impl Default for CompactStr {
 
 impl PartialEq for CompactStr {
     fn eq(&self, other: &Self) -> bool {
-        self.as_bytes() == other.as_bytes()
+        self.cmp(other).is_eq()
     }
 }
 
@@ -64,14 +69,17 @@ impl PartialOrd for CompactStr {
 }
 
 impl Ord for CompactStr {
-    /// The order of strings. Two UUIDs nearly always differ in their first eight bytes, which are compared as one number.
+    /// The order of strings. The first eight bytes, compared as one number, decide between nearly all UUIDs and between short names.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let (left, right) = (self.as_bytes(), other.as_bytes());
-        match (left.first_chunk(), right.first_chunk()) {
-            (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
-            _ => left.cmp(right),
+        if let (Self::Inline { len, bytes }, Self::Inline { len: other_len, bytes: other_bytes }) = (self, other) {
+            let start = |bytes: &[u8; INLINE_BYTES]| bytes.first_chunk().copied().map_or(0, u64::from_be_bytes);
+            let order = start(bytes).cmp(&start(other_bytes));
+            if order.is_ne() || *len <= 8 {
+                return order.then(len.cmp(other_len));
+            }
         }
+        self.as_bytes().cmp(other.as_bytes())
     }
 }
 

@@ -162,6 +162,12 @@ impl<'de> Reader<'de> {
         utf8(self.bytes(expected)?)
     }
 
+    /// The name of a field or variant. Names are most of the input, and are much quicker to check as ASCII than as UTF-8.
+    fn name(&mut self, expected: &dyn Expected) -> Result<&'de [u8], Error> {
+        let name = self.bytes(expected)?;
+        if name.is_ascii() { Ok(name) } else { utf8(name).map(str::as_bytes) }
+    }
+
     fn int128_bytes(&mut self) -> Result<[u8; 16], Error> {
         self.bytes(&"a 128-bit integer")?.try_into().map_err(|_| error("expected 16 bytes"))
     }
@@ -250,6 +256,11 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor.visit_borrowed_str(text)
     }
 
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let name = self.name(&visitor)?;
+        visitor.visit_borrowed_bytes(name)
+    }
+
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let [NIL, rest @ ..] = self.rest else { return visitor.visit_some(self) };
         self.rest = rest;
@@ -308,7 +319,6 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     forward! {
         deserialize_char() => deserialize_str,
         deserialize_string() => deserialize_str,
-        deserialize_identifier() => deserialize_str,
         deserialize_tuple(usize) => deserialize_seq,
         deserialize_tuple_struct(&str, usize) => deserialize_seq,
     }

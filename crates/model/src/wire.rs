@@ -109,7 +109,6 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
         if self.depth > MAX_DEPTH {
             return Err(WireError { path: self.path, message: format!("nested deeper than {MAX_DEPTH} levels") });
         }
-        let path = self.path.clone();
         let result = match self.value {
             Value::Null => visitor.visit_unit(),
             Value::Bool(b) => visitor.visit_bool(b),
@@ -126,7 +125,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
             Value::Array(_) => return self.deserialize_seq(visitor),
             Value::Object(_) => return self.deserialize_map(visitor),
         };
-        result.map_err(|e: WireError| e.with_path(&path))
+        result.map_err(|e: WireError| e.with_path(&self.path))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, WireError> {
@@ -248,7 +247,7 @@ struct Entries<'n, 'u> {
 
 impl Entries<'_, '_> {
     fn path_of(&self, key: &str) -> String {
-        if self.node.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.node.path) }
+        if self.node.path.is_empty() { key.to_owned() } else { [&self.node.path, ".", key].concat() }
     }
     fn record_unknown(&self, key: &str, fields: &[&str]) {
         let mut unknown = self.node.unknown.borrow_mut();

@@ -22,9 +22,13 @@ pub enum BatchOutcome {
 impl BatchOutcome {
     /// The outcome of a `complete` allocation with this desired status, client description and task states.
     pub fn of(desired: AllocDesiredStatus, description: &str, tasks: &BTreeMap<String, TaskState>) -> Self {
+        Self::decide(desired, description, || exited_before_stop(tasks))
+    }
+
+    fn decide(desired: AllocDesiredStatus, description: &str, exited_before_stop: impl FnOnce() -> bool) -> Self {
         if description == TIMED_OUT {
             BatchOutcome::TimedOut
-        } else if description.starts_with(INTERRUPTED) || (desired != AllocDesiredStatus::Run && !exited_before_stop(tasks)) {
+        } else if description.starts_with(INTERRUPTED) || (desired != AllocDesiredStatus::Run && !exited_before_stop()) {
             BatchOutcome::Interrupted
         } else {
             BatchOutcome::Succeeded
@@ -45,7 +49,7 @@ impl Allocation {
     pub fn batch_outcome(&self) -> Option<BatchOutcome> {
         let is_batch = self.job.as_ref().is_some_and(|job| job.job_type.is_batch());
         (is_batch && self.client_status == AllocClientStatus::Complete)
-            .then(|| BatchOutcome::of(self.desired_status, &self.client_description, &self.task_states.unpack()))
+            .then(|| BatchOutcome::decide(self.desired_status, &self.client_description, || exited_before_stop(&self.task_states.unpack())))
     }
 }
 

@@ -40,8 +40,10 @@ pub fn runs_images(driver: &str) -> bool {
 /// Warns if the driver name looks like a typo of a built-in driver. This is not an error, since an external driver may have any name.
 pub fn name(report: &mut Report, driver: &str) {
     // Names of up to three letters are within edit distance of any three-letter driver name, so skip them.
-    let suggestion = nearest(driver, BUILTIN_DRIVERS).filter(|suggestion| *suggestion != driver && driver.len() > 3);
-    if let Some(suggestion) = suggestion {
+    if driver.len() > 3
+        && !BUILTIN_DRIVERS.contains(&driver)
+        && let Some(suggestion) = nearest(driver, BUILTIN_DRIVERS)
+    {
         report.warn(format_args!(
             "driver {} is not built in; did you mean {suggestion:?}? The task will only be placed on nodes with a driver of that name",
             quoted(driver)
