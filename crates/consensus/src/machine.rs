@@ -397,8 +397,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
         let at = applied.last.as_ref().map(position);
         let id = SnapshotId { index: at.map_or(0, |p| p.index), term: at.map_or(0, |p| p.term) };
         let save = move || {
-            let body = applied.state.encode();
-            snapshots.save(id, &encoded_meta, &body).map(|file| (file, body.len() as u64))
+            let mut bytes = 0;
+            snapshots.save_with(id, &encoded_meta, &mut |out| applied.state.write(out).map(|size| bytes = size)).map(|file| (file, bytes))
         };
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
         let (snapshot, bytes) = saved.map_err(|e| self.stop.fail(&e))?;

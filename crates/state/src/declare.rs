@@ -66,11 +66,11 @@ pub(crate) trait AnyTable {
     fn count(&self) -> usize;
     fn checksum(&self) -> Digest;
     /// Appends the table's snapshot field.
-    fn encode(&self, into: &mut Vec<u8>);
+    fn encode(&self, into: &mut Vec<u8>, flush: Flush<'_>);
     /// The encoded size of the rows.
     fn bytes(&self) -> u64 {
         let mut bytes = Vec::new();
-        self.encode(&mut bytes);
+        self.encode(&mut bytes, &mut |_| {});
         bytes.len() as u64
     }
 }
@@ -82,9 +82,12 @@ impl<K: Ord, R: Serialize> AnyTable for Rows<K, Arc<R>> {
     fn checksum(&self) -> Digest {
         self.digest()
     }
-    fn encode(&self, into: &mut Vec<u8>) {
+    fn encode(&self, into: &mut Vec<u8>, flush: Flush<'_>) {
         pack_array_header(self.len(), into);
-        self.values().for_each(|row| pack(&**row, into));
+        for row in self.values() {
+            pack(&**row, into);
+            flush(into);
+        }
     }
     fn bytes(&self) -> u64 {
         let mut buffer = Vec::new();
@@ -104,7 +107,7 @@ impl AnyTable for Rows<String, ()> {
     fn checksum(&self) -> Digest {
         self.digest()
     }
-    fn encode(&self, into: &mut Vec<u8>) {
+    fn encode(&self, into: &mut Vec<u8>, _: Flush<'_>) {
         pack_array_header(self.len(), into);
         self.keys().for_each(|key| pack(key, into));
     }
@@ -117,10 +120,13 @@ impl<R: Serialize> AnyTable for Option<Arc<R>> {
     fn checksum(&self) -> Digest {
         Digest::of(&self.as_deref())
     }
-    fn encode(&self, into: &mut Vec<u8>) {
+    fn encode(&self, into: &mut Vec<u8>, _: Flush<'_>) {
         pack(&self.as_deref(), into);
     }
 }
+
+/// Called between rows. It may take the bytes that were encoded so far.
+pub(crate) type Flush<'a> = &'a mut dyn FnMut(&mut Vec<u8>);
 
 /// Typed access to a table or a singleton. A singleton's key is `()`.
 pub(crate) trait Storage: Default {

@@ -6,7 +6,7 @@
 
 use crate::{
     command::CLUSTER_VERSION,
-    declare::AnyTable,
+    declare::{AnyTable, Flush},
     state::{State, TABLES, TableIndexes},
     table::Row,
     tables::DECLARATIONS,
@@ -18,7 +18,12 @@ use floe_model::{
     msgpack::{Reader, pack, pack_array_header, pack_compact},
 };
 use serde::Serialize;
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    io::{self, Write},
+    sync::Arc,
+};
 
 pub use crate::unpack::{Executor, WorkItem};
 
@@ -28,6 +33,10 @@ const MAGIC: &[u8; 8] = b"floesnap";
 const FORMAT: u32 = 1;
 /// How many tables there were before cluster version 5.
 const INITIAL_TABLES: usize = 6;
+/// The number of fields besides the one for each table.
+const OTHER_FIELDS: usize = 8;
+/// Rows are written once this much has been encoded.
+const WRITE_BYTES: usize = 256 << 10;
 
 /// The cluster version from which Raft logs and snapshots hold [`floe_model::Packed`] values in compressed form.
 pub const PACKED_ALLOCS: u32 = 14;
@@ -80,17 +89,16 @@ impl<'a> JobPool<'a> {
 }
 
 /// Writes the fields of a snapshot body in sequence.
-struct BodyWriter {
+struct BodyWriter<'a> {
     bytes: Vec<u8>,
     fields: Vec<&'static str>,
+    flush: Flush<'a>,
 }
 
-impl BodyWriter {
-    /// The position of the field count, after the map marker.
-    const COUNT_AT: std::ops::Range<usize> = 13..15;
-
-    fn new() -> Self {
-        Self { bytes: [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &[0xde, 0, 0]].concat(), fields: Vec::new() }
+impl<'a> BodyWriter<'a> {
+    fn new(fields: usize, flush: Flush<'a>) -> Self {
+        let count = u16::try_from(fields).expect("invariant: there are few tables").to_be_bytes();
+        Self { bytes: [MAGIC.as_slice(), &FORMAT.to_be_bytes(), &[0xde], &count].concat(), fields: Vec::new(), flush }
     }
 
     fn name(&mut self, name: &'static str) {
@@ -107,35 +115,58 @@ impl BodyWriter {
     fn rows<T>(&mut self, name: &'static str, rows: impl ExactSizeIterator<Item = T>, mut write: impl FnMut(T, &mut Vec<u8>)) {
         self.name(name);
         pack_array_header(rows.len(), &mut self.bytes);
-        rows.for_each(|row| write(row, &mut self.bytes));
+        for row in rows {
+            write(row, &mut self.bytes);
+            (self.flush)(&mut self.bytes);
+        }
     }
 
     fn table(&mut self, name: &'static str, rows: &dyn AnyTable) {
         self.name(name);
-        rows.encode(&mut self.bytes);
-    }
-
-    fn finish(mut self) -> Vec<u8> {
-        let count = u16::try_from(self.fields.len()).expect("invariant: there are few tables");
-        self.bytes.get_mut(Self::COUNT_AT).unwrap_or_default().copy_from_slice(&count.to_be_bytes());
-        self.bytes
+        rows.encode(&mut self.bytes, self.flush);
     }
 }
 
 impl State {
     /// Encodes the state as a snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_body(self.cluster_version >= PACKED_ALLOCS)
+        self.encode_body(self.cluster_version >= PACKED_ALLOCS, &mut |_| {})
     }
 
-    /// Encodes the state for a backup. It has no packed values, so that a restore can check all of it.
-    pub(crate) fn encode_for_backup(&self) -> Vec<u8> {
-        self.encode_body(false)
+    /// Like [`State::encode`], but holds only a few encoded rows at a time. Returns the size.
+    ///
+    /// # Errors
+    /// If a write fails.
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<u64> {
+        self.write_body(self.cluster_version >= PACKED_ALLOCS, out)
     }
 
-    fn encode_body(&self, keeps_packed: bool) -> Vec<u8> {
-        let mut pool = JobPool::default();
-        let mut body = BodyWriter::new();
+    /// Writes the state for a backup. It has no packed values, so that a restore can check all of it.
+    pub(crate) fn write_backup(&self, out: &mut dyn Write) -> io::Result<u64> {
+        self.write_body(false, out)
+    }
+
+    fn write_body(&self, keeps_packed: bool, out: &mut dyn Write) -> io::Result<u64> {
+        let mut written = Ok(0);
+        let mut write = |bytes: &mut Vec<u8>| {
+            if let Ok(size) = written {
+                written = out.write_all(bytes).map(|()| size + bytes.len() as u64);
+            }
+            bytes.clear();
+        };
+        let mut rest = self.encode_body(keeps_packed, &mut |bytes| {
+            if bytes.len() >= WRITE_BYTES {
+                write(bytes);
+            }
+        });
+        write(&mut rest);
+        written
+    }
+
+    /// Returns the bytes that `flush` has not taken.
+    fn encode_body(&self, keeps_packed: bool, flush: Flush<'_>) -> Vec<u8> {
+        let (mut pool, fields) = (JobPool::default(), self.listed_tables().count() + OTHER_FIELDS);
+        let mut body = BodyWriter::new(fields, flush);
         let (first, later) = self.stored_table_indexes().split_at(INITIAL_TABLES);
         body.field("index", &self.log_index);
         body.field("offset", &self.offset);
@@ -149,7 +180,7 @@ impl State {
             pack_compact(&*if keeps_packed { Cow::Borrowed(&**alloc) } else { Cow::Owned(unpacked(alloc)) }, "Job", out);
             pack(&alloc.job.as_deref().map(|job| pool.slot(job)), out);
         });
-        body.field("jobs", &pool.jobs);
+        body.rows("jobs", pool.jobs.into_iter(), pack);
         body.rows("submissions", self.submissions.iter(), |((job, version), submission), out| pack(&(job, version, &**submission), out));
         body.table("nodes", &self.nodes);
         body.rows("evals", self.evals.values(), |eval, out| pack_compact(&**eval, "", out));
@@ -165,7 +196,8 @@ impl State {
                 body.table("requests", &self.requests);
             }
         }
-        body.finish()
+        assert_eq!(body.fields.len(), fields, "invariant: every field is counted");
+        body.bytes
     }
 
     /// Decodes a snapshot written by [`State::encode`].
@@ -184,7 +216,7 @@ impl State {
         Self::decode_body(bytes, executor, Reader::stored)
     }
 
-    /// Decodes the output of [`State::encode_for_backup`], which a user has supplied.
+    /// Decodes the output of [`State::write_backup`], which a user has supplied.
     pub(crate) fn decode_backup(bytes: &[u8]) -> Result<State, DecodeError> {
         Self::decode_body(bytes, run_serially, Reader::new)
     }

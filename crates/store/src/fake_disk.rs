@@ -398,12 +398,14 @@ impl Directory for Dir {
         Ok(state.files.get(&id).map(|f| f.current.clone()).unwrap_or_default())
     }
 
-    fn write(&self, name: &str, parts: &[&[u8]]) -> io::Result<()> {
+    fn write(&self, name: &str, fill: crate::snapshot::Fill<'_>) -> io::Result<()> {
+        let mut content = io::Cursor::new(Vec::new());
+        fill(&mut content)?;
         let mut state = self.lock();
         state.injector.step(Operation::Write)?;
         let id = state.files.keys().next_back().map_or(0, |id| id + 1);
         let mut file = FileState::default();
-        file.change(Change::Write { offset: 0, data: parts.concat() });
+        file.change(Change::Write { offset: 0, data: content.into_inner() });
         state.files.insert(id, file);
         state.change_names(vec![(name.to_owned(), Some(id))]);
         Ok(())

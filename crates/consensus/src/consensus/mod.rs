@@ -67,7 +67,7 @@ struct Inner {
     membership_lock: tokio::sync::Mutex<()>,
     tasks: Mutex<Vec<Task<()>>>,
     /// Holds the data directory lock while the files are open.
-    _data: DataDir,
+    data: DataDir,
 }
 
 impl Consensus {
@@ -150,7 +150,7 @@ impl Consensus {
             snapshot_receiver: SnapshotReceiver::new(snapshots),
             membership_lock: tokio::sync::Mutex::new(()),
             tasks: Mutex::default(),
-            _data: config.data.clone(),
+            data: config.data.clone(),
         };
         let consensus = Self { inner: Arc::new(inner), term: None };
         consensus.track_task(executor::spawn(leadership::track(consensus.clone(), sender)));
@@ -173,6 +173,11 @@ impl Consensus {
     /// This server's cluster ID, or `None` before it has joined a cluster.
     pub fn cluster(&self) -> Option<&ClusterId> {
         self.inner.peers.cluster()
+    }
+
+    /// The agent's data directory.
+    pub fn data_dir(&self) -> &DataDir {
+        &self.inner.data
     }
 
     /// The locally applied state, which may be stale on a follower.

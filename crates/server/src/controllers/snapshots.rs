@@ -150,9 +150,9 @@ impl SnapshotAgent {
             let is_pruned = self.schedule.to_prune(&retained, now).is_empty();
             return Ok(if is_pruned { retained } else { target.prune(scope, now).await? });
         }
-        let backup = save(&self.server, false).await?;
-        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.bytes.len());
-        target.store(&name, Bytes::from(backup.bytes)).await?;
+        let backup = save(&self.server, false, floe_state::archive::encode).await?;
+        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len());
+        target.store(&name, Bytes::from(backup.archive)).await?;
         self.record_saved(size);
         Ok(target.prune(scope, now).await?)
     }
@@ -164,8 +164,8 @@ impl SnapshotAgent {
         let (now, landmarks) = (self.server.now(), Landmarks::of(&self.server));
         let is_due = self.schedule.due(&retained, now) <= now || self.saved.as_ref().is_some_and(|saved| landmarks.is_ahead_of(saved));
         if is_due && (landmarks.has_content || !retained.is_empty()) {
-            let backup = save(&self.server, false).await?;
-            let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.bytes.len());
+            let backup = save(&self.server, false, floe_state::archive::encode).await?;
+            let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len());
             repository::store(&self.server, repository, scope, &name, backup).await?;
             self.record_saved(size);
             retained.extend(self.schedule.parse(&scope.cluster, &name));

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::core::{
     Server,
-    backup::{self, RecoverError, RestoreError, SaveError},
+    backup::{self, Backup, RecoverError, RestoreError, SaveError},
 };
 use axum::{
     body::Body,
@@ -15,9 +15,12 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::{DIGEST_HEADER, recovery::RecoveryRequest, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
-use floe_state::{State, archive};
-use std::time::Duration;
+use floe_state::{State, archive::Spooled};
+use std::{io::Read, time::Duration};
 
+/// A larger archive waits for its download in a temporary file. A smaller one can be saved even from a full disk.
+const MAX_UNSPOOLED_BYTES: usize = 32 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// How long a restore response waits for the snapshot's root keys to be decrypted.
 const DECRYPT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,17 +43,27 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 /// Returns the state as an archive: with every acknowledged write, or from this server's local state if the query has `stale`.
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_stale = ctx.query.flag("stale").map_err(Failure::bad)?;
-    let backup = backup::save(ctx.server()?, is_stale).await.map_err(save_failure)?;
-    let wrapped = super::page::run_blocking(|| archive::envelope::wrap(backup.bytes).map(|bytes| (archive::sha256(&bytes), bytes)));
-    let (sha256, bytes) = wrapped.map_err(|error| save_failure(error.into()))?;
+    let server = ctx.server()?;
+    let spool = tempfile::spooled_tempfile_in(MAX_UNSPOOLED_BYTES, server.consensus().data_dir().path());
+    let saved = backup::save(server, is_stale, |state, origin| {
+        let mut archive = Spooled::new(state, origin, spool)?.wrap()?;
+        Ok((archive.size(), archive.sha256()?, archive.into_reader()?))
+    });
+    let Backup { archive: (size, sha256, mut file), index, .. } = saved.await.map_err(save_failure)?;
+    let chunks = std::iter::from_fn(move || {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let read = super::page::run_blocking(|| (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk));
+        read.map(|length| (length > 0).then_some(chunk)).transpose()
+    });
     let digest = format!("sha-256={}", STANDARD.encode(sha256));
-    let mut response = Response::new(Body::from(bytes));
+    let mut response = Response::new(Body::from_stream(futures::stream::iter(chunks)));
     let headers = response.headers_mut();
+    headers.insert(header::CONTENT_LENGTH, size.into());
     // The archive is already compressed, and the router exempts this content type from compression.
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     let digest = HeaderValue::from_str(&digest).map_err(Failure::internal)?;
     headers.insert(HeaderName::from_static(DIGEST_HEADER), digest);
-    ctx.meta(backup.index)?.write(headers);
+    ctx.meta(index)?.write(headers);
     Ok(Reply::Raw(response))
 }
 

@@ -3,7 +3,11 @@
 //! Those decode every snapshot that they transfer, and refuse a newer one. An envelope is an archive of an empty state that they accept. Its
 //! body is followed by the real archive, which they ignore, and by that archive's length in 8 bytes. The file's digest covers both.
 
-use super::{ArchiveError, MAX_ARCHIVE_BYTES, Metadata, Origin, assemble, split_payload, verify_integrity};
+use super::{
+    ArchiveError, Metadata, Origin, split_payload,
+    spooled::{compress, header},
+    verify_integrity,
+};
 use crate::{
     State,
     keyring::{KeyState, WrappedKey},
@@ -20,23 +24,17 @@ const DIGEST_FORM: &str = "envelope";
 /// One more than the servers of those versions accept.
 const TOO_MANY_WRAPS: usize = 17;
 
-/// Puts an archive into an envelope, if it needs one and still fits the size limit.
-///
-/// # Errors
-/// If the input is not an intact archive.
-pub fn wrap(archive: Vec<u8>) -> Result<Vec<u8>, ArchiveError> {
-    let (inner, _) = split_payload(verify_integrity(&archive)?.0)?;
+/// The part of an envelope that precedes the archive; `None` if the archive needs no envelope.
+pub(super) fn head(inner: &Metadata) -> Result<Option<Vec<u8>>, ArchiveError> {
     if inner.cluster_version < SINCE {
-        return Ok(archive);
+        return Ok(None);
     }
-    let state = outer_state(&inner);
-    let body = state.encode_for_backup();
+    let (state, mut body) = (outer_state(inner), Vec::new());
     let floe_version = format!("{} (use that version to read the content)", inner.floe_version);
     // `operator recover` refuses a redacted snapshot.
-    let outer = Metadata::of(&state, Origin { floe_version, redacted: true, ..inner.origin() }, body.len() as u64);
+    let outer = Metadata::of(&state, Origin { floe_version, redacted: true, ..inner.origin() }, compress(&state, &mut body)?);
     let outer = Metadata { digest: inner.digest, digest_form: DIGEST_FORM.to_owned(), ..outer };
-    let wrapped = assemble(&outer, &body, &[&archive, &(archive.len() as u64).to_be_bytes()]);
-    Ok(if wrapped.len() > MAX_ARCHIVE_BYTES { archive } else { wrapped })
+    Ok(Some([header(&outer), body].concat()))
 }
 
 /// An older server must never restore this empty state. An oversized root key is the only thing that it refuses even with `force`.

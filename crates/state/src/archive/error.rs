@@ -1,6 +1,6 @@
 //! Archive errors.
 
-use super::{FORMAT, MAX_ARCHIVE_BYTES, MAX_BODY_BYTES};
+use super::{FORMAT, MAX_ARCHIVE_BYTES};
 use crate::encode::DecodeError;
 
 /// A failure to write or read an archive. An unreadable archive is rejected as a whole.
@@ -28,9 +28,12 @@ pub enum ArchiveError {
     StateTooLarge {
         /// The encoded size.
         bytes: u64,
-        /// [`MAX_BODY_BYTES`] before compression, [`MAX_ARCHIVE_BYTES`] after.
+        /// [`super::MAX_BODY_BYTES`] before compression, [`MAX_ARCHIVE_BYTES`] after.
         limit: u64,
     },
+    /// The temporary storage for a new archive failed.
+    #[error("write snapshot: its temporary file in the data directory: {0}")]
+    Spool(#[from] std::io::Error),
     /// The archived state cannot be decoded.
     #[error("read snapshot")]
     State(#[from] DecodeError),
@@ -49,10 +52,6 @@ pub enum ArchiveError {
 impl ArchiveError {
     pub(super) fn too_large(bytes: usize) -> Self {
         Self::TooLarge { bytes: bytes as u64, limit: MAX_ARCHIVE_BYTES as u64 }
-    }
-    pub(super) fn state_too_large(bytes: usize, limit: u64) -> Self {
-        debug_assert!(limit == MAX_BODY_BYTES || limit == MAX_ARCHIVE_BYTES as u64 || cfg!(test));
-        Self::StateTooLarge { bytes: bytes as u64, limit }
     }
 }
 

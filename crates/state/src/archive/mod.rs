@@ -16,15 +16,17 @@ pub mod envelope;
 mod error;
 mod metadata;
 pub(crate) mod redact;
+mod spooled;
 
 pub use error::ArchiveError;
 pub use metadata::{Metadata, Origin};
 pub use redact::{REDACTED, RedactError};
+pub use spooled::Spooled;
 
 use crate::State;
-use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
+use flate2::read::DeflateDecoder;
 use sha2::{Digest, Sha256};
-use std::io::{Read, Write};
+use std::io::{Cursor, Read};
 
 /// The first bytes of every archive.
 const MAGIC: &[u8; 8] = b"floebkup";
@@ -77,38 +79,7 @@ impl Archive {
 /// # Errors
 /// If the state exceeds the archive size limits.
 pub fn encode(state: &State, origin: Origin) -> Result<Vec<u8>, ArchiveError> {
-    encode_with_limits(state, origin, MAX_BODY_BYTES, MAX_ARCHIVE_BYTES)
-}
-
-fn encode_with_limits(state: &State, origin: Origin, max_body: u64, max_archive: usize) -> Result<Vec<u8>, ArchiveError> {
-    let body = state.for_backup().encode_for_backup();
-    if body.len() as u64 > max_body {
-        return Err(ArchiveError::state_too_large(body.len(), max_body));
-    }
-    let bytes = assemble(&Metadata::of(state, origin, body.len() as u64), &body, &[]);
-    if bytes.len() > max_archive {
-        return Err(ArchiveError::state_too_large(bytes.len(), max_archive as u64));
-    }
-    Ok(bytes)
-}
-
-/// Writes a file, with the `trailers` between its body and its digest.
-fn assemble(metadata: &Metadata, body: &[u8], trailers: &[&[u8]]) -> Vec<u8> {
-    let metadata = metadata.to_bytes();
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend(FORMAT.to_be_bytes());
-    bytes.extend(u32::try_from(metadata.len()).unwrap_or(u32::MAX).to_be_bytes());
-    bytes.extend(metadata);
-    let mut bytes = compress(bytes, body);
-    trailers.iter().for_each(|trailer| bytes.extend_from_slice(trailer));
-    bytes.extend(sha256(&bytes));
-    bytes
-}
-
-/// Appends the body to `bytes`, compressed.
-fn compress(bytes: Vec<u8>, body: &[u8]) -> Vec<u8> {
-    let mut encoder = DeflateEncoder::new(bytes, Compression::default());
-    encoder.write_all(body).and_then(|()| encoder.finish()).expect("invariant: writing to memory does not fail")
+    Spooled::new(state, origin, Cursor::new(Vec::new())).map(Spooled::into_bytes)
 }
 
 /// Decodes an archive and verifies its metadata, except for the content digest: see [`Archive::check_digest`].

@@ -3,7 +3,16 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
 use floe_model::{Job, Node};
-use std::sync::Arc;
+use std::{io::Write, sync::Arc};
+
+fn encode_with_limits(state: &State, origin: Origin, body: u64, total: usize) -> Result<Vec<u8>, ArchiveError> {
+    Spooled::with_limits(state, origin, Cursor::default(), (body, total as u64)).map(Spooled::into_bytes)
+}
+
+fn compress(body: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(body).and_then(|()| encoder.finish()).unwrap()
+}
 
 fn state() -> State {
     let mut state = State::default().with(|state| state.cluster_version = 1);
@@ -37,10 +46,15 @@ fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
 
 #[test]
 fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
-    let [old, new] =
-        [14, 15].map(|cluster_version| encode(&state().with(|state| state.cluster_version = cluster_version), origin()).unwrap());
-    assert_eq!(envelope::wrap(old.clone()).unwrap(), old);
-    let wrapped = envelope::wrap(new.clone()).unwrap();
+    let [(old, unwrapped), (new, wrapped)] = [14, 15].map(|version| {
+        let state = state().with(|state| state.cluster_version = version);
+        let (mut archive, mut bytes) = (Spooled::new(&state, origin(), Cursor::new(Vec::new())).unwrap().wrap().unwrap(), Vec::new());
+        let announced = (archive.size(), archive.sha256().unwrap());
+        archive.into_reader().unwrap().read_to_end(&mut bytes).unwrap();
+        assert_eq!(announced, (bytes.len() as u64, sha256(&bytes)));
+        (encode(&state, origin()).unwrap(), bytes)
+    });
+    assert_eq!(unwrapped, old);
     assert_eq!(envelope::content(&wrapped).unwrap(), new);
     assert_eq!(decode(&wrapped).unwrap().state.jobs().count(), 1);
     assert_eq!(verify_for_transfer(&wrapped).unwrap(), decode(&new).unwrap().metadata);
@@ -68,7 +82,7 @@ fn decode_error(metadata: &Metadata, state: &State) -> String {
     let body = state.encode();
     let metadata =
         Metadata { body_bytes: if metadata.body_bytes == 0 { body.len() as u64 } else { metadata.body_bytes }, ..metadata.clone() };
-    let error = decode(&forged(&metadata.to_bytes(), &compress(Vec::new(), &body))).unwrap_err();
+    let error = decode(&forged(&metadata.to_bytes(), &compress(&body))).unwrap_err();
     error.to_string()
 }
 
@@ -90,10 +104,7 @@ fn rejects_decompression_bombs_and_false_metadata() {
     assert!(error_for(|m| _ = m.counts.insert("ghosts".to_owned(), 1)).contains("1 ghosts, but that is 0 ghosts"));
     assert!(error_for(|m| _ = m.counts.remove("nodes")).contains("nodes"));
     let older = Metadata { body_bytes: body, counts: good.counts.clone().into_iter().filter(|(_, n)| *n > 0).collect(), ..good };
-    assert!(
-        decode(&forged(&older.to_bytes(), &compress(Vec::new(), &state().encode()))).is_ok(),
-        "tables that a writer did not know are empty"
-    );
+    assert!(decode(&forged(&older.to_bytes(), &compress(&state().encode()))).is_ok(), "tables that a writer did not know are empty");
 }
 
 #[test]
@@ -101,7 +112,7 @@ fn rejects_malformed_archive_with_valid_digest() {
     assert!(decode(&forged(b"rubbish", b"")).unwrap_err().to_string().contains("metadata cannot be read"));
     let metadata = Metadata { body_bytes: 1, ..Metadata::default() }.to_bytes();
     assert!(decode(&forged(&metadata, b"\xff\xff")).unwrap_err().to_string().contains("cannot be unpacked"));
-    assert!(decode(&forged(&metadata, &compress(Vec::new(), b"x"))).unwrap_err().to_string().contains("read snapshot"));
+    assert!(decode(&forged(&metadata, &compress(b"x"))).unwrap_err().to_string().contains("read snapshot"));
     let mut long = forged(&metadata, b"");
     long[12..16].copy_from_slice(&u32::try_from(MAX_METADATA_BYTES + 1).unwrap().to_be_bytes());
     let digest_start = long.len() - DIGEST_BYTES;
@@ -129,4 +140,33 @@ fn digest_mismatch_is_an_error_only_within_one_digest_version() {
     assert!(archive.check_digest().unwrap_err().to_string().contains("content's digest"));
     archive.metadata.digest_form = "0.0.9/1".to_owned();
     assert!(archive.check_digest().is_ok() && !archive.has_same_digest());
+}
+
+/// Records each write, and fails the one at this position.
+struct Writes(Vec<Vec<u8>>, usize);
+
+impl Write for Writes {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.push(bytes.to_vec());
+        if self.0.len() == self.1 { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(bytes.len()) }
+    }
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_large_state_is_written_in_parts_and_no_failure_is_lost() {
+    let (mut state, name) = (state(), "x".repeat(10_000));
+    for id in (0..100).map(|number| number.to_string()) {
+        state.set_node(Arc::new(Node { id: id.as_str().into(), name: name.clone(), ..Node::default() }));
+        state.set_job(Arc::new(Job { id: id.as_str().into(), name: name.clone(), ..Job::default() }));
+        state.set_alloc(Arc::new(floe_model::Allocation { id: id.into(), name: name.clone(), ..Default::default() }));
+    }
+    let (whole, mut writes) = (state.encode(), Writes(Vec::new(), 0));
+    assert_eq!(state.write(&mut writes).unwrap(), whole.len() as u64);
+    assert!(writes.0.concat() == whole && writes.0.iter().all(|part| part.len() < whole.len() / 10));
+    assert!((1..=writes.0.len()).all(|failing| state.write(&mut Writes(Vec::new(), failing)).is_err()));
+    assert_eq!(decode(&encode(&state, origin()).unwrap()).unwrap().state.content_digest(), state.content_digest());
+    assert!(matches!(Spooled::new(&state, origin(), Cursor::new([0; 100])), Err(ArchiveError::Spool(_))));
 }

@@ -2,8 +2,8 @@
 
 use std::{
     fmt::Debug,
-    fs::OpenOptions,
-    io::{self, Write},
+    fs::{File, OpenOptions},
+    io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -11,7 +11,15 @@ use std::{
 /// A large file is flushed in parts of this size. Flushing it at once would delay the log's syncs on that disk long enough for an election.
 const FLUSH_BYTES: usize = 4 << 20;
 
-/// A directory whose files are read and written whole. All methods block.
+/// A file while it is being created.
+pub trait NewFile: Read + Write + Seek {}
+
+impl<T: Read + Write + Seek> NewFile for T {}
+
+/// Writes a new file's content.
+pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn NewFile) -> io::Result<()>;
+
+/// A directory whose files do not change once they are written. All methods block.
 pub trait Directory: Debug + Send + Sync {
     /// The file names.
     ///
@@ -27,7 +35,7 @@ pub trait Directory: Debug + Send + Sync {
     ///
     /// # Errors
     /// When it cannot be written.
-    fn write(&self, name: &str, parts: &[&[u8]]) -> io::Result<()>;
+    fn write(&self, name: &str, fill: Fill<'_>) -> io::Result<()>;
     /// Makes a file's content durable.
     ///
     /// # Errors
@@ -75,12 +83,9 @@ impl Directory for FsDirectory {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         std::fs::read(self.path.join(name))
     }
-    fn write(&self, name: &str, parts: &[&[u8]]) -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path.join(name))?;
-        parts.iter().flat_map(|part| part.chunks(FLUSH_BYTES)).try_for_each(|chunk| {
-            file.write_all(chunk)?;
-            if chunk.len() == FLUSH_BYTES { file.sync_data() } else { Ok(()) }
-        })
+    fn write(&self, name: &str, fill: Fill<'_>) -> io::Result<()> {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(self.path.join(name))?;
+        fill(&mut PacedFile { file, unflushed: 0 })
     }
     fn sync_file(&self, name: &str) -> io::Result<()> {
         floe_os::sync(self.path.join(name))
@@ -96,5 +101,36 @@ impl Directory for FsDirectory {
     }
     fn display(&self, name: &str) -> String {
         self.path.join(name).display().to_string()
+    }
+}
+
+/// Flushes after every [`FLUSH_BYTES`].
+struct PacedFile {
+    file: File,
+    unflushed: usize,
+}
+
+impl Write for PacedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unflushed >= FLUSH_BYTES {
+            self.flush()?;
+        }
+        self.file.write(bytes.get(..FLUSH_BYTES).unwrap_or(bytes)).inspect(|written| self.unflushed += written)
+    }
+    fn flush(&mut self) -> io::Result<()> {
+        self.unflushed = 0;
+        self.file.sync_data()
+    }
+}
+
+impl Read for PacedFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read(buffer)
+    }
+}
+
+impl Seek for PacedFile {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.file.seek(position)
     }
 }

@@ -7,7 +7,7 @@
 mod directory;
 mod format;
 
-pub use directory::{Directory, FsDirectory};
+pub use directory::{Directory, Fill, FsDirectory, NewFile};
 
 use crate::{
     DataDir, DataDirError, SERVER_RECOVERY_HINT,
@@ -195,10 +195,18 @@ impl SnapshotStore {
     /// # Errors
     /// If a disk operation fails. A failed write leaves the existing snapshots intact, and no partial file.
     pub fn save(&self, id: SnapshotId, meta: &[u8], body: &[u8]) -> Result<SnapshotFile, SnapshotError> {
+        self.save_with(id, meta, &mut |out| out.write_all(body))
+    }
+
+    /// Like [`SnapshotStore::save`], for a body that is not held in memory.
+    ///
+    /// # Errors
+    /// As [`SnapshotStore::save`].
+    pub fn save_with(&self, id: SnapshotId, meta: &[u8], body: format::Body<'_>) -> Result<SnapshotFile, SnapshotError> {
         let _guard = self.write_lock.lock();
         let name = id.file_name();
         let temporary = format!("{name}{TEMP_SUFFIX}");
-        self.write(&temporary, &[&format::header(id, meta, body), meta, body])?;
+        self.write(&temporary, &mut |file| format::write(file, id, meta, body))?;
         self.publish(&temporary, id)
     }
 
@@ -211,7 +219,7 @@ impl SnapshotStore {
         let _guard = self.write_lock.lock();
         let id = verify(bytes, "from another server")?.id;
         let staged = SnapshotFile { directory: Arc::clone(&self.directory), id, is_staged: true };
-        self.write(&staged.name(), &[bytes])?;
+        self.write(&staged.name(), &mut |file| file.write_all(bytes))?;
         Ok(staged)
     }
 
@@ -239,8 +247,8 @@ impl SnapshotStore {
     }
 
     /// Writes and syncs a file, and removes it on failure.
-    fn write(&self, name: &str, parts: &[&[u8]]) -> Result<(), SnapshotError> {
-        let written = self.directory.write(name, parts).and_then(|()| self.maybe_sync(|| self.directory.sync_file(name)));
+    fn write(&self, name: &str, fill: Fill<'_>) -> Result<(), SnapshotError> {
+        let written = self.directory.write(name, fill).and_then(|()| self.maybe_sync(|| self.directory.sync_file(name)));
         written.map_err(|source| {
             if let Err(error) = self.directory.remove(name) {
                 tracing::debug!(file = self.directory.display(name), %error, "nothing to remove of a snapshot that was not written");

@@ -142,9 +142,10 @@ impl Directory for FullDisk {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         self.0.read(name)
     }
-    fn write(&self, name: &str, parts: &[&[u8]]) -> io::Result<()> {
-        let whole = parts.concat();
-        self.0.write(name, &[&whole[..whole.len() / 2]])?;
+    fn write(&self, name: &str, fill: floe_store::snapshot::Fill<'_>) -> io::Result<()> {
+        let mut whole = Vec::new();
+        fill(&mut io::Cursor::new(&mut whole))?;
+        self.0.write(name, &mut |file| file.write_all(&whole[..whole.len() / 2]))?;
         Err(io::ErrorKind::StorageFull.into())
     }
     fn sync_file(&self, name: &str) -> io::Result<()> {

@@ -21,7 +21,7 @@ use super::Server;
 use floe_consensus::ReadError;
 use floe_state::{
     State,
-    archive::{self, ArchiveError, Origin},
+    archive::{ArchiveError, Origin},
 };
 
 /// An error while taking a backup.
@@ -42,9 +42,9 @@ pub(crate) enum SaveError {
 }
 
 /// An encoded backup.
-pub(crate) struct Backup {
+pub(crate) struct Backup<T = Vec<u8>> {
     /// The archive.
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) archive: T,
     /// The Raft index of the last change included.
     pub(crate) index: u64,
     /// The state that it holds.
@@ -52,7 +52,11 @@ pub(crate) struct Backup {
 }
 
 /// Takes a backup that includes every acknowledged write. With `is_stale`, uses the local state instead, which may lag but needs no leader.
-pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, SaveError> {
+pub(crate) async fn save<T: Send + 'static>(
+    server: &Server,
+    is_stale: bool,
+    encode: impl FnOnce(&State, Origin) -> Result<T, ArchiveError> + Send + 'static,
+) -> Result<Backup<T>, SaveError> {
     let consensus = server.consensus();
     let state = if is_stale { server.view() } else { consensus.linearizable().await? };
     let origin = Origin {
@@ -64,11 +68,7 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
         redacted: false,
     };
     // Use a blocking thread, because encoding and compression are slow and must not delay heartbeats.
-    let encoded = tokio::task::spawn_blocking(move || encode(&state, origin)).await;
+    let encoded =
+        tokio::task::spawn_blocking(move || encode(&state, origin).map(|archive| Backup { archive, index: state.index(), state })).await;
     Ok(encoded.map_err(|_| SaveError::Stopping)??)
-}
-
-fn encode(state: &State, origin: Origin) -> Result<Backup, ArchiveError> {
-    let bytes = archive::encode(state, origin)?;
-    Ok(Backup { index: state.index(), bytes, state: state.clone() })
 }

@@ -143,7 +143,7 @@ pub(crate) async fn store(
     repository: &Repository,
     scope: &BackupScope,
     name: &str,
-    super::Backup { state, bytes, .. }: super::Backup,
+    super::Backup { state, archive: bytes, .. }: super::Backup,
 ) -> Result<(), TargetError> {
     record_writer(server, &scope.cluster).await?;
     let _no_pruning = server.backups().shared().await;
