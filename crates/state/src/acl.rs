@@ -3,6 +3,10 @@
 //! Tokens are keyed by the hash of their secret. The proposer generates the secret and returns it to the holder; it never appears in the
 //! Raft log.
 
+mod tokens;
+
+pub(crate) use tokens::Tokens;
+
 use crate::State;
 use floe_model::{
     Timestamp,
@@ -126,7 +130,7 @@ impl State {
 
     /// The token with this accessor ID.
     pub fn token(&self, accessor: &str) -> Option<&Arc<Token>> {
-        self.acl_tokens.values().find(|token| token.accessor == accessor)
+        self.acl_tokens.with_accessor(accessor)
     }
 
     /// The rules of the named policies. Missing policies are skipped.

@@ -126,7 +126,7 @@ tables! {
         #[topic(AclTokens, Token(String))]
         #[rows(Token, key = |row| row.hash.clone())]
         #[write(change = |row| Change::Token(row.accessor.clone()))]
-        acl_tokens: Rows<String, Arc<Token>>,
+        acl_tokens: crate::acl::Tokens,
 
         #[table(since = 12, backup = Content, redact = |rows| edit(rows, redact::scaling_events))]
         #[topic(ScalingEvents, Scaling(JobKey))]

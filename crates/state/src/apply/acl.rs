@@ -51,8 +51,7 @@ impl Writer<'_> {
 
     pub(super) fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
         self.check_own(Kind::Token, &token.hash)?;
-        let expired = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
-        let expired = expired.filter(|hash| self.state.is_own(Kind::Token, hash));
+        let expired = self.state.acl_tokens.expired(self.now).filter(|hash| self.state.is_own(Kind::Token, hash));
         for hash in expired.collect::<Vec<_>>() {
             self.remove::<Token>(&hash);
         }
