@@ -73,8 +73,8 @@ impl Index {
     }
 
     /// Records an evaluation change.
-    pub(crate) fn change_eval(&mut self, old: Option<&Evaluation>, new: Option<&Evaluation>) {
-        reindex(&mut self.jobs, Evaluation::job_key, old, new, JobIndex::change_eval);
+    pub(crate) fn change_eval(&mut self, old: Option<&Arc<Evaluation>>, new: Option<&Arc<Evaluation>>) {
+        reindex(&mut self.jobs, |eval| eval.job_key(), old, new, JobIndex::change_eval);
     }
 
     /// Records a deployment change.

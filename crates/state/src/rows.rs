@@ -72,13 +72,13 @@ impl State {
 
     pub(crate) fn set_eval(&mut self, eval: Arc<Evaluation>) {
         let old = self.evals.insert(eval.id.clone(), eval.clone());
-        self.derived.change_eval(old.as_deref(), Some(&eval));
+        self.derived.change_eval(old.as_ref(), Some(&eval));
     }
 
     /// Returns whether the evaluation existed.
     pub(crate) fn unset_eval(&mut self, id: &EvalId) -> bool {
         let old = self.evals.remove(id);
-        self.derived.change_eval(old.as_deref(), None);
+        self.derived.change_eval(old.as_ref(), None);
         old.is_some()
     }
 

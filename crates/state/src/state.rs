@@ -222,7 +222,12 @@ impl State {
 
     /// Counts of a job's allocations by group and status; `None` when the job has no row.
     pub fn job_summary(&self, key: &JobKey) -> Option<JobSummary> {
-        let job = self.jobs.get(key)?;
+        self.jobs.get(key).map(|job| self.summary_of(job))
+    }
+
+    /// [`State::job_summary`] for a job of this state.
+    pub fn summary_of(&self, job: &Job) -> JobSummary {
+        let key = &job.key();
         let mut summary = JobSummary {
             job_id: key.id.clone(),
             namespace: key.namespace.clone(),
@@ -234,14 +239,12 @@ impl State {
         for group in &job.task_groups {
             summary.summary.insert(group.name.clone(), TaskGroupSummary::default());
         }
-        let Some(derived) = self.derived.job(key) else { return Some(summary) };
+        let Some(derived) = self.derived.job(key) else { return summary };
         summary.modify_index = summary.modify_index.max(derived.max_modify_index());
         summary.summary.extend(derived.groups.iter().map(|(group, counts)| (group.to_string(), counts.clone())));
-        for (group, queued) in
-            derived.latest_processed_eval().and_then(|e| self.evals.get(e)).into_iter().flat_map(|e| &e.queued_allocations)
-        {
+        for (group, queued) in derived.latest_processed_eval().into_iter().flat_map(|e| &e.queued_allocations) {
             summary.summary.entry(group.clone()).or_default().queued = i64::try_from(*queued).unwrap_or(i64::MAX);
         }
-        Some(summary)
+        summary
     }
 }

@@ -42,7 +42,7 @@ pub(crate) fn find<'s>(state: &'s State, key: &JobKey) -> Result<&'s Arc<Job>, F
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let with_meta = ctx.query.flag("meta").map_err(Failure::bad)?;
     ctx.scan(SUMMARY_TABLES, Order::Id, requested, move |state, job| {
-        let mut stub = JobListStub::new(job, state.job_summary(&job.key()));
+        let mut stub = JobListStub::new(job, Some(state.summary_of(job)));
         stub.meta = with_meta.then(|| job.meta.clone());
         stub
     })

@@ -17,7 +17,7 @@ pub(crate) struct JobIndex {
     /// The non-terminal evaluations.
     pub(crate) open_evals: OrdSet<EvalId>,
     /// The evaluations that a scheduler has processed, by modify index.
-    processed: OrdSet<(u64, EvalId)>,
+    processed: OrdMap<(u64, EvalId), Arc<Evaluation>>,
     /// The number of allocations whose client status is not terminal.
     pub(crate) running: usize,
     /// Allocation counts by group and client status. Groups without allocations are omitted.
@@ -39,8 +39,8 @@ impl JobIndex {
     }
 
     /// The most recently processed evaluation, which has the current queued counts. A pending evaluation has none yet.
-    pub(crate) fn latest_processed_eval(&self) -> Option<&EvalId> {
-        self.processed.get_max().map(|(_, id)| id)
+    pub(crate) fn latest_processed_eval(&self) -> Option<&Evaluation> {
+        self.processed.get_max().map(|(_, eval)| &**eval)
     }
 
     pub(super) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
@@ -80,15 +80,15 @@ impl JobIndex {
         }
     }
 
-    pub(super) fn change_eval(&mut self, old: Option<&Evaluation>, new: Option<&Evaluation>) {
+    pub(super) fn change_eval(&mut self, old: Option<&Arc<Evaluation>>, new: Option<&Arc<Evaluation>>) {
         track_id(&mut self.evals, old.map(|e| &e.id), new.map(|e| &e.id));
-        let open = |e: Option<&Evaluation>| e.filter(|e| !e.is_terminal()).map(|e| e.id.clone());
+        let open = |e: Option<&Arc<Evaluation>>| e.filter(|e| !e.is_terminal()).map(|e| e.id.clone());
         track_id(&mut self.open_evals, open(old).as_ref(), open(new).as_ref());
         if let Some(old) = old.filter(|e| is_processed(e)) {
             self.processed.remove(&(old.modify_index, old.id.clone()));
         }
         if let Some(new) = new.filter(|e| is_processed(e)) {
-            self.processed.insert((new.modify_index, new.id.clone()));
+            self.processed.insert((new.modify_index, new.id.clone()), new.clone());
         }
     }
 
