@@ -25,7 +25,7 @@ impl Consensus {
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let after = self.timings().deadline;
         let timed_out = || ReadError::Timeout { action: ACTION, after };
-        let mut search = self.leader_search(after);
+        let mut search = None;
         loop {
             if let Some(reason) = self.stop().get() {
                 return Err(ReadError::Stopped { action: ACTION, reason });
@@ -33,6 +33,7 @@ impl Consensus {
             if self.can_skip_read_index() {
                 return Ok(self.view());
             }
+            let search = search.get_or_insert_with(|| self.leader_search(after));
             let index = match search.leader(self) {
                 Leader::Local => timeout_at(search.end(), self.local_read_index()).await.map_err(|_| timed_out())?,
                 Leader::Remote(_) if fault_injection::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
@@ -40,7 +41,7 @@ impl Consensus {
                 Leader::Unknown => None,
             };
             match index {
-                Some(index) => return self.wait_for_view(index, &search).await,
+                Some(index) => return self.wait_for_view(index, search).await,
                 None if search.wait(self).await => {}
                 None => return Err(ReadError::Unavailable { action: ACTION, advice: self.advice() }),
             }

@@ -34,7 +34,7 @@ pub(super) struct Grant {
 }
 
 fn applied_index(agent: &Agent) -> u64 {
-    agent.server.as_ref().map_or(0, |server| server.consensus().watch().borrow().index())
+    agent.server.as_ref().map_or(0, |server| server.view().index())
 }
 
 impl Grant {

@@ -37,7 +37,6 @@ impl<'f> Writer<'f> {
         self.out.push(bracket);
     }
 
-    #[inline(never)]
     pub(super) fn end_element(&mut self) {
         self.out.push(b',');
     }

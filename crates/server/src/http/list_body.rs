@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::{sync::mpsc, task::yield_now, time::Instant};
 
 /// A chunk ends with the row that reaches this size.
-pub(super) const CHUNK_BYTES: usize = 64 << 10;
+pub(super) const CHUNK_BYTES: usize = 128 << 10;
 const QUEUED_CHUNKS: usize = 2;
 /// How long a list waits for its reader in total. It keeps an old version of the state in memory meanwhile.
 const MAX_READER_WAIT: Duration = Duration::from_secs(10 * 60);

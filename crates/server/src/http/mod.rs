@@ -102,8 +102,7 @@ use axum::{
     Router,
     body::{Body, Bytes, HttpBody},
     extract::{Request, State},
-    http::StatusCode,
-    middleware::map_response,
+    http::{HeaderMap, StatusCode, header::ACCEPT_ENCODING},
     response::{IntoResponse, Response},
 };
 use floe_api::{
@@ -114,16 +113,19 @@ use floe_model::{acl::Capability, host_volume::VolumeOperation};
 use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
+use http_body_util::BodyExt;
 use nulls::Nulls;
 use parking_lot::RwLock;
 use regions::{RegionCaller, Routed};
 use reply::{Failure, Format, Reply};
 use std::{
+    convert::Infallible,
     sync::{Arc, OnceLock},
     time::Duration,
 };
+use tower::ServiceExt;
 use tower_http::compression::{
-    CompressionLayer, CompressionLevel,
+    Compression, CompressionLevel,
     predicate::{DefaultPredicate, NotForContentType, Predicate},
 };
 
@@ -157,25 +159,29 @@ pub struct Agent {
 
 /// Builds the router of the HTTP API.
 pub fn router(agent: Agent) -> Router {
-    compressed(Router::new().fallback(|State(agent), request| handle_request(agent, request)).with_state(Arc::new(agent)))
+    Router::new().fallback(|State(agent), request| handle_request(agent, request)).with_state(Arc::new(agent))
 }
 
-fn compressed(api: Router) -> Router {
+/// Compresses a response as `accepted` allows. This is not a layer, because axum clones and boxes every layer for every request.
+async fn compress(response: Response, accepted: HeaderMap) -> Response {
     // Do not compress `application/octet-stream`, so that a followed log is not held back in the compressor's buffer.
     let is_compressed = DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream"));
     // The compressor polls a body again after its end, which some streams do not allow.
-    let api = api.layer(map_response(async |response: Response| response.map(|body| Body::new(http_body_util::BodyExt::fuse(body)))));
+    let echo = tower::service_fn(async |request: Request<Response>| Ok::<_, Infallible>(request.into_body().map(BodyExt::fuse)));
+    let mut request = Request::new(response);
+    *request.headers_mut() = accepted;
     // At the default level, compressing a response takes many times as long as producing it.
-    api.layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest).compress_when(is_compressed))
+    Compression::new(echo).gzip(true).quality(CompressionLevel::Fastest).compress_when(is_compressed).oneshot(request).await.into_response()
 }
 
 /// Handles one request. For HEAD, the router sends the headers of the GET response.
 async fn handle_request(agent: Arc<Agent>, request: Request) -> Response {
     let (mut record, method, uri) = (audit::Record::new(&agent, &request), request.method().clone(), request.uri().clone());
+    let accepted: HeaderMap = request.headers().get_all(ACCEPT_ENCODING).iter().map(|value| (ACCEPT_ENCODING, value.clone())).collect();
     let response = Box::pin(dispatch(agent, request, &mut record)).await.unwrap_or_else(Failure::into_response);
     tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "request complete");
     record.finish(response.status());
-    response
+    if accepted.is_empty() { response } else { Box::pin(compress(response, accepted)).await }
 }
 
 /// A parsed request, as handlers see it.

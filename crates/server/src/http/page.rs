@@ -1,6 +1,6 @@
 //! List endpoints: prefix and namespace selection, filtering, ordering and pagination.
 //!
-//! Each list has a task, which writes it from a clone of the state while the caller reads it.
+//! A long list has a task, which writes it from a clone of the state while the caller reads it.
 
 #[cfg(test)]
 mod tests;
@@ -155,13 +155,13 @@ impl Source for Listing {
 }
 
 impl Listing {
-    /// Starts the list's task, and waits for its first chunk.
+    /// Starts writing the list, and waits for its first chunk.
     async fn start(mut self, page: Page) -> Result<Reply, Failure> {
         if let Origin::Collected(rows) = &mut self.origin {
             rows.sort_by(|a, b| page.key(a.key()).cmp(&page.key(b.key())));
         }
         let (meta, (mut sender, mut receiver)) = (self.meta, list_body::channel());
-        tokio::spawn(async move {
+        let mut writing = Box::pin(async move {
             let closed = sender.closed();
             let failure = tokio::select! {
                 biased;
@@ -175,6 +175,10 @@ impl Listing {
                 tracing::debug!(%reason, "abandoned a list");
             }
         });
+        // Most lists are complete at once, and need no task.
+        if futures::poll!(&mut writing).is_pending() {
+            tokio::spawn(writing);
+        }
         let first = receiver.next().await?;
         Ok(Reply::list(first.rows, (!first.is_last).then_some(receiver), meta, first.next_token))
     }

@@ -34,6 +34,7 @@ impl Row for GroupPolicy {
 
 impl GroupPolicy {
     fn new(job: &Arc<Job>, group: &TaskGroup) -> Option<Self> {
+        let declared = group.scaling.clone()?;
         let id = policy_id(&Job::key(job), &group.name);
         let entry = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let target = [entry("Namespace", job.namespace.as_str()), entry("Job", job.id.as_str()), entry(TARGET_GROUP, &group.name)];
@@ -43,7 +44,7 @@ impl GroupPolicy {
             target: StringMap::from(target),
             create_index: job.create_index,
             modify_index: job.job_modify_index,
-            ..group.scaling.clone()?
+            ..declared
         };
         Some(GroupPolicy { id, job: job.clone(), policy })
     }

@@ -42,7 +42,7 @@ pub fn user_router(agent: Agent, has_ui: bool) -> Router {
             None => browser::guard(agent, request).await,
         }
     };
-    let api = super::compressed(Router::new().fallback(handle).with_state(Arc::new(agent)));
+    let api = Router::new().fallback(handle).with_state(Arc::new(agent));
     if !has_ui {
         return api;
     }

@@ -119,8 +119,8 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::AUTHORITIES, post(ca::poll))
         .merge(server_routes)
         .fallback_service(http::router(agent))
-        .layer(from_fn_with_state(ctx.clone(), restrict_clients))
-        .layer(from_fn_with_state(ctx.clone(), reject_removed))
+        .layer(from_fn_with_state(Arc::new(ctx.clone()), restrict_clients))
+        .layer(from_fn_with_state(Arc::new(ctx.clone()), reject_removed))
         .layer(from_fn(members_only));
     Router::new()
         .route(rpc::JOIN, post(join::join))
@@ -162,7 +162,7 @@ async fn members_only(Extension(caller): Extension<Caller>, request: Request, ne
 
 /// Rejects removed agents, whose certificates stay valid for a while. Raft RPCs pass through, because Raft itself tells a server that it
 /// was removed.
-async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
+async fn reject_removed(State(ctx): State<Arc<RpcCtx>>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     let Caller::Member(peer) = caller else { return next.run(request).await };
     let id = peer.id.to_string();
     let is_member = || ctx.server.consensus().members().iter().any(|m| m.id.as_str() == id);
@@ -206,7 +206,7 @@ pub(super) async fn confirm_revoked(ctx: &RpcCtx, id: &str) -> Result<bool, Fail
 
 /// Rejects restricted API requests that come through a client. A machine that runs untrusted tasks must not operate the cluster, read
 /// arbitrary secrets, or reach into the tasks of other machines.
-async fn restrict_clients(State(ctx): State<RpcCtx>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
+async fn restrict_clients(State(ctx): State<Arc<RpcCtx>>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_restricted(&request) => {
             if let Some(token) =
