@@ -47,7 +47,7 @@ pub struct Source<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskEnv {
     vars: StringMap,
-    node: StringMap,
+    node: std::sync::Arc<StringMap>,
     secrets: StringMap,
 }
 
@@ -82,7 +82,7 @@ impl TaskEnv {
 
     /// The environment of a task that has tokens or `secret` blocks.
     pub fn with_injected(source: Source<'_>, paths: &Paths, Injected { vars, secrets }: Injected) -> Self {
-        let mut env = TaskEnv { vars, node: node_values(source.node, source.region), secrets };
+        let mut env = TaskEnv { vars, node: node_values(source.node, source.region).into(), secrets };
         env.set_identity(source);
         env.set_dirs(paths);
         env.set_limits(source);
@@ -107,7 +107,7 @@ impl TaskEnv {
 
     /// The values for a template's `env` function: the variables, and the node's `node.*`, `attr.*` and `meta.*`.
     pub fn with_node(&self) -> StringMap {
-        self.node.clone().into_iter().chain(self.vars.clone()).collect()
+        StringMap::clone(&self.node).into_iter().chain(self.vars.clone()).collect()
     }
 
     /// Sets a variable unless its value is empty, as the task name and directories are in a group's environment.

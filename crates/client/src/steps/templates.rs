@@ -32,12 +32,14 @@ impl Step for Templates {
 
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
-            let mut watcher = self.watcher(launch);
-            watcher.record = watcher.renderer.remove_lost_entries(watcher.record);
-            let policy = FilePolicy::for_task(&launch.alloc, &watcher.task, launch.is_restart);
-            launch.draft.env = watcher.render_for_start(policy).await?.env;
+            if !launch.draft.task.templates.is_empty() {
+                let mut watcher = self.watcher(launch);
+                watcher.record = watcher.renderer.remove_lost_entries(watcher.record);
+                let policy = FilePolicy::for_task(&launch.alloc, &watcher.task, launch.is_restart);
+                launch.draft.env = watcher.render_for_start(policy).await?.env;
+                launch.background.push(Box::pin(watcher.watch()));
+            }
             crash::point("start: templates are rendered");
-            launch.background.push(Box::pin(watcher.watch()));
             Ok(())
         })
     }
