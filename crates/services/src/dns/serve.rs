@@ -11,16 +11,22 @@ use floe_catalog::{
 };
 use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
 use floe_network::{Subnet, local_listener::is_own_address};
+use futures::FutureExt;
+use nix::{
+    errno::Errno,
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+};
 use parking_lot::Mutex;
 use std::{
     hash::{BuildHasher, RandomState},
     io,
-    net::IpAddr,
+    net::{IpAddr, UdpSocket},
+    os::fd::AsFd,
     sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
     time::timeout,
 };
@@ -61,15 +67,21 @@ impl Server {
         let (node, own_address, abort) = (responder(&context.borrow(), sockets), Mutex::default(), CancellationToken::new());
         let server = Arc::new(Self { catalog, context, default_namespace, node, upstreams, own_address, tasks, stop, abort });
         for (udp, tcp) in &sockets.0 {
-            match (udp.try_clone().and_then(UdpSocket::from_std), tcp.try_clone().and_then(TcpListener::from_std)) {
-                (Ok(udp), Ok(tcp)) => {
-                    server.spawn(server.clone().serve_udp(Arc::new(udp)));
-                    server.spawn(server.clone().serve_tcp(tcp));
-                }
-                (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "failed to serve a DNS socket"),
+            if let Err(error) = server.serve(udp, tcp) {
+                tracing::error!(%error, "failed to serve a DNS socket");
             }
         }
         server
+    }
+
+    fn serve(self: &Arc<Self>, udp: &UdpSocket, tcp: &std::net::TcpListener) -> io::Result<()> {
+        let (server, udp, (stopped, running)) = (self.clone(), Arc::new(udp.try_clone()?), io::pipe()?);
+        self.spawn(self.clone().serve_tcp(TcpListener::from_std(tcp.try_clone()?)?));
+        // Dropping this task stops the thread, so that it cannot hold up the end of the runtime.
+        let held = (self.stop.clone().drop_guard(), running);
+        self.spawn(self.stop.clone().cancelled_owned().map(|()| drop(held)));
+        self.tasks.spawn_blocking(move || server.serve_udp(&udp, &stopped));
+        Ok(())
     }
 
     /// Stops reading and briefly drains the queries in progress. Afterwards the server holds no socket.
@@ -145,13 +157,21 @@ impl Server {
         self.tasks.spawn(self.abort.clone().run_until_cancelled_owned(task));
     }
 
-    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
+    /// Blocks its thread. On the runtime, each packet would also wake an idle worker, which costs as much as responding.
+    fn serve_udp(self: Arc<Self>, socket: &Arc<UdpSocket>, stopped: &io::PipeReader) {
         // The extra byte detects an oversized packet.
         let (mut buffer, forwards) = ([0; MAX_QUERY_BYTES + 1], Arc::new(Semaphore::new(MAX_FORWARDS)));
-        while let Some(received) = self.stop.run_until_cancelled(socket.recv_from(&mut buffer)).await {
-            let Ok((length, source)) = received else {
-                tokio::time::sleep(ERROR_BACKOFF).await;
-                continue;
+        let mut events = [socket.as_fd(), stopped.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        while !self.stop.is_cancelled() {
+            let (length, source) = match socket.recv_from(&mut buffer) {
+                Ok(received) => received,
+                Err(error) => {
+                    let is_idle = error.kind() == io::ErrorKind::WouldBlock;
+                    if !(is_idle && matches!(poll(&mut events, PollTimeout::NONE), Ok(_) | Err(Errno::EINTR))) {
+                        std::thread::sleep(ERROR_BACKOFF);
+                    }
+                    continue;
+                }
             };
             let Some(packet) = buffer.get(..length).filter(|_| self.accepts(source.ip())) else { continue };
             let response = match self.decide(packet, source.ip(), false) {
@@ -162,7 +182,7 @@ impl Server {
                         let (server, socket, packet) = (self.clone(), socket.clone(), packet.to_vec());
                         self.spawn(async move {
                             if let Some(response) = server.complete(forward, &packet, source.ip(), false).await {
-                                drop((socket.send_to(&response, source).await, permit));
+                                drop((socket.send_to(&response, source), permit));
                             }
                         });
                         None
@@ -171,8 +191,8 @@ impl Server {
                 },
             };
             if let Some(response) = response {
-                // Ignore send errors: the client may be gone.
-                drop(socket.send_to(&response, source).await);
+                // Ignore send errors: the client is gone, or retries.
+                drop(socket.send_to(&response, source));
             }
         }
     }
@@ -215,7 +235,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::{super::DnsSettings, *};
     use std::net::SocketAddr;
-    use tokio::io::AsyncReadExt;
+    use tokio::{io::AsyncReadExt, net::UdpSocket};
 
     /// A query for `a.` or `floe.`.
     const EXTERNAL_QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
