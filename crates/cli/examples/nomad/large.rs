@@ -25,8 +25,13 @@ impl Run {
     pub(crate) async fn allocs(&mut self) {
         self.add_silent_nodes().await;
         let count = self.count(30_000 / JOB_SIZE) * JOB_SIZE;
-        self.submit_up_to(0, count).await;
-        self.wait_for_allocs("Starting", count).await;
+        let tenth = count / 10 / JOB_SIZE * JOB_SIZE;
+        for (existing, total) in [(0, tenth), (tenth, count)] {
+            self.submit_up_to(existing, total).await;
+            self.wait_for_allocs("Starting", total).await;
+            let update = |number| job("updated", 0, &format!("echo {number}"));
+            self.time(&format!("job write beside {total} allocations"), "PUT", "/v1/jobs", update).await;
+        }
         sleep(self.seconds(5)).await;
         let pid = self.subject.pid();
         usage::reset_peak(pid).unwrap();

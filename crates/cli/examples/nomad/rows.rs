@@ -75,7 +75,7 @@ impl Run {
     }
 
     /// Repeats a request, then records and returns its mean latency.
-    async fn time(&mut self, label: &str, method: &str, path: &str, body: fn(u64) -> Value) -> f64 {
+    pub(crate) async fn time(&mut self, label: &str, method: &str, path: &str, body: fn(u64) -> Value) -> f64 {
         self.api.call(method, path, body(0)).await;
         let (start, mut requests) = (Instant::now(), 0.0);
         while start.elapsed() < self.seconds(3) {
@@ -116,7 +116,7 @@ impl Run {
         self.record("bare write and fdatasync (ms)", milliseconds(start.elapsed()) / count as f64);
     }
 
-    /// Writes from many clients. The last round starts with ten times as many jobs as the first one leaves.
+    /// Writes from many clients. The last round starts with ten times as many jobs or tokens as the first one leaves.
     async fn writers(&mut self) {
         let (each, mut jobs) = (self.count(16), 0);
         self.time_writers("variable writes", 20 * each, |number| (format!("/v1/var/{}", number % WRITERS), variable(number as u64))).await;
@@ -124,6 +124,15 @@ impl Run {
             let request = |number| ("/v1/jobs".to_owned(), job(&format!("job-{}", jobs + number), 0, "true"));
             self.time_writers(&format!("new jobs after {jobs}"), each, request).await;
             jobs += each * WRITERS;
+        }
+        if matches!(self.subject.kind, Kind::Floe) {
+            let (each, token) = (self.count(10), json!({ "Type": "client", "Policies": ["p"], "ExpirationTTL": "1h" }));
+            for (earlier, each) in [(0, each), (each, 9 * each), (10 * each, each)] {
+                self.time_writers(&format!("new tokens after {}", earlier * WRITERS), each, |_| {
+                    ("/v1/acl/token".to_owned(), token.clone())
+                })
+                .await;
+            }
         }
     }
 
