@@ -1,6 +1,6 @@
 //! Decides which volume holds a mounted path of the project.
 //!
-//! Nested paths share the volume of the outermost one. A volume that exists keeps its paths, so that changing a mount moves no data.
+//! In a release, nested paths share the volume of the outermost one. A volume that exists keeps its paths, so that changing a mount moves no data.
 
 use crate::{
     Entry, Form,
@@ -89,12 +89,18 @@ impl Project<'_> {
                 })
             };
         let roots: Vec<(&str, &str)> = above.filter_map(|root| Some((root, below(path, root)?))).collect();
-        if let Some(existing) = roots.iter().flat_map(|(root, rest)| candidates(root, rest)).find(|location| location.exists) {
+        let existing = roots.iter().flat_map(|(root, rest)| candidates(root, rest)).find(|location| location.exists);
+        if self.input.form == Form::JobFiles {
+            // Unless a release has made a volume, the name follows from the path alone, so it is the same without a cluster.
+            let [_, plain] = candidates(path, "");
+            return existing.filter(|location| location.has_record).unwrap_or(plain);
+        }
+        if let Some(existing) = existing {
             return existing;
         }
         let (root, rest) = roots.into_iter().rfind(|(root, _)| self.path_mounts().any(|(other, _)| other == *root)).unwrap_or((path, ""));
-        let [with_record, plain] = candidates(root, rest);
-        if self.input.form == Form::JobFiles && !self.has_files(root) { plain } else { with_record }
+        let [with_record, _] = candidates(root, rest);
+        with_record
     }
 
     pub(crate) fn has_files(&self, path: &str) -> bool {

@@ -31,6 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest file that conversion reads.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
+/// How to get what a portable job leaves out.
+const UPGRADE_ADVICE: &str = "convert again when the cluster is upgraded and reachable";
 
 /// A Compose project and its surroundings.
 pub struct Input<'a> {
@@ -56,6 +58,13 @@ pub struct Input<'a> {
     pub facts: &'a Facts,
 }
 
+impl Input<'_> {
+    /// Whether the jobs must also run without [`Facts::supports_compose`].
+    fn is_portable(&self) -> bool {
+        self.form == Form::JobFiles && !self.facts.supports_compose
+    }
+}
+
 /// What the jobs are for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
@@ -77,6 +86,8 @@ pub struct Facts {
     pub variables: BTreeMap<String, StringMap>,
     /// Whether ingress reaches the ports behind a password or allow-list on the loopback address.
     pub guards_on_loopback: bool,
+    /// Whether the cluster is known to run the `compose` block and loopback ports. A release requires them.
+    pub supports_compose: bool,
 }
 
 /// A file's text, and its name for messages.

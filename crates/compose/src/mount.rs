@@ -1,7 +1,7 @@
 //! Reads what a service mounts. All services are read before any is converted, because they share directories and volumes.
 
 use crate::{
-    Conversion, Error,
+    Conversion, Error, Form, Input,
     directories::{below, normalize},
     node::{Fields, Node},
     project::{Project, Share},
@@ -43,9 +43,10 @@ pub(crate) struct Mount {
 }
 
 impl Origin {
-    pub(crate) fn of_path(path: &str, directory: &str) -> Self {
+    /// In job files, an absolute path is on the node even if it is inside the project.
+    pub(crate) fn of_path(path: &str, input: &Input<'_>) -> Self {
         let path = normalize(path);
-        match below(&path, directory).filter(|_| directory != "/") {
+        match below(&path, input.directory).filter(|_| input.form == Form::Release && input.directory != "/") {
             Some(inside) => Self::Project(inside.to_owned()),
             None if path.starts_with('/') => Self::Node(path),
             None => Self::Project(path),
@@ -86,7 +87,7 @@ impl Mount {
         let value = |text: &str| Node { path: node.path.clone(), value: crate::node::Value::Text(crate::node::Text::plain(text)) };
         for option in options.split(',').filter(|option| !["", "rw", "nosuid", "nodev", "noexec"].contains(option)) {
             match option.split_once('=') {
-                Some(("size", text)) => size = Some(value(text).bytes()?),
+                Some(("size", text)) if out.form == Form::Release || value(text).bytes().is_ok() => size = Some(value(text).bytes()?),
                 Some(("mode", text)) => mode = Some(value(&format!("0{text}")).mode()?),
                 _ => out.skip(&node.path, format!("the option {option}")),
             }
@@ -102,8 +103,7 @@ impl Mount {
             _ => return Err(node.error("expected SOURCE:TARGET[:OPTIONS]")),
         };
         let creates = source.starts_with(['.', '/', '~']);
-        let origin =
-            if creates { Origin::of_path(source, project.input.directory) } else { Origin::of_volume(source, project, &node.path)? };
+        let origin = if creates { Origin::of_path(source, project.input) } else { Origin::of_volume(source, project, &node.path)? };
         let mut mount = Self { path: node.path.clone(), origin, creates, target: normalize(target), ..Self::default() };
         for option in options.split(',').filter(|option| !NEUTRAL_OPTIONS.contains(option)) {
             match option {
@@ -119,10 +119,12 @@ impl Mount {
     fn long(node: Node, project: &Project<'_>, out: &mut Conversion) -> Result<Option<Self>, Error> {
         let mut fields = node.fields()?;
         let (mut bind, mut volume, mut tmpfs) = (fields.map("bind")?, fields.map("volume")?, fields.map("tmpfs")?);
-        let (kind, mut subpath) =
-            (fields.required("type")?, volume.string("subpath")?.map(|path| normalize(&path)).filter(|path| !path.is_empty()));
+        let kind = fields.required("type")?;
+        // The data of a converted job is at the root of the volume.
+        let subpath = if project.input.form == Form::Release { volume.string("subpath")? } else { None };
+        let mut subpath = subpath.map(|path| normalize(&path)).filter(|path| !path.is_empty());
         let mut origin = match kind.as_str() {
-            "bind" => Origin::of_path(&fields.required("source")?, project.input.directory),
+            "bind" => Origin::of_path(&fields.required("source")?, project.input),
             "volume" => Origin::of_volume(&fields.string("source")?.unwrap_or_default(), project, &fields.path)?,
             "tmpfs" => Origin::Tmpfs { size: tmpfs.parse("size", Node::bytes)?, mode: tmpfs.parse("mode", Node::mode)? },
             _ => {

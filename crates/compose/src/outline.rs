@@ -153,7 +153,7 @@ impl Outline {
         }
         let mut names = BTreeSet::new();
         for mount in self.mounts.iter_mut().filter(|mount| matches!(mount.origin, Origin::Anonymous)) {
-            if !names.insert(label(&mount.target)) {
+            if !names.insert(label(&mount.target)) && project.input.form == Form::Release {
                 return Err(Error::new(
                     &mount.path,
                     format!("{} would get the same volume as a similar path; mount a named volume there", mount.target),
@@ -161,7 +161,7 @@ impl Outline {
             }
             let name = name_of(&mount.target);
             mount.origin = match existing(&mount.target) {
-                [true, false] if self.count > 1 => {
+                [true, false] if self.count > 1 && project.input.form == Form::Release => {
                     let reason = format!(
                         "replicas would start without the data of volume {name}; mount a volume at {}, or stop the job and delete that one",
                         mount.target

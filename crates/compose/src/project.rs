@@ -119,6 +119,12 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
     }
     add_jobs(&project, services, out)?;
     out.skip_rest(root);
+    if input.is_portable() {
+        out.skip(
+            "services",
+            format!("Docker's resolver address, names per network, and exit code 0 as a success; {}", crate::UPGRADE_ADVICE),
+        );
+    }
     Ok(())
 }
 
@@ -258,8 +264,10 @@ fn volumes(declared: Fields, input: &Input<'_>, out: &mut Conversion) -> Result<
         let origin = if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
             out.refuse(&driver.path, "the volume would be a directory on the node; for other storage, a job file can use a CSI volume");
             None
-        } else if options.clone().string("o")?.is_some_and(|list| list.split(',').any(|option| ["bind", "rbind"].contains(&option))) {
-            Some(Origin::of_path(&options.required("device")?, input.directory))
+        } else if input.form == Form::Release
+            && options.clone().string("o")?.is_some_and(|list| list.split(',').any(|option| ["bind", "rbind"].contains(&option)))
+        {
+            Some(Origin::of_path(&options.required("device")?, input))
         } else {
             share(options, out)?.map(|share| Origin::Share(name.clone(), share))
         };

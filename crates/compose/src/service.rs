@@ -141,7 +141,9 @@ impl<'a> Service<'a> {
 
     fn finish(self, resources: Block) -> Block {
         let Self { mut config, mut task, out, .. } = self;
-        config.push(self.compose);
+        if !self.project.input.is_portable() {
+            config.push(self.compose);
+        }
         task.push(config);
         if self.has_secret_block {
             task.push(Block::labelled("secret", environment::SECRET_BLOCK).with("path", string(&self.variable.path)));

@@ -11,10 +11,26 @@ use crate::{
 use anyhow::{Context, anyhow, bail};
 use floe_api::{ApiClient, Rows};
 use floe_compose::{Build, Conversion, Facts, Form, Item, JobFile, Variable};
+use floe_jobspec::{Format, NoFiles, ParseInput};
+use floe_model::container::compose::COMPOSE_ATTRIBUTE;
 use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 /// How long to wait for the list of nodes. Conversion also works without a cluster.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A job that can be planned only if all servers know the `compose` block.
+const PROBE_JOB: &str = r#"
+job "floe-convert-probe" {
+  group "probe" {
+    task "probe" {
+      driver = "docker"
+      config {
+        image = "probe"
+        compose { project = "probe" }
+      }
+    }
+  }
+}
+"#;
 
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
     let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
@@ -22,6 +38,7 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     let mut node = draft.node.clone();
     match first_node(global).await {
         Ok((client, first)) => {
+            facts.supports_compose = supports_compose(&client, node.as_deref()).await.unwrap_or(false);
             gather(&client, node.as_deref().unwrap_or(&first), &draft, &mut facts).await;
             if node.is_none() && project.convert(Form::JobFiles, None, &facts)?.needs_node {
                 output::line(format!("The project runs on the node {first}; -node chooses another."));
@@ -48,6 +65,22 @@ async fn first_node(global: &Global) -> anyhow::Result<(ApiClient, String)> {
         tokio::time::timeout(NODE_TIMEOUT, client.nodes(Rows::default())).await.map_err(|_| anyhow!("the cluster did not respond"))??;
     let usable = nodes.into_iter().filter(|node| is_usable(node) && node.node_pool.as_str() == "default");
     Ok((client, usable.map(|node| node.name).min().context("the pool default has no eligible node")?))
+}
+
+/// Asks the servers, and the named node or else every usable one. `None` if a request fails.
+async fn supports_compose(client: &ApiClient, named: Option<&str>) -> Option<bool> {
+    for stub in client.nodes(Rows::default()).await.ok()? {
+        let is_candidate = named.map_or(is_usable(&stub), |name| stub.name == name);
+        if is_candidate && !client.node(stub.id.as_str()).await.ok()?.attributes.contains_key(COMPOSE_ATTRIBUTE) {
+            return Some(false);
+        }
+    }
+    let job = {
+        let (variables, limits) = Default::default();
+        let input = ParseInput { source: PROBE_JOB, name: "probe", format: Format::Hcl2, files: &NoFiles, variables, limits };
+        floe_jobspec::parse_jobs(&input).ok()?.jobs.into_iter().next()?
+    };
+    Some(client.plan_job(job, false).await.is_ok())
 }
 
 async fn gather(client: &ApiClient, node: &str, draft: &Conversion, facts: &mut Facts) {

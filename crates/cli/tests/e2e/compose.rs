@@ -161,8 +161,8 @@ fn settings_are_carried_over_or_named() {
         let printed = floe("job convert").ok();
         let skipped = printed.split_once("Not carried over\n").unwrap().1.split_once("\n\n").unwrap().0;
         let skipped: Vec<_> = skipped.lines().map(|line| line.trim().trim_start_matches("services.").split(':').next().unwrap()).collect();
-        let expected = "debug web.labels web.image, services.worker.image web.healthcheck.start_interval web.ports[5].name web.volumes[1] \
-                        web.volumes[2] web.mispelled web.deploy.placement";
+        let expected = "debug web.labels web.image, services.worker.image web.healthcheck.start_interval web.ports[4] web.ports[5].name \
+                        web.volumes[0] web.volumes[1] web.volumes[2] web.mispelled web.deploy.placement services";
         assert_eq!(skipped.join(" "), expected);
         for step in ["floe image push site-web site-web:latest", "@site.secrets/web.json", "floe job run -var node=NAME site.nomad.hcl"] {
             assert!(printed.contains(step), "{step} is not in {printed}");
@@ -184,7 +184,7 @@ fn settings_are_carried_over_or_named() {
         let (web, worker) = (&job["Job"]["TaskGroups"][0], &job["Job"]["TaskGroups"][1]);
         let port = |port: &Value| format!("{}:{}/{}", port["Value"], port["To"], port["Protocol"].as_str().unwrap_or("both"));
         let ports: Vec<_> = web["Networks"][0]["ReservedPorts"].as_array().unwrap().iter().map(port).collect();
-        assert_eq!(ports, ["8000:9000/tcp", "8001:9001/tcp", "53:53/both", "9090:9090/tcp", "8443:443/tcp"]);
+        assert_eq!(ports, ["8000:9000/tcp", "8001:9001/tcp", "53:53/both", "8443:443/tcp"]);
         assert_eq!(port(&web["Networks"][0]["DynamicPorts"][0]), "0:80/tcp");
         let task = &web["Tasks"][0];
         assert_eq!(task["Config"]["image"], "images.floe/site-web:latest");
@@ -192,11 +192,11 @@ fn settings_are_carried_over_or_named() {
             task["Config"]["args"],
             json!(["serve", "--color", "#fff", "--token", "${secret.compose.command_5}", "two words", "${secret.compose.command_7}"])
         );
-        assert_eq!(task["Config"]["mount"][1]["source"], "site_path.uploads");
+        assert_eq!(task["Config"]["mount"][1]["source"], "site_dir.uploads");
         assert_eq!(task["Config"]["extra_hosts"], json!(["a:10.0.0.1", "b:10.0.0.2"]));
         assert_eq!(task["Env"], json!({ "MODE": "prod", "a.b": "1", "EMPTY": "", "DATABASE_URL": "${secret.compose.DATABASE_URL}" }));
         assert_eq!((&task["Templates"][0]["EmbeddedTmpl"], &task["Templates"][0]["Perms"]), (&json!("${a} {{ b }}\n"), &json!("0440")));
-        assert_eq!((&task["Resources"]["MemoryMaxMB"], &task["Config"]["compose"][0]["millicores"]), (&json!(1536), &json!(500)));
+        assert_eq!((&task["Resources"]["MemoryMaxMB"], &task["Resources"]["CPU"]), (&json!(1536), &json!(1000)));
         assert_eq!((&web["RestartPolicy"]["Attempts"], &worker["Count"]), (&json!(5), &json!(3)));
         assert_eq!(worker["Tasks"][0]["Resources"]["MemoryMaxMB"], -1);
         assert!(!worker.to_string().contains("port_1"), "{worker}");
@@ -219,7 +219,38 @@ fn an_empty_data_file_does_not_become_a_template() {
     world(|world| {
         let dir = write_project(world, "p", &[("compose.yaml", "services: { a: { image: a, volumes: [./db:/data/db] } }"), ("db", "")]);
         let output = shell(world, &dir, "http://127.0.0.1:1", "floe job convert; cat p.nomad.hcl").ok();
-        assert!(output.contains("floe image push files:db ") && !output.contains("template"), "{output}");
+        assert!(output.contains("the file db;") && !output.contains("template"), "{output}");
+    });
+}
+
+const MOUNTS: &str = r"
+services:
+  a:
+    image: a
+    volumes:
+      - ./data:/a
+      - ./data/inner:/b
+      - bound:/c
+      - { type: volume, source: whole, target: /d, volume: { subpath: part } }
+      - ${HERE}/data:/e
+volumes:
+  whole:
+  bound: { driver_opts: { type: none, o: bind, device: /srv } }
+";
+
+#[test]
+fn job_files_keep_their_volumes_and_need_no_upgrade_or_push() {
+    world(|world| {
+        let dir = write_project(world, "p", &[("compose.yaml", MOUNTS), ("data/inner/x", "x")]);
+        let sh = |line: &str| shell(world, &dir, "http://127.0.0.1:1", line);
+        let printed = sh(r#"export HERE="$(pwd -P)"; floe job convert"#).ok();
+        assert!(!printed.contains("image push"), "{printed}");
+        let job = sh("floe job run -output p.nomad.hcl").json();
+        let config = &job["Job"]["TaskGroups"][0]["Tasks"][0]["Config"];
+        let sources: Vec<_> = config["mount"].as_array().unwrap().iter().map(|mount| mount["source"].as_str().unwrap()).collect();
+        assert_eq!(sources, ["p_dir.data", "p_dir.data.inner", "p_bound", "p_whole"]);
+        assert!(config["volumes"][0].as_str().unwrap().ends_with("/p/data:/e:rw"), "{config}");
+        assert!(config["compose"].is_null() && !config.to_string().contains("volume_options"), "{config}");
     });
 }
 

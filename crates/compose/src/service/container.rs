@@ -137,8 +137,11 @@ impl Service<'_> {
             }
         }
         self.fields.parse("shm_size", Node::bytes)?.into_iter().for_each(|bytes| self.config.set("shm_size", bytes));
-        for (key, config_key) in [("runtime", "runtime"), ("cpuset", "cpuset_cpus")] {
-            self.fields.string(key)?.into_iter().for_each(|value| self.config.set(config_key, config_string(&value)));
+        // These depend on the node, which only a release checks.
+        if self.project.input.form == Form::Release {
+            for (key, config_key) in [("runtime", "runtime"), ("cpuset", "cpuset_cpus")] {
+                self.fields.string(key)?.into_iter().for_each(|value| self.config.set(config_key, config_string(&value)));
+            }
         }
         self.logging()?;
         self.security_options()?;

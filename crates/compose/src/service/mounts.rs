@@ -99,7 +99,7 @@ impl Service<'_> {
 
     /// The node creates the missing sources of `created`, which are entries of `volumes`.
     fn host_path(&mut self, mount: &Mount, path: &str, created: &mut Vec<String>) {
-        if mount.is_engine_socket() {
+        if mount.is_engine_socket() && (self.project.input.form == Form::Release || path.ends_with("/docker.sock")) {
             return self.out.refuse(&mount.path, "nodes run no Docker daemon; remove the mount, or leave the service out with x-floe.skip");
         }
         if ["/etc/localtime", "/etc/timezone"].contains(&path) {
@@ -121,6 +121,9 @@ impl Service<'_> {
     /// Converts a bind mount of a path beside the Compose file. The node does not have that path.
     fn project_path(&mut self, mount: &Mount, path: &str) {
         let (project, location) = (self.project, self.project.locate(path));
+        if project.input.form == Form::JobFiles && !location.has_record {
+            return self.without_copy(mount, path, &location.volume);
+        }
         let is_shared = project.overlapping(path).count() > 1 && project.overlapping(path).any(|(_, other)| !other.is_read_only);
         let is_excluded = project.copy_of(path).is_none();
         match project.input.files.read(path) {
@@ -164,6 +167,31 @@ impl Service<'_> {
             );
             if location.exists { self.out.note(&mount.path, text) } else { self.out.refuse(&mount.path, text) }
         }
+    }
+
+    /// Mounts templates or an empty volume, so that the job runs without a push of the files.
+    fn without_copy(&mut self, mount: &Mount, path: &str, volume: &str) {
+        let project = self.project;
+        let entry = project.input.files.read(path).unwrap_or(Entry::Other);
+        let has_ending = mount.target.rsplit('/').next().is_some_and(|name| name.contains('.'));
+        let is_file = matches!(entry, Entry::File { .. }) || (matches!(entry, Entry::Other) && has_ending);
+        if project.copy_of(path).is_some() && self.without_volume(mount, path, entry) {
+            return;
+        }
+        if is_file {
+            return self.out.skip(&mount.path, format!("the file {path}; mount a named volume on its directory, or use floe deploy"));
+        }
+        if project.has_files(path) {
+            self.out.skip(&mount.path, format!("the files of {path}: the volume {volume} starts without them"));
+        } else if looks_like_file(path, &mount.target) {
+            self.out.refuse(&mount.path, format!("the file {path} does not exist; create it"));
+        } else {
+            self.out.note(&mount.path, format!("{path} becomes the volume {volume}"));
+        }
+        if project.overlapping(path).any(|(other, _)| other != path) {
+            self.out.note(&mount.path, "its volume shares no files with the mounts of paths above or below it");
+        }
+        self.volume(mount, &config_string(volume), None);
     }
 
     fn located(&mut self, mount: &Mount, path: &str) {
@@ -210,7 +238,7 @@ impl Service<'_> {
         let is_code = is_directory
             && self.project.has_files(path)
             && !DATA_NAMES.iter().any(|name| last.contains(name))
-            && self.outline.build_context.as_ref().is_some_and(|context| below(path, context).is_some());
+            && self.outline.build_context.as_ref().is_some_and(|context| context.is_empty() || below(path, context).is_some());
         if is_code {
             self.out
                 .skip(&mount.path, "it is part of the build context, so the image should contain it; if it holds data, use a named volume");

@@ -167,6 +167,10 @@ impl Service<'_> {
             self.out.skip(&path, "a port cannot be published on ::1; use 127.0.0.1");
             return Ok(first);
         }
+        if address.is_some_and(|ip| ip.is_loopback()) && self.project.input.is_portable() {
+            self.out.skip(&path, format!("a port on the loopback address; {}", crate::UPGRADE_ADVICE));
+            return Ok(first);
+        }
         if published.take_if(|published| published.len() > targets.len() || self.outline.count > 1).is_some() {
             self.out.note(&path, "each instance gets a dynamic port; floe service info lists them");
         }

@@ -2,7 +2,7 @@
 
 use super::Service;
 use crate::{
-    Error,
+    Error, Form,
     hcl::Block,
     node::{Fields, Node, thousandths},
 };
@@ -21,17 +21,18 @@ impl Service<'_> {
         let mut block = Block::new("resources");
 
         let cpu_limit = limits.take("cpus").or(self.fields.take("cpus"));
-        cpu_limit
-            .as_ref()
-            .map(megahertz)
-            .transpose()?
-            .filter(|mhz| *mhz > 0)
-            .into_iter()
-            .for_each(|mhz| self.compose.set("millicores", mhz * 1000 / MHZ_PER_CORE));
+        let limit_mhz = cpu_limit.as_ref().map(megahertz).transpose()?.filter(|mhz| *mhz > 0);
+        limit_mhz.into_iter().for_each(|mhz| self.compose.set("millicores", mhz * 1000 / MHZ_PER_CORE));
         for request in [reservations.list("devices"), self.fields.list("gpus")].concat() {
-            block.push(self.gpus(request)?);
+            match self.project.input.form {
+                Form::Release => block.push(self.gpus(request)?),
+                Form::JobFiles => self.out.skip(&request.path, "add a device block to the task's resources"),
+            }
         }
-        if let Some(mhz) = reservations.parse("cpus", megahertz)?.filter(|mhz| *mhz > 0) {
+        if let Some(mhz) = limit_mhz.filter(|_| self.project.input.is_portable()) {
+            block.set("cpu", mhz);
+            self.config.set("cpu_hard_limit", true);
+        } else if let Some(mhz) = reservations.parse("cpus", megahertz)?.filter(|mhz| *mhz > 0) {
             block.set("cpu", mhz);
         }
 

@@ -99,6 +99,6 @@ fn included_and_extended_files_keep_their_paths_and_variables() {
         assert_eq!((&db["Config"]["image"], &db["Config"]["mount"][0]["source"]), (&json!("db:15"), &json!("p_dir.db.data")));
         assert_eq!(db["Env"], json!({ "TAG": "15", "OUTER": "outer", "TEXT": "$TAG", "MORE": "yes", "E": "15" }));
         assert_eq!(web["Env"], json!({ "A": "file", "B": "own", "OUTER": "outer", "TAG": "none" }));
-        assert_contains(&printed, &["floe image push files:lib/data "]);
+        assert_contains(&printed, &["the volume p_dir.lib.data "]);
     });
 }
