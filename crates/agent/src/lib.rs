@@ -3,6 +3,7 @@
 
 mod api;
 mod args;
+mod async_runtime;
 mod bridge_lock;
 mod config;
 mod credentials;
@@ -92,7 +93,6 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     if let Some(directory) = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from).filter(|directory| directory.is_dir()) {
         credentials::check_no_placeholders(&directory)?;
     }
-    floe_runtime::Allocator::use_mimalloc();
     let config = AgentConfig::load(args)?;
     let log_level = start_logging(&config.log_level, config.log_json)?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -105,7 +105,7 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let mut reloader = Reloader::new(args, &config, log_level)?;
     let (reloads, receiver) = Reloads::channel();
     let lifecycle = Lifecycle::new(Supervisor::from_environment(), reloads);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the async runtime")?;
+    let runtime = async_runtime::start().context("start the async runtime")?;
     runtime.block_on(async {
         let mut interrupts = if args.config.is_empty() { Interrupts::listen()? } else { Interrupts::listen_without_sighup()? };
         let mut requests = ReloadRequests::listen(args, receiver)?;

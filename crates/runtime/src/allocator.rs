@@ -4,10 +4,18 @@
 
 use mimalloc::{MiMalloc, sys};
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// Never reset. A thread that gets a block from another also sees the value with which that one allocated it.
 static USES_MIMALLOC: AtomicBool = AtomicBool::new(false);
+
+/// How many more threads of a pool may use mimalloc.
+static FREE_HEAPS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static IS_EXCLUDED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The global allocator.
 pub struct Allocator;
@@ -17,8 +25,33 @@ impl Allocator {
     pub fn use_mimalloc() {
         // Huge pages would multiply an idle agent's memory. The crate's `no_thp` feature would disable them for tasks too, by `prctl`.
         mimalloc::option_set(sys::mi_option_allow_thp, 0);
+        // Enough for the runtime's workers, the schedulers and some file I/O.
+        FREE_HEAPS.store(2 * std::thread::available_parallelism().map_or(1, usize::from) + 12, Relaxed);
         USES_MIMALLOC.store(true, Relaxed);
     }
+
+    /// To be called by each new thread of a pool. mimalloc takes about 500 KiB per thread, and a burst of tasks starts hundreds, so only
+    /// the first ones use it.
+    pub fn thread_started() {
+        IS_EXCLUDED.set(FREE_HEAPS.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_err());
+    }
+
+    /// The counterpart of [`Allocator::thread_started`].
+    pub fn thread_stopped() {
+        FREE_HEAPS.fetch_add(usize::from(!IS_EXCLUDED.get()), Relaxed);
+    }
+
+    /// Returns free memory to the kernel. mimalloc does that by itself only while the process is busy.
+    pub fn release_free_memory() {
+        // It does nothing on a thread that has never allocated.
+        drop(std::hint::black_box(Box::new(0_u8)));
+        mimalloc::collect(true);
+    }
+}
+
+#[inline]
+fn uses_mimalloc() -> bool {
+    USES_MIMALLOC.load(Relaxed) && !IS_EXCLUDED.get()
 }
 
 #[inline]
@@ -32,13 +65,13 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's guarantees are passed on.
-        unsafe { if USES_MIMALLOC.load(Relaxed) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
+        unsafe { if uses_mimalloc() { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's guarantees are passed on.
-        unsafe { if USES_MIMALLOC.load(Relaxed) { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) } }
+        unsafe { if uses_mimalloc() { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) } }
     }
 
     #[inline]
@@ -63,10 +96,19 @@ mod tests {
 
     #[test]
     fn blocks_stay_with_their_allocator_and_tasks_keep_huge_pages() {
-        let blocks = || [1, 100, 100_000, 40 << 20].map(|size| vec![7_u8; size]);
+        let blocks = || [1, 100, 100_000, 20 << 20].map(|size| vec![7_u8; size]);
         let before = blocks();
         Allocator::use_mimalloc();
-        for (blocks, expected) in [(before, false), (blocks(), true)] {
+        let from_pool = |stops: bool| {
+            let thread = std::thread::spawn(move || {
+                Allocator::thread_started();
+                (blocks(), stops.then(Allocator::thread_stopped)).0
+            });
+            thread.join().expect("no panic")
+        };
+        FREE_HEAPS.store(1, Relaxed);
+        let pooled = [(true, true), (false, true), (true, false), (true, false)].map(|(stops, expected)| (from_pool(stops), expected));
+        for (blocks, expected) in [(before, false), (blocks(), true)].into_iter().chain(pooled) {
             for mut block in blocks {
                 block.reserve(block.len());
                 assert_eq!((is_from_mimalloc(block.as_mut_ptr()), block.last()), (expected, Some(&7)));
