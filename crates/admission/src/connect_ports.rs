@@ -43,7 +43,7 @@ pub(crate) fn unused_warnings(job: &Job, state: &State) -> Vec<String> {
     if unused.is_empty() {
         return Vec::new();
     }
-    let others = state.jobs().filter(|other| other.namespace == job.namespace && other.id != job.id);
+    let others = state.jobs_with_upstreams().filter(|other| other.namespace == job.namespace && other.id != job.id);
     let groups = others.flat_map(|other| &other.task_groups).chain(&job.task_groups);
     let used: BTreeSet<&str> = groups.flat_map(upstreams).map(|upstream| upstream.destination_name.as_str()).collect();
     unused.retain(|(_, service)| !used.contains(service.name.as_str()));

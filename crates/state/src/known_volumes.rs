@@ -290,7 +290,8 @@ impl State {
         Some(VolumeRef { namespace, kind, name, node_id: node.id.clone(), node_name, id: VolumeId::default() })
     }
 
-    /// The block that makes each volume's backups. Of several, a scheduled one applies, and then that of the oldest job.
+    /// The block that makes each volume's backups. Of several, a scheduled one applies, then that of the highest Compose rank, and then
+    /// that of the oldest job.
     pub fn volume_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found: BTreeMap<VolumeKey, (VolumeRef, VolumePolicy)> = BTreeMap::new();
         let rank = |policy: &VolumePolicy| (!policy.is_scheduled(), Reverse(policy.compose_rank()), policy.job.create_index);

@@ -90,9 +90,4 @@ impl State {
         let stable = versions.iter().filter(|version| version.stable).max_by_key(|version| version.version);
         self.has_failed_deployment(job) && stable.is_some_and(|stable| floe_model::change::spec_changed(stable, job))
     }
-
-    /// The registered jobs of an app, without their children.
-    pub fn jobs_of_app<'a>(&'a self, namespace: &'a Namespace, app: &'a str) -> impl Iterator<Item = &'a Arc<Job>> {
-        self.jobs().filter(move |job| job.app() == Some(app) && job.namespace == *namespace && job.parent_id.is_empty())
-    }
 }

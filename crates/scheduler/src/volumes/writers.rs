@@ -32,10 +32,8 @@ struct Written<'a> {
 pub fn second_writers(view: &State, job: &Job) -> Vec<String> {
     let all: Vec<Written<'_>> =
         job.task_groups.iter().filter(|group| group.count() > 0).flat_map(|group| written(view, job, group)).collect();
-    let is_other =
-        |other: &Job| !other.stop && (other.namespace != job.namespace || (other.id != job.id && other.parent_id != job.id.as_str()));
-    let writes = |other: &Job| other.task_groups.iter().any(|group| !DataVolume::written(group, "").is_empty());
-    let keys: Vec<_> = view.jobs().filter(|other| is_other(other) && writes(other)).map(|other| other.key()).collect();
+    let is_other = |other: &Job| other.namespace != job.namespace || (other.id != job.id && other.parent_id != job.id.as_str());
+    let keys: Vec<_> = view.jobs_that_write_volumes().filter(|other| is_other(other)).map(|other| other.key()).collect();
     let others: Vec<_> = keys.iter().flat_map(|key| view.allocs_of_job(key)).filter(|alloc| !alloc.is_terminal()).collect();
     let mut lines = BTreeSet::new();
     for (position, own) in all.iter().enumerate() {
