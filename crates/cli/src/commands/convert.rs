@@ -38,7 +38,10 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     let mut node = draft.node.clone();
     match first_node(global).await {
         Ok((client, first)) => {
-            facts.supports_compose = supports_compose(&client, node.as_deref()).await.unwrap_or(false);
+            match check_compose_support(&client, node.as_deref()).await {
+                Ok(()) => facts.supports_compose = true,
+                Err(error) => output::warning(&format!("the jobs are written for an older cluster: {error:#}")),
+            }
             gather(&client, node.as_deref().unwrap_or(&first), &draft, &mut facts).await;
             if node.is_none() && project.convert(Form::JobFiles, None, &facts)?.needs_node {
                 output::line(format!("The project runs on the node {first}; -node chooses another."));
@@ -67,20 +70,20 @@ async fn first_node(global: &Global) -> anyhow::Result<(ApiClient, String)> {
     Ok((client, usable.map(|node| node.name).min().context("the pool default has no eligible node")?))
 }
 
-/// Asks the servers, and the named node or else every usable one. `None` if a request fails.
-async fn supports_compose(client: &ApiClient, named: Option<&str>) -> Option<bool> {
-    for stub in client.nodes(Rows::default()).await.ok()? {
+/// Asks the servers, and the named node or else every usable one.
+async fn check_compose_support(client: &ApiClient, named: Option<&str>) -> anyhow::Result<()> {
+    for stub in client.nodes(Rows::default()).await? {
         let is_candidate = named.map_or(is_usable(&stub), |name| stub.name == name);
-        if is_candidate && !client.node(stub.id.as_str()).await.ok()?.attributes.contains_key(COMPOSE_ATTRIBUTE) {
-            return Some(false);
+        if is_candidate && !client.node(stub.id.as_str()).await?.attributes.contains_key(COMPOSE_ATTRIBUTE) {
+            bail!("node {} is not upgraded", stub.name);
         }
     }
     let job = {
         let (variables, limits) = Default::default();
         let input = ParseInput { source: PROBE_JOB, name: "probe", format: Format::Hcl2, files: &NoFiles, variables, limits };
-        floe_jobspec::parse_jobs(&input).ok()?.jobs.into_iter().next()?
+        floe_jobspec::parse_jobs(&input).map_err(|error| anyhow!("{error:?}"))?.jobs.into_iter().next().context("the probe has no job")?
     };
-    Some(client.plan_job(job, false).await.is_ok())
+    client.plan_job(job, false).await.map(drop).context("plan a job with a compose block")
 }
 
 async fn gather(client: &ApiClient, node: &str, draft: &Conversion, facts: &mut Facts) {

@@ -96,6 +96,7 @@ mod slow {
             for dir in &dirs {
                 let printed = shell(world, dir, &address, "floe job convert").ok();
                 let jobs = shell(world, dir, &address, "cat *.nomad.hcl").ok();
+                assert!(jobs.contains("compose {"), "{printed}{jobs}");
                 assert!(["s3cr", "k3y"].iter().all(|secret| !jobs.contains(secret) && !printed.contains(secret)), "{printed}{jobs}");
                 shell(world, dir, &address, printed.split_once("Next steps\n").unwrap().1).ok();
             }
