@@ -43,6 +43,8 @@ pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// Maximum number of HTTP/2 streams that a member may reset before they are accepted. Server RPCs have short timeouts, so hundreds are
 /// reset while a machine is stalled, and closing the connection would make that worse. Other callers get the default (20).
 const MAX_MEMBER_RESETS: usize = 10_000;
+/// With the default of 16 KiB, a proxied upload takes eight times the writes.
+const MAX_MEMBER_FRAME_BYTES: u32 = 128 << 10;
 /// Maximum number of concurrent requests on a connection from another region, which carries those of all users of one server.
 const MAX_REGION_STREAMS: u32 = 4_096;
 /// How long a client may take to send a request head.
@@ -225,7 +227,7 @@ async fn connection(stream: Stream, (caller, peer, region): Origin, router: Rout
         .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX))
         .keep_alive_interval(Duration::from_secs(15));
     if matches!(caller, Caller::Member(_)) {
-        builder.http2().max_pending_accept_reset_streams(MAX_MEMBER_RESETS);
+        builder.http2().max_pending_accept_reset_streams(MAX_MEMBER_RESETS).max_frame_size(MAX_MEMBER_FRAME_BYTES);
     }
     if region.is_some() {
         builder

@@ -20,6 +20,9 @@ use tokio::{
 };
 use tokio_tungstenite::tungstenite::{self, Message, protocol::frame::coding::CloseCode};
 
+/// The largest message of an upload. Each message wakes every process on its way.
+const UPLOAD_BYTES: usize = 4 * PROXY_CHUNK_BYTES;
+
 /// Why a proxied connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
@@ -79,7 +82,9 @@ impl ApiClient {
 async fn upload(mut from_local: ReadHalf<'_>, mut to_server: impl Sink<Message> + Unpin) -> io::Result<Infallible> {
     let (mut buffer, mut is_open) = (BytesMut::new(), true);
     loop {
-        buffer.reserve(PROXY_CHUNK_BYTES);
+        if buffer.capacity() < PROXY_CHUNK_BYTES {
+            buffer = BytesMut::with_capacity(UPLOAD_BYTES);
+        }
         let message = tokio::select! {
             read = from_local.read_buf(&mut buffer), if is_open => {
                 is_open = read? > 0;
