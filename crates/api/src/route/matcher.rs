@@ -48,6 +48,10 @@ impl Pattern {
     /// Returns the path segments captured by each parameter, or `None` if the path does not match.
     fn capture<'p>(&self, mut path: &'p [&'p str]) -> Option<Vec<&'p [&'p str]>> {
         let extra_segments = path.len().checked_sub(self.segments.len())?;
+        // Most patterns differ only in their last segment, and are ruled out here without an allocation.
+        if self.rank.1.last() == Some(&Kind::Literal) && path.last() != self.segments.last() {
+            return None;
+        }
         let mut parameters = Vec::new();
         for (segment, kind) in self.segments.iter().zip(&self.rank.1) {
             let taken = path.split_off(..if *kind == Kind::Many { extra_segments + 1 } else { 1 })?;

@@ -120,18 +120,28 @@ impl Serializer for &mut Writer<'_> {
     type SerializeStructVariant = Self;
 
     scalars! {
-        serialize_i8(i8 => i64) serialize_i16(i16 => i64) serialize_i32(i32 => i64) serialize_i64(i64 => i64) serialize_i128(i128 => i128)
+        serialize_i8(i8 => i64) serialize_i16(i16 => i64) serialize_i32(i32 => i64) serialize_i128(i128 => i128)
         serialize_u8(u8 => u64) serialize_u16(u16 => u64) serialize_u32(u32 => u64) serialize_u64(u64 => u64) serialize_u128(u128 => u128)
         serialize_f32(f32 => f32) serialize_f64(f64 => f64) serialize_bool(bool => bool) serialize_char(char => char)
     }
 
+    /// Most counts are zero.
+    fn serialize_i64(self, number: i64) -> Result<()> {
+        if number != 0 {
+            return self.delegate(number);
+        }
+        self.out.push(b'0');
+        Ok(())
+    }
     #[inline(never)]
     fn serialize_str(self, text: &str) -> Result<()> {
         if needs_escapes(text.as_bytes()) {
             return self.delegate(text);
         }
         self.out.push(b'"');
-        self.out.extend_from_slice(text.as_bytes());
+        if !text.is_empty() {
+            self.out.extend_from_slice(text.as_bytes());
+        }
         self.out.push(b'"');
         Ok(())
     }
