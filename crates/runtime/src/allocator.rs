@@ -2,10 +2,13 @@
 //!
 //! A busy agent would spend a fifth of its time in the C library's allocator. Shims allocate little, and with mimalloc each would be larger.
 
-use mimalloc::{MiMalloc, sys};
+use mimalloc::{Arena, MiMalloc, ReserveOptions, sys};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+/// Only a heap beyond this size gets huge pages, which speed up a large server but would multiply an idle agent's memory.
+const SMALL_PAGES_BYTES: usize = 1 << 30;
 
 /// Never reset. A thread that gets a block from another also sees the value with which that one allocated it.
 static USES_MIMALLOC: AtomicBool = AtomicBool::new(false);
@@ -23,8 +26,7 @@ pub struct Allocator;
 impl Allocator {
     /// Makes later allocations use mimalloc. Call it before starting threads.
     pub fn use_mimalloc() {
-        // Huge pages would multiply an idle agent's memory. The crate's `no_thp` feature would disable them for tasks too, by `prctl`.
-        mimalloc::option_set(sys::mi_option_allow_thp, 0);
+        reserve_small_pages();
         // Enough for the runtime's workers, the schedulers and some file I/O.
         FREE_HEAPS.store(2 * std::thread::available_parallelism().map_or(1, usize::from) + 12, Relaxed);
         USES_MIMALLOC.store(true, Relaxed);
@@ -47,6 +49,16 @@ impl Allocator {
         drop(std::hint::black_box(Box::new(0_u8)));
         mimalloc::collect(true);
     }
+}
+
+/// Reserves the addresses that mimalloc uses first. The crate's `no_thp` feature would disable huge pages for tasks too, by `prctl`.
+fn reserve_small_pages() {
+    mimalloc::option_set(sys::mi_option_allow_thp, 0);
+    let Some(arena) = Arena::reserve_from_os(SMALL_PAGES_BYTES, ReserveOptions::default()) else { return };
+    let mut size = 0;
+    // SAFETY: the arena is never freed, and this advice changes no content. It fails only on a kernel without huge pages.
+    unsafe { libc::madvise(sys::mi_arena_area(arena.as_raw(), &raw mut size), size, libc::MADV_NOHUGEPAGE) };
+    mimalloc::option_set(sys::mi_option_allow_thp, 1);
 }
 
 #[inline]
