@@ -52,7 +52,7 @@ impl Writer<'_> {
     pub(super) fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
         self.check_own(Kind::Token, &token.hash)?;
         let expired = self.state.acl_tokens.expired(self.now).filter(|hash| self.state.is_own(Kind::Token, hash));
-        for hash in expired.collect::<Vec<_>>() {
+        for hash in expired.collect::<std::collections::BTreeSet<_>>() {
             self.remove::<Token>(&hash);
         }
         if self.state.acl_tokens.len() >= MAX_TOKENS {
