@@ -61,6 +61,9 @@ pub(super) enum Target {
 pub(super) async fn alloc_or_job(client: &ApiClient, name: &str, job_flag: &str) -> anyhow::Result<Target> {
     let allocs = client.allocations(Rows::with_prefix(name)).await?;
     let jobs = match client.jobs(Rows::with_prefix(name)).await {
+        Err(error @ floe_api::ApiError::Refused { status: 403, .. }) if allocs.is_empty() => {
+            return Err(not_found("allocation", name, &format!(", and jobs cannot be listed: {error}")));
+        }
         // A token may read allocations without being allowed to list jobs.
         Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
         jobs => jobs?,

@@ -213,6 +213,8 @@ fn client_only_agent_forwards_requests() {
         );
         let refused = clients[0].api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
         assert!(refused.status() == 403 && refused.text().contains("this machine is a client"), "{}", refused.text());
+        let address = format!("http://{}", clients[0].http());
+        world.floe(&["logs", "-address", &address, "talk"]).fails(1, &["jobs cannot be listed", "this machine is a client"]);
         assert_eq!(clients[0].api().get("/v1/agent/health")["client"]["ok"], true);
         assert_eq!(clients[0].api().get("/v1/agent/self")["config"]["NodeName"], "c1");
     });
