@@ -19,6 +19,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Saves a snapshot. The file appears only once it is complete, verified and on disk.
 pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<View> {
@@ -34,6 +35,8 @@ pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArg
     }
     let m = archive::verify_for_transfer(&bytes).context("the agent sent an invalid snapshot")?;
     let bytes = archive::envelope::content(&bytes)?;
+    // Finish the write despite these signals, which would leave its temporary file behind.
+    let _handled = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
     write_atomic(&path, bytes, args.overwrite)?;
     Ok(View::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest)))
 }
