@@ -1,5 +1,5 @@
-# Three small cloud hosts as servers and one dedicated host as a client. Attach the cloud hosts to a private network (10.0.0.0/16, subnet
-# 10.0.0.0/24), and connect it to a vSwitch (subnet 10.0.1.0/24, VLAN 4000) that contains the dedicated host.
+# Attach cloud hosts to a private network (10.0.0.0/16, subnet 10.0.0.0/24). For dedicated hosts, connect it to a vSwitch (subnet
+# 10.0.1.0/24, VLAN 4000) that contains them.
 {
   cluster = {
     name = "mine";

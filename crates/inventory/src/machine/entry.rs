@@ -158,6 +158,10 @@ fn system_disks<'a>(hardware: &'a Hardware, chosen: &[String]) -> Result<Vec<&'a
         [] => all.iter().filter(|disk| obstacle(disk).is_none()).map(Disk::name).collect(),
         _ => chosen.iter().map(find).collect::<Result<_, _>>()?,
     };
+    if names.is_empty() && !all.is_empty() {
+        let reasons: String = all.iter().filter_map(|disk| Some(format!("\n    {} {}", disk.name(), obstacle(disk)?))).collect();
+        return Err(format!("no disk can be its system disk:{reasons}"));
+    }
     names.sort_unstable();
     names.dedup();
     Ok(names)

@@ -203,6 +203,7 @@ fn an_entry_makes_no_guess() {
     let refusal = |case: Case, disks| case.entry(disks, |_| ()).unwrap_err();
     assert!(refusal(case(), &[]).contains("needs one system disk, and 2 could be meant"));
     assert!(refusal(case(), &["/dev/sdc"]).contains("is a Hetzner Volume"));
+    assert!(refusal(cloud(&[VOLUME], VOLUME), &[]).contains("is a Hetzner Volume, which floe never erases"));
     assert!(refusal(case(), &["/dev/sdd"]).contains("is not a disk"));
     assert!(refusal(case().mounted(1, "/data"), &[SPARE]).contains("is mounted at /data"));
     assert!(refusal(case().with(|c| c.hardware.has_joined = true), &[SYSTEM]).contains("already in a cluster"));

@@ -61,7 +61,8 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     let secrets_flag = if args.secrets_dir.is_some() { format!("-secrets-dir {} ", store.dir.display()) } else { String::new() };
     output::line(format!(
         "Created the cluster {name} in {dir}.\nIts secrets are in {secrets}. Back them up: snapshots cannot be restored without keyring-key.\n\n\
-         1. Add each machine to hosts.nix: floe cluster add root@ADDRESS {dir}\n2. Run: floe cluster apply {secrets_flag}{dir}",
+         1. Add each machine to hosts.nix: floe cluster add root@ADDRESS {dir}\n   With -ingress, it serves HTTPS.\n\
+         2. For backups, set cluster.backup.repository in hosts.nix.\n3. Run: floe cluster apply {secrets_flag}{dir}",
         dir = args.dir.display(),
         secrets = store.dir.display()
     ));
