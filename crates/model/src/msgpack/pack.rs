@@ -1,5 +1,5 @@
-//! A MessagePack serializer with field names. It produces the same bytes as rmp-serde in half the time, which matters because every row is
-//! hashed in this form.
+//! A MessagePack serializer with field names. It produces the same bytes as rmp-serde, but need not decode [`Packed`](crate::Packed)
+//! values, which matters because every row is hashed in this form.
 //!
 //! Snapshot rows use a compact mode that omits empty fields, which most fields are. Every build can read such rows, because the model's
 //! types have a default for each field.
