@@ -189,13 +189,13 @@ fn a_streamed_list_is_complete_with_gzip() {
     world(|world| {
         let agent = world.agent("s").server_only().start();
         let api = agent.api();
-        for number in 0..200 {
+        for number in 0..400 {
             api.submit(&empty_job(&format!("job-{number}")));
         }
         for path in ["/v1/jobs", "/v1/jobs?pretty"] {
             let plain = api.send(Request::get(path));
             assert_eq!(plain.header("content-length"), None, "{path} is streamed");
-            assert_eq!(unzipped(&api.send(Request::get(path).header("Accept-Encoding", "gzip"))).as_array().unwrap().len(), 200);
+            assert_eq!(unzipped(&api.send(Request::get(path).header("Accept-Encoding", "gzip"))).as_array().unwrap().len(), 400);
         }
     });
 }
