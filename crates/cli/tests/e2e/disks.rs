@@ -112,7 +112,7 @@ fn two_nodes(world: &World) -> (Arc<Agent>, Arc<Agent>, Arc<Agent>) {
 fn migrating_job(class: &str, size_mb: u64) -> Job {
     let script = "cat /alloc/data/lines /local/own 2>/dev/null; readlink /alloc/data/link; stat -c %u /alloc/data/lines 2>/dev/null; \
                   echo $NOMAD_META_v >> /alloc/data/lines; ln -sf /etc/passwd /alloc/data/link; echo own > /local/own; mkfifo /local/pipe; \
-                  head -c 12000000 /dev/urandom > /alloc/data/large; echo wrote; trap 'sleep 1; echo last >> /alloc/data/lines; exit' TERM INT; \
+                  head -c 12000000 /dev/urandom > /alloc/data/large; trap 'sleep 1; echo last >> /alloc/data/lines; exit' TERM INT; echo wrote; \
                   sleep 10000 & wait";
     service("keeper", script)
         .group(|g| g["EphemeralDisk"] = json!({ "SizeMB": size_mb, "Migrate": true }))

@@ -123,6 +123,9 @@ fn unhealthy_alloc_blocks_template_rollout_across_an_agent_crash() {
         let script = format!("test $(cat /local/conf) != bad || exit 1; {READER}");
         let job = live_template(service("s", &script), &var_template("nomad/jobs/s"), "local/conf", |t| t["ChangeMode"] = json!("restart"));
         let allocs: Vec<String> = agent.api().run(&job.copies(3).restarts(1, 300_000)).iter().map(id).collect();
+        for alloc in &allocs {
+            agent.api().wait_output(alloc, "t", "begin:one");
+        }
         put_var(&agent, "nomad/jobs/s", "bad");
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
         let others = eventually("two allocations wait for the failed one", || {
@@ -466,6 +469,9 @@ mod slow {
                     .copies(3);
             let job = job.group(|g| g["ReschedulePolicy"] = json!({ "Unlimited": true, "Delay": seconds(5), "DelayFunction": "constant" }));
             let allocs: Vec<String> = agent.api().run(&job).iter().map(id).collect();
+            for alloc in &allocs {
+                agent.api().wait_output(alloc, "t", "begin:one");
+            }
             put_var(&agent, "nomad/jobs/s", "bad");
             let all = || agent.api().get(&job.path("/allocations")).as_array().cloned().unwrap_or_default();
             let failed = || all().iter().filter(|a| a["ClientStatus"] == "failed").count();

@@ -8,7 +8,7 @@ use crate::{
     http::Request,
     job::{service, web},
     restart::port,
-    traffic::{page, wait_page},
+    traffic::wait_page,
     world::{HOST, World, eventually, world},
 };
 use floe_control::heartbeat::FAILOVER_TTL;
@@ -191,7 +191,7 @@ fn client_only_agent_forwards_requests() {
         for alloc in &allocs {
             let id = id(alloc);
             let full = server.api().alloc(&id);
-            assert_eq!(page(HOST, port(&full, "http")).as_deref().map(str::trim), Some(id.as_str()));
+            assert_eq!(wait_page(HOST, port(&full, "http")).trim(), id.as_str());
         }
         // Logs can be read through any agent, wherever the task runs.
         let echo_job = service("talk", "echo hello; exec sleep 10000").kind("system").group(|g| g["Name"] = json!("g"));

@@ -85,7 +85,7 @@ fn jobs_and_streams_cross_a_link_until_it_is_left() {
         };
         let mut events = open("/v1/event/stream?topic=Job&topic=Node&region=hel");
 
-        let job = service("echo", "echo on; echo mine >/local/f; exec busybox nc -ll -p $NOMAD_PORT_http -e busybox cat");
+        let job = service("echo", "echo mine >/local/f; echo on; exec busybox nc -ll -p $NOMAD_PORT_http -e busybox cat");
         let job = job.network("host").dynamic_port("http", 0).with_service("echo", &[]).set(|j| j["Region"] = json!("hel"));
         let job = job.task(|t| t["Actions"] = json!([{ "Name": "show", "Command": "cat", "Args": ["/local/f"] }]));
         let body = json!({ "Job": job.json() });

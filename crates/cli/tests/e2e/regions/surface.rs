@@ -47,7 +47,7 @@ fn commands_reach_the_region_of_the_flag_the_environment_or_the_job() {
         let follow =
             |arguments: &[&str]| Running::start(world.command(&[&["-address", &fsn.address(), "-region", "hel"], arguments].concat()));
         let events = follow(&["events", "-index", "1", "-topic", "Job"]);
-        let script = "echo from $NOMAD_REGION; echo served >/local/index.html; exec busybox httpd -f -p 8080 -h /local";
+        let script = "echo served >/local/index.html; echo from $NOMAD_REGION; exec busybox httpd -f -p 8080 -h /local";
         let job = web("shop").script(script).with_service("shop", &[]).set(|job| job["Region"] = json!("hel"));
         let file = job_file(world, &job);
         assert!(fsn.floe(&["job", "validate", &file]).ok().contains("successful"));

@@ -24,6 +24,7 @@ fn sessions_and_streams_close_when_their_permission_is_revoked() {
             (t["Identity"], t["User"]) = (json!({ "File": true }), json!("nobody"));
         });
         let alloc = api.run_one(&job);
+        api.wait_output(&alloc, "t", "tick");
         let token_file =
             world.floe(&["alloc", "exec", &alloc, "sh", "-c", "stat -c %a:%u /secrets/nomad_token; test -r /secrets/nomad_token"]);
         assert_eq!(token_file.ok(), "600:65534\n");
