@@ -1,7 +1,7 @@
 //! The `build` key, as options for `docker build` and `podman build`.
 
 use crate::{
-    Conversion, Error,
+    Conversion, Error, Form,
     node::Node,
     project::{Content, Project, label},
 };
@@ -49,9 +49,13 @@ impl Build {
             pushed_name: format!("{}:latest", label(&name)),
             local_name: image.unwrap_or(name),
             context: fields.string("context")?.unwrap_or_else(|| ".".to_owned()),
-            dockerfile: fields.string("dockerfile_inline")?,
             ..Self::default()
         };
+        // Compose builds the images of job files, so the other keys stay with it.
+        if project.input.form == Form::JobFiles {
+            return Ok(build);
+        }
+        build.dockerfile = fields.string("dockerfile_inline")?;
         if let Some(file) = fields.string("dockerfile")? {
             build.options.push(if file.starts_with('/') || is_remote(&build.context) {
                 format!("--file={file}")
@@ -107,8 +111,6 @@ impl Build {
                 self.environment.insert(variable.clone(), text.value.clone());
                 format!("env={variable}")
             }
-            // Compose builds the images of job files, and may have the value by then.
-            _ if project.input.form == crate::Form::JobFiles => return Ok(()),
             _ => return Err(missing),
         };
         self.options.push(format!("--secret=id={},{source}", target.unwrap_or(name)));

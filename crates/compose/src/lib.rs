@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod basic;
 mod build;
 mod directories;
 mod document;
@@ -54,6 +55,8 @@ pub struct Input<'a> {
     pub files: &'a dyn Files,
     /// What the jobs are for.
     pub form: Form,
+    /// Whether to carry over routes, shared networks and the other keys of `job convert -full`. A release always does.
+    pub is_full: bool,
     /// What is known of the cluster.
     pub facts: &'a Facts,
 }

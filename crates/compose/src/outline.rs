@@ -1,7 +1,7 @@
 //! Takes the keys that relate services to each other: images, mounts, names, dependencies and shared networks.
 
 use crate::{
-    Build, Conversion, Error, Form,
+    Build, Conversion, Error, Form, Input, basic,
     directories::{below, normalize},
     extension,
     mount::{Mount, Origin},
@@ -50,8 +50,9 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(name: String, mut fields: Fields) -> Result<Self, Error> {
+    pub(crate) fn new(input: &Input<'_>, name: String, mut fields: Fields, out: &mut Conversion) -> Result<Self, Error> {
         let mut deploy = fields.map("deploy")?;
+        basic::skip_in_service(input, &mut fields, &mut deploy, out);
         let labels = [deploy.pairs("labels")?, fields.pairs("labels")?].concat();
         Ok(Self { name, labels, deploy, extension: fields.map(extension::KEY)?, fields })
     }
@@ -70,7 +71,7 @@ pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &
             let build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
             let is_same =
                 |other: &Build| (&other.local_name, &other.context, &other.options) == (&build.local_name, &build.context, &build.options);
-            if !out.builds.iter().any(is_same) {
+            if project.input.form == Form::JobFiles || !out.builds.iter().any(is_same) {
                 out.builds.push(build);
             }
         }
@@ -169,6 +170,7 @@ impl Outline {
                     return Err(Error::new(&mount.path, reason));
                 }
                 [_, false] if self.count <= 1 => Origin::Volume(name),
+                [_, false] if !project.input.is_full => Origin::Anonymous,
                 _ => Origin::PerReplica(name),
             };
         }

@@ -1,7 +1,7 @@
 //! Converts the project as a whole: its name, what it declares, the services that are enabled, and the jobs.
 
 use crate::{
-    Conversion, Error, Form, Input, JobFile, Source, document,
+    Conversion, Error, Form, Input, JobFile, Source, basic, document,
     dotenv::Environment,
     extension::{self, Extension},
     hcl::{Block, string},
@@ -78,6 +78,7 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
     // `name` is already in use, and Compose itself ignores `version`.
     drop((root.take("name"), root.take("version")));
     let (enabled, disabled) = enabled_services(&mut root, input, &environment, out)?;
+    basic::skip(input, &mut root, basic::PROJECT_KEYS, out);
     let mut project = Project {
         input,
         name: out.project.clone(),
@@ -97,7 +98,7 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
     }
     for mut keys in enabled {
         let is_skipped = keys.extension.flag("skip")?;
-        if !is_skipped && !proxies.add(&project, &keys)? {
+        if !input.is_full || (!is_skipped && !proxies.add(&project, &keys)?) {
             services.push(keys);
             continue;
         }
@@ -214,15 +215,17 @@ fn enabled_services(
                 out.skipped.retain(|note| !below_key(&note.path, &fields.path));
                 out.skip(&fields.path, format!("add -profile {profile} to include it"));
                 out.disabled.push(format!("{}-{}", out.project, task_name(&name)));
-                disabled.push(Keys::new(name, fields)?);
+                if input.is_full {
+                    disabled.push(Keys::new(input, name, fields, out)?);
+                }
             }
-            None => services.push(Keys::new(name, fields)?),
+            None => services.push(Keys::new(input, name, fields, out)?),
         }
     }
     if services.is_empty() {
         return Err(Error::new(
             "services",
-            if disabled.is_empty() { "the key is missing or empty" } else { "all have profiles; choose one with -profile" },
+            if out.disabled.is_empty() { "the key is missing or empty" } else { "all have profiles; choose one with -profile" },
         ));
     }
     Ok((services, disabled))

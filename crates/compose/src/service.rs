@@ -75,7 +75,7 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
     group.ports.iter().for_each(|port| network.push(port.block()));
     block.push(network.with("mode", string(&group.mode)));
     if !outline.is_one_shot {
-        block.push(lifecycle::with_update_defaults(group.update, group.start_period));
+        block.push(lifecycle::with_update_defaults(project.input, group.update, group.start_period));
     }
     let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
     group.backup.or(default).map(extension::backup).transpose()?.flatten().into_iter().for_each(|backup| block.push(backup));

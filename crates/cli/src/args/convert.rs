@@ -12,6 +12,9 @@ pub(crate) struct ConvertArgs {
     pub(crate) name: Option<String>,
     #[command(flatten)]
     pub(crate) compose: ComposeArgs,
+    /// Also carry over x-floe, Traefik's labels, shared networks and loopback ports, as deploy does
+    #[arg(long)]
+    pub(crate) full: bool,
     /// Overwrite existing files
     #[arg(long)]
     pub(crate) force: bool,

@@ -33,7 +33,8 @@ job "floe-convert-probe" {
 "#;
 
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
-    let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
+    let (mut project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
+    project.is_full = args.full;
     let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
     match first_node(global).await {

@@ -9,6 +9,7 @@ use crate::{
     command::{FLOE, Outcome, run},
     images::{image, registry::Registry},
     keyring::kek,
+    volume_backups::fixtures::assert_contains,
     world::{World, world},
 };
 use serde_json::{Value, json};
@@ -162,7 +163,7 @@ fn settings_are_carried_over_or_named() {
         let printed = floe("job convert").ok();
         let skipped = printed.split_once("Not carried over\n").unwrap().1.split_once("\n\n").unwrap().0;
         let skipped: Vec<_> = skipped.lines().map(|line| line.trim().trim_start_matches("services.").split(':').next().unwrap()).collect();
-        let expected = "debug web.labels web.image, services.worker.image web.healthcheck.start_interval web.ports[4] web.ports[5].name \
+        let expected = "web.labels debug web.image, services.worker.image web.healthcheck.start_interval web.ports[4] web.ports[5].name \
                         web.volumes[0] web.volumes[1] web.volumes[2] web.mispelled web.deploy.placement services";
         assert_eq!(skipped.join(" "), expected);
         for step in ["floe image push site-web site-web:latest", "@site.secrets/web.json", "floe job run -var node=NAME site.nomad.hcl"] {
@@ -207,7 +208,8 @@ fn settings_are_carried_over_or_named() {
 #[test]
 fn a_single_service_is_pinned_only_on_request() {
     world(|world| {
-        let dir = write_project(world, "p", &[("compose.yaml", "services: { a: { image: a } }")]);
+        let text = "services: { a: { image: a, scale: 2, volumes: [/data] } }\nnetworks: { default: { name: web, external: true } }";
+        let dir = write_project(world, "p", &[("compose.yaml", text)]);
         let job = |flags: &str| shell(world, &dir, "http://127.0.0.1:1", &format!("floe job convert {flags} >&2; cat p.nomad.hcl")).ok();
         assert!(!job("").contains("node.unique.name"));
         let pinned = job("-force -node n7");
@@ -255,6 +257,37 @@ fn job_files_keep_their_volumes_and_need_no_upgrade_or_push() {
     });
 }
 
+const FULL_KEYS: &str = r#"
+x-floe: { unknown: 1 }
+networks: { default: { external: "${UNSET}" } }
+services:
+  a:
+    build: { context: ., no_cache: "${UNSET}" }
+    labels: ["traefik.http.routers.a.rule=Host(`a.example.com`)"]
+    ports: ["127.0.0.1:80:80"]
+    logging: { options: { max-size: huge } }
+    deploy: { update_config: { parallelism: "${UNSET}" } }
+    x-floe: 1
+  b: { image: b, network_mode: "service:a", environment: [TOKEN=x], volumes_from: [a] }
+  once: { image: b, network_mode: "service:a", restart: "no" }
+  traefik: { image: traefik, ports: ["443:443"], volumes: [/var/run/docker.sock:/var/run/docker.sock] }
+"#;
+
+#[test]
+fn without_full_each_service_keeps_its_group_variable_and_restarts() {
+    world(|world| {
+        let dir = write_project(world, "p", &[("compose.yaml", FULL_KEYS)]);
+        let sh = |line: &str| shell(world, &dir, "http://127.0.0.1:1", line);
+        let printed = sh("floe job convert -node n1; floe job validate p.nomad.hcl; floe job validate p-once.nomad.hcl").ok();
+        assert_contains(&printed, &["nomad/jobs/p/b @p.secrets/b.json", "services.a.labels", "services.b.network_mode", "add -full"]);
+        let job = sh("floe job run -output p.nomad.hcl").json();
+        let groups = job["Job"]["TaskGroups"].as_array().unwrap();
+        assert_eq!(groups.iter().map(|group| &group["Name"]).collect::<Vec<_>>(), ["a", "b", "traefik"]);
+        assert!(groups.iter().all(|group| group["RestartPolicy"]["Mode"] == "delay"), "{job}");
+        assert!(!job.to_string().contains("example.com"), "{job}");
+    });
+}
+
 #[test]
 fn invalid_projects_are_refused_by_path() {
     world(|world| {
@@ -277,7 +310,7 @@ fn invalid_projects_are_refused_by_path() {
         {
             let text = format!("services:\n  a: {service}\n");
             let dir = write_project(world, &format!("p{index}"), &[("compose.yaml", &text), ("open.env", "A=1\nB=\"x\n")]);
-            world.floe(&["job", "convert", dir.to_str().unwrap()]).fails(1, &[expected]);
+            world.floe(&["job", "convert", "-full", dir.to_str().unwrap()]).fails(1, &[expected]);
             assert_eq!(fs::read_dir(dir).unwrap().count(), 2, "nothing is written");
         }
     });

@@ -2,7 +2,7 @@
 
 use super::{Service, container::words};
 use crate::{
-    Error,
+    Error, Input,
     dotenv::Environment,
     hcl::{Block, list, string},
     node::{Node, Text, Value},
@@ -94,13 +94,14 @@ impl Service<'_> {
 
     pub(super) fn restart(&mut self) -> Result<(), Error> {
         // The number of restarts, and whether exit code 0 is final.
-        let (mut limit, mut may_exit) = (Some(0), true);
-        if !self.fields.has("restart") && !self.deploy.has("restart_policy") && !self.outline.is_one_shot {
+        let (mut limit, mut may_exit) = ((self.project.input.is_full || self.outline.is_one_shot).then_some(0), true);
+        if self.project.input.is_full && !self.fields.has("restart") && !self.deploy.has("restart_policy") && !self.outline.is_one_shot {
             self.out.note(&self.fields.path, "it has no restart key, so it stays stopped after a crash");
         }
         if let Some(node) = self.fields.take("restart") {
             match node.str()?.split_once(':').unwrap_or((node.str()?, "")) {
-                ("no" | "false" | "", "") => {}
+                ("", "") => {}
+                ("no" | "false", "") => limit = Some(0),
                 ("always" | "unless-stopped", "") => (limit, may_exit) = (None, false),
                 ("on-failure", "" | "0") => limit = None,
                 ("on-failure", count) => limit = Some(count.parse::<u32>().map_err(|_| node.error("expected on-failure:NUMBER"))?),
@@ -133,7 +134,7 @@ impl Service<'_> {
             return Ok(());
         }
         self.group.block.push(restart);
-        if may_exit && !self.outline.is_one_shot && self.group.ports.is_empty() {
+        if self.project.input.is_full && may_exit && !self.outline.is_one_shot && self.group.ports.is_empty() {
             self.group
                 .block
                 .push(Block::new("disconnect").with("replace", false).comment("A replacement would run a finished service again."));
@@ -145,9 +146,11 @@ impl Service<'_> {
     }
 }
 
-/// As in Compose, the old container stops before the new one starts.
-pub(super) fn with_update_defaults(update: Block, start_period: Nanos) -> Block {
-    let update = update.with("order", string("stop_first")).with("min_healthy_time", string("3s"));
+/// As in Compose, the old container stops before the new one starts, if it can hand over its address.
+pub(super) fn with_update_defaults(input: &Input<'_>, mut update: Block, start_period: Nanos) -> Block {
+    if !input.is_portable() {
+        update = update.with("order", string("stop_first")).with("min_healthy_time", string("3s"));
+    }
     let deadline = |times: i64| string(&Nanos(start_period.0.saturating_add(times * HEALTHY_DEADLINE.0)).to_string());
     if start_period > Nanos::ZERO { update.with("healthy_deadline", deadline(1)).with("progress_deadline", deadline(2)) } else { update }
 }

@@ -55,7 +55,10 @@ impl Service<'_> {
         let mut created = Vec::new();
         for mount in &self.outline.mounts {
             match &mount.origin {
-                Origin::Anonymous => self.volume(mount, &string(""), None),
+                Origin::Anonymous => {
+                    self.out.note(&mount.path, format!("a restart empties each replica's {}; {}", mount.target, crate::basic::ADVICE));
+                    self.config.push(mount.volume(&string(""), None));
+                }
                 Origin::Volume(name) => self.volume(mount, &config_string(name), None),
                 Origin::PerReplica(name) => self.volume(mount, &format!("\"{name}.${{NOMAD_ALLOC_INDEX}}\""), None),
                 Origin::Share(name, share) => self.share(mount, name, share),
@@ -100,7 +103,8 @@ impl Service<'_> {
     /// The node creates the missing sources of `created`, which are entries of `volumes`.
     fn host_path(&mut self, mount: &Mount, path: &str, created: &mut Vec<String>) {
         if mount.is_engine_socket() && (self.project.input.form == Form::Release || path.ends_with("/docker.sock")) {
-            return self.out.refuse(&mount.path, "nodes run no Docker daemon; remove the mount, or leave the service out with x-floe.skip");
+            let advice = if self.project.input.is_full { "; remove the mount, or leave the service out with x-floe.skip" } else { "" };
+            return self.out.refuse(&mount.path, format!("nodes run no Docker daemon{advice}"));
         }
         if ["/etc/localtime", "/etc/timezone"].contains(&path) {
             return self.out.skip(&mount.path, "the time zone is UTC, unless environment sets TZ");

@@ -167,8 +167,9 @@ impl Service<'_> {
             self.out.skip(&path, "a port cannot be published on ::1; use 127.0.0.1");
             return Ok(first);
         }
-        if address.is_some_and(|ip| ip.is_loopback()) && self.project.input.is_portable() {
-            self.out.skip(&path, format!("a port on the loopback address; {}", crate::UPGRADE_ADVICE));
+        if address.is_some_and(|ip| ip.is_loopback()) && (self.project.input.is_portable() || !self.project.input.is_full) {
+            let advice = if self.project.input.is_full { crate::UPGRADE_ADVICE } else { crate::basic::ADVICE };
+            self.out.skip(&path, format!("a port on the loopback address; {advice}"));
             return Ok(first);
         }
         if published.take_if(|published| published.len() > targets.len() || self.outline.count > 1).is_some() {

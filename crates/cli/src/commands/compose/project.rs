@@ -27,6 +27,8 @@ pub(in crate::commands) struct Project {
     environment: BTreeMap<String, String>,
     name: Option<String>,
     profiles: Vec<String>,
+    /// Whether job files get all the keys that a release gets.
+    pub(in crate::commands) is_full: bool,
 }
 
 pub(in crate::commands) fn default_file(dir: &Path) -> Option<PathBuf> {
@@ -79,6 +81,7 @@ impl Project {
             environment,
             name: name.map(str::to_owned),
             profiles: args.profile.clone(),
+            is_full: true,
         })
     }
 
@@ -93,6 +96,7 @@ impl Project {
             node,
             files: self,
             form,
+            is_full: self.is_full,
             facts,
         })
     }

@@ -1,14 +1,13 @@
-//! Traefik's labels, `include` and `extends`, as `job convert` writes them.
+//! Traefik's labels, `include` and `extends`, as `job convert -full` writes them.
 
 use super::*;
-use crate::volume_backups::fixtures::assert_contains;
 
 /// What the command prints, and the job's groups.
 fn convert(world: &World, files: &[(&str, &str)]) -> (String, Value) {
     let dir = write_project(world, "p", files);
     let floe = |line: &str| shell(world, &dir, "http://127.0.0.1:1", line);
     (
-        floe("floe job convert -force -node n1; floe job validate p.nomad.hcl").ok(),
+        floe("floe job convert -full -force -node n1; floe job validate p.nomad.hcl").ok(),
         floe("floe job run -output p.nomad.hcl").json()["Job"]["TaskGroups"].take(),
     )
 }
