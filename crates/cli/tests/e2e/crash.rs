@@ -43,7 +43,8 @@ fn pending_restart_happens_once_across_an_agent_crash() {
         let count = |kind: &str| kinds.iter().filter(|k| *k == kind).count();
         assert_eq!((count("Started"), count("Terminated"), count("Restarting")), (2, 1, 1), "{kinds:?}");
         assert_eq!(full["TaskStates"]["t"]["Restarts"], 1);
-        let runs = fs::read_to_string(agent.data().join(format!("alloc/{alloc}/alloc/data/lives"))).unwrap();
+        let lives = agent.data().join(format!("alloc/{alloc}/alloc/data/lives"));
+        let runs = eventually("the second run has written", || fs::read_to_string(&lives).ok().filter(|runs| runs != "x\n"));
         assert_eq!(runs, "x\nx\n");
     });
 }

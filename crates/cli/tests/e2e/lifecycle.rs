@@ -81,9 +81,13 @@ fn hooks_run_in_order_and_health_waits_for_all() {
         let job = with_task(job, "bye", "says ran", hook("poststop", false));
         let alloc = agent.api().run_one(&job);
         let full = agent.api().wait_alloc(&alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
-        let now = order(&agent, &alloc);
-        assert_order(&now, &["init begins", "init ends", "t up", "warm ran"]);
-        assert_order(&now, &["proxy up", "t up"]);
+        wait_line(&agent, &alloc, "proxy up");
+        let now = wait_line(&agent, &alloc, "t up");
+        assert_order(&now, &["init begins", "init ends", "t up"]);
+        assert_order(&now, &["init ends", "warm ran"]);
+        // Tasks that start in order can still write in any order.
+        let starts = ["proxy", "t", "warm"].map(|task| event(&full, task, "Started")["Time"].as_i64().unwrap());
+        assert!(starts.is_sorted(), "{starts:?}");
         for task in ["init", "warm"] {
             assert_eq!((&state(&full, task)["State"], &state(&full, task)["Failed"]), (&json!("dead"), &json!(false)), "{task}");
         }
@@ -157,7 +161,8 @@ fn leader_exit_stops_the_group() {
 fn batch_completes_with_its_main_tasks_despite_sidecars() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = with_task(batch("b", &format!("{RECORD_FN}says ran")), "proxy", RUN_UNTIL_STOPPED, hook("prestart", true));
+        let script = format!("{RECORD_FN}until [ -s /alloc/data/order ]; do sleep 0.05; done; says ran");
+        let job = with_task(batch("b", &script), "proxy", RUN_UNTIL_STOPPED, hook("prestart", true));
         let alloc = submit_and_wait(&agent, &job, "complete");
         assert_order(&order(&agent, &alloc), &["proxy up", "t ran", "proxy down"]);
         assert!(events(&agent.api().alloc(&alloc), "proxy").contains(&"Main Tasks Dead".to_owned()));
