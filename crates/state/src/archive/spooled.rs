@@ -2,7 +2,7 @@
 
 use super::{ArchiveError, DIGEST_BYTES, FORMAT, MAGIC, MAX_ARCHIVE_BYTES, MAX_BODY_BYTES, Metadata, Origin, envelope};
 use crate::State;
-use flate2::{Compression, write::DeflateEncoder};
+use flate2::{Compression, CrcReader, CrcWriter, write::DeflateEncoder};
 use sha2::{Digest, Sha256};
 use std::io::{self, Cursor, Read, Seek, Write};
 
@@ -12,6 +12,8 @@ pub struct Spooled<S> {
     head: Vec<u8>,
     spool: S,
     spooled_bytes: u64,
+    /// The CRC of what was written to the spool, so that no digest covers a damaged copy.
+    crc: u32,
     tail: Vec<u8>,
 }
 
@@ -31,8 +33,10 @@ impl<S: Read + Write + Seek> Spooled<S> {
         (max_body, max_archive): (u64, u64),
     ) -> Result<Self, ArchiveError> {
         let check = |bytes, limit| if bytes > limit { Err(ArchiveError::StateTooLarge { bytes, limit }) } else { Ok(bytes) };
-        let metadata = Metadata::of(state, origin, check(compress(&state.for_backup(), &mut spool)?, max_body)?);
-        let mut archive = Self { head: header(&metadata), metadata, spooled_bytes: spool.stream_position()?, spool, tail: Vec::new() };
+        let mut writer = CrcWriter::new(&mut spool);
+        let metadata = Metadata::of(state, origin, check(compress(&state.for_backup(), &mut writer)?, max_body)?);
+        let crc = writer.crc().sum();
+        let mut archive = Self { head: header(&metadata), metadata, spooled_bytes: spool.stream_position()?, spool, crc, tail: Vec::new() };
         archive.append_digest()?;
         check(archive.size(), max_archive).map(|_| archive)
     }
@@ -63,9 +67,13 @@ impl<S: Read + Write + Seek> Spooled<S> {
     pub fn sha256(&mut self) -> Result<[u8; DIGEST_BYTES], ArchiveError> {
         let (mut hasher, mut chunk) = (Sha256::new_with_prefix(&self.head), Vec::new());
         self.spool.rewind()?;
-        while (&mut self.spool).take(256 << 10).read_to_end(&mut chunk)? > 0 {
+        let mut reader = CrcReader::new(&mut self.spool);
+        while (&mut reader).take(256 << 10).read_to_end(&mut chunk)? > 0 {
             hasher.update(&chunk);
             chunk.clear();
+        }
+        if reader.crc().sum() != self.crc {
+            return Err(io::Error::other("it does not contain what was written").into());
         }
         Ok(hasher.chain_update(&self.tail).finalize().into())
     }

@@ -170,3 +170,9 @@ fn a_large_state_is_written_in_parts_and_no_failure_is_lost() {
     assert_eq!(decode(&encode(&state, origin()).unwrap()).unwrap().state.content_digest(), state.content_digest());
     assert!(matches!(Spooled::new(&state, origin(), Cursor::new([0; 100])), Err(ArchiveError::Spool(_))));
 }
+
+#[test]
+fn a_spool_that_reads_back_other_bytes_is_an_error() {
+    let with_leftovers = Cursor::new(vec![1; 1 << 16]);
+    assert!(matches!(Spooled::new(&state(), origin(), with_leftovers), Err(ArchiveError::Spool(_))));
+}
