@@ -67,7 +67,7 @@ pub(crate) fn choose_source(job: &mut Job, cluster: &Cluster<'_>) -> Vec<String>
     }
     let attribute = Source::Consul.attribute();
     let consul_nodes: Vec<&Node> = state.nodes().filter(|node| node.attributes.contains_key(&attribute)).map(|node| &**node).collect();
-    let has_keys = state.variables().any(|row| row.key.namespace == namespace && row.key.path.starts_with(kv::PREFIX));
+    let has_keys = state.variables_with_prefix(VariableKey { namespace: namespace.clone(), path: kv::PREFIX.to_owned() }).next().is_some();
     let situation = Situation { cluster_version: state.cluster_version(), has_consul_node: !consul_nodes.is_empty(), has_keys };
     let mut warnings = BTreeSet::new();
     for (stored_task, task) in tasks {
