@@ -239,6 +239,7 @@ impl World {
 
     /// Simulates a power loss: drops the server's tasks and randomly decides which unsynced data survives.
     pub(crate) fn crash(self: &Rc<Self>, name: &str) {
+        self.observer.borrow_mut().before_crash(self, name);
         let (owner, handles) = {
             let mut hosts = self.hosts.borrow_mut();
             let Some(host) = hosts.get_mut(name) else { return };

@@ -45,6 +45,15 @@ impl Observer {
         }
     }
 
+    /// Logs are observed between instants, and a server can append, acknowledge and crash within one.
+    pub(crate) fn before_crash(&mut self, world: &Rc<World>, name: &str) {
+        if self.servers.get(name).is_some_and(|server| server.acknowledged > server.log.last())
+            && let Some(host) = world.hosts.borrow().get(name).filter(|host| host.generation == world.generation.get())
+        {
+            self.observe_log(world, host);
+        }
+    }
+
     fn update_mirror(&mut self, world: &Rc<World>, host: &Host, log: &LogStore) -> Result<(), floe_store::LogError> {
         let server = self.servers.entry(host.name.clone()).or_default();
         let bounds = log.bounds();
