@@ -50,6 +50,7 @@ pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<Relea
         }
     }
     steps.extend(release.jobs.iter().filter(|job| job.status.is_active()).flat_map(|job| outcome::observe(state, release, job, now)));
+    steps.extend(release.jobs.iter().filter_map(|job| outcome::observe_waiting(state, release, job)));
     if steps.is_empty() {
         steps = match release.jobs.iter().find(|job| job.status.is_failure()) {
             // Another migration is left to finish.

@@ -42,6 +42,14 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
     steps
 }
 
+/// Fails a job that was stopped while it waited for its turn, which would start it again.
+pub(super) fn observe_waiting(state: &State, release: &Release, own: &ReleaseJob) -> Option<ReleaseStep> {
+    let would_start = own.status == StepStatus::Waiting && !own.is_migration() && own.spec.as_ref().is_some_and(|spec| !spec.stop);
+    let job = state.job(&release.job_key(&own.id)).filter(|_| would_start)?;
+    (job.stop && job.job_modify_index > release.create_index)
+        .then(|| ReleaseStep::Progress(own.id.clone(), Failed, "it was stopped".to_owned()))
+}
+
 /// Whether `auto_revert` has undone the release's version of the job.
 pub(super) fn was_reverted(state: &State, release: &Release, own: &ReleaseJob) -> bool {
     failed_deployment(state, release, own).is_some_and(|failed| failed.status_description.contains(" - rolling back to"))

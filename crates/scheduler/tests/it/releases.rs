@@ -180,6 +180,17 @@ fn failed_migration_changes_nothing_and_runs_once_per_deploy() {
 }
 
 #[test]
+fn job_that_is_stopped_before_its_turn_stays_stopped() {
+    let mut w = released(&["1"]);
+    deploy(&mut w, "2").unwrap();
+    w.deregister("web", false);
+    assert_eq!((finish(&mut w), w.state.job(&key("web")).unwrap().stop), (Status::Failed, true));
+    deploy(&mut w, "3").unwrap();
+    assert_eq!(finish(&mut w), Status::Successful);
+    assert_eq!(serving(&w), ["3", "3"]);
+}
+
+#[test]
 fn lost_migration_is_repeated_only_on_request() {
     let mut w = released(&["1"]);
     deploy(&mut w, "2").unwrap();
