@@ -2,7 +2,7 @@
 
 mod steps;
 
-use super::compose::{Project, inspect_image, is_usable, named_volumes, print_notes};
+use super::compose::{Project, inspect_image, is_usable, named_volumes, pinned_node, print_notes};
 use crate::{
     args::{Global, convert::ConvertArgs},
     files::{create_private_dir, write_atomic},
@@ -37,7 +37,7 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     project.is_full = args.full;
     let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
-    match first_node(global).await {
+    match default_node(global, &draft.project).await {
         Ok((client, first)) => {
             match check_compose_support(&client, node.as_deref()).await {
                 Ok(()) => facts.supports_compose = true,
@@ -58,17 +58,23 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     project.write(&conversion, args.force)?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
-    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), conversion.needs_node && node.is_none());
+    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), &facts, conversion.needs_node && node.is_none());
     Ok(ExitCode::SUCCESS)
 }
 
-/// The first name among the nodes on which a job of the default pool can be placed.
-async fn first_node(global: &Global) -> anyhow::Result<(ApiClient, String)> {
+/// Among the nodes on which a job of the default pool can be placed, that of the project's job, or else the first.
+async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClient, String)> {
     let client = super::client(global)?;
     let nodes =
         tokio::time::timeout(NODE_TIMEOUT, client.nodes(Rows::default())).await.map_err(|_| anyhow!("the cluster did not respond"))??;
     let usable = nodes.into_iter().filter(|node| is_usable(node) && node.node_pool.as_str() == "default");
-    Ok((client, usable.map(|node| node.name).min().context("the pool default has no eligible node")?))
+    let job = client.job(project).await;
+    if let Some(error) = job.as_ref().err().filter(|error| !error.is_not_found()) {
+        output::warning(&format!("the project's current node was not looked up: {error}"));
+    }
+    let current = job.as_ref().ok().and_then(pinned_node);
+    let name = usable.map(|node| node.name).min_by_key(|name| (Some(name.as_str()) != current, name.clone()));
+    Ok((client, name.context("the pool default has no eligible node")?))
 }
 
 /// Asks the servers, and the named node or else every usable one.
@@ -95,7 +101,7 @@ async fn gather(client: &ApiClient, node: &str, draft: &Conversion, facts: &mut 
     for image in draft.images.keys().cloned().chain(draft.builds.iter().map(Build::reference)) {
         match inspect_image(client, node, &image).await {
             Ok(details) => facts.images.extend([(image, details)]),
-            Err(error) => output::warning(&error.to_string()),
+            Err(error) => output::warning(&format!("{image} was not looked up on node {node}: {error}")),
         }
     }
 }

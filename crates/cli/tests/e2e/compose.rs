@@ -218,6 +218,22 @@ fn a_single_service_is_pinned_only_on_request() {
 }
 
 #[test]
+fn converting_again_keeps_the_node() {
+    world(|world| {
+        let server = world.start_agent("n1");
+        world.agent("n2").client_of(&server).start();
+        let dir = write_project(world, "p", &[("compose.yaml", "services: { a: { build: . }, b: { build: . } }")]);
+        let sh = |line: &str| shell(world, &dir, &format!("http://{}", server.http()), line).ok();
+        assert_contains(&sh("floe job convert"), &["runs on the node n1"]);
+        let job = crate::job::service("p", "exec sleep 1000")
+            .copies(0)
+            .set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2" }]));
+        server.api().submit(&job);
+        assert_contains(&sh("floe job convert -force"), &["runs on the node n2"]);
+    });
+}
+
+#[test]
 fn an_empty_data_file_does_not_become_a_template() {
     world(|world| {
         let dir = write_project(world, "p", &[("compose.yaml", "services: { a: { image: a, volumes: [./db:/data/db] } }"), ("db", "")]);
@@ -279,7 +295,10 @@ fn without_full_each_service_keeps_its_group_variable_and_restarts() {
         let dir = write_project(world, "p", &[("compose.yaml", FULL_KEYS)]);
         let sh = |line: &str| shell(world, &dir, "http://127.0.0.1:1", line);
         let printed = sh("floe job convert -node n1; floe job validate p.nomad.hcl; floe job validate p-once.nomad.hcl").ok();
-        assert_contains(&printed, &["nomad/jobs/p/b @p.secrets/b.json", "services.a.labels", "services.b.network_mode", "add -full"]);
+        assert_contains(
+            &printed,
+            &["var put nomad/jobs/p/b @p.secrets/b.json", "services.a.labels", "services.b.network_mode", "add -full"],
+        );
         let job = sh("floe job run -output p.nomad.hcl").json();
         let groups = job["Job"]["TaskGroups"].as_array().unwrap();
         assert_eq!(groups.iter().map(|group| &group["Name"]).collect::<Vec<_>>(), ["a", "b", "traefik"]);

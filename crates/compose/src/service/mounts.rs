@@ -56,7 +56,7 @@ impl Service<'_> {
         for mount in &self.outline.mounts {
             match &mount.origin {
                 Origin::Anonymous => {
-                    self.out.note(&mount.path, format!("a restart empties each replica's {}; {}", mount.target, crate::basic::ADVICE));
+                    self.out.note(&mount.path, format!("an update empties each replica's {}; {}", mount.target, crate::basic::ADVICE));
                     self.config.push(mount.volume(&string(""), None));
                 }
                 Origin::Volume(name) => self.volume(mount, &config_string(name), None),
