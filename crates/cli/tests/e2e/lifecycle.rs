@@ -256,7 +256,7 @@ fn shutdown_delay_and_max_run_duration_apply() {
         let elapsed = event(&full, "t", "Killing")["Time"].as_i64().unwrap() - delay_event["Time"].as_i64().unwrap();
         assert!(elapsed >= 100_000_000, "{full:#}");
 
-        let job = batch("b", &format!("{RECORD_FN}{RUN_UNTIL_STOPPED}")).group(|g| g["MaxRunDuration"] = json!(seconds(1)));
+        let job = batch("b", &format!("{RECORD_FN}{RUN_UNTIL_STOPPED}")).group(|g| g["MaxRunDuration"] = json!(seconds(3)));
         let alloc = submit_and_wait(&agent, &job, "complete");
         let full = agent.api().alloc(&alloc);
         assert!(text(&full["ClientDescription"]).contains("exceeded max_run_duration"), "{}", full["ClientDescription"]);

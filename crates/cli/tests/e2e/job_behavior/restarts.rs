@@ -20,7 +20,7 @@ fn a_task_that_lists_its_own_service_stays_registered_while_a_template_restarts_
         });
         let peer = live_template(peer, "{{ len (nomadService \"peer\") }}", "local/peers", |t| {
             t["ChangeMode"] = json!("restart");
-            t["Wait"] = json!({ "Min": seconds(1), "Max": seconds(1) });
+            t["Wait"] = json!({ "Min": seconds(3), "Max": seconds(3) });
         });
         let alloc = agent.api().run_one(&peer);
         agent.api().wait_output(&alloc, "t", "signaled");
