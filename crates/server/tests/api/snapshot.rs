@@ -3,6 +3,7 @@
 use crate::world::World;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_state::archive::{self, Origin};
+use sha2::{Digest, Sha256};
 
 #[tokio::test]
 async fn snapshot_is_a_complete_archive_with_digest_and_index() {
@@ -21,7 +22,7 @@ async fn snapshot_is_a_complete_archive_with_digest_and_index() {
         assert_eq!(read.metadata.cluster_id, world.server.consensus().cluster().unwrap().as_str());
         assert_eq!(read.metadata.digest, view.content_digest());
         assert!(read.has_same_digest() && read.metadata.created.0 > 0 && read.metadata.term > 0);
-        let digest = format!("sha-256={}", STANDARD.encode(archive::sha256(&response.body)));
+        let digest = format!("sha-256={}", STANDARD.encode(Sha256::digest(&response.body)));
         assert_eq!(response.header("digest"), Some(digest.as_str()));
     }
     world.stop().await;

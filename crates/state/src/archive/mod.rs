@@ -111,11 +111,6 @@ pub fn verify_for_transfer(bytes: &[u8]) -> Result<Metadata, ArchiveError> {
     Ok(metadata)
 }
 
-/// The SHA-256 of a whole file, for verifying transfers.
-pub fn sha256(bytes: &[u8]) -> [u8; 32] {
-    Sha256::digest(bytes).into()
-}
-
 /// Verifies the header and the trailing digest. Returns the bytes before the digest, and the digest.
 fn verify_integrity(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
     let Some(rest) = bytes.strip_prefix(MAGIC.as_slice()) else {

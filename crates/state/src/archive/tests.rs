@@ -51,7 +51,7 @@ fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
         let (mut archive, mut bytes) = (Spooled::new(&state, origin(), Cursor::new(Vec::new())).unwrap().wrap().unwrap(), Vec::new());
         let announced = (archive.size(), archive.sha256().unwrap());
         archive.into_reader().unwrap().read_to_end(&mut bytes).unwrap();
-        assert_eq!(announced, (bytes.len() as u64, sha256(&bytes)));
+        assert_eq!(announced, (bytes.len() as u64, Sha256::digest(&bytes).into()));
         (encode(&state, origin()).unwrap(), bytes)
     });
     assert_eq!(unwrapped, old);
