@@ -38,7 +38,7 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
     match default_node(global, &draft.project).await {
-        Ok((client, first)) => {
+        Ok((client, first, current)) => {
             match check_compose_support(&client, node.as_deref()).await {
                 Ok(()) => facts.supports_compose = true,
                 Err(error) => output::warning(&format!("the jobs are written for an older cluster: {error:#}")),
@@ -47,6 +47,11 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
             if node.is_none() && project.convert(Form::JobFiles, None, &facts)?.needs_node {
                 output::line(format!("The project runs on the node {first}; -node chooses another."));
                 node = Some(first);
+            }
+            if let Some((old, new)) = current.as_ref().zip(node.as_ref()).filter(|(old, new)| old != new) {
+                output::warning(&format!(
+                    "these jobs move the project from node {old} to {new}, but its volumes stay on {old}; -node {old} keeps it there"
+                ));
             }
         }
         Err(error) if draft.needs_node && node.is_none() => {
@@ -63,7 +68,8 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
 }
 
 /// Among the nodes on which a job of the default pool can be placed, that of the project's job, or else the first.
-async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClient, String)> {
+/// The last value is the node that the project's job is pinned to, usable or not.
+async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClient, String, Option<String>)> {
     let client = super::client(global)?;
     let nodes =
         tokio::time::timeout(NODE_TIMEOUT, client.nodes(Rows::default())).await.map_err(|_| anyhow!("the cluster did not respond"))??;
@@ -74,7 +80,7 @@ async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClie
     }
     let current = job.as_ref().ok().and_then(pinned_node);
     let name = usable.map(|node| node.name).min_by_key(|name| (Some(name.as_str()) != current, name.clone()));
-    Ok((client, name.context("the pool default has no eligible node")?))
+    Ok((client, name.context("the pool default has no eligible node")?, current.map(str::to_owned)))
 }
 
 /// Asks the servers, and the named node or else every usable one.

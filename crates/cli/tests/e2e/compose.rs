@@ -218,7 +218,7 @@ fn a_single_service_is_pinned_only_on_request() {
 }
 
 #[test]
-fn converting_again_keeps_the_node() {
+fn converting_again_keeps_the_node_or_warns() {
     world(|world| {
         let server = world.start_agent("n1");
         world.agent("n2").client_of(&server).start();
@@ -229,7 +229,12 @@ fn converting_again_keeps_the_node() {
             .copies(0)
             .set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2" }]));
         server.api().submit(&job);
-        assert_contains(&sh("floe job convert -force"), &["runs on the node n2"]);
+        let kept = sh("floe job convert -force 2>&1");
+        assert!(kept.contains("runs on the node n2") && !kept.contains("volumes stay"), "{kept}");
+        let warning = "move the project from node n2 to n1, but its volumes stay on n2";
+        assert_contains(&sh("floe job convert -force -node n1 2>&1"), &[warning]);
+        sh("floe node eligibility -disable n2");
+        assert_contains(&sh("floe job convert -force 2>&1"), &[warning]);
     });
 }
 
