@@ -114,12 +114,12 @@
         // {
           modules =
             import ./nix/tests {
-              inherit pkgs;
+              buildPkgs = pkgs;
               inherit (stubbed) self nixpkgs;
             }
             // {
               # The same with the nixpkgs of this flake: some ninety machines, which take 15 GB.
-              withNixpkgs = import ./nix/tests { inherit self nixpkgs pkgs; };
+              withNixpkgs = import ./nix/tests { inherit self nixpkgs; buildPkgs = pkgs; };
             };
           formatting = pkgs.runCommand "floe-nix-formatting" { nativeBuildInputs = [ pkgs.nixfmt ]; } ''
             cd ${./.}

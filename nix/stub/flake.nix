@@ -2,11 +2,13 @@
   description = "A stand-in for nixpkgs: the module system, declarations of the NixOS options that floe's modules write to, and derivations that are never built";
 
   outputs =
-    _:
+    inputs:
     let
       lib = import ./lib;
       systems = lib.platforms.linux ++ lib.platforms.darwin;
-      pkgsFor = system: import ./pkgs.nix { inherit lib pkgsFor system; };
+      # As a flake input, the stub has other store paths than in nix/tests/stubbed.nix, like a real nixpkgs. A test that mixes the two then fails.
+      salt = if inputs ? self then "input" else "";
+      pkgsFor = system: import ./pkgs.nix { inherit lib pkgsFor salt system; };
     in
     {
       isStub = true;

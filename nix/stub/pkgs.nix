@@ -3,12 +3,14 @@
   lib,
   pkgsFor,
   system,
+  # Changes every store path.
+  salt ? "",
 }:
 let
   fake =
     name: args:
     derivation {
-      inherit name system;
+      inherit name salt system;
       builder = "/floe-stub-builds-nothing";
       inputs = builtins.toJSON (args.inputs or [ ]);
     }

@@ -3,11 +3,13 @@
 {
   self,
   nixpkgs,
-  pkgs,
+  # Builds the result. It need not come from `nixpkgs`, so no test may use it.
+  buildPkgs,
 }:
 let
   inherit (nixpkgs) lib;
-  system = pkgs.stdenv.hostPlatform.system;
+  inherit (buildPkgs.stdenv.hostPlatform) system;
+  pkgs = nixpkgs.legacyPackages.${system};
   base = {
     nixpkgs.hostPlatform = system;
     system.stateVersion = "26.05";
@@ -169,7 +171,7 @@ in
 if problems != [ ] then
   throw "\n${builtins.concatStringsSep "\n" problems}"
 else
-  pkgs.runCommand "floe-module-tests" {
+  buildPkgs.runCommand "floe-module-tests" {
     passthru = {
       inherit
         configurations
