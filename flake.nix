@@ -42,7 +42,12 @@
       collectGarbage = if nixpkgs ? isStub then value: value else import ./nix/collect-garbage.nix;
       detach = import ./nix/detach.nix;
       # What runs on machines: here on those of tests/lanes, and on NixOS in those of its own test driver.
-      scenarios = _: import ./nixos-tests { inherit self; };
+      scenarios =
+        pkgs:
+        import ./nixos-tests {
+          inherit self;
+          inherit (pkgs.stdenv.hostPlatform) system;
+        };
       # A module with this flake's floe, unless somebody names another one.
       withPackage = file: {
         imports = [
@@ -106,8 +111,8 @@
       checks = forSystems (
         pkgs:
         builtins.mapAttrs (
-          name: _: collectGarbage (import ./nix/vm-test.nix pkgs (_: (scenarios { }).${name}))
-        ) (scenarios { })
+          name: _: collectGarbage (import ./nix/vm-test.nix pkgs (_: (scenarios pkgs).${name}))
+        ) (scenarios pkgs)
         // lib.optionalAttrs (!nixpkgs ? isStub) {
           stub-options = import ./nix/tests/stub-options.nix { inherit nixpkgs pkgs; };
         }
@@ -119,8 +124,23 @@
             }
             // {
               # The same with the nixpkgs of this flake: some ninety machines, which take 15 GB.
-              withNixpkgs = import ./nix/tests { inherit self nixpkgs; buildPkgs = pkgs; };
+              withNixpkgs = import ./nix/tests {
+                inherit self nixpkgs;
+                buildPkgs = pkgs;
+              };
             };
+          # What a user's own flake runs. nix/check covers the refusals.
+          cluster-checks = detach [ ] (
+            _:
+            pkgs.runCommand "floe-cluster-checks" {
+              checks =
+                builtins.attrValues
+                  (ours.mkCluster {
+                    inventory = ./templates/default/hosts.nix;
+                    jobs = ./templates/default/jobs.nix;
+                  }).checks.${pkgs.stdenv.hostPlatform.system};
+            } "touch $out"
+          );
           formatting = pkgs.runCommand "floe-nix-formatting" { nativeBuildInputs = [ pkgs.nixfmt ]; } ''
             cd ${./.}
             find flake.nix hosts modules nix nixos-tests templates -name '*.nix' -exec nixfmt --check {} +

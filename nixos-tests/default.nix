@@ -1,6 +1,9 @@
 # The scenarios: each a test of NixOS' test driver, as testers.runNixOSTest takes it. NAME.nix says which machines there are, NAME.py what is done
 # with them, after what all scripts have in common. README.md says where they run.
-{ self }:
+{
+  self,
+  system ? "x86_64-linux",
+}:
 let
   withDefaults = inventory: {
     cluster = {
@@ -12,7 +15,7 @@ let
       keyringKeyFile = "/var/lib/secrets/keyring-key";
     }
     // inventory.cluster or { };
-    inherit (inventory) hosts;
+    hosts = builtins.mapAttrs (_: host: { inherit system; } // host) inventory.hosts;
     pools = inventory.pools or { };
   };
   # Machines of an inventory, with what all of them have here.
@@ -87,3 +90,6 @@ builtins.listToAttrs (
       "wireguard"
     ]
 )
+// {
+  rehearsal = import ./rehearsal.nix { inherit self system; };
+}

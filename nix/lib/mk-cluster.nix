@@ -28,7 +28,7 @@ let
       throw "\nThe inventory${
         if builtins.isAttrs inventory then "" else " ${baseNameOf inventory}"
       } cannot be used:\n${lib.concatMapStringsSep "\n" (e: "- ${e}") checked.errors}";
-  configure =
+  hostsOf =
     found: args:
     import ./cluster.nix {
       inherit
@@ -42,6 +42,42 @@ let
       specialArgs = args // specialArgs;
       allRegions = valid.regions;
       inventoryName = if builtins.isAttrs inventory then "<inventory>" else toString inventory;
+    };
+
+  # The operator's machine need not have the hosts' system.
+  forWorkstations = lib.genAttrs (builtins.attrNames self.packages);
+  pkgsFor =
+    system:
+    (if system == "x86_64-darwin" then self.inputs.nixpkgs-darwin or nixpkgs' else nixpkgs')
+    .legacyPackages.${system};
+  configure =
+    found: args:
+    let
+      region = hostsOf found args;
+      authority = found.cluster.federation.authoritativeRegion or null;
+      home =
+        if authority == null || authority == found.cluster.region then
+          region
+        else
+          regions.${authority} or { };
+    in
+    region
+    // rec {
+      checks = forWorkstations (
+        system:
+        import ./checks.nix {
+          inherit self lib;
+          inherit (region) nixosConfigurations;
+          pkgs = pkgsFor system;
+          homeConfigurations = home.nixosConfigurations or null;
+        }
+      );
+      rehearsalModule = import ../../nixos-tests/rehearse.nix {
+        inherit lib found;
+        nodesOf = changed: (hostsOf changed args).nodes;
+        specialArgs = args // specialArgs;
+      };
+      rehearse = arguments: (pkgsFor arguments.system).testers.runNixOSTest (rehearsalModule arguments);
     };
 
   regions = builtins.listToAttrs (
@@ -61,6 +97,21 @@ else
     inventory.regions = builtins.mapAttrs (_: region: region.inventory) regions;
     nixosConfigurations = merge (region: region.nixosConfigurations);
     nodes = merge (region: region.nodes);
+    checks = forWorkstations (
+      system:
+      merge (
+        region:
+        lib.mapAttrs' (
+          name: lib.nameValuePair "${name}-${region.inventory.cluster.region}"
+        ) region.checks.${system}
+      )
+    );
+    # One test for each region, because their private addresses may overlap.
+    rehearse =
+      arguments:
+      (pkgsFor arguments.system).runCommand "floe-rehearsals" {
+        rehearsals = lib.mapAttrsToList (_: region: region.rehearse arguments) regions;
+      } "touch $out";
     colmena = merge (region: region.colmena) // {
       meta = {
         inherit ((builtins.head (builtins.attrValues regions)).colmena.meta) nixpkgs;

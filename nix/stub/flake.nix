@@ -8,7 +8,16 @@
       systems = lib.platforms.linux ++ lib.platforms.darwin;
       # As a flake input, the stub has other store paths than in nix/tests/stubbed.nix, like a real nixpkgs. A test that mixes the two then fails.
       salt = if inputs ? self then "input" else "";
-      pkgsFor = system: import ./pkgs.nix { inherit lib pkgsFor salt system; };
+      pkgsFor =
+        system:
+        import ./pkgs.nix {
+          inherit
+            lib
+            pkgsFor
+            salt
+            system
+            ;
+        };
     in
     {
       isStub = true;

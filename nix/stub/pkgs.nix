@@ -139,7 +139,10 @@ let
         testScript,
         # Not evaluated: nix/vm-test.nix uses it only to save memory in the real module system.
         extraBaseModules ? { },
-      }:
+        node ? { },
+        skipLint ? false,
+        skipTypeCheck ? false,
+      }@test:
       let
         before = node: builtins.filter (other: other < node) (builtins.attrNames nodes);
         address = node: "192.168.1.${toString (builtins.length (before node) + 1)}";
@@ -147,7 +150,10 @@ let
           node: module:
           (import ./nixos {
             inherit lib pkgsFor system;
-            specialArgs = { };
+            specialArgs = {
+              nodes = machines;
+            }
+            // test.node.specialArgs or { };
             modules = [
               module
               {

@@ -4,9 +4,16 @@
   lib,
   pkgs,
 }:
-builtins.mapAttrs (
-  _: test:
-  import ./lane.nix { inherit lib pkgs; } (
-    test // { inherit (pkgs.testers.runNixOSTest test) nodes; }
+builtins.mapAttrs
+  (
+    _: test:
+    import ./lane.nix { inherit lib pkgs; } (
+      test // { inherit (pkgs.testers.runNixOSTest test) nodes; }
+    )
   )
-) (import ../../nixos-tests { inherit self; })
+  (
+    import ../../nixos-tests {
+      inherit self;
+      inherit (pkgs.stdenv.hostPlatform) system;
+    }
+  )

@@ -12,6 +12,8 @@
   outputs =
     { floe, ... }@inputs:
     let
+      # The system on which you run `nix flake check`. For several, export all of `cluster.checks`.
+      workstation = "x86_64-linux";
       cluster = floe.lib.mkCluster {
         # For the hosts. floe is built with the nixpkgs of its own lock file, so updating this one does not compile it again.
         nixpkgs' = inputs.nixpkgs;
@@ -29,6 +31,13 @@
       };
     in
     {
-      inherit (cluster) nixosConfigurations colmena;
+      inherit (cluster) nixosConfigurations;
+      checks.${workstation} = cluster.checks.${workstation};
+      # `nix build -L .#rehearsal` boots the hosts as VMs and runs the jobs. See docs/guide/nixos.md in floe.
+      legacyPackages.${workstation}.rehearsal = cluster.rehearse {
+        system = workstation;
+        # variables."nomad/apps/shop".SECRET_KEY = "not the real one";
+        # testScript = ''control_1.succeed("curl --fail http://10.0.1.2:8000")'';
+      };
     };
 }

@@ -135,6 +135,8 @@ in
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;
+    virtualisation.memorySize = option types.ints.positive 1024;
+    virtualisation.restrictNetwork = option types.bool false;
     virtualisation.useBootLoader = option types.bool false;
     virtualisation.fileSystems."/".autoResize = option types.bool false;
     boot = {
@@ -205,6 +207,9 @@ in
       hosts = option (types.attrsOf (types.listOf types.str)) { };
       # Of the machines of NixOS' tests.
       primaryIPAddress = option types.str "";
+      primaryIPv6Address = option types.str "";
+      defaultGateway = option (types.nullOr types.str) null;
+      defaultGateway6 = option (types.nullOr types.str) null;
       interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       wg-quick.interfaces = option (types.attrsOf (types.attrsOf types.anything)) { };
       useNetworkd = option types.bool false;

@@ -1,0 +1,72 @@
+# mkCluster's `rehearse`, for an inventory with secrets and services that the VMs lack, and with jobs that they can and cannot run.
+{ self, system }:
+let
+  jobs =
+    { pkgs, lib, ... }@args:
+    let
+      inherit (import ./web-job.nix 1 args) web;
+      script = text: {
+        group.main.task.main = {
+          driver = "exec";
+          config.command = lib.getExe' pkgs.busybox "busybox";
+          config.args = [
+            "sh"
+            "-c"
+            text
+          ];
+          resources.memory = 32;
+        };
+      };
+    in
+    {
+      migrate = script "true" // {
+        type = "batch";
+      };
+      web = lib.recursiveUpdate web {
+        depends_on.job = "migrate";
+        group.web.network.port.http.host_network = "public";
+        group.web.task.server.template.data =
+          ''{{ with nomadVar "nomad/jobs/web" }}{{ .greeting }}{{ end }}'';
+      };
+      db.group.db.task.db = {
+        driver = "docker";
+        config.image = "images.floe/db:1";
+      };
+      report = script "false" // {
+        depends_on.job = "db";
+      };
+      mailer = script "false";
+      yearly = script "false" // {
+        type = "batch";
+        periodic.crons = [ "@yearly" ];
+      };
+    };
+  cluster = self.lib.mkCluster {
+    inherit jobs;
+    inventory = {
+      cluster = {
+        name = "test";
+        secrets = "files";
+        hostNetworks.public.defaultRoute = true;
+        extraSecrets = [ "token" ];
+        backup.repository = "rest:https://backup.invalid/floe";
+        notifications.heartbeat.urlFile = "heartbeat-url";
+      };
+      hosts.control = {
+        address = "192.168.1.1";
+        role = "server";
+      };
+      hosts.worker = {
+        address = "192.168.1.2";
+        role = "client";
+      };
+    };
+  };
+in
+cluster.rehearsalModule {
+  inherit system;
+  variables."nomad/jobs/web".greeting = "it's \"rehearsed\"";
+  skip = [ "mailer" ];
+  modules = [ { virtualisation.memorySize = 1024; } ];
+  testScript = builtins.readFile ./rehearsal.py;
+}
