@@ -2,12 +2,15 @@
   description = "floe, a NixOS-native cluster appliance";
 
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+  # Only for x86_64-darwin, which later releases do not support.
+  inputs.nixpkgs-darwin.url = "github:NixOS/nixpkgs/nixos-26.05";
   inputs.crane.url = "github:ipetkov/crane/v0.23.4";
 
   outputs =
     {
       self,
       nixpkgs,
+      nixpkgs-darwin ? nixpkgs,
       crane,
     }:
     let
@@ -84,7 +87,9 @@
           }
         )
         // lib.genAttrs [ "x86_64-darwin" "aarch64-darwin" ] (system: rec {
-          floe-cli = cliFor nixpkgs.legacyPackages.${system};
+          floe-cli =
+            cliFor
+              (if system == "x86_64-darwin" then nixpkgs-darwin else nixpkgs).legacyPackages.${system};
           default = floe-cli;
         });
 

@@ -5,6 +5,8 @@
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
     # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
     floe.url = "git+file:///path/to/floe";
+    # The agents get the security fixes of your nixpkgs. Each update of it compiles floe again.
+    floe.inputs.nixpkgs.follows = "nixpkgs";
   };
 
   outputs =
@@ -13,7 +15,6 @@
       # The system on which you run `nix flake check`. For several, export all of `cluster.checks`.
       workstation = "x86_64-linux";
       cluster = floe.lib.mkCluster {
-        # For the hosts. floe is built with the nixpkgs of its own lock file, so updating this one does not compile it again.
         nixpkgs' = nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;
