@@ -42,7 +42,7 @@
           collectGarbage (detach [ "config" "system" "build" "toplevel" ] (_: (evaluate { }).${name}))
         ) (evaluate { });
       # Forcing garbage collection is slow, and unnecessary with the stub of nixpkgs.
-      collectGarbage = if nixpkgs ? isStub then value: value else import ./nix/collect-garbage.nix;
+      collectGarbage = if nixpkgs ? isStub then value: value else import ./nix/collect-garbage.nix 2048;
       detach = import ./nix/detach.nix;
       # What runs on machines: here on those of tests/lanes, and on NixOS in those of its own test driver.
       scenarios =
@@ -135,16 +135,18 @@
               };
             };
           # What a user's own flake runs. nix/check covers the refusals.
-          cluster-checks = detach [ ] (
-            _:
-            pkgs.runCommand "floe-cluster-checks" {
-              checks =
-                builtins.attrValues
-                  (ours.mkCluster {
-                    inventory = ./templates/default/hosts.nix;
-                    jobs = ./templates/default/jobs.nix;
-                  }).checks.${pkgs.stdenv.hostPlatform.system};
-            } "touch $out"
+          cluster-checks = collectGarbage (
+            detach [ ] (
+              _:
+              pkgs.runCommand "floe-cluster-checks" {
+                checks =
+                  builtins.attrValues
+                    (ours.mkCluster {
+                      inventory = ./templates/default/hosts.nix;
+                      jobs = ./templates/default/jobs.nix;
+                    }).checks.${pkgs.stdenv.hostPlatform.system};
+              } "touch $out"
+            )
           );
           formatting = pkgs.runCommand "floe-nix-formatting" { nativeBuildInputs = [ pkgs.nixfmt ]; } ''
             cd ${./.}

@@ -3,6 +3,10 @@
 pkgs: scenario:
 let
   detach = import ./detach.nix;
+  # Evaluates the systems one by one, and then returns `result`. On demand, each would be evaluated deep in the stack, where it cannot be collected.
+  afterEach =
+    systems: result:
+    builtins.seq (builtins.foldl' (_: import ./collect-garbage.nix 1024) null systems) result;
 
   # Each specialisation is a whole NixOS evaluation, of which its parent needs only the store path.
   detachSpecialisations =
@@ -30,7 +34,15 @@ let
       ...
     }:
     let
-      copy = _: (extendModules { modules = [ { isDetachedCopy = true; } ]; }).config.system.build.vm;
+      copy =
+        _:
+        let
+          inherit ((extendModules { modules = [ { isDetachedCopy = true; } ]; }).config)
+            specialisation
+            system
+            ;
+        in
+        afterEach (builtins.attrValues specialisation) system.build.vm;
     in
     {
       options.isDetachedCopy = lib.mkOption {
@@ -54,13 +66,18 @@ let
 in
 detach [ ] (
   _:
-  pkgs.testers.runNixOSTest (
-    scenario { }
-    // {
-      extraBaseModules.imports = [
-        detachMachine
-        detachSpecialisations
-      ];
-    }
-  )
+  let
+    test = pkgs.testers.runNixOSTest (
+      scenario { }
+      // {
+        extraBaseModules.imports = [
+          detachMachine
+          detachSpecialisations
+        ];
+      }
+    );
+    builds = map (node: node.system.build) (builtins.attrValues test.nodes);
+  in
+  # The stub of nixpkgs has no `vm`.
+  afterEach (builtins.catAttrs "vm" builds) test
 )
