@@ -37,7 +37,9 @@ let
   };
   switches = import ./switches.nix { inherit lib machine; };
   values =
-    import ./hetzner.nix { inherit self nixpkgs; } // import ./package.nix { inherit self pkgs; };
+    import ./hetzner.nix { inherit self nixpkgs; }
+    // import ./package.nix { inherit self pkgs; }
+    // import ./rehearsals.nix { inherit self pkgs; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
   all =
