@@ -11,6 +11,9 @@ with subtest("cgroup v2 with the controllers that limits need"):
     for controller in ("cpu", "memory", "pids"):
         t.assertIn(controller, controllers)
 
+with subtest("udev gives the root disk a stable name"):
+    machine.succeed("udevadm settle && test -b /dev/disk/by-id/virtio-root")
+
 with subtest("a memory limit ends the process that breaks it"):
     hold = "bash -c 'head --bytes 64M /dev/zero | tail --bytes 64M | wc --bytes'"
     t.assertEqual(machine.succeed(f"systemd-run --quiet --wait --pipe --property MemoryMax=128M {hold}").strip(), str(64 << 20))

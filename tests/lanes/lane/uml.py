@@ -83,7 +83,7 @@ class UmlMachine(Machine):
     def _command_line(self, shell_fd):
         kernel = [
             str(self._kernel), f"mem={self._memory_mib}M", f"ubd0={self._directory}/disk.cow,{self._image}", "root=/dev/ubda", "rw",
-            "con=null", "con0=null,fd:1", "console=tty0", "quiet", "loglevel=4", "panic=-1", "seccomp=on",
+            "con=null", "con0=null,fd:1", "console=tty0", "quiet", "loglevel=4", "panic=-1", "seccomp=on", "net.ifnames=0",
             f"ssl0=fd:{shell_fd},fd:{shell_fd}", f"vec0:transport=tap,ifname={self._port},depth=64,mac={self._hardware_address}",
             f"umid={self.name}", f"uml_dir={self._directory}/uml/",
         ]
