@@ -28,7 +28,7 @@ with subtest("bad input stops the run before any host changes"):
     admin.succeed("mv /root/.ssh/known_hosts /root/known && echo 192.168.1.3 $(cat /root/.ssh/id_ed25519.pub) >/root/.ssh/known_hosts")
     t.assertIn("worker: the SSH host key of 192.168.1.3 has changed", apply(status=1))
     admin.succeed("mv /root/known /root/.ssh/known_hosts")
-    server.succeed("mount -t tmpfs -o size=64k full /boot")
+    server.succeed("mkdir -p /boot && mount -t tmpfs -o size=64k full /boot")
     t.assertIn("server: /boot has 0 MiB free", apply(status=1))
     server.succeed("umount /boot")
     admin.succeed(f"echo missing >{FLAKE}/generation")
