@@ -59,16 +59,19 @@ for phase in $(echo "$phases" | tr , ' '); do
   esac
 done
 """
-# Gives a machine the named disks, as /dev/loop0, /dev/loop1 and so on.
+# Gives a machine the named disks, as /dev/loop0, /dev/loop1 and so on. A loop device stays attached while udev has it open.
 ATTACH = """#!/bin/sh
 set -eu
+udevadm settle
 losetup --detach-all
+udevadm settle
 mkdir -p /dev/disk/by-id
 rm -f /dev/disk/by-id/scsi-*
 for name; do
   truncate --size 8M "/root/${name##*/}"
   ln -s "$(losetup --find --show "/root/${name##*/}")" "$name"
 done
+udevadm settle
 """
 
 

@@ -24,6 +24,13 @@ for host in HOSTS:
 one.succeed(f"/root/attach {SYSTEM_DISK} {VOLUME}")
 data, blank = digests(VOLUME), digests(SYSTEM_DISK)
 
+with subtest("cluster add does not choose between the booted disk and an empty one"):
+    t.assertRegex(add("-name one -ip 192.168.1.2 root@192.168.1.2", status=1), r"(?s)2 could be meant.*/dev/disk/by-id/virtio-root")
+
+# From here on, the loop devices are the machine's disks. The VM's own is no candidate without a stable name.
+for host in HOSTS:
+    host.succeed("""disk=$(readlink /dev/disk/by-id/virtio-root) && find /dev/disk -regex '.*/by-\\(id\\|path\\)/.*' -lname "$disk" -delete""")
+
 with subtest("cluster add replaces the examples, and does not guess a disk"):
     t.assertIn("in place of the examples", add("-name one -ip 192.168.1.2 root@192.168.1.2"))
     t.assertIn("already in", add("root@192.168.1.2", status=1))
