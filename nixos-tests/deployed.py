@@ -112,6 +112,8 @@ def apply(flags="-yes", status=0):
 
 def start_apply(flags="-yes"):
     """As in a terminal, child processes may outlive the command."""
+    # systemd-run returns before the unit opens the file, which still has the previous run's events.
+    admin.succeed(": >/root/events")
     admin.succeed(f"systemd-run --collect --unit apply --property KillMode=process --setenv HOME=/root --property StandardOutput=truncate:/root/events {apply_command('-json ' + flags)}")
 
 
