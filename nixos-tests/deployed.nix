@@ -6,6 +6,8 @@
   generations,
   # For all hosts. `config.declaration` is the name of the generation.
   module ? { },
+  # The hosts that get a boot loader. Any other VM always boots its first system, which has no floe.
+  rebooted ? [ ],
 }:
 let
   inventory =
@@ -32,10 +34,18 @@ let
     ) generations;
   };
 in
-builtins.mapAttrs (_: host: {
+builtins.mapAttrs (name: host: {
   imports = [
     host
     module
+    (
+      { config, lib, ... }:
+      {
+        virtualisation.useBootLoader = lib.mkIf (builtins.elem name rebooted) true;
+        # Otherwise a switch would install GRUB on a disk without partitions, and fail.
+        boot.loader.grub.enable = lib.mkIf (!config.virtualisation.useBootLoader) false;
+      }
+    )
   ];
   services.openssh.enable = true;
   # Turning it on changes the initrd, so the first activation would reboot.

@@ -15,6 +15,7 @@ let
 in
 import ./deployed.nix {
   inherit cluster;
+  rebooted = [ "one" ];
   generations = {
     inherit first;
     broken = first;

@@ -26,6 +26,7 @@ let
 in
 import ./deployed.nix {
   inherit cluster;
+  rebooted = [ "one" ];
   generations = {
     first = generation 1 servers;
     grown = generation 2 (servers // { worker = host "client" 5; });
