@@ -172,7 +172,8 @@ def name_of_machine():
 def boot(systems):
     Path("/nix/store").mkdir(parents=True, exist_ok=True)
     must("mount", "--bind", str(HERE / "store"), "/nix/store")
-    name = BOOT_DEFAULT.read_text().strip() if BOOT_DEFAULT.exists() else "base"
+    has_boot_loader = systems["base"].get("useBootLoader", True)
+    name = BOOT_DEFAULT.read_text().strip() if has_boot_loader and BOOT_DEFAULT.exists() else "base"
     Path("/run/booted-system").symlink_to(toplevel(name))
     activate(name, systems[name])
     restrict_path()
