@@ -154,8 +154,8 @@ def wait_until_healthy(server: Vm, jobs: list[Json], timeout_seconds: int) -> No
         if faults:
             stable_since = time.monotonic()
             if stable_since > deadline:
-                problems = server.execute("floe problems 2>&1")[1]
-                raise Exception("\n".join([problems, f"The jobs are not healthy after {timeout_seconds} s:", *faults]))
+                status, problems = server.execute("floe problems 2>&1")
+                raise Exception("\n".join([problems if status else "", f"The jobs are not healthy after {timeout_seconds} s:", *faults]))
         time.sleep(1)
 
 
