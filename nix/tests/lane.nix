@@ -235,6 +235,7 @@ let
         }
       );
       sshd = openssh.enable;
+      inherit (config.virtualisation) useBootLoader;
       # What the initrd is built from.
       initrd = builtins.toJSON config.boot.initrd;
       folders =
