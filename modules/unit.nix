@@ -128,6 +128,13 @@ in
     ];
     environment.etc."floe/agent.json".source = file;
 
+    # The package may be a release without this command.
+    system.preSwitchChecks.floe = ''
+      if ${lib.getExe cfg.package} operator upgrade check -help >/dev/null 2>&1; then
+        ${lib.getExe cfg.package} operator upgrade check -data-dir /var/lib/floe
+      fi
+    '';
+
     users = lib.mkIf (!isClient) {
       users.floe = {
         isSystemUser = true;

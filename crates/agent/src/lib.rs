@@ -7,6 +7,7 @@ mod async_runtime;
 mod bridge_lock;
 mod config;
 mod credentials;
+mod data_version;
 mod departure;
 mod host_health;
 mod identity;
@@ -23,6 +24,7 @@ mod waiting;
 
 pub use args::AgentArgs;
 pub use config::{AgentConfig, ShutdownMode};
+pub use data_version::check_data_version;
 pub use floe_restic::{LAUNCH_COMMAND as RESTIC_LAUNCH_COMMAND, launch as launch_restic};
 pub use identity::{RecoveredIdentity, certificate_validity, reset};
 pub use logging::{LogLevel, start_logging};

@@ -302,8 +302,11 @@ impl Agent {
         }
     }
 
-    /// Spawns the tasks that keep the certificate, the CAs and the cluster membership current.
+    /// Spawns the tasks that keep the data version, the certificate, the CAs and the cluster membership current.
     fn spawn_maintenance(&self, shared: &Shared<'_>, peers: &Peers, servers: &Servers) {
+        if let Some(server) = &self.server {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(crate::data_version::record(server.consensus().clone())));
+        }
         let Some(identity) = shared.identity.clone() else { return };
         tokio::spawn(identity::run_renewal(identity.clone(), servers.clone(), self.stop.clone()));
         tokio::spawn(identity::run_ca_sync(identity.clone(), servers.clone(), self.server.clone(), self.stop.clone()));

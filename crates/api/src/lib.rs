@@ -31,6 +31,7 @@ pub mod search;
 pub mod snapshot_status;
 pub mod statuses;
 pub mod types;
+pub mod upgrade;
 pub mod uploads;
 pub mod variable_keys;
 

@@ -32,6 +32,7 @@ pub(crate) mod template;
 pub(crate) mod tenancy;
 pub(crate) mod top;
 pub(crate) mod ui;
+pub(crate) mod upgrade;
 mod var;
 mod volume;
 mod volume_data;
@@ -569,6 +570,9 @@ pub(crate) enum OperatorCommand {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
+    /// Show or finalize an upgrade of the servers
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Recover from permanent loss of quorum, or of all servers; run on a server whose agent is stopped
     Recover(RecoverArgs),
     /// Let a damaged, removed or revoked machine rejoin: stop its tasks and move its identity and state aside, keeping host volumes

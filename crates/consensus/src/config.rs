@@ -32,6 +32,8 @@ pub const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 pub const MAX_PROMOTE_LAG: u64 = 250;
 /// Timeout for the leadership transfer when a leader shuts down.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long all servers must have supported a higher cluster version before the upgrade becomes final by itself.
+pub const FINALIZE_DELAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Function that applies an entry to the state.
 pub type Apply = fn(&mut State, u64, &floe_state::Entry) -> floe_state::Applied;
@@ -71,6 +73,8 @@ pub struct Config {
     pub digest_check_interval: u64,
     /// Highest cluster version that this server supports; [`CLUSTER_VERSION`] unless a test simulates an older server.
     pub supported_version: u32,
+    /// [`FINALIZE_DELAY`] except in tests.
+    pub finalize_delay: Duration,
     /// Applies an entry to the state; [`State::apply`] unless a test simulates a faulty server.
     pub apply: Apply,
     /// Transport for RPCs between servers.
@@ -95,6 +99,7 @@ impl Config {
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             digest_check_interval: DIGEST_CHECK_INTERVAL,
             supported_version: CLUSTER_VERSION,
+            finalize_delay: FINALIZE_DELAY,
             apply: State::apply,
             transport: Arc::new(NoTransport),
             clock: Arc::new(SystemClock),

@@ -21,8 +21,8 @@ pub enum StopReason {
 /// The cluster version is newer than this server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster runs version {cluster}, but this server supports versions up to {known}; upgrade floe on this server: downgrades are \
-    not supported"
+    "the cluster runs version {cluster}, but this server supports versions up to {known}; upgrade floe on this server: an upgrade \
+    cannot be rolled back once it is final"
 )]
 pub struct TooOld {
     /// The cluster's version.
@@ -123,7 +123,7 @@ pub enum ProposeError {
     /// Some servers do not support the command yet. It had no effect.
     #[error(
         "propose {command}: this needs cluster version {needed}, and the cluster runs version {present} until all of its servers are \
-         upgraded; upgrade or remove the older servers (floe server members)"
+         upgraded; upgrade or remove the older servers (floe server members), and then run floe operator upgrade finalize"
     )]
     NotYetSupported {
         /// The command's name.

@@ -176,6 +176,7 @@ impl World {
             digest_check_interval: DIGEST_CHECK_INTERVAL,
             apply: State::apply,
             supported_version: CLUSTER_VERSION,
+            finalize_delay: floe_consensus::config::FINALIZE_DELAY,
             transport: Arc::new(SimTransport { from: host.name.clone() }),
             clock: Arc::new(SimClock { start: self.start_time, offset_ns: Arc::clone(&host.clock_offset_ns) }),
             entropy: Arc::new(SimEntropy(Mutex::new(self.executor.fork_rng()))),

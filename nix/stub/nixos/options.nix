@@ -132,6 +132,7 @@ in
     nixpkgs.config = option types.raw { };
     system.stateVersion = mkOption { type = types.str; };
     system.build.hetznerImage = mkOption { type = types.raw; };
+    system.preSwitchChecks = option (types.attrsOf types.str) { };
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
     virtualisation.diskSize = option types.ints.positive 1024;

@@ -213,6 +213,7 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
             block_on(operator::transfer_leadership(&client(global)?, &args))
         }
         OperatorCommand::Scheduler(command) => block_on(scheduler_config::command(&client(global)?, &command)),
+        OperatorCommand::Upgrade(command) => operator::upgrade::command(global, &command),
         OperatorCommand::Api(args) => block_on(inspect::api(&client(global)?, &args)),
         OperatorCommand::Metrics(args) => block_on(inspect::metrics(&client(global)?, &args)),
         OperatorCommand::Autopilot { command: AutopilotCommand::GetConfig(output) } => {

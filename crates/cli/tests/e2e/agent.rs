@@ -235,6 +235,10 @@ impl Agent {
     pub(crate) fn upgrade(&self) {
         *self.executable.lock().unwrap() = FLOE.into();
     }
+    /// Switches back to the build of [`Builder::older_build`], effective at the next start.
+    pub(crate) fn roll_back(&self) {
+        *self.executable.lock().unwrap() = crate::data_dirs::files::older_floe().into();
+    }
     /// Sets or clears the crash point, effective at the next start.
     pub(crate) fn crash_at(&self, point: Option<&str>) {
         *self.crash_point.lock().unwrap() = point.map(str::to_owned);

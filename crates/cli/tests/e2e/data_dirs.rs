@@ -218,6 +218,47 @@ fn a_data_folder_of_any_version_is_read_whole_and_goes_on() {
     }
 }
 
+#[test]
+fn upgrade_is_held_until_a_command_or_a_released_feature_finalizes_it() {
+    for line in ["operator upgrade finalize", "deploy -detach plain.json", "job run -detach compressed.json"] {
+        world(|world| {
+            let (agent, _) = unpack(world, &Path::new(FIXTURES).join("d2415432/folder.tar.gz"));
+            agent.start();
+            let floe = |line: &str| {
+                let mut command = world.command(&line.split(' ').collect::<Vec<_>>());
+                command.current_dir(world.dir());
+                run(command)
+            };
+            let version = || floe("operator upgrade status -json").json()["ClusterVersion"].clone();
+            let plain = crate::job::web("site").with_service("site", &[]).copies(0);
+            world.file("plain.json", json!({ "Job": plain.json() }).to_string());
+            let compressed = plain.group(|group| {
+                group["Services"][0]["Hostnames"] = json!(["site.test"]);
+                group["Services"][0]["Ingress"] = json!({ "Compress": true });
+            });
+            world.file("compressed.json", json!({ "Job": compressed.json() }).to_string());
+            for harmless in
+                ["job run -detach plain.json", "job plan compressed.json", "deploy -dry-run compressed.json", "problems -since 1h"]
+            {
+                floe(harmless).fails(i32::from(harmless.starts_with("job plan")), &[]);
+                assert_eq!(version(), 14, "{harmless}");
+            }
+            assert!(floe("job plan compressed.json").stdout.contains("+ Compress"));
+            assert!(floe("operator upgrade status").ok().contains("floe operator upgrade finalize"));
+
+            floe(line).ok();
+            let expected = if line.ends_with("finalize") { CLUSTER_VERSION } else { 15 };
+            assert_eq!(version(), expected, "{line}");
+            let file = agent.data().join("server/cluster-version");
+            eventually("the version is recorded", || (fs::read_to_string(&file).ok()? == format!("{expected}\n")).then_some(()));
+            let check = format!("operator upgrade check -data-dir {}", agent.data().display());
+            floe(&check).ok();
+            fs::write(&file, (CLUSTER_VERSION + 1).to_string()).unwrap();
+            floe(&check).fails(1, &["keep the newer floe"]);
+        });
+    }
+}
+
 /// The contents of all files under a directory, with two exceptions: the lock file, where every starting agent writes its PID, and the Raft
 /// log, where redb records each open. The log is compared through the server's state summary instead.
 fn file_contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

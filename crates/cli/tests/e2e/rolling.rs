@@ -99,7 +99,19 @@ mod slow {
             servers.iter().for_each(|server| load.add(server));
             load.during(|| {
                 load.wait_acked_by_all("before");
-                for is_graceful in [true, false] {
+                // Forward, back and forward again. Releases before d2415432 cannot be returned to.
+                for (is_graceful, is_rollback) in [(true, false), (true, has_files), (false, false)] {
+                    if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
+                        // Let the current build write a client's files too.
+                        client.kill();
+                        client.upgrade();
+                        client.start();
+                        files.check(&servers[0], far, "before-rollback");
+                        use_older_cli(world, &servers[0], "upgraded");
+                        client.kill();
+                        client.roll_back();
+                        client.start();
+                    }
                     // Graceful restarts do the leader last, as in an upgrade. Crashes hit the leader first.
                     let leader_name = leader(&servers, &servers[0]).name().to_owned();
                     let mut order = servers.clone();
@@ -112,7 +124,11 @@ mod slow {
                             server.kill();
                         }
                         load.wait_acked_by_all(&format!("without {}", server.name()));
-                        server.upgrade();
+                        if is_rollback {
+                            server.roll_back();
+                        } else {
+                            server.upgrade();
+                        }
                         server.start();
                         load.add(&server);
                         load.wait_acked_by_all(&format!("with {} again", server.name()));
@@ -122,12 +138,17 @@ mod slow {
                             (health["Healthy"] == true && health["FailureTolerance"] == 1).then_some(())
                         });
                     }
+                    if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
+                        files.check(&servers[0], far, "after-rollback");
+                    }
                 }
             });
             for server in &servers {
                 wait_voters(server, &["s1", "s2", "s3"]);
                 load.check(server);
             }
+            world.floe(&["operator", "upgrade", "finalize"]).ok();
+            assert_eq!(servers[0].api().get("/v1/operator/upgrade")["ClusterVersion"], floe_state::command::CLUSTER_VERSION);
             assert_eq!(members(&servers[0]).unwrap().len(), 3);
             assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
             use_older_cli(world, &servers[0], "old-client");

@@ -2,13 +2,13 @@
 //! and compacts its log.
 
 use super::Consensus;
-use crate::{
-    ChangeError, ProposeError, compaction::Compaction, leadership::server_of, membership::members_of, network::wire::Change, raft_call,
-    raft_types::WatchReceiver,
-};
+use crate::{ChangeError, compaction::Compaction, leadership::server_of, network::wire::Change, raft_call, raft_types::WatchReceiver};
 use floe_state::Command;
 use std::time::Duration;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 /// Delay before retrying a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,15 +64,19 @@ impl Consensus {
         let mut metrics = self.raft().server_metrics();
         let mut leadership = self.leadership();
         let mut pending = self.inner.pending_report.clone();
+        let mut finalization_time = None;
         loop {
-            let is_done = self.reconcile().await;
+            finalization_time = self.finalization_time(finalization_time);
+            let until_final = finalization_time.and_then(|time| time.checked_duration_since(Instant::now())).unwrap_or_default();
+            let is_done = self.reconcile(finalization_time).await;
             let changed = tokio::select! {
-                biased;
-                changed = metrics.changed() => changed.is_ok(),
-                changed = leadership.changed() => changed.is_ok(),
-                changed = pending.changed() => changed.is_ok(),
-                () = sleep(RETRY_INTERVAL), if !is_done => true,
-            };
+                            biased;
+                            changed = metrics.changed() => changed.is_ok(),
+                            changed = leadership.changed() => changed.is_ok(),
+                            changed = pending.changed() => changed.is_ok(),
+                            () = sleep(RETRY_INTERVAL), if !is_done => true,
+            () = sleep(until_final), if !until_final.is_zero() => true,
+                        };
             if !changed {
                 return;
             }
@@ -80,10 +84,10 @@ impl Consensus {
     }
 
     /// Runs all pending steps and returns whether they all succeeded.
-    async fn reconcile(&self) -> bool {
+    async fn reconcile(&self, finalization_time: Option<Instant>) -> bool {
         let leadership = self.leadership().borrow().clone();
         if leadership.is_leader
-            && let Err(error) = self.raise_version().await
+            && let Err(error) = self.raise_version(finalization_time).await
         {
             tracing::warn!("the cluster version is not committed yet: {error}");
             return false;
@@ -99,25 +103,6 @@ impl Consensus {
                 false
             }
         }
-    }
-
-    /// As leader, raises the cluster version to the highest that all members support. This is a new cluster's first command.
-    pub(super) async fn raise_version(&self) -> Result<(), ProposeError> {
-        // Hold the membership lock, so that no older server can be added while the version is raised.
-        let _guard = self.membership_lock().lock().await;
-        let own = self.inner.address.supported_version();
-        let version = if self.is_sole_voter() { own } else { self.common_version().unwrap_or(0).min(own) };
-        if version > self.view().cluster_version() {
-            self.propose_as_leader(Command::SetClusterVersion { version }).await?;
-            tracing::info!("the cluster runs version {version} from now on");
-        }
-        Ok(())
-    }
-
-    /// The highest version that every member has reported support for.
-    fn common_version(&self) -> Option<u32> {
-        let metrics = self.raft().metrics().borrow_watched().clone();
-        members_of(&metrics.membership_config).iter().map(|member| member.address.supported_version()).min()
     }
 
     /// Proposes this server's pending digest report if there are other voters to compare with. Returns false if a retry is needed.

@@ -5,6 +5,7 @@ mod propose;
 mod read;
 pub(crate) mod search;
 mod startup;
+mod upgrade;
 
 pub use propose::Proposed;
 pub(crate) use startup::restore;
@@ -58,6 +59,7 @@ struct Inner {
     seen_proposals: Mutex<SeenProposals>,
     candidacies: Mutex<Candidacies>,
     timings: Timings,
+    finalize_delay: std::time::Duration,
     address: ServerAddress,
     /// This server's latest state digest, until it has been reported through the log.
     pending_report: watch::Receiver<Option<DigestReport>>,
@@ -144,6 +146,7 @@ impl Consensus {
             seen_proposals: Mutex::default(),
             candidacies: Mutex::default(),
             timings: config.timings.clone(),
+            finalize_delay: config.finalize_delay,
             address: ServerAddress { version: config.supported_version, ..config.address.clone() },
             pending_report,
             peers,

@@ -31,7 +31,7 @@ impl Consensus {
         self.peers().set_membership(raft.metrics().borrow_watched().membership_config.membership());
         if self.is_sole_voter() {
             self.wait_until_leader(config.timings.startup).await?;
-            self.raise_version().await.map_err(|e| OpenError::Bootstrap(Box::new(e)))?;
+            self.raise_version(None).await.map_err(|e| OpenError::Bootstrap(Box::new(e)))?;
             self.update_own_address().await.map_err(|e| OpenError::Announce(Box::new(e)))?;
             self.purge_pre_recovery_log(config.timings.startup).await?;
         }

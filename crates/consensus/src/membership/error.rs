@@ -119,6 +119,14 @@ pub enum ChangeError {
         /// The reason the server stopped.
         reason: String,
     },
+    /// A server does not support the wanted cluster version.
+    #[error("{change}: server {server} runs an older floe; upgrade or remove it first")]
+    NotUpgraded {
+        /// The requested change.
+        change: String,
+        /// The server's name.
+        server: String,
+    },
 }
 
 impl ChangeError {

@@ -102,6 +102,7 @@ impl Consensus {
     async fn execute_plan(&self, change: &Change, plan: Plan, end: Instant) -> ChangeResponse {
         let done = match plan {
             Plan::Nothing => return ChangeResponse::Done,
+            Plan::Finalize(version) => return self.execute_finalization(version).await,
             Plan::StepDown => return self.transfer_for_change(change, end).await,
             Plan::Transfer(to) => return self.transfer(change, to, end).await,
             Plan::Add | Plan::UpdateAddress => match change {

@@ -170,6 +170,7 @@ impl fmt::Display for Change {
             Change::Promote(id) => write!(f, "promote server {id}"),
             Change::Remove(id) => write!(f, "remove server {id}"),
             Change::Transfer(Some(id)) => write!(f, "transfer the leadership to server {id}"),
+            Change::Finalize(version) => write!(f, "finalize the upgrade to cluster version {version}"),
             Change::Transfer(None) => write!(f, "transfer the leadership"),
         }
     }

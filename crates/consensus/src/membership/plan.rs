@@ -43,6 +43,8 @@ pub(super) enum Plan {
     Remove(ServerId),
     /// Transfer leadership to the first available of these servers.
     Transfer(Vec<ServerId>),
+    /// Raise the cluster version.
+    Finalize(u32),
 }
 
 impl Planner {
@@ -65,6 +67,17 @@ impl Planner {
                 true => self.remove_voter(change, id),
             },
             Change::Transfer(to) => self.transfer(change, to.as_ref()),
+            Change::Finalize(version) => self.finalize(change, *version),
+        }
+    }
+
+    fn finalize(&self, change: &Change, version: u32) -> Result<Plan, ChangeError> {
+        if version <= self.cluster_version {
+            return Ok(Plan::Nothing);
+        }
+        match self.members.values().find(|state| state.member.address.supported_version() < version) {
+            Some(old) => Err(ChangeError::NotUpgraded { change: change.to_string(), server: old.member.address.name.clone() }),
+            None => Ok(Plan::Finalize(version)),
         }
     }
 

@@ -90,6 +90,8 @@ pub(crate) enum Change {
     Promote(ServerId),
     Remove(ServerId),
     Transfer(Option<ServerId>),
+    /// Raises the cluster version, which must not overlap with the addition of a server.
+    Finalize(u32),
 }
 
 #[derive(Serialize, Deserialize)]

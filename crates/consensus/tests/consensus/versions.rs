@@ -90,3 +90,60 @@ async fn downgraded_server_cannot_start_and_outdated_one_cannot_join() {
     let error = Consensus::open(config).await.map(drop).unwrap_err();
     assert!(matches!(error, OpenError::TooOld(_)), "{error}");
 }
+
+async fn restart_at(cluster: &mut Cluster, names: &[&str], supported: u32) {
+    for name in names {
+        cluster.stop(name).await;
+        cluster.hosts.get_mut(*name).unwrap().config.supported_version = supported;
+        cluster.start(name).await;
+        let leader = cluster.get(&cluster.leader().await);
+        let is_known = || leader.members().iter().any(|member| member.id == id(name) && member.address.version == supported);
+        wait_for("the leader knows the server's version", || is_known().then_some(())).await;
+        leader.propose(register_node(name)).await.unwrap();
+    }
+}
+
+async fn cluster_of_the_previous_version(names: &[&str]) -> Cluster {
+    let mut cluster = Cluster { timings: stable_timings(), ..Cluster::empty() };
+    let voters: BTreeMap<_, _> = names.iter().map(|name| (id(name), address(name))).collect();
+    for name in names {
+        cluster.add_with(name, Start::Bootstrap { voters: voters.clone() }, |config| config.supported_version = CLUSTER_VERSION - 1).await;
+    }
+    for name in names {
+        version(&cluster.get(name), CLUSTER_VERSION - 1).await;
+    }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_can_be_rolled_back_until_it_is_finalized() {
+    for names in [&THREE[..1], &THREE] {
+        let mut cluster = cluster_of_the_previous_version(names).await;
+        restart_at(&mut cluster, names, CLUSTER_VERSION).await;
+        restart_at(&mut cluster, &["a"], CLUSTER_VERSION - 1).await;
+        let refused = cluster.get(&cluster.leader().await).finalize_upgrade(CLUSTER_VERSION).await.unwrap_err();
+        assert!(refused.to_string().contains("server a runs an older floe"), "{refused}");
+
+        restart_at(&mut cluster, &["a"], CLUSTER_VERSION).await;
+        assert_eq!(cluster.get(&cluster.leader().await).view().cluster_version(), CLUSTER_VERSION - 1);
+        let mut servers: Vec<_> = names.iter().map(|name| cluster.get(name)).collect();
+        servers.sort_by_key(|server| server.leadership().borrow().is_leader);
+        for server in servers {
+            server.finalize_upgrade(CLUSTER_VERSION).await.unwrap();
+            assert_eq!(server.view().cluster_version(), CLUSTER_VERSION);
+        }
+        cluster.close().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_becomes_final_after_the_delay() {
+    let delay = Duration::from_secs(2);
+    let mut cluster = cluster_of_the_previous_version(&["a"]).await;
+    cluster.hosts.get_mut("a").unwrap().config.finalize_delay = delay;
+    let started = std::time::Instant::now();
+    restart_at(&mut cluster, &["a"], CLUSTER_VERSION).await;
+    version(&cluster.get("a"), CLUSTER_VERSION).await;
+    assert!(started.elapsed() >= delay);
+    cluster.close().await;
+}

@@ -93,6 +93,14 @@ impl Facts {
         !restart_relevant_lines(&self.current.agent_unit).eq(restart_relevant_lines(&target.system.agent_unit))
     }
 
+    /// Whether `target` replaces the floe of a server that has data.
+    pub fn upgrades_server(&self, target: &Target) -> bool {
+        fn program(unit: &str) -> Option<&str> {
+            unit.lines().find_map(|line| line.strip_prefix("ExecStart=")?.split(' ').next())
+        }
+        self.has_server_state && program(&self.current.agent_unit) != program(&target.system.agent_unit)
+    }
+
     /// The space that `target` needs in `/boot`.
     pub fn boot_bytes_needed(&self, target: &Target) -> u64 {
         BOOT_MARGIN_BYTES + if self.default.boot_parts == target.system.boot_parts { 0 } else { target.boot_bytes }

@@ -7,7 +7,7 @@
 //! 2. New machines are installed or switched, and wait to be admitted.
 //! 3. Members are switched one at a time: unhealthy ones, clients, followers, the leader.
 //! 4. New hosts join, and then the hosts that they replace are removed.
-//! 5. Jobs are submitted, now that every node has their packages.
+//! 5. An upgrade of floe is finalized, and jobs are submitted, now that every node has their packages.
 
 mod error;
 mod facts;

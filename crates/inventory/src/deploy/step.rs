@@ -63,6 +63,8 @@ pub enum Step {
         /// Whether its allocations are migrated first.
         drain: bool,
     },
+    /// Raise the cluster version, if the servers support a higher one.
+    Finalize,
     /// Submit the cluster's declared jobs, and wait for them.
     Jobs,
 }
@@ -77,7 +79,7 @@ impl Step {
             | Step::Join { host }
             | Step::Undrain { host, .. }
             | Step::Remove { host, .. } => Some(host),
-            Step::Jobs => None,
+            Step::Finalize | Step::Jobs => None,
         }
     }
 }
@@ -104,6 +106,7 @@ impl fmt::Display for Step {
                 let role = if *is_server { "server" } else { "client" };
                 write!(f, "{host}: {}remove {role} {}", prefix(*drain), floe_model::ids::short(id))
             }
+            Step::Finalize => f.write_str("finalize the upgrade of floe"),
             Step::Jobs => f.write_str("submit the declared jobs"),
         }
     }

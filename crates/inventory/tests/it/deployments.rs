@@ -95,6 +95,7 @@ impl Scenario {
             Step::Join { host } => format!("join-{host}"),
             Step::Undrain { host, .. } => format!("undrain-{host}"),
             Step::Remove { host, drain, .. } => format!("{}remove-{host}", if *drain { "drain+" } else { "" }),
+            Step::Finalize => "finalize".to_owned(),
             Step::Jobs => "jobs".to_owned(),
         };
         self.plan().unwrap().steps.iter().map(label).collect::<Vec<_>>().join(" ")

@@ -80,6 +80,7 @@ pub(crate) mod task_api;
 mod tenancy;
 mod ui;
 mod unsupported;
+mod upgrade;
 mod uploads;
 mod usage;
 mod variable_keys;
@@ -350,6 +351,11 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> 
                 continue;
             }
         };
+        if let Err(failure) = &reply
+            && Box::pin(upgrade::finalize_on_demand(&ctx, failure)).await?
+        {
+            continue;
+        }
         if !is_read {
             return Ok(reply?.into_response(format));
         }

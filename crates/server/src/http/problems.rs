@@ -83,7 +83,7 @@ fn selector(ctx: &Ctx) -> Result<impl Fn(&Problem) -> bool, Failure> {
 
 pub(super) async fn history(ctx: &Ctx) -> Result<Reply, Failure> {
     let (is_selected, state, now) = (selector(ctx)?, ctx.current_state().await?, ctx.server()?.now());
-    if (1..TRAFFIC_SINCE).contains(&state.cluster_version()) {
+    if (1..TRAFFIC_SINCE).contains(&state.cluster_version()) && ctx.server()?.consensus().common_version() < TRAFFIC_SINCE {
         return Err(Failure::bad(format!("ended problems are kept from cluster version {TRAFFIC_SINCE}; upgrade all servers first")));
     }
     let (since, open) = (super::history::time_parameter(ctx, "since", now)?, open_problems(ctx, &state)?);

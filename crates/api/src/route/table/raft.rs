@@ -34,4 +34,12 @@ routes! {
     /// Revoke a client's certificate permanently.
     RevokeNode(id): Put "/v1/operator/node/{id}/revoke", Area(Area::Operator, Level::Write), Server,
         () => (), [], operator::revoke(id).await;
+
+    /// Read the cluster version, and whether an upgrade can be finalized.
+    UpgradeStatus: Get "/v1/operator/upgrade", Area(Area::Operator, Level::Read), Server,
+        () => crate::upgrade::UpgradeStatus, [], upgrade::status().await;
+
+    /// Raise the cluster version to that of the upgraded servers. They cannot be rolled back afterwards.
+    FinalizeUpgrade: Put "/v1/operator/upgrade/finalize", Area(Area::Operator, Level::Write), Server,
+        () => crate::upgrade::UpgradeStatus, [], upgrade::finalize().await;
 }

@@ -7,6 +7,7 @@ pub(super) mod recover;
 #[cfg(feature = "agent")]
 pub(super) mod reset;
 pub(super) mod snapshot;
+pub(super) mod upgrade;
 
 use crate::{
     args::{AddPeerArgs, PeerArgs},

@@ -164,7 +164,8 @@ fn last_deploy<'s>(state: &'s State, of: &Release) -> Option<&'s Release> {
 fn namespace(ctx: &Ctx) -> Result<Namespace, Failure> {
     let namespace = ctx.query.namespace();
     ctx.check_namespace(&namespace)?;
-    if (1..RELEASES_SINCE).contains(&ctx.server()?.view().cluster_version()) {
+    let server = ctx.server()?;
+    if server.consensus().on_demand_version().is_none() && (1..RELEASES_SINCE).contains(&server.view().cluster_version()) {
         return Err(Failure::bad("releases need all servers to be upgraded").with_reason(Some(Reason::AheadOfCluster)));
     }
     if namespace == "*" { Err(Failure::bad("name one namespace instead of \"*\"")) } else { Ok(namespace) }
@@ -175,7 +176,7 @@ fn refuse_unknown<'a>(mut fields: impl Iterator<Item = &'a String>) -> Result<()
 }
 
 fn in_job(job: &Job, failure: &Failure) -> Failure {
-    Failure::text(failure.status(), format!("job {:?}: {failure}", job.id))
+    Failure::text(failure.status(), format!("job {:?}: {failure}", job.id)).with_reason(failure.reason())
 }
 
 fn label(text: &str) -> String {

@@ -98,7 +98,7 @@ impl Reporter {
 
     pub(super) fn end_step(&self, step: &Step, succeeded: bool) {
         let Some((mut progress, _)) = self.current.take() else { return };
-        let name = step.host().unwrap_or("jobs");
+        let name = step.host().unwrap_or(if *step == Step::Finalize { "upgrade" } else { "jobs" });
         match (self.is_json, succeeded) {
             (true, _) => self.print(&json!({ "Event": if succeeded { "done" } else { "failed" }, "Step": step }), ""),
             (false, true) => progress.done(name),

@@ -65,6 +65,7 @@ impl StepRunner<'_> {
                 }
                 self.remove(id, *is_server, *drain).with_context(|| format!("{host}: remove it"))
             }
+            Step::Finalize => self.finalize(),
             Step::Jobs => self.submit_jobs(),
         }
     }
@@ -210,6 +211,22 @@ impl StepRunner<'_> {
             }
             Ok(())
         })
+    }
+
+    fn finalize(&self) -> anyhow::Result<()> {
+        let api = &self.apply.api;
+        let finalize = || match api.upgrade_status()? {
+            Some(status) if status.can_finalize() => api.write("PUT", "/v1/operator/upgrade/finalize", &()),
+            Some(status) if !status.outdated_servers.is_empty() => {
+                crate::output::warning(&format!(
+                    "the upgrade is not final: the flake gives {} an older floe",
+                    status.outdated_servers.join(", ")
+                ));
+                Ok(())
+            }
+            _ => Ok(()),
+        };
+        self.retry(self.timeout(), finalize).context("the hosts are up to date, but the upgrade is not final")
     }
 
     fn submit_jobs(&self) -> anyhow::Result<()> {

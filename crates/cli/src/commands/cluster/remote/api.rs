@@ -8,6 +8,7 @@ use floe_api::{
     problems::SilenceRequest,
     regions::RegionStatus,
     types::{AgentHealth, AgentSelf, AllocationListStub, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply, VolumeOverview},
+    upgrade::UpgradeStatus,
 };
 use floe_inventory::{Host, RunningCluster};
 use floe_model::{Allocation, Node, host_volume::VolumeClaim, problem::Silence};
@@ -219,6 +220,14 @@ impl<'a> RemoteApi<'a> {
             anyhow::ensure!(full.len() == view.nodes.len(), "{}: the list of nodes is incomplete", host.name);
             let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
             Ok(RunningCluster { region: agent.json::<AgentSelf>()?.member.tags.get("region").cloned(), nodes, ..view.servers() })
+        })
+    }
+
+    /// The state of an upgrade; `None` if the servers are too old to hold one.
+    pub(crate) fn upgrade_status(&self) -> anyhow::Result<Option<UpgradeStatus>> {
+        self.try_servers(|host| match get(host, ["/v1/operator/upgrade"])? {
+            [response] if response.is_unsupported() => Ok(None),
+            [response] => response.json().map(Some),
         })
     }
 
