@@ -111,6 +111,20 @@ impl<'w> Nix<'w> {
         command
     }
 
+    /// Builds a package whose only program, `start`, runs a script with the shell of `greet`. No cache has it.
+    pub(crate) fn build_wrapper(&self, script: &str) -> String {
+        self.run("nix-store", &["--realise", &self.greet]);
+        let expression = format!(
+            r##"derivation {{
+              name = "wrapper"; system = builtins.currentSystem; builder = "/bin/sh"; PATH = "/usr/bin:/bin";
+              text = "#!${{builtins.storePath "{0}"}}/bin/sh\nPATH={0}/bin\n{script}";
+              args = [ "-c" ''mkdir -p $out/bin; echo "$text" >$out/bin/start; chmod +x $out/bin/start'' ];
+            }}"##,
+            self.greet
+        );
+        self.run("nix-store", &["--realise", &self.run("nix-instantiate", &["-E", &expression])])
+    }
+
     fn run(&self, program: &str, arguments: &[&str]) -> String {
         let output = self.command(program, arguments).output().unwrap();
         assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -202,6 +216,15 @@ fn package_is_fetched_from_a_cache_and_kept_while_its_task_runs() {
         world.floe(&["job", "run", "-detach", "-address", &address, "-var", &format!("package={}", nix.greet), &example]).ok();
         let web = agent.api().wait("the job is placed", "/v1/job/packages/allocations", |all| all.get(0).map(id));
         assert!(wait_page(HOST, port(&agent.api().alloc(&web), "http")).contains("No image."));
+    });
+}
+
+#[test]
+fn console_finds_the_programs_that_a_wrapper_refers_to() {
+    with_nix(|nix| {
+        let agent = nix.world.agent("n1").env(&nix.trusting_env()).start();
+        agent.api().run_one(&job("site", &[], &format!("{}/bin/start", nix.build_wrapper("exec sleep 10000")), &[]));
+        assert!(nix.world.floe(&["console", "site", "--", "greet"]).ok().contains("hello from nix"));
     });
 }
 

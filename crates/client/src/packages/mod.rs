@@ -81,6 +81,8 @@ pub(crate) struct PackageRequest {
     pub(crate) packages: Vec<String>,
     /// Additional store paths that the task refers to.
     pub(crate) named: BTreeSet<String>,
+    /// Whether the task can also run the executables of all dependencies by name.
+    pub(crate) links_closure: bool,
     /// The store paths that are already unpacked elsewhere. Nix is not asked for them.
     pub(crate) uploaded: Sources,
     /// The timeout for fetching everything.
@@ -182,6 +184,9 @@ impl Packages {
         requisites.extend(request.uploaded.keys().map(|path| path.display().to_string()));
         if requisites.len() > floe_runtime::MAX_STORE_PATHS {
             return Err(PackageError::TooManyPaths(floe_runtime::MAX_STORE_PATHS));
+        }
+        if request.links_closure {
+            packages.extend(requisites.iter().cloned());
         }
         let request = request.clone();
         blocking(move || {

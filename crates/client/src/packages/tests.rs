@@ -31,6 +31,7 @@ impl Store {
 
 fn request(packages: &[String]) -> PackageRequest {
     PackageRequest {
+        links_closure: false,
         owner: "a.t".to_owned(),
         packages: packages.to_vec(),
         named: BTreeSet::new(),

@@ -132,7 +132,7 @@ async fn add_console_programs(request: &mut PackageRequest, store: &str) {
         let Ok(path) = tokio::fs::canonicalize(program).await else { continue };
         request.packages.extend(find_store_paths(store, &path.to_string_lossy()).map(str::to_owned));
     }
-    request.packages.extend(request.uploaded.keys().map(|path| path.display().to_string()));
+    request.links_closure = true;
 }
 
 /// Builds the request from the task's `packages`, and the store paths in its command, arguments, environment and templates.
@@ -149,7 +149,15 @@ fn build_request(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv)
         return Err("config: no package is specified: set packages, or set command to a Nix store path".to_owned());
     }
     let submit_time = alloc.job.as_ref().map_or(0, |job| job.submit_time);
-    Ok(PackageRequest { owner: shim_id(&alloc.id, &task.name), packages, named, uploaded: Sources::new(), timeout, submit_time })
+    Ok(PackageRequest {
+        owner: shim_id(&alloc.id, &task.name),
+        packages,
+        named,
+        links_closure: false,
+        uploaded: Sources::new(),
+        timeout,
+        submit_time,
+    })
 }
 
 fn read_packages(value: &Value, env: &TaskEnv, store: &str) -> Result<Vec<String>, String> {
