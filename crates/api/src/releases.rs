@@ -24,7 +24,8 @@ wire! {
         "Backup" backup: bool,
         /// Runs the migrations even if they are unchanged, or their last result is unknown.
         "Migrate" migrate: bool,
-        /// If the app's last deploy had the same jobs and did not succeed, returns that release instead of trying again.
+        /// If the app's last deploy had the same jobs and did not succeed, returns that release instead of trying again. A migration
+        /// that never started is tried again.
         "NoRetry" no_retry: bool,
     }
 

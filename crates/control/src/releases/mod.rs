@@ -12,7 +12,7 @@ mod outcome;
 mod start;
 
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
-pub use outcome::START_DEADLINE;
+pub use outcome::{START_DEADLINE, failed_before_migrating};
 pub use start::{Deploy, begin, cancel, deploy, retry, rollback};
 
 use floe_model::{

@@ -4,9 +4,10 @@ use floe_model::{
     AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskState, Timestamp,
     alloc::{BatchOutcome, TaskPhase, event},
     container::compose::is_compose,
+    declared::owner_of,
     deployment::DeploymentStatus,
     release::{
-        Release, ReleaseJob,
+        Release, ReleaseJob, ReleaseStatus,
         StepStatus::{self, Complete, Failed, Running, Unknown, Unplaced},
     },
 };
@@ -79,7 +80,11 @@ impl Submitted<'_> {
         self.allocs().filter(|alloc| alloc.next_allocation.is_empty())
     }
 
-    fn is_overdue(&self) -> bool {
+    fn is_overdue(&self, status: StepStatus) -> bool {
+        // The hosts of a new cluster may be deployed in any order, and nothing would submit a declared job again.
+        if status == Unplaced && owner_of(&self.job.meta).is_some() {
+            return false;
+        }
         self.now.since(self.own.submit_time) >= START_DEADLINE
     }
 
@@ -94,8 +99,7 @@ impl Submitted<'_> {
             return (Failed, self.unreplaced().find_map(failure).unwrap_or_else(|| "it did not run".to_owned()));
         }
         let (status, reason) = self.obstacle().unwrap_or((Running, String::new()));
-        let has_started = |alloc: &Allocation| alloc.task_states.unpack().values().any(|task| !task.started_at.is_never());
-        if self.is_overdue() && !self.allocs().any(has_started) {
+        if self.is_overdue(status) && !self.allocs().any(has_started) {
             steps.push(ReleaseStep::Stop(self.own.id.clone()));
             return (Failed, format!("it did not start within {START_DEADLINE}; {reason}").trim_end_matches("; ").to_owned());
         }
@@ -121,7 +125,7 @@ impl Submitted<'_> {
             return (Failed, reason);
         }
         match self.obstacle() {
-            Some((Unplaced, reason)) if self.is_overdue() => return (Failed, reason),
+            Some((Unplaced, reason)) if self.is_overdue(Unplaced) => return (Failed, reason),
             Some((status, reason)) if status == Unplaced || !has_succeeded => return (status, reason),
             _ => {}
         }
@@ -187,6 +191,26 @@ impl Submitted<'_> {
             })
         })
     }
+}
+
+fn has_started(alloc: &Allocation) -> bool {
+    alloc.task_states.unpack().values().any(|task| !task.started_at.is_never())
+}
+
+/// Whether the app's latest release failed only because nodes could not start its migrations, and its jobs are untouched since. Repeating it
+/// then runs nothing twice, and undoes nothing.
+pub fn failed_before_migrating(state: &State, release: &Release) -> bool {
+    let stored = |own: &ReleaseJob| state.job(&release.job_key(&own.id));
+    let never_started = |own: &ReleaseJob| {
+        let allocs: Vec<_> = stored(own).into_iter().flat_map(|job| state.current_allocs(job)).collect();
+        !allocs.is_empty() && allocs.into_iter().all(|alloc| alloc.client_status == AllocClientStatus::Failed && !has_started(alloc))
+    };
+    let failed: Vec<_> = release.jobs.iter().filter(|own| own.status.is_failure()).collect();
+    release.status == ReleaseStatus::Failed
+        && state.latest_release(&release.namespace, &release.app).is_some_and(|latest| latest.number == release.number)
+        && release.jobs.iter().filter_map(stored).all(|job| job.job_modify_index <= release.modify_index)
+        && !failed.is_empty()
+        && failed.into_iter().all(|own| own.is_migration() && own.status == Failed && never_started(own))
 }
 
 /// Whether the allocation's node was lost or rebooted before it reported an exit.

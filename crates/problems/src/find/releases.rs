@@ -3,8 +3,9 @@
 use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_model::{
     Job, Nanos, Timestamp,
+    declared::owner_of,
     problem::Severity,
-    release::{Release, ReleaseStatus},
+    release::{Release, ReleaseStatus, StepStatus},
 };
 use floe_state::State;
 
@@ -21,13 +22,21 @@ fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Find
     // The problem belongs to a job, so that it can be silenced, and ends when the app is stopped.
     let live = release.jobs.iter().filter_map(|job| state.job(&release.job_key(&job.id))).filter(|job| !job.stop);
     let job = live.filter(|job| job.app().is_none_or(|app| app == release.app)).min_by_key(|job| job.id != *release.app)?;
-    let command =
-        job_command("releases status", &Job { namespace: release.namespace.clone(), id: release.app.as_str().into(), ..Job::default() });
+    let app = Job { namespace: release.namespace.clone(), id: release.app.as_str().into(), ..Job::default() };
+    let command = job_command("releases status", &app);
     let finding = |kind, symptom: &str| {
         Finding::new(Object::job(job), kind, Severity::Warning, &format!("Release {} of app {:?} {symptom}", release.number, release.app))
     };
     if !release.is_running() {
-        return Some(finding(Kind::ReleaseFailed, "failed").cause(&release.description).next("Deploy again, or roll back.", command));
+        let failed = finding(Kind::ReleaseFailed, "failed").cause(&release.description);
+        if owner_of(&job.meta).is_none() {
+            return Some(failed.next("Deploy again, or roll back.", command));
+        }
+        let waiting = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting);
+        let failed = failed.causes(waiting.map(|job| format!("Job {:?} was not updated to its declaration.", job.id)));
+        return Some(
+            failed.next("Deploy a corrected declaration, or fix the cause and repeat the release.", job_command("releases retry", &app)),
+        );
     }
     // A deployment reports its own delays.
     let is_rolling = release.jobs.iter().any(|job| state.latest_deployment(&release.job_key(&job.id)).is_some_and(|d| d.is_active()));

@@ -52,7 +52,9 @@ struct Admitted {
 impl Admitted {
     /// The release that `NoRetry` returns instead of `new`.
     fn not_retried<'s>(&self, state: &'s State, new: &Release) -> Option<&'s Release> {
-        last_deploy(state, new).filter(|last| self.request.no_retry && last.status != ReleaseStatus::Successful && last.has_same_jobs(new))
+        let last = last_deploy(state, new)?;
+        let is_repetition = self.request.no_retry && last.status != ReleaseStatus::Successful && last.has_same_jobs(new);
+        (is_repetition && !releases::failed_before_migrating(state, last)).then_some(last)
     }
 
     fn release(&self, state: &State) -> Result<Release, Failure> {
