@@ -19,6 +19,7 @@ pub mod filter;
 pub mod history;
 pub mod nixos;
 pub mod node;
+pub mod packages;
 pub mod problems;
 pub mod query;
 pub mod reason;

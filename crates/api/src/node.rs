@@ -264,6 +264,11 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Streams a file of the binary cache served from the node's Nix store.
     fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>>;
 
+    /// Whether the node's store or one of its binary caches has the store path with this base name.
+    fn can_fetch_package(&self, _name: String) -> BoxFuture<'static, Result<bool, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::NotFound("this node has no Nix store".to_owned()))))
+    }
+
     /// Restarts or signals running tasks. Returns once the operation has started.
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>>;
 

@@ -79,6 +79,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());
     set("nomad.bridge.hairpin_mode", config.network.hairpin.to_string());
     if let Ok(nix) = checks.packages {
+        set(floe_api::packages::STORE_ATTRIBUTE, nix.store.clone());
         set("driver.nix.version", nix.version.clone());
     }
     for driver in IMAGE_DRIVERS {

@@ -99,6 +99,11 @@ impl NodeApi for Client {
         Box::pin(async move { connect.proxy(&alloc, target, input).await })
     }
 
+    fn can_fetch_package(&self, name: String) -> BoxFuture<'static, Result<bool, NodeError>> {
+        let packages = self.inner.components.packages.clone();
+        Box::pin(async move { (*packages).as_ref().map_err(|reason| NodeError::NotFound(reason.clone()))?.can_fetch(&name).await })
+    }
+
     fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {
         let components = self.inner.components.clone();
         Box::pin(async move {

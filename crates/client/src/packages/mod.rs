@@ -9,6 +9,7 @@
 //!   record              the request and its result: a restarted task gets the same packages without calling Nix
 //! ```
 
+mod availability;
 mod cache;
 mod error;
 mod evaluation;

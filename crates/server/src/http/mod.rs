@@ -47,6 +47,7 @@ mod login;
 mod logs;
 mod metadata;
 mod metrics;
+mod missing_packages;
 mod monitor;
 mod multiregion;
 mod nodes;

@@ -37,6 +37,9 @@ pub(super) async fn read(ctx: &Ctx, file: String) -> Result<Reply, Failure> {
             Err(missing @ NodeError::NotFound(_)) if !ctx.forwarded => read_remote(ctx, &path, &missing).await,
             result => result.map_err(|e| failure(&e)),
         },
+        ["available", name] if let Some(node) = ctx.agent.node.get() => {
+            Reply::plain(&node.can_fetch_package(name.to_owned()).await.map_err(|e| failure(&e))?)
+        }
         ["nar", node, file] if let Some(hash) = file.strip_suffix(".nar") => {
             match proxy::to_node_by_id(ctx, Some(&NodeId::from(node)), Method::GET, &path).await? {
                 Some(response) => Ok(Reply::Raw(response)),

@@ -50,4 +50,8 @@ routes! {
     /// Read a file of the Nix binary cache that the nodes' stores form.
     ClientPackages(file): Get "/v1/client/nix/{file*}", LocalOrMember, Owner,
         () => Raw, [], packages::read(file).await;
+
+    /// List the nodes that could run one of the jobs, but can get one of its store paths only by a NixOS switch.
+    MissingPackages: Put "/v1/nodes/missing-packages", Management, Server,
+        crate::packages::MissingPackagesRequest => Vec<crate::packages::MissingPackage>, [slow], missing_packages::list().await;
 }
