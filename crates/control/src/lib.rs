@@ -43,6 +43,7 @@ mod children_tests;
 pub mod clock;
 pub mod cron;
 pub mod deadline;
+pub mod declarations;
 pub mod drain;
 pub mod evidence;
 pub mod floating_ip;

@@ -9,6 +9,7 @@ mod conditions;
 pub mod controllers;
 mod crashes;
 mod csi;
+mod declarations;
 mod deployments;
 pub mod host;
 mod ingress;
@@ -110,6 +111,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(repository::check(state, observed));
     found.extend(scaling::check(state, &observed.scaling));
     found.extend(releases::check(state, now));
+    found.extend(declarations::check(state, observed));
     found.extend(csi::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));

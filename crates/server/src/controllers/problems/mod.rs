@@ -2,6 +2,7 @@
 //!
 //! Checking, probing, each receiver and the heartbeat run side by side, so that none of them can delay another.
 
+mod declarations;
 pub(crate) mod deliver;
 pub(crate) mod heartbeat;
 pub(crate) mod probe;
@@ -91,6 +92,7 @@ pub(crate) struct Checker {
     previous: Option<Instant>,
     hostnames: hostnames::Cache,
     ca_expiry: CaExpiry,
+    declarations: declarations::Cache,
 }
 
 impl Controller for Checker {
@@ -116,7 +118,8 @@ impl Controller for Checker {
             }
         };
         let (hostnames, ca_expiry) = (self.hostnames.get(server, &state).await, self.ca_expiry.get(server, &state));
-        let observed = Observations { hostnames, ca_expiry, ..monitor.observe(&state) };
+        let declarations = self.declarations.get(server, &state).await;
+        let observed = Observations { hostnames, ca_expiry, declarations, ..monitor.observe(&state) };
         let found = [self.jobs.insert(jobs).found.clone(), find::in_cluster(&state, &observed, now)].concat();
         let policy = Policy { delay: config.delay, routes: config.receivers.iter().map(|receiver| receiver.route.clone()).collect() };
         let update = self.tracker.step(&state, &observed, found, &policy, Tick { now, elapsed }).map(ProblemChange::Update);

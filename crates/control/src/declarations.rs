@@ -1,0 +1,153 @@
+//! What a cluster remembers of the jobs that its servers declare, and whether a server's declaration is a deployment.
+//!
+//! A revision is a digest of the job files. The record is a variable, so it needs no cluster version. Earlier releases keep only its
+//! revisions.
+
+use floe_model::{JobId, JobKey, Namespace, StringMap, Timestamp, wire};
+use std::collections::BTreeMap;
+
+/// With the owner's name, in which `~` replaces `.`, the path of the record.
+pub const PATH_PREFIX: &str = "floe/declared-jobs/";
+/// Submits the declared jobs of the server on which it runs.
+pub const SUBMIT_COMMAND: &str = "sh /etc/floe/cluster-jobs -force";
+/// Maximum number of stored revisions.
+const MAX_REVISIONS: usize = 1000;
+/// Notes are shortened to this size, so that the record fits into a variable.
+const MAX_NOTES_BYTES: usize = 40 << 10;
+
+wire! {
+    /// A job that differs from its declaration.
+    pub struct UnappliedJob {
+        "Namespace" namespace: Namespace,
+        "ID" id: JobId,
+        /// The job's modify index at that time; 0 if it did not exist.
+        "Index" index: u64,
+        /// Whether the declaration has dropped the job.
+        "Removed" is_removed: bool,
+        "Reason" reason: String,
+    }
+
+    /// The jobs whose declaration has not taken effect.
+    pub struct Notes {
+        /// Those of the current revision whose submission failed.
+        "Refused" refused: Vec<UnappliedJob>,
+        /// Those that a server declares and has not submitted, by its name.
+        "Withheld" withheld: BTreeMap<String, Vec<UnappliedJob>>,
+    }
+}
+
+impl UnappliedJob {
+    /// The job's key.
+    pub fn key(&self) -> JobKey {
+        JobKey { namespace: self.namespace.clone(), id: self.id.clone() }
+    }
+}
+
+/// The deployments of one owner.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Record {
+    /// The submitted revisions, oldest first.
+    pub revisions: Vec<String>,
+    /// When the operator deployed the last one.
+    pub deploy_time: Timestamp,
+    /// What has not taken effect since.
+    pub notes: Notes,
+}
+
+/// How a server's declaration relates to the cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It was submitted last.
+    Current,
+    /// It was deployed later, and must be submitted.
+    Newer,
+    /// The server has booted or returned to an older generation, or was left out of a deployment.
+    Older,
+}
+
+impl Record {
+    /// Reads the items of the variable, which was last written at `modify_time`.
+    ///
+    /// # Errors
+    /// If an item is malformed.
+    pub fn from_items(items: &StringMap, modify_time: Timestamp) -> Result<Self, serde_json::Error> {
+        Ok(Self {
+            revisions: items.get("revisions").into_iter().flat_map(|list| list.split_whitespace()).map(str::to_owned).collect(),
+            deploy_time: items.get("time").map(|text| serde_json::from_str(text)).transpose()?.map_or(modify_time, Timestamp),
+            notes: items.get("notes").map(|text| serde_json::from_str(text)).transpose()?.unwrap_or_default(),
+        })
+    }
+
+    /// The items of the variable.
+    pub fn to_items(&self) -> StringMap {
+        let mut notes = self.notes.clone();
+        let mut text = serde_json::json!(notes).to_string();
+        while text.len() > MAX_NOTES_BYTES {
+            let Some(longest) = notes.withheld.values_mut().chain([&mut notes.refused]).max_by_key(|jobs| jobs.len()) else { break };
+            longest.truncate(longest.len() / 2);
+            notes.withheld.retain(|_, jobs| !jobs.is_empty());
+            text = serde_json::json!(notes).to_string();
+        }
+        let items = [("revisions", self.revisions.join(" ")), ("time", self.deploy_time.0.to_string()), ("notes", text)];
+        items.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// Whether the revision was submitted last.
+    pub fn is_current(&self, revision: &str) -> bool {
+        self.revisions.last().is_some_and(|last| last == revision)
+    }
+
+    /// Judges the revision of a system that was deployed at `deploy_time`. That is `None` for a system that is no NixOS generation.
+    pub fn standing(&self, revision: &str, deploy_time: Option<Timestamp>, now: Timestamp) -> Standing {
+        if self.is_current(revision) {
+            return Standing::Current;
+        }
+        let is_newer = match deploy_time {
+            // A clock that was ahead must not block later deployments.
+            Some(time) if self.deploy_time <= now && !self.revisions.is_empty() => time > self.deploy_time,
+            _ => self.revisions.iter().all(|known| known != revision),
+        };
+        if is_newer { Standing::Newer } else { Standing::Older }
+    }
+
+    /// Makes a revision the current one.
+    pub fn deploy(&mut self, revision: &str, time: Timestamp, refused: Vec<UnappliedJob>) {
+        self.revisions.retain(|known| known != revision);
+        self.revisions.push(revision.to_owned());
+        self.revisions.drain(..self.revisions.len().saturating_sub(MAX_REVISIONS));
+        self.deploy_time = time;
+        self.notes = Notes { refused, withheld: BTreeMap::new() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::{Standing::*, *};
+
+    #[test]
+    fn a_generation_made_after_the_last_deployment_is_one() {
+        let released = StringMap::from([("revisions".to_owned(), "a b".to_owned())]);
+        let record = Record::from_items(&released, Timestamp(10)).unwrap();
+        let standings =
+            |time: Option<i64>, now| ["a", "b", "c"].map(|revision| record.standing(revision, time.map(Timestamp), Timestamp(now)));
+        assert_eq!(standings(Some(11), 20), [Newer, Current, Newer]);
+        assert_eq!(standings(Some(9), 20), [Older, Current, Older]);
+        assert_eq!(standings(None, 20), [Older, Current, Newer]);
+        assert_eq!(standings(Some(4), 5), [Older, Current, Newer]);
+        assert_eq!(Record::from_items(&record.to_items(), Timestamp(30)).unwrap(), record);
+    }
+
+    #[test]
+    fn a_full_record_fits_into_a_variable() {
+        let mut record = Record::default();
+        (0..=MAX_REVISIONS).chain([5]).for_each(|n| record.deploy(&format!("{n:016}"), Timestamp(1), Vec::new()));
+        assert_eq!(record.revisions.len(), MAX_REVISIONS);
+        assert!(record.is_current("0000000000000005") && record.revisions.starts_with(&["0000000000000001".to_owned()]));
+        let jobs = vec![UnappliedJob { reason: "x".repeat(400), ..UnappliedJob::default() }; 1000];
+        record.notes = Notes { refused: jobs.clone(), withheld: [("one".to_owned(), jobs)].into() };
+        floe_model::variable::check_items(&record.to_items()).unwrap();
+        let notes = Record::from_items(&record.to_items(), Timestamp(1)).unwrap().notes;
+        assert!(!notes.refused.is_empty() && notes.withheld.len() == 1);
+    }
+}

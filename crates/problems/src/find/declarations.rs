@@ -1,0 +1,45 @@
+//! Jobs that differ from what the servers' NixOS generations declare.
+
+use crate::{Finding, Kind, Observations, finding::Object};
+use floe_control::declarations::{SUBMIT_COMMAND, UnappliedJob};
+use floe_model::{
+    Nanos,
+    declared::owner_of,
+    problem::{ObjectType, Severity},
+};
+use floe_state::State;
+use std::collections::BTreeMap;
+
+/// How long the operator may take to switch the other hosts.
+const SWITCH_GRACE: Nanos = Nanos::from_mins(10);
+
+pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
+    let mut found = BTreeMap::new();
+    for (owner, notes) in &observed.declarations {
+        for job in notes.refused.iter().filter(|job| still_differs(state, owner, job)) {
+            found.insert(job.key(), finding(job).next("Fix the cause, and submit the jobs on a server.", SUBMIT_COMMAND));
+        }
+        for (server, jobs) in notes.withheld.iter().filter(|(name, _)| observed.servers.iter().any(|server| server.name == **name)) {
+            let next = format!("Deploy your flake to all hosts. To submit the jobs of {server} now, run this there.");
+            for job in jobs.iter().filter(|job| still_differs(state, owner, job)) {
+                found.entry(job.key()).or_insert_with(|| finding(job).next(&next, SUBMIT_COMMAND).grace(SWITCH_GRACE));
+            }
+        }
+    }
+    found.into_values().collect()
+}
+
+/// A later change of the owner's job is the operator's decision.
+fn still_differs(state: &State, owner: &str, noted: &UnappliedJob) -> bool {
+    match state.job(&noted.key()) {
+        Some(job) if job.job_modify_index == noted.index => true,
+        Some(job) => !noted.is_removed && owner_of(&job.meta) != Some(owner),
+        None => !noted.is_removed,
+    }
+}
+
+fn finding(job: &UnappliedJob) -> Finding {
+    let object = Object { namespace: job.namespace.as_str(), ..Object::named(ObjectType::Job, job.id.as_str()) };
+    Finding::new(object, Kind::DeclarationNotApplied, Severity::Warning, &format!("Job {:?} differs from its declaration", job.id))
+        .cause(&job.reason)
+}
