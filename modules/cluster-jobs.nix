@@ -58,6 +58,22 @@ in
     systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
       files.service "floe's cluster jobs" (command "10m")
     );
+    # A new generation can have the running system, as after a rollback and a revert. A switch starts this unit even then, because it has ended.
+    systemd.services.floe-cluster-jobs-trigger = lib.mkIf cfg.server.enable {
+      description = "Check floe's cluster jobs after a switch";
+      wantedBy = [ "multi-user.target" ];
+      path = [ config.systemd.package ];
+      serviceConfig = {
+        Type = "oneshot";
+        ExecStart = "/bin/sh -c '[ \"$$(systemctl show --property SubState --value floe-cluster-jobs)\" != exited ] || systemctl try-restart --no-block floe-cluster-jobs'";
+      };
+    };
+    # Unlike a unit's output, this reaches the terminal of nixos-rebuild. The agent may be down, which must not stop the switch.
+    system.preSwitchChecks.floe-cluster-jobs = lib.mkIf cfg.server.enable ''
+      if [ "$2" = switch ] || [ "$2" = test ]; then
+        ${command "0s"} -explain "$1" 2>/dev/null || true
+      fi
+    '';
     # `floe cluster apply` runs this after the last host.
     environment.etc."floe/cluster-jobs" = lib.mkIf cfg.server.enable {
       text = "exec ${command "1m"} \"$@\"\n";

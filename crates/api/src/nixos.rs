@@ -1,6 +1,6 @@
 //! Node and server attributes that describe this machine's NixOS generation.
 
-use floe_model::StringMap;
+use floe_model::{StringMap, Timestamp};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -58,6 +58,23 @@ impl Systems {
     pub fn is_newly_switched(&self) -> bool {
         let newest = self.generations().max();
         self.booted.as_ref() != Some(&self.current) && newest.is_some_and(|number| self.is_running(number))
+    }
+
+    /// When the running generation was deployed; `None` if the running system is no generation. A boot or a rollback does not change it.
+    pub fn deploy_time(&self) -> Option<Timestamp> {
+        let generation = self.generation()?;
+        // Deploying the newest generation's system again makes no new generation, and only selects it.
+        let is_selected_again =
+            self.is_newly_switched() && self.generations().max() == Some(generation) && self.default.as_ref() == Some(&self.current);
+        let link = if is_selected_again { "system".to_owned() } else { format!("system-{generation}-link") };
+        let modified = self.profiles.join(link).symlink_metadata().ok()?.modified().ok()?;
+        Some(Timestamp(modified.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()?))
+    }
+
+    /// The systems as they will be once `system` is activated.
+    #[must_use]
+    pub fn after_switch_to(self, system: PathBuf) -> Self {
+        Self { current: system, ..self }
     }
 
     fn generation(&self) -> Option<u64> {

@@ -19,7 +19,7 @@ pub(crate) enum ClusterCommand {
     Apply(ApplyArgs),
     /// Create the secrets that an inventory's hosts lack; apply does this by itself
     Secrets(SecretsArgs),
-    /// Reconcile the jobs that all servers declare, unless the cluster has had them before; the NixOS module runs this
+    /// Reconcile the jobs that all servers declare, unless the cluster has these or newer ones; the NixOS module runs this
     Jobs(ClusterJobsArgs),
     /// Validate an inventory and summarize it; needs neither Nix nor an agent
     #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.")]
@@ -224,7 +224,10 @@ fn url_or_file(text: &str) -> std::io::Result<String> {
 pub(crate) struct ClusterJobsArgs {
     #[command(flatten)]
     pub(crate) jobs: super::JobReconcileArgs,
-    /// Submit the jobs even if the cluster has had them before
+    /// Submit the jobs now, even if the cluster has these or newer ones, or nodes lack their packages
     #[arg(long)]
     pub(crate) force: bool,
+    /// Only say what a switch to this NixOS system does with the jobs
+    #[arg(long, value_name = "SYSTEM", conflicts_with_all = ["force", "dry_run"])]
+    pub(crate) explain: Option<PathBuf>,
 }

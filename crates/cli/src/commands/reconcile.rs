@@ -4,6 +4,9 @@
 //! modify index has not changed since planning. One job's failure does not stop the others.
 
 mod apps;
+mod outcome;
+
+pub(super) use outcome::{JobDifference, Outcome, OutcomeCounts};
 
 use super::{
     block_on, client, plan,
@@ -21,17 +24,19 @@ use floe_api::{
     types::{JobListStub, JobRegisterRequest},
 };
 use floe_model::{
-    JobId, Nanos,
+    JobId, JobKey, Nanos,
     declared::{ExistingJob, Owner, PrunePolicy, Step, owner_of, plan_steps},
     ids::DEFAULT_NAMESPACE,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
 };
 
+/// Exists while `floe cluster apply` has activated a generation on this host and not yet confirmed it.
+pub(super) const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
 /// Job file extensions.
 const EXTENSIONS: [&str; 4] = ["nix", "hcl", "nomad", "json"];
 /// Maximum number of job files in a directory.
@@ -43,73 +48,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks for a pending recovery, each of which reads the backup repository.
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The outcome of reconciling one job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
-    Created,
-    Changed,
-    Unchanged,
-    Pruned,
-    Kept,
-    Refused,
-    Failed,
-}
-
-impl Outcome {
-    const ALL: [Outcome; 7] =
-        [Outcome::Created, Outcome::Changed, Outcome::Unchanged, Outcome::Pruned, Outcome::Kept, Outcome::Refused, Outcome::Failed];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Outcome::Created => "created",
-            Outcome::Changed => "changed",
-            Outcome::Unchanged => "unchanged",
-            Outcome::Pruned => "pruned",
-            Outcome::Kept => "kept",
-            Outcome::Refused => "refused",
-            Outcome::Failed => "failed",
-        }
-    }
-}
-
-/// Outcome counts across all jobs, for the summary line and the exit code.
+/// Limits a reconciliation, or its output.
 #[derive(Default)]
-struct OutcomeCounts(BTreeMap<Outcome, usize>);
-
-impl OutcomeCounts {
-    fn record(&mut self, outcome: Outcome, label: &str, detail: &str) {
-        *self.0.entry(outcome).or_default() += 1;
-        let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
-        output::line(format!("{:<9}  {label}{detail}", outcome.as_str()));
-    }
-    fn record_sync(&mut self, file: &Path, differed: anyhow::Result<bool>) {
-        let name = file.display().to_string();
-        match differed {
-            Ok(differed) => self.record(if differed { Outcome::Changed } else { Outcome::Unchanged }, &name, ""),
-            Err(error) => self.record(Outcome::Failed, &name, &format!("{error:#}")),
-        }
-    }
-
-    fn count(&self, outcome: Outcome) -> usize {
-        self.0.get(&outcome).copied().unwrap_or(0)
-    }
-    fn has_errors(&self) -> bool {
-        self.count(Outcome::Refused) + self.count(Outcome::Failed) > 0
-    }
-    fn summary(&self) -> String {
-        let parts: Vec<String> =
-            Outcome::ALL.iter().filter(|c| self.count(**c) > 0).map(|c| format!("{} {}", self.count(*c), c.as_str())).collect();
-        if parts.is_empty() { "no jobs are declared, and none is owned".to_owned() } else { parts.join(", ") }
-    }
-    fn exit_code(&self, dry_run: bool) -> ExitCode {
-        let changes = self.count(Outcome::Created) + self.count(Outcome::Changed) + self.count(Outcome::Pruned);
-        match dry_run {
-            true if self.has_errors() => ExitCode::from(plan::EXIT_ERROR),
-            true if changes > 0 => ExitCode::from(1),
-            false if self.has_errors() => ExitCode::FAILURE,
-            _ => ExitCode::SUCCESS,
-        }
-    }
+pub(super) struct Scope {
+    /// Prints nothing.
+    pub(super) is_quiet: bool,
+    /// Leaves out all jobs but these, and the apps that they are part of.
+    pub(super) only: Option<BTreeSet<JobKey>>,
+    /// Submits an app job by job if its release would finalize an upgrade.
+    pub(super) holds_upgrade: bool,
 }
 
 /// The declared jobs of one namespace: their order, their file names and sources by ID, and whether every job file could be read.
@@ -129,22 +76,33 @@ pub(super) fn command(global: &Global, args: &JobReconcileArgs) -> ExitCode {
 }
 
 pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
+    let scope = Scope { holds_upgrade: Path::new(TRIAL_MARKER).exists(), ..Scope::default() };
+    Ok(run(&client, args, &scope).await?.exit_code(args.dry_run))
+}
+
+/// The jobs that differ from the directory. Changes and prints nothing.
+pub(super) async fn compare(client: &ApiClient, args: &JobReconcileArgs) -> anyhow::Result<OutcomeCounts> {
+    let scope = Scope { is_quiet: true, holds_upgrade: true, only: None };
+    run(client, &JobReconcileArgs { dry_run: true, ..args.clone() }, &scope).await
+}
+
+pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Scope) -> anyhow::Result<OutcomeCounts> {
     let owner = Owner::new(&args.owner)?;
-    let mut counts = OutcomeCounts::default();
+    let mut counts = OutcomeCounts { is_quiet: scope.is_quiet, ..OutcomeCounts::default() };
     let selected_namespace = client.namespace().filter(|name| *name != "*");
     let files = job_files(&args.folder)?;
     let mut shared = SharedFiles::scan(&files);
     let mut namespaces = read(&files, &mut shared, &owner, selected_namespace.unwrap_or(DEFAULT_NAMESPACE), &mut counts);
     let is_complete = !counts.has_errors();
-    wait_for_leader(&client, args.wait).await?;
+    wait_for_leader(client, args.wait).await?;
     for file in &args.node_pool_file {
-        counts.record_sync(file, super::tenancy::sync_pools(&client, file, args.dry_run).await);
+        counts.record_sync(file, super::tenancy::sync_pools(client, file, args.dry_run).await);
     }
     for file in &args.namespace_file {
-        counts.record_sync(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
+        counts.record_sync(file, super::tenancy::sync_namespace(client, file, args.dry_run).await);
     }
     if !args.dry_run && !namespaces.is_empty() {
-        wait_for_recovery(&client, args.wait).await?;
+        wait_for_recovery(client, args.wait).await?;
     }
     // Also visit every namespace in which the owner has jobs: one whose last file was removed still has jobs to prune.
     let query = [("meta", "true".to_owned()), ("namespace", selected_namespace.unwrap_or("*").to_owned())];
@@ -152,6 +110,7 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
     for job in existing.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
         namespaces.entry(job.namespace.to_string()).or_default();
     }
+    let avoids_releases = scope.holds_upgrade && apps::lacks_releases(client).await?;
     for (namespace, declared) in namespaces {
         let run = Reconciler {
             client: client.in_namespace(&namespace),
@@ -159,14 +118,16 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
             declared: DeclaredJobs { is_complete, ..declared },
             shared: &shared,
             args,
+            scope,
+            avoids_releases,
         };
         match run.steps().await {
             Ok(steps) => run.apply(steps, &mut counts).await,
-            Err(error) => counts.record(Outcome::Failed, &format!("namespace {namespace}"), &error.to_string()),
+            Err(error) => counts.record_error(&format!("namespace {namespace}"), &error.to_string()),
         }
     }
-    output::line(format!("{}{}", if args.dry_run { "dry run: " } else { "" }, counts.summary()));
-    Ok(counts.exit_code(args.dry_run))
+    counts.print(&format!("{}{}", if args.dry_run { "dry run: " } else { "" }, counts.summary()));
+    Ok(counts)
 }
 
 /// Reads all job files, grouped by namespace. An invalid file is reported and does not stop the others from being read.
@@ -180,8 +141,8 @@ fn read(
     let mut namespaces: BTreeMap<String, DeclaredJobs> = BTreeMap::new();
     for file in files {
         let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-        let sources = read_file(file, &name, shared, owner).unwrap_or_else(|error| {
-            counts.record(Outcome::Failed, &name, &format!("{error:#}"));
+        let sources = read_file(file, &name, shared, owner, counts).unwrap_or_else(|error| {
+            counts.record_error(&name, &format!("{error:#}"));
             Vec::new()
         });
         for source in sources {
@@ -197,9 +158,15 @@ fn read(
 }
 
 /// Reads the jobs of one file and marks them with their owner. A shared file has none.
-fn read_file(file: &Path, name: &str, shared: &mut SharedFiles, owner: &Owner) -> anyhow::Result<Vec<source::Source>> {
+fn read_file(
+    file: &Path,
+    name: &str,
+    shared: &mut SharedFiles,
+    owner: &Owner,
+    counts: &OutcomeCounts,
+) -> anyhow::Result<Vec<source::Source>> {
     if let Role::Skipped(reason) = shared.role(file)? {
-        output::line(format!("{:<9}  {name}: {reason}, and it has no jobs of its own", "skipped"));
+        counts.print(&format!("{:<9}  {name}: {reason}, and it has no jobs of its own", "skipped"));
         return Ok(Vec::new());
     }
     let mut sources = source::read_without_nix(file, &VariableArgs { hcl2_strict: true, ..VariableArgs::default() })?;
@@ -297,6 +264,8 @@ struct Reconciler<'a> {
     declared: DeclaredJobs,
     shared: &'a SharedFiles,
     args: &'a JobReconcileArgs,
+    scope: &'a Scope,
+    avoids_releases: bool,
 }
 
 impl Reconciler<'_> {
@@ -319,6 +288,26 @@ impl Reconciler<'_> {
         Ok(plan_steps(&self.owner, &self.declared.order, &existing, prune_policy))
     }
 
+    fn key(&self, id: &JobId) -> JobKey {
+        JobKey { namespace: self.client.namespace().unwrap_or(DEFAULT_NAMESPACE).into(), id: id.clone() }
+    }
+
+    fn is_in_scope(&self, id: &JobId) -> bool {
+        self.scope.only.as_ref().is_none_or(|only| only.contains(&self.key(id)))
+    }
+
+    fn record(&self, counts: &mut OutcomeCounts, outcome: Outcome, id: &JobId, detail: &str) {
+        counts.record(outcome, &self.label(id), detail);
+        if !matches!(outcome, Outcome::Unchanged | Outcome::Kept) {
+            counts.differences.push(self.difference(outcome, id, detail));
+        }
+    }
+
+    fn difference(&self, outcome: Outcome, id: &JobId, detail: &str) -> JobDifference {
+        let declared = self.declared.jobs.get(id).map(|(_, source)| source.job.clone());
+        JobDifference { key: self.key(id), outcome, detail: detail.to_owned(), declared }
+    }
+
     fn label(&self, id: &JobId) -> String {
         self.declared.jobs.get(id).map_or_else(|| id.to_string(), |(file, _)| format!("{id} ({file})"))
     }
@@ -326,11 +315,13 @@ impl Reconciler<'_> {
     /// Applies a step, replanning it after a concurrent modification.
     async fn step(&self, mut step: Step, counts: &mut OutcomeCounts) {
         let id = step.id().clone();
-        let label = self.label(&id);
+        if !self.is_in_scope(&id) {
+            return;
+        }
         let mut attempts = 1;
         loop {
             let reason = match self.try_step(&step).await {
-                Ok((outcome, detail)) => return counts.record(outcome, &label, &detail),
+                Ok((outcome, detail)) => return self.record(counts, outcome, &id, &detail),
                 Err(StepError::Conflict(_)) if attempts < MAX_ATTEMPTS => match self.steps().await {
                     Ok(all) => {
                         all.into_iter().find(|s| *s.id() == id).map(|next| step = next).ok_or("it was stopped externally".to_owned())
@@ -340,7 +331,7 @@ impl Reconciler<'_> {
                 Err(StepError::Conflict(reason) | StepError::Failed(reason)) => Err(reason),
             };
             if let Err(reason) = reason {
-                return counts.record(Outcome::Failed, &label, &reason);
+                return self.record(counts, Outcome::Failed, &id, &reason);
             }
             attempts += 1;
         }
@@ -370,16 +361,20 @@ impl Reconciler<'_> {
         if planned.job_modify_index != index {
             return Err(StepError::Conflict(format!("it keeps being modified concurrently (index {})", planned.job_modify_index)));
         }
-        planned.warnings.lines().for_each(|w| output::warning(&format!("{id}: {w}")));
+        if !self.scope.is_quiet {
+            planned.warnings.lines().for_each(|w| output::warning(&format!("{id}: {w}")));
+        }
         if index != 0 && !plan::differs(&planned) {
             return Ok(Outcome::Unchanged);
         }
         plan::count_whole_rollouts(&mut planned);
-        if let Some(found) = planned.diff.as_ref().filter(|_| self.args.dry_run) {
-            output::line(diff::job(found, source.job.job_type, false));
-        } else {
+        if !self.args.dry_run {
             let submission = source.submission.clone();
             self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) }).await?;
+        } else if !self.scope.is_quiet
+            && let Some(found) = &planned.diff
+        {
+            output::line(diff::job(found, source.job.job_type, false));
         }
         Ok(if index == 0 { Outcome::Created } else { Outcome::Changed })
     }
@@ -426,23 +421,5 @@ mod tests {
         assert_eq!(job_files(dir.path()).unwrap().len(), MAX_FILES);
         put("one-more.json");
         assert!(job_files(dir.path()).unwrap_err().to_string().contains("more than 1000 job files"));
-    }
-
-    #[test]
-    fn summary_and_exit_code_reflect_outcomes() {
-        let counts = |outcome: &[Outcome]| OutcomeCounts(outcome.iter().map(|c| (*c, 1)).collect());
-        let code = |outcome: &[Outcome], dry_run| format!("{:?}", counts(outcome).exit_code(dry_run));
-        let expected = |code: u8| format!("{:?}", ExitCode::from(code));
-        assert_eq!(counts(&[Outcome::Kept, Outcome::Created]).summary(), "1 created, 1 kept");
-        assert_eq!(counts(&[]).summary(), "no jobs are declared, and none is owned");
-        for no_changes in [&[][..], &[Outcome::Unchanged], &[Outcome::Kept]] {
-            assert_eq!((code(no_changes, false), code(no_changes, true)), (expected(0), expected(0)));
-        }
-        for change in [Outcome::Created, Outcome::Changed, Outcome::Pruned] {
-            assert_eq!((code(&[change], false), code(&[change], true)), (expected(0), expected(1)));
-        }
-        for failure in [Outcome::Refused, Outcome::Failed] {
-            assert_eq!((code(&[failure, Outcome::Created], false), code(&[failure, Outcome::Created], true)), (expected(1), expected(255)));
-        }
     }
 }

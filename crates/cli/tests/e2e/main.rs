@@ -46,6 +46,7 @@ mod child_jobs;
 mod cluster;
 mod cluster_add;
 mod cluster_flake;
+mod cluster_jobs;
 mod commands;
 mod compose;
 mod containers;

@@ -6,8 +6,12 @@ use crate::{
     output::{self, diff},
 };
 use anyhow::{bail, ensure};
-use floe_api::{releases::ReleaseRequest, route::endpoint};
-use floe_model::{Job, JobId, declared::Step, release::ReleaseAction};
+use floe_api::{ApiClient, ApiError, releases::ReleaseRequest, route::endpoint};
+use floe_model::{
+    Job, JobId,
+    declared::Step,
+    release::{RELEASES_SINCE, ReleaseAction},
+};
 
 impl Reconciler<'_> {
     /// The sets of jobs that share a file, a migration or an app's variable, if they have one of the last two.
@@ -32,7 +36,12 @@ impl Reconciler<'_> {
 
     /// Applies the steps: first those of single jobs, which apps may depend on, then the apps, and then what is left to prune.
     pub(super) async fn apply(&self, mut steps: Vec<Step>, counts: &mut OutcomeCounts) {
-        let apps = self.apps();
+        let mut apps = self.apps();
+        apps.retain(|jobs| jobs.iter().any(|job| self.is_in_scope(&job.id)));
+        if self.avoids_releases {
+            // Only a release lets jobs read their app's variable.
+            apps.retain(|jobs| only_app(jobs).is_some());
+        }
         let is_in_app = |step: &Step| apps.iter().flatten().any(|job| job.id == *step.id());
         let is_single = |step: &mut Step| !is_in_app(step) && matches!(step, Step::Submit { .. } | Step::Refuse { .. });
         for step in steps.extract_if(.., is_single).collect::<Vec<_>>() {
@@ -44,6 +53,7 @@ impl Reconciler<'_> {
                 Ok(()) => {}
                 Err(error) if error.downcast_ref().is_some_and(release::is_unsupported) => continue,
                 Err(error) => {
+                    counts.differences.extend(ids.iter().map(|id| self.difference(Outcome::Failed, id, &format!("{error:#}"))));
                     counts.record(Outcome::Failed, &ids.iter().map(JobId::as_str).collect::<Vec<_>>().join(", "), &format!("{error:#}"))
                 }
             }
@@ -64,7 +74,9 @@ impl Reconciler<'_> {
         }
         let request = self.request(jobs, steps);
         let mut planned = self.client.call(endpoint::PlanRelease, &[], &request).await?.value;
-        planned.warnings.iter().for_each(|warning| output::warning(warning));
+        if !self.scope.is_quiet {
+            planned.warnings.iter().for_each(|warning| output::warning(warning));
+        }
         let mut outcomes = Vec::new();
         for job in planned.release.jobs.iter().filter(|job| job.action != ReleaseAction::Keep) {
             let outcome = match planned.plans.get(job.id.as_str()) {
@@ -84,7 +96,7 @@ impl Reconciler<'_> {
             for job in jobs {
                 let Some(plan) = planned.plans.get_mut(job.id.as_str()).filter(|plan| plan::differs(plan)) else { continue };
                 plan::count_whole_rollouts(plan);
-                plan.diff.iter().for_each(|found| output::line(diff::job(found, job.job_type, false)));
+                plan.diff.iter().for_each(|found| counts.print(&diff::job(found, job.job_type, false)));
             }
         } else if has_changes {
             let started = self.client.call(endpoint::StartRelease, &[], &request).await?.value;
@@ -93,7 +105,7 @@ impl Reconciler<'_> {
             ensure!(!started.is_existing || made.is_running(), "{detail} had these jobs and ended as {}; {retry} repeats it", made.status);
         }
         for (outcome, id) in outcomes {
-            counts.record(outcome, &self.label(id), if outcome == Outcome::Unchanged { "" } else { &detail });
+            self.record(counts, outcome, id, if outcome == Outcome::Unchanged { "" } else { &detail });
         }
         Ok(())
     }
@@ -121,4 +133,12 @@ impl Reconciler<'_> {
 fn only_app(jobs: &[&Job]) -> Option<String> {
     let mut names = jobs.iter().flat_map(|job| job.named_apps());
     names.next().filter(|first| names.all(|name| name == *first)).map(str::to_owned)
+}
+
+/// Whether the cluster version has no releases. Older servers, and tokens without operator access, cannot tell.
+pub(super) async fn lacks_releases(client: &ApiClient) -> Result<bool, ApiError> {
+    match client.call(endpoint::UpgradeStatus, &[], &()).await {
+        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(false),
+        response => Ok(response?.value.cluster_version < RELEASES_SINCE),
+    }
 }

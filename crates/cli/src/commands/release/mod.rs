@@ -30,6 +30,11 @@ pub(super) fn is_unsupported(error: &ApiError) -> bool {
     }
 }
 
+/// Whether no release in `all` follows this one in its app.
+pub(super) fn is_latest(release: &Release, all: &[Release]) -> bool {
+    !all.iter().any(|other| other.namespace == release.namespace && other.app == release.app && other.number > release.number)
+}
+
 /// A command for the release's app, as in `floe rollback shop`.
 pub(super) fn hint(client: &ApiClient, command: &str, release: &Release) -> String {
     format!("floe {command}{} {}{}", output::region_flag(client.region()), namespace_flag(client, &release.namespace), release.app)
