@@ -4,6 +4,7 @@
 mod activate;
 mod health;
 mod install;
+mod jobs;
 mod preflight;
 mod regions;
 mod repair;
@@ -192,7 +193,7 @@ impl Apply<'_> {
                 steps.push(Step::Finalize);
             }
         }
-        if has_jobs && (!steps.is_empty() || !self.run_jobs("-dry-run")?.0) {
+        if has_jobs && (!steps.is_empty() || self.has_unfinished_jobs()?) {
             steps.push(Step::Jobs);
         }
         Ok(disks)
@@ -260,13 +261,6 @@ impl Apply<'_> {
         }
         let is_first_start = self.joined_servers(&machines).is_empty();
         Ok(Prepared { deployment: Deployment::default(), machines, uploads, disko_scripts: BTreeMap::new(), is_first_start })
-    }
-
-    /// Runs `floe cluster jobs` on a server. Returns whether it succeeded, and its output.
-    fn run_jobs(&self, flag: &str) -> anyhow::Result<(bool, String)> {
-        let text = self.api.try_servers(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
-        let (output, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
-        Ok((code == "0", output.to_owned()))
     }
 
     fn copy_systems(&self, prepared: &Prepared<'_>) -> anyhow::Result<()> {

@@ -96,6 +96,15 @@ impl Reporter {
         }
     }
 
+    /// Prints a line of a release's output.
+    pub(super) fn output(&self, line: &str) {
+        let text = format!("      {}", line.replace(char::is_control, " "));
+        match self.current.borrow_mut().as_mut() {
+            Some((progress, _)) if output::is_terminal() && !self.is_json => progress.println(&text),
+            _ => self.print(&json!({ "Event": "output", "Message": line }), &text),
+        }
+    }
+
     pub(super) fn end_step(&self, step: &Step, succeeded: bool) {
         let Some((mut progress, _)) = self.current.take() else { return };
         let name = step.host().unwrap_or(if *step == Step::Finalize { "upgrade" } else { "jobs" });

@@ -1,10 +1,6 @@
 //! Performs the steps of a deployment.
 
-use super::{
-    Apply, POLL_INTERVAL, Prepared,
-    health::{ServiceHealth, member_problem},
-    install::Installation,
-};
+use super::{Apply, POLL_INTERVAL, Prepared, health::member_problem, install::Installation};
 use crate::commands::cluster::{
     remote::{ClusterView, Locks, Remote, probe_all},
     secrets::{self, SecretKind, Upload},
@@ -15,7 +11,7 @@ use floe_inventory::{
     Host,
     deploy::{Activation, Machine, Step},
 };
-use floe_model::{StringMap, declared::MAX_OWNER_BYTES};
+use floe_model::StringMap;
 use std::time::{Duration, Instant};
 
 /// How long a machine may take to reboot. Bare-metal servers take minutes.
@@ -227,18 +223,6 @@ impl StepRunner<'_> {
             _ => Ok(()),
         };
         self.retry(self.timeout(), finalize).context("the hosts are up to date, but the upgrade is not final")
-    }
-
-    fn submit_jobs(&self) -> anyhow::Result<()> {
-        let (is_submitted, output) = self.apply.run_jobs("-force")?;
-        ensure!(is_submitted, "the hosts are up to date, but the declared jobs were not all accepted:\n{output}");
-        self.apply.report.waiting(output.lines().last().unwrap_or_default());
-        // Must match the owner name in nix/lib/cluster.nix.
-        let owner: &String = &format!("cluster.{}", self.apply.project.declared.cluster.name).chars().take(MAX_OWNER_BYTES).collect();
-        let are_healthy =
-            || ServiceHealth::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
-        self.retry(self.timeout(), self.require_stable(are_healthy))
-            .map_err(|error| anyhow!("the hosts are up to date and the jobs are submitted, but {error:#}: see floe job status on a server"))
     }
 }
 

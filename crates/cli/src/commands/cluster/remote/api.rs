@@ -11,7 +11,7 @@ use floe_api::{
     upgrade::UpgradeStatus,
 };
 use floe_inventory::{Host, RunningCluster};
-use floe_model::{Allocation, Node, host_volume::VolumeClaim, problem::Silence};
+use floe_model::{Allocation, Deployment, Node, host_volume::VolumeClaim, problem::Silence, release::Release};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     cell::Cell,
@@ -221,6 +221,20 @@ impl<'a> RemoteApi<'a> {
             let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
             Ok(RunningCluster { region: agent.json::<AgentSelf>()?.member.tags.get("region").cloned(), nodes, ..view.servers() })
         })
+    }
+
+    /// The releases, newest first, and the deployments of all namespaces.
+    pub(crate) fn rollouts(&self) -> anyhow::Result<(Vec<Release>, Vec<Deployment>)> {
+        self.try_servers(|host| {
+            let [releases, deployments] = get(host, ["/v1/releases?namespace=*", "/v1/deployments?namespace=*"])?;
+            Ok((releases.list()?, deployments.json()?))
+        })
+    }
+
+    /// Reads a release again.
+    pub(crate) fn release(&self, Release { namespace, app, number, .. }: &Release) -> anyhow::Result<Release> {
+        let path = format!("/v1/release/{app}?namespace={namespace}&number={number}");
+        self.try_servers(|host| get(host, [path.as_str()]).and_then(|[release]| release.json()))
     }
 
     /// The state of an upgrade; `None` if the servers are too old to hold one.

@@ -133,10 +133,15 @@ probe() {
   sha256sum /dev/null "$@" 2>/dev/null || true
 }
 
-# request CURL_ARGUMENT... PATH...: each response ends with a line that has its status.
-request() {
+# Sets $port.
+find_port() {
   port=$(tr -d ' \n' </etc/floe/agent.json | sed -n 's/.*"ports":{[^}]*"http":\([0-9]*\).*/\1/p')
   port=${port:-4646}
+}
+
+# request CURL_ARGUMENT... PATH...: each response ends with a line that has its status.
+request() {
+  find_port
   for argument; do
     shift
     case $argument in /*) set -- "$@" "http://127.0.0.1:$port$argument" ;; *) set -- "$@" "$argument" ;; esac
@@ -264,6 +269,12 @@ cluster_jobs() {
   code=0
   sh /etc/floe/cluster-jobs "$1" 2>&1 || code=$?
   echo "$code"
+}
+
+# follow_release NAMESPACE NUMBER APP
+follow_release() {
+  find_port
+  floe releases status -monitor -address "http://127.0.0.1:$port" -namespace "$1" -number "$2" -- "$3" 2>&1
 }
 
 "$@" 3<&0 </dev/null

@@ -4,6 +4,7 @@ mod api;
 mod hardware;
 mod lock;
 mod probe;
+mod stream;
 
 pub(super) use api::{ClusterView, NodeVolumes, RemoteApi};
 pub(super) use lock::Locks;
