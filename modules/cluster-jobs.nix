@@ -35,6 +35,12 @@ in
       internal = true;
       description = "Arguments of the Nix job files, so that they are the same on every host. Null for the host's own.";
     };
+    jobFiles = mkOption {
+      type = types.nullOr (types.attrsOf types.str);
+      default = null;
+      internal = true;
+      description = "The contents of the job files, by name, for `floe cluster diff`.";
+    };
     owner = mkOption {
       type = types.strMatching "[a-zA-Z0-9._-]{1,64}";
       default = "cluster";
@@ -54,6 +60,7 @@ in
         message = "services.floe.cluster.owner: is the same as services.floe.jobsOwner, so each would stop the other's jobs: change one";
       }
     ];
+    services.floe.cluster.jobFiles = files.contents jobs;
     system.extraDependencies = lib.optional cfg.client.enable directory;
     systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
       files.service "floe's cluster jobs" (command "10m")
@@ -74,6 +81,10 @@ in
         ${command "0s"} -explain "$1" 2>/dev/null || true
       fi
     '';
+    # For `floe cluster diff` without the flake.
+    environment.etc."floe/cluster-jobs.json" = lib.mkIf cfg.server.enable {
+      text = builtins.toJSON { inherit owner directory; };
+    };
     # `floe cluster apply` runs this after the last host.
     environment.etc."floe/cluster-jobs" = lib.mkIf cfg.server.enable {
       text = "exec ${command "1m"} \"$@\"\n";

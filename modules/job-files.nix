@@ -71,6 +71,18 @@ in
   # The inline jobs and Nix files as JSON.
   texts = jobs: builtins.mapAttrs text (lib.filterAttrs (_: isRendered) jobs);
 
+  # The contents of the directory's files, by name.
+  contents = lib.mapAttrs' (
+    name: job:
+    if isRendered job then
+      lib.nameValuePair "${name}.json" (text name job)
+    # Reading a result of mkJob would build its packages.
+    else if job ? contents then
+      lib.nameValuePair "${name}.json" (builtins.toJSON job.contents)
+    else
+      lib.nameValuePair "${name}.${ending job}" (builtins.readFile job)
+  );
+
   # A job with an error fails the build, not the switch.
   directory =
     jobs:

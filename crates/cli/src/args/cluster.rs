@@ -22,12 +22,19 @@ pub(crate) enum ClusterCommand {
     /// Reconcile the jobs that all servers declare, unless the cluster has these or newer ones; the NixOS module runs this
     Jobs(ClusterJobsArgs),
     /// Validate an inventory and summarize it; needs neither Nix nor an agent
-    #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.")]
+    #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.\n\
+        To check the jobs and the agents' configurations too, run nix flake check.")]
     Check(InventoryArgs),
     /// Compare an inventory with the running cluster
     #[command(after_help = "Exit code: 0 for no differences, 2 for differences, 1 on error.\n\
         All regions of the inventory are compared, unless -region selects one.")]
-    Diff(InventoryArgs),
+    Diff {
+        #[command(flatten)]
+        inventory: InventoryArgs,
+        /// Count declared jobs that differ for the exit code, and fail if they cannot be compared
+        #[arg(long)]
+        jobs: bool,
+    },
     /// Show the steps that bring the cluster in line with an inventory, without running them
     #[command(after_help = "Exit code: 0 if there is a plan, even an empty one, 1 otherwise.\n\
         If no agent is reachable, the command reports that and plans a new cluster.")]

@@ -1,6 +1,6 @@
 //! `floe cluster diff` and `plan`: compares each region of an inventory with its running cluster, through one agent.
 
-use super::{EXIT_DIFFERENT, generations, query, show};
+use super::{EXIT_DIFFERENT, generations, jobs, query, show};
 use crate::{
     args::{Global, InventoryArgs},
     commands, output,
@@ -36,12 +36,13 @@ impl std::fmt::Display for NoLink {
 
 impl std::error::Error for NoLink {}
 
-pub(super) async fn diff(global: &Global, args: &InventoryArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn diff(global: &Global, args: &InventoryArgs, counts_jobs: bool) -> anyhow::Result<ExitCode> {
     let comparison = Comparison::load(global, args)?;
     let (mut reports, mut is_equal) = (Vec::new(), true);
     for declared in &comparison.regions {
         let subject = comparison.start(declared);
         let context = || format!("compare {subject} with the cluster");
+        let mut differing_jobs = None;
         let (client, differences, generations) = match comparison.connect(declared).await {
             Ok((client, region)) => {
                 let (running, attributes) = query::running_cluster(&client, region.clone()).await.with_context(context)?;
@@ -55,6 +56,12 @@ pub(super) async fn diff(global: &Global, args: &InventoryArgs) -> anyhow::Resul
                     let links = links.with_context(|| format!("cannot compare the federation of {subject} with the cluster"))?;
                     differences.extend(diff_federation(federation, &links));
                 }
+                match jobs::diff::compare(&client, &args.path, declared).await.context("the declared jobs were not compared") {
+                    Ok(None) if counts_jobs => bail!("-jobs: {} is not in a flake, and this machine declares no jobs", comparison.file),
+                    Ok(found) => differing_jobs = found,
+                    Err(error) if counts_jobs => return Err(error),
+                    Err(error) => output::warning(&format!("{error:#}")),
+                }
                 (client, differences, generations)
             }
             Err(error) => {
@@ -63,12 +70,22 @@ pub(super) async fn diff(global: &Global, args: &InventoryArgs) -> anyhow::Resul
                 (client, vec![difference], Vec::new())
             }
         };
-        is_equal &= differences.is_empty();
+        let has_differing_jobs = differing_jobs.as_ref().is_some_and(|jobs| !jobs.is_empty());
+        let is_region_equal = differences.is_empty() && !(counts_jobs && has_differing_jobs);
+        is_equal &= is_region_equal;
         if args.json {
-            reports.push(show::diff_json(&comparison.file, client.address(), &differences, &generations));
+            reports.push(json!({
+                "File": comparison.file, "Address": client.address(), "Equal": is_region_equal, "Differences": differences,
+                "Generations": generations, "Jobs": differing_jobs,
+            }));
         } else {
-            show::diff(&subject, client.address(), declared, &differences);
+            if differences.is_empty() && has_differing_jobs {
+                output::line(format!("The hosts of the cluster at {} are as in {subject}", client.address()));
+            } else {
+                show::diff(&subject, client.address(), declared, &differences);
+            }
             generations::show(&generations);
+            jobs::diff::show(&differing_jobs.unwrap_or_default());
         }
     }
     comparison.print_json(reports)?;

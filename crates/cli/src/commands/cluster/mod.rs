@@ -38,7 +38,7 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),
         ClusterCommand::Jobs(args) => super::block_on(jobs::command(super::client(global)?, args)),
         ClusterCommand::Check(args) => check(args),
-        ClusterCommand::Diff(args) => super::block_on(compare::diff(global, args)),
+        ClusterCommand::Diff { inventory, jobs } => super::block_on(compare::diff(global, inventory, *jobs)),
         ClusterCommand::Plan { inventory, fresh } => super::block_on(compare::plan(global, inventory, *fresh)),
     }
 }

@@ -1,6 +1,6 @@
 //! Text and JSON output for inventories, diffs and plans.
 
-use super::{files::Inventory, generations::Generation};
+use super::files::Inventory;
 use crate::output::{self, row, table};
 use floe_inventory::{
     DeclaredCluster, Difference, Host, Plan, Step,
@@ -121,10 +121,6 @@ pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differ
     let is_federation = declared.cluster.federation.is_some() && differences.iter().all(|d| d.host == NONE && d.what != REGION);
     let next = if is_federation { "deploy the inventory, and see floe region list" } else { "floe cluster plan shows the steps to apply" };
     output::note(&format!("{count} between {file} and the cluster at {address}; {next}"));
-}
-
-pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference], generations: &[Generation]) -> Value {
-    json!({ "File": file, "Address": address, "Equal": differences.is_empty(), "Differences": differences, "Generations": generations })
 }
 
 pub(super) fn plan(file: &str, is_first_start: bool, plan: &Plan) {

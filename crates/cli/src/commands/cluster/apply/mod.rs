@@ -11,7 +11,7 @@ mod repair;
 mod report;
 mod run;
 mod silence;
-mod tools;
+pub(super) mod tools;
 mod volumes;
 
 pub(super) use regions::command;

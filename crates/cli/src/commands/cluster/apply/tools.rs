@@ -22,14 +22,14 @@ pub(super) struct Nix<'a> {
     roots: tempfile::TempDir,
 }
 
-pub(super) fn nix() -> Command {
+pub(in crate::commands::cluster) fn nix() -> Command {
     let mut nix = Command::new("nix");
     nix.args(["--extra-experimental-features", "nix-command flakes"]).stdin(Stdio::null());
     nix
 }
 
 /// Returns Nix's output; `None` if it fails.
-pub(super) fn output(nix: &mut Command) -> anyhow::Result<Option<String>> {
+pub(in crate::commands::cluster) fn output(nix: &mut Command) -> anyhow::Result<Option<String>> {
     let output = nix.stderr(Stdio::inherit()).output().context("run nix (is it installed?)")?;
     Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned()))
 }

@@ -2,6 +2,7 @@
 //!
 //! `floe_control::declarations` decides what counts as a deployment. The leader turns the notes into problems.
 
+pub(super) mod diff;
 mod record;
 
 use crate::{
