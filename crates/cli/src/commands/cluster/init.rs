@@ -131,6 +131,13 @@ fn fill_template(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]
         let replaced = match (line.trim_start(), tool) {
             ("name = \"mine\";", _) => vec![format!("name = {};", nix_string(name))],
             ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", nix_string(&args.floe))],
+            ("workstation = \"x86_64-linux\";", _) => {
+                vec![format!(
+                    "workstation = \"{}-{}\";",
+                    std::env::consts::ARCH,
+                    if cfg!(target_os = "macos") { "darwin" } else { "linux" }
+                )]
+            }
             (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| nix_string(key)).collect(),
             ("secrets = \"files\";", Some((tool, ..))) => vec![format!("secrets = \"{tool}\";")],
             (first, Some((tool, url, _))) if first.starts_with("nixpkgs.url = ") => {
