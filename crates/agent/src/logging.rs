@@ -53,7 +53,8 @@ fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     let own = FLOE_CRATES.map(|p| format!("{p}={level}")).join(",");
     // openraft logs every election step as a warning, and calls during shutdown as errors. floe logs the relevant events itself, and
     // reports a Raft failure as the reason why the agent stopped. The same goes for rustls and failed handshakes.
-    let default = format!("{library},openraft=off,rustls=off,{own}");
+    // netlink_proto dumps each message that it cannot parse, such as that of another program's link.
+    let default = format!("{library},netlink_proto=off,openraft=off,rustls=off,{own}");
     EnvFilter::try_new(std::env::var("FLOE_LOG").map_or(default, |filter| with_client_crates(&filter))).context("FLOE_LOG")
 }
 

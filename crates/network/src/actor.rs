@@ -197,7 +197,7 @@ impl NetworkActor {
 
     /// Creates an attachment's kernel objects. Sets `attachment.link` as soon as there is a link to roll back.
     fn create_kernel_objects(&mut self, attachment: &mut Attachment, link: Link, ports: &[Port]) -> Result<(), KernelError> {
-        let mut netns = netns::create(&attachment.netns)?;
+        let mut netns = netns::create(&attachment.netns, &self.kernel.route.reactor)?;
         let link = self.create_link(attachment, link, &mut netns)?;
         if ports.is_empty() {
             return Ok(());
@@ -244,7 +244,8 @@ impl NetworkActor {
         self.check_new(id)?;
         let path = self.config.netns_dir.join(id);
         let attachment = Attachment { id: id.to_owned(), netns: path, link: None, cni: None, ports: Vec::new() };
-        let created = netns::create(&attachment.netns).and_then(|mut netns| kernel::configure_namespace(&mut netns.channel, None));
+        let created = netns::create(&attachment.netns, &self.kernel.route.reactor)
+            .and_then(|mut netns| kernel::configure_namespace(&mut netns.channel, None));
         if let Err(error) = created {
             self.roll_back(&attachment);
             return Err(error.into());

@@ -12,26 +12,25 @@ use crate::config::{NetworkConfig, Subnet};
 use crate::error::{KernelError, OpenError};
 use crate::host::set_net_sysctl;
 use crate::kernel::find_link;
-use crate::netlink::{Channel, Request};
-use crate::rtnl;
+use crate::route_channel::RouteChannel;
+use crate::rtnl::{self, Request};
 
 /// Checks the IPv6 subnet for overlaps with the host's routes, and assigns the bridge's addresses.
-pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) -> Result<(), OpenError> {
+pub(crate) fn configure_bridge(channel: &mut RouteChannel, config: &NetworkConfig) -> Result<(), OpenError> {
     let Some(subnet) = config.subnet_ipv6 else { return Ok(()) };
     let bridge = find_link(channel, &config.bridge)?.map_or(0, |link| link.index);
     let mut dump = RouteMessage::default();
     dump.header.address_family = AddressFamily::Inet6;
-    let routes =
-        channel.query(&Request::new("list the IPv6 routes", RouteNetlinkMessage::GetRoute(dump), NLM_F_DUMP), |kind, payload| {
-            let RouteNetlinkMessage::NewRoute(route) = rtnl::parse(kind, payload)? else { return None };
-            let is_foreign = !route.attributes.contains(&RouteAttribute::Oif(bridge));
-            route.attributes.iter().find_map(|attribute| match attribute {
-                RouteAttribute::Destination(RouteAddress::Inet6(to)) if is_foreign => {
-                    Some(Subnet::new(*to, route.header.destination_prefix_length))
-                }
-                _ => None,
-            })
-        })?;
+    let routes = channel.query(&Request::new("list the IPv6 routes", RouteNetlinkMessage::GetRoute(dump), NLM_F_DUMP), |message| {
+        let RouteNetlinkMessage::NewRoute(route) = message else { return None };
+        let is_foreign = !route.attributes.contains(&RouteAttribute::Oif(bridge));
+        route.attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet6(to)) if is_foreign => {
+                Some(Subnet::new(*to, route.header.destination_prefix_length))
+            }
+            _ => None,
+        })
+    })?;
     // Ignore routes with a shorter prefix: they are delegated prefixes or aggregates, from which subnets are meant to be taken.
     if let Some(other) = routes.iter().find(|route| route.overlaps(subnet) && route.prefix_len() >= subnet.prefix_len().min(64)) {
         return Err(OpenError::Overlap { subnet: subnet.to_any_family(), other: format!("the route to {other}") });
@@ -42,7 +41,7 @@ pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) ->
 }
 
 /// Assigns the addresses and default route of an allocation's interface. Idempotent.
-pub(crate) fn configure_link(channel: &mut Channel, config: &NetworkConfig, link: &Link) -> Result<(), KernelError> {
+pub(crate) fn configure_link(channel: &mut RouteChannel, config: &NetworkConfig, link: &Link) -> Result<(), KernelError> {
     let Some(subnet) = config.subnet_ipv6 else { return Ok(()) };
     let index = find_link(channel, &link.interface)?.map_or(0, |link| link.index);
     let mut requests = add_addresses(config, index, link.address);
@@ -71,11 +70,11 @@ fn add_addresses(config: &NetworkConfig, index: u32, ipv4: Ipv4Addr) -> Vec<Requ
 }
 
 /// The IPv6 addresses of a namespace.
-pub(crate) fn addresses(channel: &mut Channel) -> Result<Vec<IpAddr>, KernelError> {
+pub(crate) fn addresses(channel: &mut RouteChannel) -> Result<Vec<IpAddr>, KernelError> {
     let mut dump = AddressMessage::default();
     dump.header.family = AddressFamily::Inet6;
-    channel.query(&Request::new("list the IPv6 addresses", RouteNetlinkMessage::GetAddress(dump), NLM_F_DUMP), |kind, payload| {
-        let RouteNetlinkMessage::NewAddress(message) = rtnl::parse(kind, payload)? else { return None };
+    channel.query(&Request::new("list the IPv6 addresses", RouteNetlinkMessage::GetAddress(dump), NLM_F_DUMP), |message| {
+        let RouteNetlinkMessage::NewAddress(message) = message else { return None };
         message.attributes.iter().find_map(|attribute| if let AddressAttribute::Address(ip) = attribute { Some(*ip) } else { None })
     })
 }

@@ -17,10 +17,11 @@ use crate::error::KernelError;
 use crate::host;
 use crate::ipv6;
 use crate::names;
-use crate::netlink::{Channel, Family, Request};
+use crate::netlink::{Channel, Family};
 use crate::netns::Namespace;
 use crate::nft::{self, Element, Listing, Ruleset, TableFamily};
 use crate::plan::{BridgeStep, Observed};
+use crate::route_channel::{Reactor, RouteChannel};
 use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, VethPair};
 use crate::subnet::IpFamily;
 
@@ -33,14 +34,14 @@ const LIST_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Netlink access to the host namespace.
 pub(crate) struct Kernel {
-    pub(crate) route: Channel,
+    pub(crate) route: RouteChannel,
     pub(crate) netfilter: Channel,
 }
 
 impl Kernel {
     /// Opens the sockets in the network namespace of the calling thread.
     pub(crate) fn open() -> Result<Self, KernelError> {
-        Ok(Self { route: Channel::open(Family::Route)?, netfilter: Channel::open(Family::Netfilter)? })
+        Ok(Self { route: RouteChannel::open(&Reactor::new()?)?, netfilter: Channel::open(Family::Netfilter)? })
     }
 
     /// Links, addresses and routes of the host.
@@ -263,7 +264,7 @@ impl Kernel {
 }
 
 /// Links, addresses and routes of a socket's namespace.
-pub(crate) fn observe(channel: &mut Channel) -> Result<Observed, KernelError> {
+pub(crate) fn observe(channel: &mut RouteChannel) -> Result<Observed, KernelError> {
     Ok(Observed {
         links: channel.query(&rtnl::dump_links(), rtnl::parse_link)?,
         addresses: channel.query(&rtnl::dump_addresses(), rtnl::parse_address)?,
@@ -273,8 +274,8 @@ pub(crate) fn observe(channel: &mut Channel) -> Result<Observed, KernelError> {
 
 /// Configures the inside of an allocation's namespace: loopback and, if there is a link, `eth0`, its address and the default route.
 /// Idempotent.
-pub(crate) fn configure_namespace(channel: &mut Channel, link: Option<&Link>) -> Result<(), KernelError> {
-    let mut requests: Vec<Request> = vec![rtnl::bring_up(LOOPBACK_INDEX)];
+pub(crate) fn configure_namespace(channel: &mut RouteChannel, link: Option<&Link>) -> Result<(), KernelError> {
+    let mut requests = vec![rtnl::bring_up(LOOPBACK_INDEX)];
     if let Some(link) = link {
         disable_ipv6_autoconf(channel, INTERFACE)?;
         let missing = || KernelError::refused(format!("find the link {INTERFACE}"), Errno::ENODEV);
@@ -289,14 +290,14 @@ pub(crate) fn configure_namespace(channel: &mut Channel, link: Option<&Link>) ->
 }
 
 /// Stops a link from generating and announcing IPv6 addresses. Succeeds on kernels without IPv6.
-fn disable_ipv6_autoconf(channel: &mut Channel, name: &str) -> Result<(), KernelError> {
+fn disable_ipv6_autoconf(channel: &mut RouteChannel, name: &str) -> Result<(), KernelError> {
     match channel.call(&[rtnl::disable_ipv6_autoconf(name)]) {
         Err(e) if e.is(Errno::EAFNOSUPPORT) || e.is(Errno::EOPNOTSUPP) => Ok(()),
         other => other,
     }
 }
 
-pub(crate) fn find_link(channel: &mut Channel, name: &str) -> Result<Option<LinkState>, KernelError> {
+pub(crate) fn find_link(channel: &mut RouteChannel, name: &str) -> Result<Option<LinkState>, KernelError> {
     match channel.query(&rtnl::get_link(name), rtnl::parse_link) {
         Ok(mut links) => Ok(links.pop()),
         Err(e) if e.is(Errno::ENODEV) => Ok(None),

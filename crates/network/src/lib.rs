@@ -19,7 +19,7 @@
 //! # Logic and I/O
 //!
 //! [`config`], [`attachment`], `balance`, `pool`, `ports`, `names`, `plan`, `nft`, `rtnl`, `conntrack` and `attributes` are pure and send
-//! nothing. `kernel`, `netns`, `netlink` and `host` do the I/O and make no decisions.
+//! nothing. `kernel`, `netns`, `netlink`, `route_channel` and `host` do the I/O and make no decisions.
 //!
 //! # Limitations
 //!
@@ -58,6 +58,7 @@ mod plan;
 mod pool;
 mod ports;
 pub mod probe;
+mod route_channel;
 mod rtnl;
 mod services;
 pub mod sockets;

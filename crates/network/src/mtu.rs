@@ -49,7 +49,7 @@ impl NetworkActor {
         if self.kernel.find_link(&link.host_interface)?.is_none_or(|host_end| host_end.mtu == mtu) {
             return Ok(());
         }
-        let Some(mut namespace) = netns::open(&attachment.netns)? else { return Ok(()) };
+        let Some(mut namespace) = netns::open(&attachment.netns, &self.kernel.route.reactor)? else { return Ok(()) };
         match namespace.channel.call(&[rtnl::set_mtu(&link.interface, mtu)]) {
             // Ignore a missing interface: a task with NET_ADMIN may have renamed it.
             Err(error) if error.is(nix::errno::Errno::ENODEV) => Ok(()),

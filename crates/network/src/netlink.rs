@@ -27,13 +27,11 @@ pub(crate) const MAX_TRANSACTION_BYTES: usize = 32 * 1024 * 1024;
 /// The nftables subsystem ID (`NFNL_SUBSYS_NFTABLES`), used in batch headers.
 const SUBSYSTEM_NFTABLES: u16 = 10;
 /// Maximum attempts at a dump that concurrent changes interrupt.
-const DUMP_ATTEMPTS: u32 = 5;
+pub(crate) const DUMP_ATTEMPTS: u32 = 5;
 
 /// The netlink protocol family of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Links, addresses and routes.
-    Route,
     /// nftables and connection tracking.
     Netfilter,
     /// Socket diagnostics (`sock_diag`).
@@ -113,7 +111,6 @@ impl Channel {
     /// Opens a socket in the network namespace of the calling thread.
     pub(crate) fn open(family: Family) -> Result<Self, KernelError> {
         let (protocol, name, feature) = match family {
-            Family::Route => (netlink_sys::protocols::NETLINK_ROUTE, "routing", None),
             Family::Sockets => (netlink_sys::protocols::NETLINK_SOCK_DIAG, "sock_diag", Some("CONFIG_INET_DIAG (module tcp_diag)")),
             Family::Netfilter => {
                 (netlink_sys::protocols::NETLINK_NETFILTER, "netfilter", Some("CONFIG_NETFILTER_NETLINK (module nfnetlink)"))

@@ -12,7 +12,8 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{NSFS_MAGIC, fstatfs};
 
 use crate::error::KernelError;
-use crate::netlink::{Channel, Family, errno_error};
+use crate::netlink::errno_error;
+use crate::route_channel::{Reactor, RouteChannel};
 
 /// The namespace of the calling thread. `/proc/self` would refer to the main thread's.
 const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
@@ -22,18 +23,18 @@ const MAX_STACKED_MOUNTS: usize = 16;
 /// A network namespace and a routing socket inside it.
 pub(crate) struct Namespace {
     pub(crate) file: File,
-    pub(crate) channel: Channel,
+    pub(crate) channel: RouteChannel,
 }
 
 /// Creates a namespace and bind-mounts it at `path`. Leaves nothing behind on failure.
-pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
+pub(crate) fn create(path: &Path, reactor: &Reactor) -> Result<Namespace, KernelError> {
     let operation = || format!("create the network namespace {}", path.display());
     File::create_new(path).map_err(|e| KernelError::refused(operation(), e))?;
     let created = on_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET).map_err(|e| errno_error(&operation(), missing_feature(e), e as i32))?;
         mount(Some(THREAD_NETNS), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(|e| KernelError::refused(operation(), e))?;
         let file = File::open(THREAD_NETNS).map_err(|e| KernelError::refused(operation(), e))?;
-        Ok(Namespace { file, channel: Channel::open(Family::Route)? })
+        Ok(Namespace { file, channel: RouteChannel::open(reactor)? })
     });
     if created.is_err()
         && let Err(error) = remove(path)
@@ -45,7 +46,7 @@ pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
 
 /// Opens a named namespace. Returns `None` if the file is missing or is not a namespace, as after a reboot or if the agent was killed
 /// halfway through creating it.
-pub(crate) fn open(path: &Path) -> Result<Option<Namespace>, KernelError> {
+pub(crate) fn open(path: &Path, reactor: &Reactor) -> Result<Option<Namespace>, KernelError> {
     let operation = || format!("open the network namespace {}", path.display());
     let Some(file) = File::open(path).if_exists().map_err(|e| KernelError::refused(operation(), e))? else { return Ok(None) };
     let kind = fstatfs(&file).map_err(|e| KernelError::refused(operation(), e))?.filesystem_type();
@@ -54,7 +55,7 @@ pub(crate) fn open(path: &Path) -> Result<Option<Namespace>, KernelError> {
     }
     let channel = on_thread(|| {
         setns(&file, CloneFlags::CLONE_NEWNET).map_err(|e| KernelError::refused(operation(), e))?;
-        Channel::open(Family::Route)
+        RouteChannel::open(reactor)
     })?;
     Ok(Some(Namespace { file, channel }))
 }

@@ -132,7 +132,7 @@ impl NetworkActor {
             let cause = std::error::Error::source(&error).map(|source| format!(": {source}"));
             BrokenReason::Repair(format!("{error}{}", cause.unwrap_or_default()))
         };
-        let netns = netns::open(&attachment.netns).map_err(broken)?;
+        let netns = netns::open(&attachment.netns, &self.kernel.route.reactor).map_err(broken)?;
         let mut netns = netns.ok_or(BrokenReason::NamespaceGone)?;
         let Some(link) = &attachment.link else {
             kernel::configure_namespace(&mut netns.channel, None).map_err(broken)?;

@@ -2,21 +2,21 @@
 //!
 //! No I/O: builds requests and parses responses.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NetlinkDeserializable, NetlinkHeader};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoBridge, InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth,
     LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteScope};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::{LinkUnspec, RouteMessageBuilder};
 
 use crate::attachment::INTERFACE;
 use crate::config::Subnet;
-use crate::netlink::Request;
 
 /// Index of the loopback in every network namespace.
 pub(crate) const LOOPBACK_INDEX: u32 = 1;
@@ -25,6 +25,26 @@ const TABLE_LOCAL: u32 = 255;
 
 const FEATURE_BRIDGE: &str = "CONFIG_BRIDGE (module bridge)";
 const FEATURE_VETH: &str = "CONFIG_VETH (module veth)";
+
+/// A message, with context for errors.
+pub(crate) struct Request {
+    /// The operation and its object, phrased to follow "cannot".
+    pub(crate) operation: String,
+    /// The kernel feature that is missing if this message is unsupported.
+    pub(crate) feature: Option<&'static str>,
+    pub(crate) message: RouteNetlinkMessage,
+    pub(crate) flags: u16,
+}
+
+impl Request {
+    pub(crate) fn new(operation: impl Into<String>, message: RouteNetlinkMessage, flags: u16) -> Self {
+        Self { operation: operation.into(), feature: None, message, flags }
+    }
+
+    fn needs(self, feature: &'static str) -> Self {
+        Self { feature: Some(feature), ..self }
+    }
+}
 
 /// A link as the kernel reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -121,8 +141,7 @@ pub(crate) fn create_pair(pair: &VethPair<'_>) -> Request {
 
 /// Attaches a link to the bridge. Idempotent.
 pub(crate) fn enslave(name: &str, bridge: u32) -> Request {
-    let mut message = named(name);
-    message.attributes.push(LinkAttribute::Controller(bridge));
+    let message = LinkUnspec::new_with_name(name).controller(bridge).build();
     new_link(format!("put the link {name} into the bridge"), message, 0)
 }
 
@@ -136,15 +155,13 @@ pub(crate) fn enable_bridge_netfilter(name: &str) -> Request {
 
 /// Sets the MTU of a link.
 pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
-    let mut message = named(name);
-    message.attributes.push(LinkAttribute::Mtu(mtu));
+    let message = LinkUnspec::new_with_name(name).mtu(mtu).build();
     new_link(format!("set the MTU of the link {name} to {mtu}"), message, 0)
 }
 
 /// Brings a link up by its name.
 pub(crate) fn bring_up_by_name(name: &str) -> Request {
-    let mut message = named(name);
-    set_up(&mut message);
+    let message = LinkUnspec::new_with_name(name).up().build();
     new_link(format!("bring up the link {name}"), message, 0)
 }
 
@@ -170,9 +187,7 @@ pub(crate) fn disable_ipv6_autoconf(name: &str) -> Request {
 
 /// Brings a link up.
 pub(crate) fn bring_up(index: u32) -> Request {
-    let mut message = LinkMessage::default();
-    message.header.index = index;
-    set_up(&mut message);
+    let message = LinkUnspec::new_with_index(index).up().build();
     new_link(format!("bring up the link with index {index}"), message, 0)
 }
 
@@ -196,34 +211,17 @@ pub(crate) fn delete_address(state: &AddressState) -> Request {
 /// Adds or replaces the default route.
 pub(crate) fn add_default_route(gateway: impl Into<IpAddr>) -> Request {
     let gateway: IpAddr = gateway.into();
-    let (family, via) = match gateway {
-        IpAddr::V4(ip) => (AddressFamily::Inet, RouteAddress::Inet(ip)),
-        IpAddr::V6(ip) => (AddressFamily::Inet6, RouteAddress::Inet6(ip)),
+    let message = match gateway {
+        IpAddr::V4(ip) => RouteMessageBuilder::<Ipv4Addr>::new().gateway(ip).build(),
+        IpAddr::V6(ip) => RouteMessageBuilder::<Ipv6Addr>::new().gateway(ip).build(),
     };
-    let mut message = RouteMessage::default();
-    message.header.address_family = family;
-    message.header.table = RouteHeader::RT_TABLE_MAIN;
-    message.header.protocol = RouteProtocol::Static;
-    message.header.scope = RouteScope::Universe;
-    message.header.kind = RouteType::Unicast;
-    message.attributes.push(RouteAttribute::Gateway(via));
     Request::new(format!("add the default route by {gateway}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
 /// Adds or replaces the route of a subnet to a link.
 pub(crate) fn add_link_route(subnet: Subnet, link: u32, source: Ipv4Addr) -> Request {
-    let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
-    message.header.destination_prefix_length = subnet.prefix_len();
-    message.header.table = RouteHeader::RT_TABLE_MAIN;
-    message.header.protocol = RouteProtocol::Static;
-    message.header.scope = RouteScope::Link;
-    message.header.kind = RouteType::Unicast;
-    message.attributes = vec![
-        RouteAttribute::Destination(RouteAddress::Inet(subnet.network())),
-        RouteAttribute::Oif(link),
-        RouteAttribute::PrefSource(RouteAddress::Inet(source)),
-    ];
+    let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(subnet.network(), subnet.prefix_len());
+    let message = route.output_interface(link).pref_source(source).scope(RouteScope::Link).build();
     Request::new(format!("add the route to {subnet}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -253,8 +251,8 @@ pub(crate) fn dump_routes() -> Request {
 }
 
 /// Parses a link message; `None` for any other message.
-pub(crate) fn parse_link(kind: u16, payload: &[u8]) -> Option<LinkState> {
-    let RouteNetlinkMessage::NewLink(message) = parse(kind, payload)? else { return None };
+pub(crate) fn parse_link(message: RouteNetlinkMessage) -> Option<LinkState> {
+    let RouteNetlinkMessage::NewLink(message) = message else { return None };
     let mut link = LinkState { index: message.header.index, up: message.header.flags.contains(LinkFlags::Up), ..LinkState::default() };
     for attribute in message.attributes {
         match attribute {
@@ -285,8 +283,8 @@ fn read_info(link: &mut LinkState, info: LinkInfo) {
 }
 
 /// Parses an IPv4 address message; `None` for any other message.
-pub(crate) fn parse_address(kind: u16, payload: &[u8]) -> Option<AddressState> {
-    let RouteNetlinkMessage::NewAddress(message) = parse(kind, payload)? else { return None };
+pub(crate) fn parse_address(message: RouteNetlinkMessage) -> Option<AddressState> {
+    let RouteNetlinkMessage::NewAddress(message) = message else { return None };
     let (link, prefix_len) = (message.header.index, message.header.prefix_len);
     let find_address = |local: bool| {
         message.attributes.iter().find_map(|attribute| match attribute {
@@ -300,8 +298,8 @@ pub(crate) fn parse_address(kind: u16, payload: &[u8]) -> Option<AddressState> {
 }
 
 /// Parses an IPv4 route message; `None` for any other message, and for routes in the local table.
-pub(crate) fn parse_route(kind: u16, payload: &[u8]) -> Option<RouteState> {
-    let RouteNetlinkMessage::NewRoute(message) = parse(kind, payload)? else { return None };
+pub(crate) fn parse_route(message: RouteNetlinkMessage) -> Option<RouteState> {
+    let RouteNetlinkMessage::NewRoute(message) = message else { return None };
     if message.header.address_family != AddressFamily::Inet {
         return None;
     }
@@ -321,16 +319,8 @@ pub(crate) fn parse_route(kind: u16, payload: &[u8]) -> Option<RouteState> {
     (table != TABLE_LOCAL).then_some(RouteState { destination, gateway, link })
 }
 
-pub(crate) fn parse(kind: u16, payload: &[u8]) -> Option<RouteNetlinkMessage> {
-    let mut header = NetlinkHeader::default();
-    header.message_type = kind;
-    RouteNetlinkMessage::deserialize(&header, payload).ok()
-}
-
 fn named(name: &str) -> LinkMessage {
-    let mut message = LinkMessage::default();
-    message.attributes.push(LinkAttribute::IfName(name.into()));
-    message
+    LinkUnspec::new_with_name(name).build()
 }
 
 fn set_up(message: &mut LinkMessage) {
@@ -360,12 +350,10 @@ fn address_message(index: u32, address: Ipv4Addr, prefix_len: u8) -> AddressMess
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
     use super::*;
-    use crate::attributes::frames;
     use std::os::fd::AsFd;
 
-    fn parse_back<T>(request: &Request, parse: impl Fn(u16, &[u8]) -> Option<T>) -> Option<T> {
-        let frame = frames(request.bytes()).next().unwrap();
-        parse(frame.kind, frame.payload)
+    fn parse_back<T>(request: &Request, parse: impl Fn(RouteNetlinkMessage) -> Option<T>) -> Option<T> {
+        parse(request.message.clone())
     }
 
     #[test]
@@ -402,6 +390,5 @@ mod tests {
     #[test]
     fn other_message_types_do_not_parse() {
         assert!(parse_back(&add_default_route(Ipv4Addr::LOCALHOST), parse_link).is_none());
-        assert!(parse_link(16, &[1, 2, 3]).is_none());
     }
 }
