@@ -50,6 +50,7 @@ let
   deployed = [
     "apply"
     "install"
+    "jobs-converge"
     "lifecycle"
     "regions"
     "rollback"
@@ -72,6 +73,7 @@ builtins.listToAttrs (
       "gpu-cdi"
       "grow"
       "install"
+      "jobs-converge"
       "jobs-declared"
       "lifecycle"
       "quorum-loss"

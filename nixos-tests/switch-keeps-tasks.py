@@ -57,7 +57,13 @@ with subtest("a switch of its version restarts the agent, and no task"):
     t.assertNotEqual(program(), old)
     t.assertEqual(machine.succeed("readlink --canonicalize $(type -P floe)").strip(), program())
 
-with subtest("and so does the switch back"):
+with subtest("a generation that cannot read the data is refused before the agent stops"):
+    machine.succeed("cd /var/lib/floe/server && cp cluster-version /root && echo 1000 >cluster-version")
+    t.assertIn("has cluster version 1000", machine.fail("/run/booted-system/bin/switch-to-configuration test 2>&1"))
+    t.assertEqual(agent(machine), agents[-1])
+    machine.succeed("cp /root/cluster-version /var/lib/floe/server")
+
+with subtest("the switch back restarts the agent, and no task"):
     switched("base")
     t.assertEqual(program(), old)
 

@@ -234,6 +234,7 @@ let
             ++ lib.optional (openssh.enable && openssh.openFirewall) 22;
         }
       );
+      preSwitchChecks = builtins.attrValues config.system.preSwitchChecks;
       sshd = openssh.enable;
       inherit (config.virtualisation) useBootLoader;
       # What the initrd is built from.
