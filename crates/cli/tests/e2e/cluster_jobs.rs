@@ -128,5 +128,6 @@ fn only_a_migration_that_never_started_is_repeated() {
         agent.api().wait_problem_text("release-failed", Some("floe releases retry site"));
         run(world, &["-force"]).fails(1, &[]);
         assert_contains(&follow(), &["release 2 failed"]);
+        assert!(!agent.api().get("/v1/var/floe/declared-jobs/cluster~test").to_string().contains("site"));
     });
 }

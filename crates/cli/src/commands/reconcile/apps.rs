@@ -102,7 +102,10 @@ impl Reconciler<'_> {
             let started = self.client.call(endpoint::StartRelease, &[], &request).await?.value;
             let (made, retry) = (&started.release, release::hint(&self.client, "releases retry", &started.release));
             detail = format!("release {} of app {:?}", made.number, made.app);
-            ensure!(!started.is_existing || made.is_running(), "{detail} had these jobs and ended as {}; {retry} repeats it", made.status);
+            if started.is_existing && !made.is_running() {
+                counts.unrepeated.extend(ids.iter().map(|id| self.key(id)));
+                bail!("{detail} had these jobs and ended as {}; {retry} repeats it", made.status);
+            }
         }
         for (outcome, id) in outcomes {
             self.record(counts, outcome, id, if outcome == Outcome::Unchanged { "" } else { &detail });

@@ -44,6 +44,8 @@ pub(in crate::commands) struct OutcomeCounts {
     pub(super) is_quiet: bool,
     /// The jobs that were not as declared.
     pub(in crate::commands) differences: Vec<JobDifference>,
+    /// Those of them that failed only because their release has ended, and is not repeated.
+    pub(in crate::commands) unrepeated: Vec<JobKey>,
     /// The errors that belong to no single job.
     pub(in crate::commands) errors: Vec<String>,
 }

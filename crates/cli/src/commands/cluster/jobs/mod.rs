@@ -153,7 +153,8 @@ impl Declaration<'_> {
         // Without a record, the next attempt covers all jobs again.
         if report.errors.is_empty() {
             let mut refused = Vec::new();
-            for difference in report.differences.iter().filter(|difference| difference.outcome.is_error()) {
+            // A failed release has its own problem, with another command.
+            for difference in report.differences.iter().filter(|job| job.outcome.is_error() && !report.unrepeated.contains(&job.key)) {
                 refused.push(self.note(difference, &difference.detail).await?);
             }
             self.retry(async || self.store.update(|record| record.deploy(&self.revision, time, refused.clone())).await).await?;
@@ -179,7 +180,6 @@ impl Declaration<'_> {
         let in_failed: BTreeSet<_> = failed.flat_map(|release| release.jobs.iter().map(|job| release.job_key(&job.id))).collect();
         if !in_failed.is_empty() {
             // The servers refuse to repeat a failed release, unless its migration never started.
-            keys.retain(|key| !in_failed.contains(key));
             let repeatable =
                 reconcile::compare(self.client, self.jobs).await?.differences.into_iter().filter(|job| !job.outcome.is_error());
             keys.extend(repeatable.map(|job| job.key).filter(|key| in_failed.contains(key)));
