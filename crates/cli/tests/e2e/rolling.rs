@@ -61,6 +61,24 @@ fn use_older_cli_for_snapshots(world: &World, server: &Agent) {
     assert!(has_content || outcome.stderr.contains("nothing was changed"), "{outcome:?}");
 }
 
+/// Lets the current build write a client's files, which the older one must then read.
+fn upgrade_and_roll_back(client: &Agent, work: impl FnOnce()) {
+    client.kill();
+    client.upgrade();
+    client.start();
+    work();
+    client.kill();
+    client.roll_back();
+    client.start();
+}
+
+fn wait_until_healthy(server: &Agent) {
+    eventually("all servers are healthy before the next restart", || {
+        let health = server.api().try_get("/v1/operator/autopilot/health")?;
+        (health["Healthy"] == true && health["FailureTolerance"] == 1).then_some(())
+    });
+}
+
 mod slow {
     use super::*;
 
@@ -102,15 +120,10 @@ mod slow {
                 // Forward, back and forward again. Releases before d2415432 cannot be returned to.
                 for (is_graceful, is_rollback) in [(true, false), (true, has_files), (false, false)] {
                     if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
-                        // Let the current build write a client's files too.
-                        client.kill();
-                        client.upgrade();
-                        client.start();
-                        files.check(&servers[0], far, "before-rollback");
-                        use_older_cli(world, &servers[0], "upgraded");
-                        client.kill();
-                        client.roll_back();
-                        client.start();
+                        upgrade_and_roll_back(&client, || {
+                            files.check(&servers[0], far, "before-rollback");
+                            use_older_cli(world, &servers[0], "upgraded");
+                        });
                     }
                     // Graceful restarts do the leader last, as in an upgrade. Crashes hit the leader first.
                     let leader_name = leader(&servers, &servers[0]).name().to_owned();
@@ -133,10 +146,7 @@ mod slow {
                         load.add(&server);
                         load.wait_acked_by_all(&format!("with {} again", server.name()));
                         load.check_so_far(&server);
-                        eventually("all servers are healthy before the next restart", || {
-                            let health = server.api().try_get("/v1/operator/autopilot/health")?;
-                            (health["Healthy"] == true && health["FailureTolerance"] == 1).then_some(())
-                        });
+                        wait_until_healthy(&server);
                     }
                     if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
                         files.check(&servers[0], far, "after-rollback");
