@@ -24,6 +24,8 @@ wire! {
         "Index" index: u64,
         /// Whether the declaration has dropped the job.
         "Removed" is_removed: bool,
+        /// Whether it is that of an older generation, which nothing will submit.
+        "Older" is_older: bool,
         "Reason" reason: String,
     }
 

@@ -97,6 +97,7 @@ fn jobs_wait_until_the_node_has_their_packages() {
         let unit = Running::start(command(world, &["-wait", "1m"]));
         unit.wait_for("have their packages: n1");
         agent.api().wait_problem_text(PROBLEM, Some("-wrapper"));
+        agent.api().wait_problem_text(PROBLEM, Some("floe cluster apply"));
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
         nix.build_wrapper("echo schema 1");
         assert!(unit.wait().success());

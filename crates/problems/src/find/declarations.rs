@@ -22,7 +22,12 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
         for (server, jobs) in notes.withheld.iter().filter(|(name, _)| observed.servers.iter().any(|server| server.name == **name)) {
             let next = format!("Deploy your flake to all hosts. To submit the jobs of {server} now, run this there.");
             for job in jobs.iter().filter(|job| still_differs(state, owner, job)) {
-                found.entry(job.key()).or_insert_with(|| finding(job).next(&next, SUBMIT_COMMAND).grace(SWITCH_GRACE));
+                let advised = if job.is_older {
+                    finding(job).next(&next, SUBMIT_COMMAND)
+                } else {
+                    finding(job).next("Finish the deployment: switch the other hosts, or apply.", "floe cluster apply")
+                };
+                found.entry(job.key()).or_insert(advised.grace(SWITCH_GRACE));
             }
         }
     }

@@ -104,7 +104,8 @@ impl Reconciler<'_> {
             detail = format!("release {} of app {:?}", made.number, made.app);
             if started.is_existing && !made.is_running() {
                 counts.unrepeated.extend(ids.iter().map(|id| self.key(id)));
-                bail!("{detail} had these jobs and ended as {}; {retry} repeats it", made.status);
+                let cause = if made.description.is_empty() { String::new() } else { format!(" ({})", made.description) };
+                bail!("{detail} had these jobs and ended as {}{cause}; {retry} repeats it", made.status);
             }
         }
         for (outcome, id) in outcomes {

@@ -118,7 +118,12 @@ impl StepRunner<'_> {
                 output.read_for(OUTPUT_TIMEOUT, |line| report.output(line));
                 return match current.status {
                     ReleaseStatus::Successful => Ok(()),
-                    ReleaseStatus::Failed => bail!("{name} failed: {}", current.description),
+                    ReleaseStatus::Failed => bail!(
+                        "{name} failed: {}. Correct the jobs, or repeat it with: floe releases retry -namespace {} {}",
+                        current.description,
+                        current.namespace,
+                        current.app
+                    ),
                     status => bail!("{name} was {status}"),
                 };
             }

@@ -104,6 +104,6 @@ fn read_declaration(inventory: &Path, declared: &DeclaredCluster) -> anyhow::Res
 
 pub(in crate::commands::cluster) fn show(jobs: &[DifferingJob]) {
     let rows = table(["Job", "Namespace", "Difference", "Detail"], jobs, |job| row![job.id, job.namespace, job.difference, job.detail]);
-    let advice = View::line("These jobs differ from their declaration; floe cluster apply submits it");
+    let advice = View::line("These jobs differ from their declaration; floe cluster apply submits those that are not failed or refused");
     rows.spaced().then(advice).when(!jobs.is_empty()).print();
 }

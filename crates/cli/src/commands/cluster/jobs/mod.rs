@@ -216,7 +216,10 @@ impl Declaration<'_> {
         if seen.revisions.contains(&self.revision) {
             differences.retain(|job| !may_be_collected(job));
         }
-        self.withhold(seen, self.notes(&differences, reason).await?).await
+        let mut notes = self.notes(&differences, reason).await?;
+        let is_older = self.standing(seen) == Standing::Older && !Path::new(TRIAL_MARKER).exists();
+        notes.iter_mut().for_each(|note| note.is_older = is_older);
+        self.withhold(seen, notes).await
     }
 
     /// Replaces this server's notes, unless there has been a deployment since `seen` was read.
@@ -250,6 +253,7 @@ impl Declaration<'_> {
             id: key.id.clone(),
             index: self.retry(async || self.stored(key).await).await?.map_or(0, |job| job.job_modify_index),
             is_removed: declared.is_none(),
+            is_older: false,
             reason: reason.chars().take(MAX_REASON_CHARS).collect(),
         })
     }
