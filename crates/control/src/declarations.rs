@@ -12,8 +12,10 @@ pub const PATH_PREFIX: &str = "floe/declared-jobs/";
 pub const SUBMIT_COMMAND: &str = "sh /etc/floe/cluster-jobs -force";
 /// Maximum number of stored revisions.
 const MAX_REVISIONS: usize = 1000;
+/// Maximum number of stored job digests. Further jobs count as changed.
+const MAX_JOB_DIGESTS: usize = 1000;
 /// Notes are shortened to this size, so that the record fits into a variable.
-const MAX_NOTES_BYTES: usize = 40 << 10;
+const MAX_NOTES_BYTES: usize = 24 << 10;
 
 wire! {
     /// A job that differs from its declaration.
@@ -50,6 +52,8 @@ impl UnappliedJob {
 pub struct Record {
     /// The submitted revisions, oldest first.
     pub revisions: Vec<String>,
+    /// The digests of the last one's jobs. A plain switch submits only other jobs, so manual changes to these stay.
+    pub job_digests: Vec<String>,
     /// When the operator deployed the last one.
     pub deploy_time: Timestamp,
     /// What has not taken effect since.
@@ -73,8 +77,12 @@ impl Record {
     /// # Errors
     /// If an item is malformed.
     pub fn from_items(items: &StringMap, modify_time: Timestamp) -> Result<Self, serde_json::Error> {
+        let list = |name: &str| -> Vec<String> {
+            items.get(name).into_iter().flat_map(|list| list.split_whitespace()).map(str::to_owned).collect()
+        };
         Ok(Self {
-            revisions: items.get("revisions").into_iter().flat_map(|list| list.split_whitespace()).map(str::to_owned).collect(),
+            revisions: list("revisions"),
+            job_digests: list("jobs"),
             deploy_time: items.get("time").map(|text| serde_json::from_str(text)).transpose()?.map_or(modify_time, Timestamp),
             notes: items.get("notes").map(|text| serde_json::from_str(text)).transpose()?.unwrap_or_default(),
         })
@@ -90,7 +98,8 @@ impl Record {
             notes.withheld.retain(|_, jobs| !jobs.is_empty());
             text = serde_json::json!(notes).to_string();
         }
-        let items = [("revisions", self.revisions.join(" ")), ("time", self.deploy_time.0.to_string()), ("notes", text)];
+        let jobs = self.job_digests.get(..MAX_JOB_DIGESTS).unwrap_or(&self.job_digests).join(" ");
+        let items = [("jobs", jobs), ("revisions", self.revisions.join(" ")), ("time", self.deploy_time.0.to_string()), ("notes", text)];
         items.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -148,6 +157,7 @@ mod tests {
         assert!(record.is_current("0000000000000005") && record.revisions.starts_with(&["0000000000000001".to_owned()]));
         let jobs = vec![UnappliedJob { reason: "x".repeat(400), ..UnappliedJob::default() }; 1000];
         record.notes = Notes { refused: jobs.clone(), withheld: [("one".to_owned(), jobs)].into() };
+        record.job_digests = vec!["0".repeat(16); 2 * MAX_JOB_DIGESTS];
         floe_model::variable::check_items(&record.to_items()).unwrap();
         let notes = Record::from_items(&record.to_items(), Timestamp(1)).unwrap().notes;
         assert!(!notes.refused.is_empty() && notes.withheld.len() == 1);

@@ -112,6 +112,7 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
     }
     let avoids_releases = scope.holds_upgrade && apps::lacks_releases(client).await?;
     for (namespace, declared) in namespaces {
+        counts.declared.extend(declared.jobs.values().map(|(_, source)| source.job.clone()));
         let run = Reconciler {
             client: client.in_namespace(&namespace),
             owner: owner.clone(),

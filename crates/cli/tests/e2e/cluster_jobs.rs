@@ -75,6 +75,9 @@ fn a_refused_job_is_retried_without_undoing_a_manual_change() {
         assert_contains(&run(world, &[]).ok(), &["1 created"]);
         agent.api().wait_problem_text(PROBLEM, None);
         assert_contains(&run(world, &[]).ok(), &["has these jobs already"]);
+        declare(world, &[&idle("taken", 20)]);
+        run(world, &[]).ok();
+        assert_eq!(agent.api().get("/v1/job/taken")["Priority"], 20);
         assert_eq!(agent.api().get("/v1/job/site")["Stop"], true);
     });
 }

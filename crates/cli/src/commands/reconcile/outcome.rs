@@ -42,6 +42,8 @@ impl Outcome {
 pub(in crate::commands) struct OutcomeCounts {
     pub(super) totals: BTreeMap<Outcome, usize>,
     pub(super) is_quiet: bool,
+    /// All jobs of the directory.
+    pub(in crate::commands) declared: Vec<Job>,
     /// The jobs that were not as declared.
     pub(in crate::commands) differences: Vec<JobDifference>,
     /// Those of them that failed only because their release has ended, and is not repeated.

@@ -127,15 +127,17 @@ impl Declaration<'_> {
                     return Ok(ExitCode::SUCCESS);
                 }
                 Standing::Current => Some(self.retry(async || self.unfinished(&record).await).await?),
-                Standing::Newer => None,
+                Standing::Newer if record.job_digests.is_empty() => None,
+                Standing::Newer => Some(self.retry(async || self.redeclared(&record).await).await?),
             };
-            if only.as_ref().is_some_and(BTreeSet::is_empty) {
+            let is_current = record.is_current(&self.revision);
+            if is_current && only.as_ref().is_some_and(BTreeSet::is_empty) {
                 output::line("the cluster has these jobs already");
                 return self.withhold(&record, Vec::new()).await.map(|()| ExitCode::SUCCESS);
             }
             let waiting = self.retry(async || self.awaiting_packages(only.as_ref()).await).await?;
             if waiting.is_empty() {
-                let time = if only.is_some() { record.deploy_time } else { self.deploy_time.unwrap_or_else(now) };
+                let time = if is_current { record.deploy_time } else { self.deploy_time.unwrap_or_else(now) };
                 return self.submit(&Scope { only, holds_upgrade: true, is_quiet: false }, time).await;
             }
             if waiting != reported {
@@ -157,9 +159,23 @@ impl Declaration<'_> {
             for difference in report.differences.iter().filter(|job| job.outcome.is_error() && !report.unrepeated.contains(&job.key)) {
                 refused.push(self.note(difference, &difference.detail).await?);
             }
-            self.retry(async || self.store.update(|record| record.deploy(&self.revision, time, refused.clone())).await).await?;
+            let change = |record: &mut Record| {
+                record.deploy(&self.revision, time, refused.clone());
+                record.job_digests = report.declared.iter().map(record::job_digest).collect();
+            };
+            self.retry(async || self.store.update(change).await).await?;
         }
         Ok(report.exit_code(false))
+    }
+
+    /// The jobs whose declaration has changed since the last deployment, and those that it left unfinished.
+    async fn redeclared(&self, last: &Record) -> anyhow::Result<BTreeSet<JobKey>> {
+        let report = reconcile::compare(self.client, self.jobs).await?;
+        anyhow::ensure!(report.errors.is_empty(), "{}", report.errors.join("; "));
+        let is_changed = |job: &JobDifference| job.declared.as_ref().is_none_or(|job| !last.job_digests.contains(&record::job_digest(job)));
+        let mut keys = self.unfinished(last).await?;
+        keys.extend(report.differences.into_iter().filter(is_changed).map(|job| job.key));
+        Ok(keys)
     }
 
     /// The jobs of the current revision that can be submitted again without undoing a manual change.

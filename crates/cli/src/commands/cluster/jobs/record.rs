@@ -4,7 +4,7 @@ use crate::{args::JobReconcileArgs, commands::reconcile};
 use anyhow::Context;
 use floe_api::{ApiClient, ApiError, types::Variable};
 use floe_control::declarations::{PATH_PREFIX, Record};
-use floe_model::{Timestamp, declared::Owner};
+use floe_model::{Job, Timestamp, declared::Owner};
 use floe_pki::Fingerprint;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +15,10 @@ pub(super) fn revision(directory: &Path) -> anyhow::Result<String> {
     };
     let digests = reconcile::job_files(directory)?.iter().map(digest).collect::<anyhow::Result<String>>()?;
     Ok(Fingerprint::of(digests.as_bytes()).to_string().chars().take(16).collect())
+}
+
+pub(super) fn job_digest(job: &Job) -> String {
+    Fingerprint::of(serde_json::json!(job).to_string().as_bytes()).to_string().chars().take(16).collect()
 }
 
 pub(super) struct Store<'a> {
