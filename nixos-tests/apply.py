@@ -43,7 +43,8 @@ with subtest("notifications and their secrets arrive without a restart, and Ctrl
     start_apply()
     wait_for_event("a host is on trial", lambda event: event.get("Message") == "healthy")
     t.assertEqual(len(silences()), 1)
-    admin.succeed("systemctl kill --signal INT apply")
+    # As a terminal does. `systemctl kill` would go on to signal the processes that remove the silence.
+    admin.succeed("kill -INT -- -$(systemctl show --property MainPID --value apply)")
     wait_for("the silence is removed", lambda: silences() == [], timeout=60)
     apply()
     t.assertIn("404", two.fail("floe notify test 2>&1"))
