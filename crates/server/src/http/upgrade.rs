@@ -49,6 +49,11 @@ pub(super) fn state_on_demand(ctx: &Ctx, state: &State, job: &Job) -> Option<Sta
     if !job.uses_traffic_features() && !job.task_groups.iter().flat_map(|group| &group.tasks).any(has_compose_settings) {
         return None;
     }
+    raised_state(ctx, state)
+}
+
+/// A copy of the state at the version that is given on demand; `None` if there is none.
+pub(super) fn raised_state(ctx: &Ctx, state: &State) -> Option<State> {
     let consensus = ctx.agent.server.as_ref()?.consensus();
     let command = Command::SetClusterVersion { version: consensus.on_demand_version()? };
     let mut state = state.clone();

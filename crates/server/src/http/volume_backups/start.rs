@@ -14,7 +14,7 @@ use crate::{
     http::{
         Agent, Ctx,
         reply::{Failure, Reply},
-        volume_reports,
+        upgrade, volume_reports,
         volumes::run_detached,
     },
 };
@@ -123,7 +123,7 @@ pub(in crate::http) fn authorized_set(
     if first.consistency == Consistency::Stop || first.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
         ctx.check_capability(namespace, Capability::AllocLifecycle)?;
     }
-    let operations = with_rest_of_set(state, first);
+    let operations = with_rest_of_set(upgrade::raised_state(ctx, state).as_ref().unwrap_or(state), first);
     for member in operations.iter().filter(|member| member.volume.kind == VolumeKind::Static) {
         select::check_mount(ctx, &member.volume, false)?;
     }
