@@ -19,5 +19,7 @@ wire! {
         "Path" path: String,
         /// Why the node could not tell, if it could not.
         "Error" error: String,
+        /// Whether the job can do without this node: it does not run there, and another node has the packages.
+        "Spare" is_spare: bool,
     }
 }

@@ -45,7 +45,11 @@ async fn of_group(ctx: &Ctx, state: &State, job: &Job) -> Vec<MissingPackage> {
     let is_autoscaled =
         |node: &Node| state.scaled_pools().flat_map(|pool| pool.machines.values()).any(|machine| machine.node_id == node.id);
     let is_host = |node: &Node| node.attributes.contains_key(nixos::SYSTEM) && !is_autoscaled(node);
-    nodes.into_iter().zip(results).filter(|(node, _)| is_nowhere || is_host(node)).filter_map(|(_, missing)| missing).collect()
+    let key = job.key();
+    let in_use: BTreeSet<_> = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()).map(|alloc| &alloc.node_id).collect();
+    let is_spare = |node: &Node| !is_nowhere && !job.job_type.is_system() && !in_use.contains(&node.id);
+    let listed = nodes.into_iter().zip(results).filter(|(node, _)| is_nowhere || is_host(node));
+    listed.filter_map(|(node, missing)| Some(MissingPackage { is_spare: is_spare(node), ..missing? })).collect()
 }
 
 /// The nodes with Nix on which the job may be placed. Those that are down or ineligible count only if all nodes are.
@@ -77,8 +81,14 @@ async fn first_missing(ctx: &Ctx, job: &Job, node: &Node) -> Option<MissingPacka
                 Ok(Err(error)) => error,
                 Err(_) => "it or a binary cache does not respond".to_owned(),
             };
-            let namespace = job.namespace.clone();
-            return Some(MissingPackage { namespace, job_id: job.id.clone(), node_name: node.name.clone(), path: path.to_owned(), error });
+            return Some(MissingPackage {
+                namespace: job.namespace.clone(),
+                job_id: job.id.clone(),
+                node_name: node.name.clone(),
+                path: path.to_owned(),
+                error,
+                is_spare: false,
+            });
         }
     }
     None

@@ -117,6 +117,7 @@ impl Declaration<'_> {
     async fn converge(&self) -> anyhow::Result<ExitCode> {
         let mut pause = RETRY_INTERVAL;
         let mut reported = Vec::new();
+        let mut last_blocked = Instant::now();
         loop {
             let record = self.retry(async || self.store.read().await).await?;
             let only = match self.standing(&record) {
@@ -135,8 +136,13 @@ impl Declaration<'_> {
                 output::line("the cluster has these jobs already");
                 return self.withhold(&record, Vec::new()).await.map(|()| ExitCode::SUCCESS);
             }
-            let waiting = self.retry(async || self.awaiting_packages(only.as_ref()).await).await?;
-            if waiting.is_empty() {
+            let (waiting, missing) = self.retry(async || self.awaiting_packages(only.as_ref()).await).await?;
+            let is_blocked = missing.iter().any(|package| !package.is_spare);
+            if is_blocked {
+                last_blocked = Instant::now();
+            }
+            // The operator may never switch a host that the jobs can do without.
+            if waiting.is_empty() || (!is_blocked && last_blocked.elapsed() >= self.jobs.wait.to_std()) {
                 let time = if is_current { record.deploy_time } else { self.deploy_time.unwrap_or_else(now) };
                 return self.submit(&Scope { only, holds_upgrade: true, is_quiet: false }, time).await;
             }
@@ -203,10 +209,10 @@ impl Declaration<'_> {
         Ok(keys)
     }
 
-    /// The changed jobs, if a node lacks the packages of one. Without `-wait`, none.
-    async fn awaiting_packages(&self, only: Option<&BTreeSet<JobKey>>) -> anyhow::Result<Vec<UnappliedJob>> {
+    /// The changed jobs, if a node lacks the packages of one, and those packages. Without `-wait`, none.
+    async fn awaiting_packages(&self, only: Option<&BTreeSet<JobKey>>) -> anyhow::Result<(Vec<UnappliedJob>, Vec<MissingPackage>)> {
         if self.jobs.wait == Nanos::ZERO {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), Vec::new()));
         }
         let mut changed = reconcile::compare(self.client, self.jobs).await?.differences;
         changed.retain(|job| only.is_none_or(|only| only.contains(&job.key)));
@@ -220,11 +226,12 @@ impl Declaration<'_> {
                 response => missing.extend(response?.value),
             }
         }
-        let Some(MissingPackage { job_id, node_name, path, error, .. }) = missing.first() else { return Ok(Vec::new()) };
+        let Some(MissingPackage { job_id, node_name, path, error, .. }) = missing.first() else { return Ok((Vec::new(), missing)) };
         let nodes = Vec::from_iter(missing.iter().map(|package| package.node_name.as_str()).collect::<BTreeSet<_>>()).join(", ");
         let example =
             if error.is_empty() { format!("Job {job_id:?} needs {path}") } else { format!("{node_name} cannot be checked: {error}") };
-        self.notes(&changed, &format!("The jobs wait until these nodes are switched and have their packages: {nodes}. {example}")).await
+        let reason = format!("The jobs wait until these nodes are switched and have their packages: {nodes}. {example}");
+        Ok((self.notes(&changed, &reason).await?, missing))
     }
 
     async fn withhold_all(&self, seen: &Record, reason: &str) -> anyhow::Result<()> {
