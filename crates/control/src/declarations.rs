@@ -3,7 +3,8 @@
 //! A revision is a digest of the job files. The record is a variable, so it needs no cluster version. Earlier releases keep only its
 //! revisions.
 
-use floe_model::{JobId, JobKey, Namespace, StringMap, Timestamp, wire};
+use floe_model::{Deployment, Job, JobId, JobKey, Namespace, StringMap, Timestamp, declared::owner_of, wire};
+use floe_state::State;
 use std::collections::BTreeMap;
 
 /// With the owner's name, in which `~` replaces `.`, the path of the record.
@@ -131,6 +132,21 @@ impl Record {
     }
 }
 
+/// Whether a deployment has failed and reverted its job. As in Nomad, only its stored description records that.
+pub fn has_reverted(deployment: &Deployment) -> bool {
+    deployment.status_description.contains(" - rolling back to")
+}
+
+/// The declared job that still runs the version to which this failed deployment has reverted it.
+pub fn reverted_job<'s>(state: &'s State, deployment: &Deployment) -> Option<&'s Job> {
+    if !has_reverted(deployment) {
+        return None;
+    }
+    let job = state.job(&deployment.job_key())?;
+    let is_unchanged = job.create_index == deployment.job_create_index && job.version == deployment.job_version + 1;
+    (is_unchanged && !job.stop && owner_of(&job.meta).is_some()).then_some(job)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -147,6 +163,22 @@ mod tests {
         assert_eq!(standings(None, 20), [Older, Current, Newer]);
         assert_eq!(standings(Some(4), 5), [Older, Current, Newer]);
         assert_eq!(Record::from_items(&record.to_items(), Timestamp(30)).unwrap(), record);
+    }
+
+    #[test]
+    fn stored_notes_are_read() {
+        let job = r#"[{"Namespace":"a","ID":"b","Index":3,"Removed":true,"Older":true,"Reason":"c"}]"#;
+        let items = StringMap::from([("notes".to_owned(), format!(r#"{{"Refused":{job},"Withheld":{{"one":{job}}}}}"#))]);
+        let jobs = vec![UnappliedJob {
+            namespace: "a".into(),
+            id: "b".into(),
+            index: 3,
+            is_removed: true,
+            is_older: true,
+            reason: "c".to_owned(),
+        }];
+        let expected = Notes { refused: jobs.clone(), withheld: [("one".to_owned(), jobs)].into() };
+        assert_eq!(Record::from_items(&items, Timestamp(1)).unwrap().notes, expected);
     }
 
     #[test]

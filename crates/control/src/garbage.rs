@@ -1,6 +1,6 @@
 //! Garbage collection of terminal objects.
 
-use crate::{evidence::Evidence, multiregion};
+use crate::{declarations::reverted_job, evidence::Evidence, multiregion};
 use floe_model::{AllocId, Allocation, Deployment, EvalId, JobKey, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,8 +84,8 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
         .take(BATCH_SIZE)
         .collect();
     let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, retention.deployments));
-    let deployments: Vec<_> =
-        terminal.filter(|d| !halts_rollout(view, d) && !is_kept_for_regions(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
+    let is_kept = |d: &Deployment| halts_rollout(view, d) || is_kept_for_regions(view, d) || explains_declared_job(view, d);
+    let deployments: Vec<_> = terminal.filter(|d| !is_kept(d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
     let (evals, allocs) = batches.pop().unwrap_or_default();
     commands.extend(batches.into_iter().map(|(evals, allocs)| Command::Collect {
         evals,
@@ -117,6 +117,12 @@ fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
     deployment.status == DeploymentStatus::Failed
         && view.job(&key).is_some_and(|job| !job.stop && (job.version, job.create_index) == version)
         && view.deployments_of_job(&key).all(|other| other.create_index <= deployment.create_index)
+}
+
+/// Whether `deployment` has reverted a declared job, which a problem reports. Later deployments stay too, so that it is not the latest.
+fn explains_declared_job(view: &State, deployment: &Deployment) -> bool {
+    let key = deployment.job_key();
+    view.deployments_of_job(&key).any(|failed| failed.create_index <= deployment.create_index && reverted_job(view, failed).is_some())
 }
 
 /// Whether `deployment` is its job's latest multiregion deployment. The job's newest deployment stays with it, or a failure that was

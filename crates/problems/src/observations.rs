@@ -20,8 +20,8 @@ pub struct Observations {
     pub repository: Option<RepositoryComparison>,
     /// The declared host names, with their certificates.
     pub hostnames: Vec<Hostname>,
-    /// The declared jobs that were not applied, by owner.
-    pub declarations: BTreeMap<String, floe_control::declarations::Notes>,
+    /// The records of declared jobs, by owner.
+    pub declarations: BTreeMap<String, std::sync::Arc<floe_control::declarations::Record>>,
     /// What the ingress nodes have reported.
     pub traffic: std::sync::Arc<floe_control::traffic::TrafficSummary>,
     /// When the cluster's CA expires.

@@ -53,7 +53,7 @@ pub(super) fn observe_waiting(state: &State, release: &Release, own: &ReleaseJob
 
 /// Whether `auto_revert` has undone the release's version of the job.
 pub(super) fn was_reverted(state: &State, release: &Release, own: &ReleaseJob) -> bool {
-    failed_deployment(state, release, own).is_some_and(|failed| failed.status_description.contains(" - rolling back to"))
+    failed_deployment(state, release, own).is_some_and(crate::declarations::has_reverted)
 }
 
 fn failed_deployment<'s>(state: &'s State, release: &Release, own: &ReleaseJob) -> Option<&'s Deployment> {

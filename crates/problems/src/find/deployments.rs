@@ -8,7 +8,7 @@ use floe_model::{
 use floe_state::State;
 
 /// How long a rollback is reported. The job is healthy again, so nothing else would end the problem.
-const ROLLBACK_SHOWN: Nanos = Nanos::from_hours(1);
+pub(super) const ROLLBACK_SHOWN: Nanos = Nanos::from_hours(1);
 /// How long a deployment may wait for an operator.
 const OPERATOR_GRACE: Nanos = Nanos::from_mins(30);
 /// How long another region may hold a multiregion deployment, which covers a leader election there.
@@ -41,7 +41,7 @@ pub(super) fn check(state: &State, job: &Job, now: Timestamp) -> Option<Finding>
     }
     let rolled_back = deployments().find(|deployment| {
         deployment.job_version + 1 == job.version
-            && deployment.status_description.contains(" - rolling back to")
+            && floe_control::declarations::has_reverted(deployment)
             && now < Timestamp(deployment.modify_time).plus(ROLLBACK_SHOWN)
     })?;
     let summary = format!("The deployment of job {:?} version {} {ROLLED_BACK}", job.id, rolled_back.job_version);

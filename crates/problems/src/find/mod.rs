@@ -111,7 +111,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(repository::check(state, observed));
     found.extend(scaling::check(state, &observed.scaling));
     found.extend(releases::check(state, now));
-    found.extend(declarations::check(state, observed));
+    found.extend(declarations::check(state, observed, now));
     found.extend(csi::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));

@@ -390,3 +390,38 @@ fn problems_and_queues_are_bounded() {
     }
     assert_eq!(cluster.world.state.notifications().count(), MAX_QUEUED_NOTIFICATIONS);
 }
+
+#[test]
+fn a_reverted_declared_job_is_a_problem_until_the_next_deployment() {
+    use floe_control::{declarations::Record, garbage};
+    let deploy = |cluster: &mut Cluster, job: &Job| {
+        let record = Record { deploy_time: cluster.world.now, ..Record::default() };
+        cluster.observed.declarations.insert("cluster".to_owned(), record.into());
+        cluster.submit(job);
+    };
+    let mut good = shop(1);
+    good.meta.insert(floe_model::declared::OWNER_KEY.to_owned(), "cluster".to_owned());
+    good.task_groups[0].update.get_or_insert_default().auto_revert = Some(true);
+    let mut cluster = Cluster::new(1);
+    deploy(&mut cluster, &good);
+    cluster.report_all("web", None);
+    cluster.pass(5);
+    deploy(&mut cluster, &with_new_env(&good, "bad"));
+    cluster.pass(5);
+    let id = cluster.world.state.latest_deployment(&good.key()).unwrap().id.clone();
+    let status = floe_model::deployment::DeploymentStatus::Failed;
+    cluster.world.run(Command::UpdateDeployment { id, status, description: "Failed".to_owned() });
+    cluster.pass(1);
+    cluster.report_all("web", None);
+    cluster.pass(60);
+    assert_eq!(cluster.kinds(), ["deployment-failed"]);
+    cluster.world.advance_clock(7200);
+    for command in garbage::collect(&cluster.world.state, cluster.world.now, garbage::Thresholds::ZERO) {
+        cluster.world.run(command);
+    }
+    cluster.pass(90);
+    assert_eq!(cluster.kinds(), ["declaration-not-applied"]);
+    deploy(&mut cluster, &good);
+    cluster.pass(90);
+    assert_eq!(cluster.kinds(), NONE);
+}
