@@ -24,7 +24,9 @@ case "$1 $2" in
   "eval --json")
     evaluate "$3"
     jobs=$(test -e "$system/etc/floe/cluster-jobs" && echo true || echo false)
-    printf '{{"system": "%s-linux", "hasJobs": %s, "disks": [{{"device": "%s"}}]}}' "$(cat architecture 2>/dev/null || uname -m)" $jobs "$disk" ;;
+    printf '{{"package": "%s", "mounts": [{{"path": "/", "fsType": "ext4"}}], ' "$system"
+    printf '"system": "%s-linux", "hasJobs": %s, "disks": [{{"device": "%s"}}]}}' "$(cat architecture 2>/dev/null || uname -m)" $jobs "$disk" ;;
+  "path-info --closure-size") echo "$3 $(cat {FLAKE}/closure-size 2>/dev/null || echo 2000000000)" ;;
   "eval --raw") evaluate "$3"; echo "$system" ;;
   "build --no-link") evaluate "$4"; echo "$system" ;;
   "build --out-link") evaluate "$4"; ln -s "$system" "$3"; echo "$host" >"/root/host-of-$(echo "$system" | tr / -)" ;;
@@ -52,8 +54,10 @@ done
 for phase in $(echo "$phases" | tr , ' '); do
   case $phase in
     kexec) ssh "$target" '[ ! -e /root/at-kexec ] || sh /root/at-kexec' ;;
-    disko) ssh "$target" "mke2fs -qF -t ext4 -L installed $disk" ;;
+    disko) ssh "$target" "mkdir -p /mnt && (! mountpoint -q /mnt || umount /mnt) && mke2fs -qF -t ext4 -N 64 -O ^has_journal -L installed $disk && mount $disk /mnt" ;;
+    reboot) ssh "$target" 'find /mnt >/root/new-disk && umount /mnt' ;;
     install)
+      ssh "$target" '[ ! -e /root/at-install ] || sh /root/at-install'
       tar -C "$files" -cpf- . | ssh "$target" "tar -C / -xf- --no-same-owner && chmod 755 / && touch /etc/NIXOS &&
         nix-env -p {PROFILE} --set $system && $system/bin/switch-to-configuration switch" ;;
   esac
@@ -68,7 +72,7 @@ udevadm settle
 mkdir -p /dev/disk/by-id
 rm -f /dev/disk/by-id/scsi-*
 for name; do
-  truncate --size 8M "/root/${name##*/}"
+  truncate --size 20G "/root/${name##*/}"
   ln -s "$(losetup --find --show "/root/${name##*/}")" "$name"
 done
 udevadm settle

@@ -9,7 +9,7 @@ def add(flags, status=0):
 
 
 def digests(disk):
-    return [host.succeed(f"sync && sha256sum /root/$(basename {disk})") for host in HOSTS]
+    return [host.succeed(f"sync && head -c 8M /root/$(basename {disk}) | sha256sum") for host in HOSTS]
 
 
 def is_served():
@@ -20,7 +20,7 @@ set_up("hetzner")
 write(admin, f"{FLAKE}/generation", "first")
 write(admin, "/root/bin/nixos-anywhere", "#!/bin/sh\necho the installer on PATH is not pinned; exit 1", "0755")
 for host in HOSTS:
-    host.succeed(f"rm /etc/NIXOS && /root/attach {VOLUME} {SYSTEM_DISK} {SPARE} && mke2fs -q -t ext4 -L data -d /etc/ssh {VOLUME}")
+    host.succeed(f"rm /etc/NIXOS && /root/attach {VOLUME} {SYSTEM_DISK} {SPARE} && mke2fs -q -t ext4 -L data -d /etc/ssh {VOLUME} 8M")
 one.succeed(f"/root/attach {SYSTEM_DISK} {VOLUME}")
 data, blank = digests(VOLUME), digests(SYSTEM_DISK)
 
@@ -53,16 +53,41 @@ with subtest("a volume that takes the system disk's name in the installer is not
     admin.succeed(f"rm {FLAKE}/device")
     t.assertEqual((digests(VOLUME), digests(SYSTEM_DISK)), (data, blank))
 
+with subtest("a machine that is too small is not erased"):
+    one.succeed(f"rm /root/at-kexec && /root/attach {SYSTEM_DISK}")
+    t.assertRegex(apply(f"{ERASE} -build-host two", status=1), "two: it has .* of memory, and compiling floe needs")
+    write(admin, f"{FLAKE}/closure-size", str(21 << 30))
+    t.assertIn("one: it was not erased: it needs 21.0 GiB for /nix", apply(ERASE, status=1))
+    admin.succeed(f"rm {FLAKE}/closure-size")
+    t.assertEqual(digests(SYSTEM_DISK), blank)
+
+with subtest("a build host with 4 GB builds on its new disk with swap, which an interruption leaves on"):
+    two.succeed("sed 's/^MemTotal:.*/MemTotal: 3900000 kB/' /proc/meminfo >/root/meminfo && mount --bind /root/meminfo /proc/meminfo")
+    write(two, "/root/at-install", "touch /root/building; while [ -e /root/building ]; do sleep 1; done")
+    start_apply(f"{ERASE} -build-host two")
+    two.wait_for_file("/root/building")
+    admin.succeed("systemctl kill --signal KILL apply.service")
+    two.succeed("rm /root/building /root/at-install")
+    t.assertRegex(two.succeed("cat /proc/swaps"), r"/mnt/nix/floe-build/swap\s+file\s+629")
+    t.assertIn("build-dir = /mnt/", two.succeed("cat $(sed -n 's/^!include //p' /root/.config/nix/nix.conf)"))
+
+with subtest("the next run can erase that disk again, and removes the swap although its build fails"):
+    write(two, "/root/at-install", "echo the compiler failed; rm /root/at-install; exit 1")
+    t.assertRegex(apply(f"{ERASE} -build-host two", status=1), "(?s)6 GiB of temporary swap.*the compiler failed")
+    two.succeed("umount /mnt")
+
 with subtest("both disk orders end with a served page and unchanged data, built on a host that was empty"):
     one.succeed(f"/root/attach {SYSTEM_DISK} {VOLUME}")
+    write(one, "/root/at-kexec", f"/root/attach {VOLUME} {SYSTEM_DISK}")
     two.succeed(f"/root/attach {VOLUME} {SYSTEM_DISK}")
     write(two, "/root/at-kexec", f"/root/attach {SYSTEM_DISK} {VOLUME}")
     admin.succeed("rm /root/nix-calls")
     output = apply(f"{ERASE} -build-host two")
-    t.assertIn(f"ERASE  {SYSTEM_DISK} (8 MiB", output)
-    t.assertIn(f'keep   {VOLUME} (8 MiB, unknown model): ext4 "data"', output)
+    t.assertIn(f"ERASE  {SYSTEM_DISK} (20 GiB", output)
+    t.assertIn(f'keep   {VOLUME} (20 GiB, unknown model): ext4 "data"', output)
     t.assertLess(output.index("two: ERASE"), output.index("one: ERASE"))
     t.assertNotIn("build --out-link", admin.succeed("cat /root/nix-calls"))
+    t.assertNotIn("floe-build", two.succeed("cat /root/new-disk /proc/swaps"))
     t.assertTrue(is_served())
     t.assertEqual(digests(VOLUME), data)
     t.assertTrue(set(digests(SYSTEM_DISK)).isdisjoint(blank))

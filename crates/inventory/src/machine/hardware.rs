@@ -13,6 +13,10 @@ pub struct Hardware {
     pub architecture: String,
     /// As `uname -r` prints it.
     pub kernel: String,
+    /// Its memory, without swap.
+    pub memory_bytes: u64,
+    /// The part of it that a new program could use.
+    pub available_memory_bytes: u64,
     /// Whether it was booted by UEFI, and not by a BIOS.
     pub is_uefi: bool,
     /// Whether it is a virtual machine.

@@ -3,6 +3,8 @@
 let
   inherit (builtins) attrValues concatMap filter;
   inherit (config.boot.loader) grub systemd-boot;
+  partitions =
+    disk: if disk.content.type or null == "gpt" then attrValues disk.content.partitions else [ ];
 in
 {
   inherit (pkgs.stdenv.hostPlatform) system;
@@ -10,11 +12,11 @@ in
   disks = map (disk: {
     inherit (disk) device;
     isKept = !(disk.destroy or true);
-    labels =
-      if disk.content.type or null == "gpt" then
-        map (partition: partition.label) (attrValues disk.content.partitions)
-      else
-        [ ];
+    labels = map (partition: partition.label) (partitions disk);
+    partitions = map (partition: {
+      inherit (partition) size;
+      mountpoint = partition.content.mountpoint or null;
+    }) (partitions disk);
   }) (attrValues (config.disko.devices.disk or { }));
   arrays = map (array: array.name) (attrValues (config.disko.devices.mdadm or { }));
   grubDevices = filter (device: grub.enable && device != "nodev") (
@@ -37,4 +39,9 @@ in
       fsType = mount.type;
     }) config.systemd.mounts;
   hasJobs = config.environment.etc ? "floe/cluster-jobs";
+  package = config.services.floe.package.outPath or "";
+  inherit (config.nix.settings) substituters;
+  hasSwapPartition = builtins.any (
+    swap: builtins.substring 0 5 swap.device == "/dev/"
+  ) config.swapDevices;
 }

@@ -22,11 +22,22 @@ pub struct Requirements {
     pub mounts: Vec<Mount>,
     /// Whether it declares cluster jobs.
     pub has_jobs: bool,
+    /// The store path of floe.
+    pub package: String,
+    /// Its binary caches.
+    pub substituters: Vec<String>,
+    /// Whether its disk layout has swap, which disko turns on.
+    pub has_swap_partition: bool,
 }
 
 impl Requirements {
     /// A Nix function of a NixOS configuration. It reads the options themselves, so it works with any template and any version of floe.
     pub const EXPRESSION: &str = include_str!("requirements.nix");
+
+    /// The file system of `/nix`.
+    pub(super) fn store_mount(&self) -> Option<&Mount> {
+        ["/nix", "/"].iter().find_map(|path| self.mounts.iter().find(|mount| mount.path == *path))
+    }
 }
 
 /// A disk of a disko layout.
@@ -39,6 +50,18 @@ pub struct LayoutDisk {
     pub is_kept: bool,
     /// The labels of its partitions, by which disko and the system find them.
     pub labels: Vec<String>,
+    /// Its GPT partitions.
+    pub partitions: Vec<LayoutPartition>,
+}
+
+/// A partition of a disko layout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct LayoutPartition {
+    /// Such as `1G` or `100%`.
+    pub size: String,
+    /// Where it is mounted, if it holds a file system itself.
+    pub mountpoint: Option<String>,
 }
 
 /// A configured file system.

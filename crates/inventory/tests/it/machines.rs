@@ -249,3 +249,38 @@ fn a_host_that_is_its_own_gateway_gets_a_warning() {
     let hetzner = serde_json::from_value(json!({ "kind": "dedicated", "vlan": 4000, "gateway": "10.0.0.2" })).unwrap();
     cloud(&[SYSTEM], SYSTEM).with(|c| c.host.hetzner = hetzner).warns("is its hetzner.gateway");
 }
+
+#[test]
+fn a_small_server_compiles_with_swap_or_is_refused() {
+    let server = |kibibytes: u64, file_system: &str, root_size: &str| {
+        cloud(&[SYSTEM], SYSTEM).with(|c| {
+            c.hardware.memory_bytes = kibibytes << 10;
+            c.needs.mounts = serde_json::from_value(json!([{ "path": "/", "fsType": file_system }])).unwrap();
+            c.needs.disks[0].partitions =
+                serde_json::from_value(json!([{ "size": "1G" }, { "size": root_size, "mountpoint": "/" }])).unwrap();
+        })
+    };
+    let resources = |case: &Case| {
+        let resources = BuildResources::of(&case.hardware, &case.needs);
+        (resources.swap_bytes >> 30, resources.max_cores)
+    };
+    for (case, expected) in [
+        (server(3_900_000, "ext4", "100%"), (6, 1)),
+        (server(3_900_000, "btrfs", "16G"), (6, 1)),
+        (server(3_900_000, "zfs", "100%").with(|c| c.needs.has_swap_partition = true), (0, 1)),
+        (server(7_900_000, "zfs", "100%"), (0, 3)),
+        (server(64_000_000, "ext4", "10G"), (0, 30)),
+    ] {
+        assert_eq!((check_build(&case.hardware, &case.needs).errors, resources(&case)), (Vec::new(), expected));
+    }
+    for (case, expected) in [
+        (server(1_950_000, "ext4", "100%"), "it has 1.8 GiB of memory"),
+        (server(3_900_000, "zfs", "100%"), "cannot hold a swap file"),
+        (server(3_900_000, "ext4", "15872M"), "needs 16.0 GiB for /nix, and its disk layout gives 15.5 GiB"),
+        (server(3_900_000, "ext4", "100%").with(|c| c.hardware.devices[0].size = 16 << 30), "gives 15.0 GiB"),
+    ] {
+        let errors = check_build(&case.hardware, &case.needs).errors.concat();
+        assert!(errors.contains(expected), "{errors}");
+    }
+    assert_eq!(resources(&server(16_000_000, "ext4", "100%").installed().with(|c| c.hardware.available_memory_bytes = 2 << 30)).0, 8);
+}

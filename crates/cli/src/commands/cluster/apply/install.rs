@@ -4,12 +4,16 @@
 
 use super::{
     Apply, POLL_INTERVAL,
+    build_space::BuildSpace,
     preflight::Inspected,
     tools::{self, nix},
 };
 use crate::commands::cluster::remote::{Login, Remote, ssh_options};
-use anyhow::{Context, bail, ensure};
-use floe_inventory::{Host, machine::check_installer};
+use anyhow::{Context, anyhow, bail, ensure};
+use floe_inventory::{
+    Host,
+    machine::{check_installer, check_space},
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -49,7 +53,13 @@ impl Installation<'_> {
         let install = |phases| self.phases(phases, &["--copy-host-keys".as_ref(), "--extra-files".as_ref(), extra.as_os_str()]);
         let store = tools::store_url("ssh", "root", host) + "?remote-store=local%3Froot=%2Fmnt";
         let result = match builder {
-            None => install("disko,install,reboot"),
+            None if self.disko_script.is_some() => install("disko,install,reboot"),
+            None => self
+                .phases("disko", &[])
+                .and_then(|()| {
+                    BuildSpace::in_installer(self.machine).during(&self.machine.needs.package, self.apply.report, || install("install"))
+                })
+                .and_then(|()| self.phases("reboot", &[])),
             Some(_) => self
                 .phases("disko", &[])
                 .and_then(|()| tools::copy_system(builder, &store, self.system))
@@ -64,6 +74,10 @@ impl Installation<'_> {
         if let Some(builder) = builder {
             tools::build_on(flake, host, builder)?.with_context(|| format!("the build on {} failed: fix the error above", builder.name))?;
         }
+        if builder.is_some() || self.disko_script.is_some() {
+            let size = tools::closure_size(builder, self.system)?;
+            check_space(hardware, needs, size).map_err(|error| anyhow!("{error}: use a larger disk or partition"))?;
+        }
         self.phases("kexec", &["--kexec".as_ref(), self.image()?.as_ref()])?;
         let installer = Login { user: "root", ..Remote(host).login() }.hardware(&[])?;
         let errors = check_installer(hardware, &installer, needs);
@@ -71,7 +85,8 @@ impl Installation<'_> {
         // Without store paths, nixos-anywhere reads the flake again.
         let is_unchanged = self.disko_script.is_some() || tools::requirements(flake, host)? == *needs;
         ensure!(is_unchanged, "its configuration has changed since it was checked: run this command again");
-        Ok(())
+        // The swap file of an interrupted run would keep the disk busy.
+        BuildSpace::in_installer(self.machine).remove()
     }
 
     /// The URL or local file of the installer image.

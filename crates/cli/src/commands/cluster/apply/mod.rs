@@ -2,6 +2,7 @@
 //! `floe_inventory::deploy` chooses the deployment steps, and the `run` module performs them.
 
 mod activate;
+mod build_space;
 mod health;
 mod install;
 mod jobs;
@@ -128,7 +129,8 @@ impl Apply<'_> {
         // An earlier region may have installed it.
         if self.survey.get(&builder.name)?.hardware.is_installed || Remote(builder).login().hardware(&[])?.is_installed {
             self.report.preparing(&host.name, &format!("building on {}", builder.name));
-            return nix.build_system_on(host, builder);
+            let space = build_space::BuildSpace::on_host(self.survey.get(&builder.name)?);
+            return space.during(&self.survey.get(&host.name)?.needs.package, self.report, || nix.build_system_on(host, builder));
         }
         ensure!(
             !self.survey.get(&host.name)?.hardware.is_installed && (self.args.dry_run || self.hosts.contains(&builder)),

@@ -35,6 +35,7 @@ impl<'a> Survey<'a> {
         for project in projects {
             errors.extend(survey.inspect(project, args, report).map_err(|error| stopped_at(project, projects, error))?);
         }
+        errors.extend(survey.check_builders(&args.build_host)?);
         ensure!(errors.is_empty(), "the machines do not match the inventory, and no host was changed:\n- {}", errors.join("\n- "));
         Ok(survey)
     }
@@ -57,9 +58,23 @@ impl<'a> Survey<'a> {
                 found.errors.push(format!("it is the same machine as {}: correct its address or targetHost", twin.host.name));
             }
             check_recipient(project, host, &hardware, &mut found)?;
-            found.warnings.iter().for_each(|warning| output::warning(&format!("{}: {warning}", host.name)));
-            errors.extend(found.errors.iter().map(|error| format!("{}: {error}", host.name)));
+            errors.extend(report_findings(host, &found));
             self.0.insert(&host.name, Inspected { host, hardware, needs });
+        }
+        Ok(errors)
+    }
+
+    /// Returns the errors of the machines that would compile floe after they are erased.
+    fn check_builders(&self, candidates: &[String]) -> anyhow::Result<Vec<String>> {
+        let mut errors = Vec::new();
+        for Inspected { host, hardware, needs } in self.0.values() {
+            if hardware.is_installed || self.builder(host, candidates).is_none_or(|builder| builder.host.name != host.name) {
+                continue;
+            }
+            let found = machine::check_build(hardware, needs);
+            if found != Findings::default() && !tools::is_cached(needs)? {
+                errors.extend(report_findings(host, &found));
+            }
         }
         Ok(errors)
     }
@@ -73,6 +88,12 @@ impl<'a> Survey<'a> {
         let system = &self.0.get(host.name.as_str())?.needs.system;
         candidates.iter().filter_map(|name| self.0.get(name.as_str())).find(|builder| builder.needs.system == *system)
     }
+}
+
+/// Prints the warnings, and returns the errors.
+fn report_findings(host: &Host, found: &Findings) -> Vec<String> {
+    found.warnings.iter().for_each(|warning| output::warning(&format!("{}: {warning}", host.name)));
+    found.errors.iter().map(|error| format!("{}: {error}", host.name)).collect()
 }
 
 /// A rescue system may have another host key at each boot.

@@ -114,6 +114,26 @@ impl<'a> Nix<'a> {
     }
 }
 
+/// The size of a built system with all that it refers to.
+pub(super) fn closure_size(builder: Option<&Host>, system: &str) -> anyhow::Result<u64> {
+    let mut nix = nix();
+    nix.args(["path-info", "--closure-size", system]);
+    nix.args(builder.iter().flat_map(|builder| ["--store".to_owned(), store_url("ssh-ng", &builder.target_user, builder)]));
+    let line = output(nix.env("NIX_SSHOPTS", ssh_options()))?;
+    line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).with_context(|| format!("find the size of {system}"))
+}
+
+/// Whether one of a host's binary caches has floe.
+pub(super) fn is_cached(needs: &Requirements) -> anyhow::Result<bool> {
+    // nixpkgs does not have floe.
+    for cache in needs.substituters.iter().filter(|cache| cache.trim_end_matches('/') != "https://cache.nixos.org") {
+        if output(nix().args(["path-info", "--store", cache, &needs.package]))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Copies a system to the store at the URL `to`, which fetches what it can from its own binary caches.
 pub(super) fn copy_system(builder: Option<&Host>, to: &str, system: &str) -> anyhow::Result<()> {
     let mut nix = nix();

@@ -31,7 +31,14 @@ fn parse(text: &str) -> anyhow::Result<Hardware> {
         json => serde_json::from_str(json).context("read the output of lsblk")?,
     };
     devices.blockdevices.iter_mut().for_each(|device| add_signatures(device, sections.text("signatures")));
+    let memory = |field: &str| {
+        let value =
+            sections.text("memory").lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse::<u64>().ok());
+        value.map(|kibibytes| kibibytes << 10).with_context(|| format!("/proc/meminfo has no {field}"))
+    };
     Ok(Hardware {
+        memory_bytes: memory("MemTotal:")?,
+        available_memory_bytes: memory("MemAvailable:")?,
         boot_id: text("boot-id"),
         architecture: text("architecture"),
         kernel: text("kernel"),

@@ -97,11 +97,47 @@ hardware() {
     until [ -e "$existing" ]; do existing=$(dirname "$existing"); done
     case $(stat -f -c %T "$existing") in tmpfs | ramfs) echo "$path" ;; esac
   done
+  section memory
+  cat /proc/meminfo
   section kernel
   uname -r
   # The last section shows that the output is complete.
   section architecture
   uname -m
+}
+
+# prepare_build ROOT PACKAGE SWAP_BYTES DISK_BYTES MAX_CORES: adds swap, unless the package is built. ROOT is /mnt in the installer, and otherwise empty.
+prepare_build() {
+  end_build "$1"
+  [ ! -e "$1$2" ] || return 0
+  space=$1/nix/floe-build
+  umask 022
+  mkdir -p "$space/tmp"
+  if [ -n "$1" ]; then
+    # The installer's own directories are in memory. Nix ignores the included file once it is gone.
+    printf 'build-dir = %s\ncores = %s\n' "$space/tmp" $(($5 < $(nproc) ? $5 : $(nproc))) >"$space/nix.conf"
+    mkdir -p ~/.config/nix
+    echo "!include $space/nix.conf" >>~/.config/nix/nix.conf
+  elif [ "$3" -gt 0 ] && [ $(($(stat -f -c '%a * %S' "$space"))) -lt $(($3 + $4)) ]; then
+    echo "/nix has less than $((($3 + $4) >> 30)) GiB free" >&2
+    exit 1
+  fi
+  [ "$3" -gt 0 ] || return 0
+  umask 077
+  if [ "$(stat -f -c %T "$space")" = btrfs ]; then
+    btrfs filesystem mkswapfile --size "$3" "$space/swap" >&2
+  else
+    fallocate --length "$3" "$space/swap"
+    mkswap "$space/swap" >&2
+  fi
+  swapon "$space/swap"
+  echo added
+}
+
+# end_build ROOT
+end_build() {
+  if grep -qs "^$1/nix/floe-build/swap[[:space:]]" /proc/swaps; then swapoff "$1/nix/floe-build/swap"; fi
+  rm -rf "$1/nix/floe-build"
 }
 
 # built SYSTEM
