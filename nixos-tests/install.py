@@ -42,6 +42,9 @@ with subtest("a fault of any machine is named before one changes"):
         write(admin, f"{FLAKE}/{file}", text)
         t.assertIn(message, apply(ERASE, status=1))
         admin.succeed(f"rm {FLAKE}/{file}")
+    admin.succeed(f"ssh-keygen -q -t ed25519 -N '' -f /root/old-key </dev/null && cp /root/old-key.pub {FLAKE}/key.pub")
+    t.assertIn('one: the installed system would not accept the SSH key "/root/.ssh/id_ed25519"', apply(ERASE, status=1))
+    admin.succeed(f"rm {FLAKE}/key.pub")
     t.assertNotIn("nixos-anywhere", admin.succeed("cat /root/nix-calls"))
 
 with subtest("a volume that takes the system disk's name in the installer is not erased"):

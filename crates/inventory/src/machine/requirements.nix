@@ -3,6 +3,8 @@
 let
   inherit (builtins) attrValues concatMap filter;
   inherit (config.boot.loader) grub systemd-boot;
+  inherit (config.services) openssh;
+  authorized = builtins.mapAttrs (_: user: user.openssh.authorizedKeys) config.users.users;
   partitions =
     disk: if disk.content.type or null == "gpt" then attrValues disk.content.partitions else [ ];
 in
@@ -41,6 +43,22 @@ in
   hasJobs = config.environment.etc ? "floe/cluster-jobs";
   package = config.services.floe.package.outPath or "";
   inherit (config.nix.settings) substituters;
+  # Reading any other key file could start a build.
+  loginKeys = builtins.mapAttrs (
+    _: own: own.keys ++ map builtins.readFile (filter builtins.isPath own.keyFiles)
+  ) authorized;
+  hasOtherLogins =
+    !builtins.all builtins.isPath (concatMap (own: own.keyFiles) (attrValues authorized))
+    || !builtins.all (
+      file: file == "%h/.ssh/authorized_keys" || file == "/etc/ssh/authorized_keys.d/%u"
+    ) openssh.authorizedKeysFiles
+    || openssh.authorizedKeysCommand != "none"
+    || openssh.settings ? TrustedUserCAKeys
+    || builtins.match ".*TrustedUserCAKeys.*" openssh.extraConfig != null
+    || config.services.cloud-init.enable or false
+    || builtins.elem "--ssh" (
+      config.services.tailscale.extraUpFlags or [ ] ++ config.services.tailscale.extraSetFlags or [ ]
+    );
   hasSwapPartition = builtins.any (
     swap: builtins.substring 0 5 swap.device == "/dev/"
   ) config.swapDevices;

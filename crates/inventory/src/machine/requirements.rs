@@ -1,6 +1,7 @@
 //! What a host's NixOS configuration expects of its machine.
 
 use serde::Deserialize;
+use std::collections::BTreeMap;
 
 /// The result of [`Requirements::EXPRESSION`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -28,6 +29,10 @@ pub struct Requirements {
     pub substituters: Vec<String>,
     /// Whether its disk layout has swap, which disko turns on.
     pub has_swap_partition: bool,
+    /// The authorized SSH keys, by user.
+    pub login_keys: BTreeMap<String, Vec<String>>,
+    /// Whether it may accept other keys too, such as certificates.
+    pub has_other_logins: bool,
 }
 
 impl Requirements {

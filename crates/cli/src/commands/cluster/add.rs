@@ -1,6 +1,10 @@
 //! `floe cluster add`: inspects a machine over SSH, and writes its entry into the inventory. It changes nothing on the machine.
 
-use super::{files, init, recipient::recipient, remote::Login};
+use super::{
+    files, init,
+    recipient::recipient,
+    remote::{KeyMatch, Login},
+};
 use crate::{
     args::{ClusterAddArgs, HostKind, HostRole},
     output,
@@ -80,7 +84,8 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
     );
     let regions = inventory.get("regions").and_then(Value::as_array).into_iter().flatten().chain([inventory]);
     let hosts: Map<String, Value> = regions.filter_map(|region| region.get("hosts")?.as_object().cloned()).flatten().collect();
-    let hardware = Login { name: target, user, target, is_declared: false }.hardware(&[])?;
+    let login = Login { name: target, user, target, is_declared: false };
+    let hardware = login.hardware(&[])?;
     let is_its_own = |address: &str| address == target || hardware.addresses.iter().any(|own| address.parse() == Ok(own.ip));
     let is_this_machine =
         |host: &Value| ["targetHost", "publicAddress", "address"].iter().find_map(|key| host.get(key)?.as_str()).is_some_and(is_its_own);
@@ -118,7 +123,21 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
     let tool = inventory.pointer("/cluster/secrets").and_then(|name| serde_json::from_value(name.clone()).ok());
     entry.extend(args.ingress.then_some(("ingress", json!(true))));
     entry.extend(recipient(tool, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
+    warn_of_other_key(login, inventory)?;
     Ok((name, entry, hardware))
+}
+
+/// `apply` decides, because it also sees the keys of the modules.
+fn warn_of_other_key(login: Login<'_>, inventory: &Value) -> anyhow::Result<()> {
+    let listed = inventory.pointer("/cluster/sshKeys").and_then(Value::as_array).into_iter().flatten();
+    let keys: Vec<String> = listed.filter_map(Value::as_str).map(str::to_owned).collect();
+    if login.user == "root"
+        && !keys.is_empty()
+        && let KeyMatch::Other(key) = login.match_keys(&keys)?
+    {
+        output::warning(&format!("before you apply: you log in with the SSH key {key:?}, so add its public key to cluster.sshKeys"));
+    }
+    Ok(())
 }
 
 /// The first label of a DNS name, or the first free `host-N`.

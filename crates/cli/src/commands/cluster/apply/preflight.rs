@@ -6,7 +6,7 @@ use crate::{
     commands::cluster::{
         project::{Project, stopped_at},
         recipient::recipient,
-        remote::{Remote, on_each},
+        remote::{KeyMatch, Remote, on_each},
         secrets,
     },
     output,
@@ -58,6 +58,9 @@ impl<'a> Survey<'a> {
                 found.errors.push(format!("it is the same machine as {}: correct its address or targetHost", twin.host.name));
             }
             check_recipient(project, host, &hardware, &mut found)?;
+            if !hardware.is_installed {
+                check_login(host, &needs, &mut found)?;
+            }
             errors.extend(report_findings(host, &found));
             self.0.insert(&host.name, Inspected { host, hardware, needs });
         }
@@ -94,6 +97,24 @@ impl<'a> Survey<'a> {
 fn report_findings(host: &Host, found: &Findings) -> Vec<String> {
     found.warnings.iter().for_each(|warning| output::warning(&format!("{}: {warning}", host.name)));
     found.errors.iter().map(|error| format!("{}: {error}", host.name)).collect()
+}
+
+/// An installation has no rollback for a login that fails.
+fn check_login(host: &Host, needs: &Requirements, found: &mut Findings) -> anyhow::Result<()> {
+    let user = &host.target_user;
+    let keys = needs.login_keys.get(user).map_or(&[][..], Vec::as_slice);
+    let option = if user == "root" { "cluster.sshKeys".to_owned() } else { format!("users.users.{user}.openssh.authorizedKeys.keys") };
+    let has_other_logins = needs.has_other_logins || keys.iter().any(|key| key.contains("cert-authority"));
+    match Remote(host).login().match_keys(keys)? {
+        KeyMatch::Offered => {}
+        KeyMatch::Other(key) if !has_other_logins => found.errors.push(format!(
+            "the installed system would not accept the SSH key {key:?}, with which you log in: add its public key to {option}"
+        )),
+        KeyMatch::Other(_) | KeyMatch::Unknown => {
+            found.warnings.push(format!("your SSH key was not found in {option}: make sure that the installed system accepts it"));
+        }
+    }
+    Ok(())
 }
 
 /// A rescue system may have another host key at each boot.

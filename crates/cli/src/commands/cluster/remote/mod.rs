@@ -2,11 +2,13 @@
 
 mod api;
 mod hardware;
+mod keys;
 mod lock;
 mod probe;
 mod stream;
 
 pub(super) use api::{ClusterView, NodeVolumes, RemoteApi};
+pub(super) use keys::KeyMatch;
 pub(super) use lock::Locks;
 pub(super) use probe::{Probe, Trial, on_each, probe_all};
 
