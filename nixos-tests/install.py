@@ -47,6 +47,10 @@ with subtest("a fault of any machine is named before one changes"):
     admin.succeed(f"rm {FLAKE}/key.pub")
     t.assertNotIn("nixos-anywhere", admin.succeed("cat /root/nix-calls"))
 
+with subtest("a failed kexec names the way out"):
+    write(one, "/root/at-kexec", "echo kexec_file_load failed: Address not available; exit 1")
+    t.assertRegex(apply(ERASE, status=1), "one: it was not erased: .*rescue system")
+
 with subtest("a volume that takes the system disk's name in the installer is not erased"):
     for host in HOSTS:
         host.succeed(f"/root/attach {SYSTEM_DISK}")

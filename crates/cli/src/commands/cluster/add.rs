@@ -53,9 +53,22 @@ pub(super) fn command(args: &ClusterAddArgs) -> anyhow::Result<ExitCode> {
             output::note(&format!("Added {name} to {}{removed}. When all hosts are listed, run floe cluster apply.", file.display()));
         }
     }
+    let records = dns_records(&entry);
+    if !records.is_empty() {
+        output::note(&format!("DNS records for a name that {name} serves: {}", records.join(", ")));
+    }
     remaining.iter().for_each(|error| output::warning(&format!("before you apply: {error}")));
     advice(args, &file, &entry, &hardware).iter().for_each(|text| output::warning(&format!("before you apply: {text}")));
     Ok(ExitCode::SUCCESS)
+}
+
+/// The installed host keeps the IPv6 address of its rescue system, which is not the one that Hetzner's console shows.
+fn dns_records(entry: &Entry) -> Vec<String> {
+    let addresses = entry.iter().filter(|(key, _)| ["publicAddress", "hetzner.ipv6"].contains(key));
+    let ips = addresses.filter_map(|(_, address)| address.as_str()?.split('/').next());
+    let mut records: Vec<_> = ips.map(|ip| format!("{} {ip}", if ip.contains(':') { "AAAA" } else { "A" })).collect();
+    records.dedup();
+    records
 }
 
 /// What the inventory's own rules cannot see.

@@ -3,6 +3,7 @@
 
 use crate::{
     command::{Outcome, run},
+    sshd::Sshd,
     world::{World, world},
 };
 use serde_json::json;
@@ -93,5 +94,51 @@ fn apply_names_placeholders_and_foreign_arrays_before_it_builds() {
         apply(["FIRST", "SECOND"].map(|n| format!("/dev/disk/by-id/nvme-REPLACE-WITH-{n}-DISK")))
             .fails(1, &["FIRST-DISK is a placeholder", "SECOND-DISK is a placeholder", "worker-1: hetzner.ipv6", "no host was changed"]);
         apply(["first", "second"].map(|n| format!("{DISK}{n}"))).fails(1, &["third belongs to an array named root", "the same machine as"]);
+    });
+}
+
+#[test]
+fn add_names_the_addresses_for_dns() {
+    world(|world| {
+        init(world, "-template hetzner");
+        let public = "@@ addresses\n3: eth1 inet 203.0.113.10/32\n3: eth1 inet6 3fff:0:0:1::2/64";
+        world.file("machine", include_str!("rescue-system.txt").replace("@@ addresses", public));
+        cluster(world, "add -ingress n1.invalid site -disk /dev/nvme1n1").fails(0, &["n1 serves: A 203.0.113.10, AAAA 3fff:0:0:1::2"]);
+    });
+}
+
+#[test]
+fn a_build_host_needs_memory_or_a_binary_cache() {
+    world(|world| {
+        init(world, "-template hetzner");
+        cluster(world, "add n1.invalid site -disk /dev/nvme1n1").ok();
+        let disks = json!([{ "device": format!("{DISK}second") }]);
+        world.file("requirements", json!({ "system": "x86_64-linux", "disks": disks, "substituters": ["file:///cache"] }).to_string());
+        let apply = || cluster(world, "apply site -dry-run -build-host n1");
+        apply().fails(1, &["n1: it has 1.8 GiB of memory", "its disk layout gives", "no host was changed"]);
+        world.file("bin/nix", "#!/bin/sh\ncat ~/requirements\n");
+        assert!(!apply().stderr.contains("of memory"));
+    });
+}
+
+#[test]
+fn the_key_that_logs_in_must_be_authorized() {
+    world(|world| {
+        init(world, "-template hetzner");
+        let dir = world.dir().display();
+        let _sshd = Sshd::start_with(world, "n1", &format!("ForceCommand cat {dir}/machine"));
+        fs::copy(format!("{dir}/ssh/bin/ssh"), format!("{dir}/bin/ssh")).unwrap();
+        let named = format!("SSH key \"{dir}/ssh/user\"");
+        cluster(world, "add n1 site -disk /dev/nvme1n1").fails(0, &[&named, "cluster.sshKeys"]);
+        let apply = |key: &str, has_other_logins: bool| {
+            let key = fs::read_to_string(format!("{dir}/ssh/{key}.pub")).unwrap();
+            let keys = json!({ "root": ["no key", format!("no-pty {key}")] });
+            world.file("requirements", json!({ "loginKeys": keys, "hasOtherLogins": has_other_logins }).to_string());
+            cluster(world, "apply site -dry-run").stderr
+        };
+        run(world.program("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-f", &format!("{dir}/ssh/old")])).ok();
+        assert!(apply("old", false).contains(&format!("- n1: the installed system would not accept the {named}")));
+        assert!(apply("old", true).contains("n1: your SSH key was not found in cluster.sshKeys"));
+        assert!(!apply("user", false).contains("SSH key"));
     });
 }

@@ -34,6 +34,10 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 /// The installer image, without its system and extension. This release has ended, so its kernel no longer changes.
 const IMAGE: &str = "https://github.com/nix-community/nixos-images/releases/download/nixos-25.05/nixos-kexec-installer-noninteractive";
 
+/// Some kernels cannot load the installer, however often it is tried.
+const KEXEC_REMEDY: &str = "if the installer did not boot, start the machine's rescue system or rebuild it with another image, such as \
+    Ubuntu 24.04. It needs 2 GB of memory, and no Secure Boot. Otherwise fix the error above. Then run this command again";
+
 /// The installation of one host.
 pub(super) struct Installation<'a> {
     pub(super) apply: &'a Apply<'a>,
@@ -115,13 +119,15 @@ impl Installation<'_> {
         let child = command.current_dir(&self.apply.project.flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn();
         let child = child.with_context(|| format!("run {}", command.get_program().display()))?;
         let timeout = if self.disko_script.is_none() && phases.contains("install") { BUILD_TIMEOUT } else { INSTALL_TIMEOUT };
+        let remedy = |other: &str| if phases == "kexec" { KEXEC_REMEDY.to_owned() } else { format!("{other}, and run this command again") };
         let Some(status) = wait_with_timeout(child, timeout).context("wait for nixos-anywhere")? else {
             bail!(
-                "nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
-                timeout.as_secs() / 60
+                "nixos-anywhere did not finish in {} minutes, and was stopped: {}",
+                timeout.as_secs() / 60,
+                remedy(&format!("check that `ssh {destination}` works"))
             );
         };
-        ensure!(status.success(), "nixos-anywhere failed ({status}): fix the error above, and run this command again");
+        ensure!(status.success(), "nixos-anywhere failed ({status}): {}", remedy("fix the error above"));
         Ok(())
     }
 }
