@@ -96,9 +96,12 @@ note_flaky() {
   sed -n '/^FLAKY: /p' "$1" >>"$scratch/flaky/$step_key"
 }
 
-# usage: step NAME COMMAND... Skipped if it passed in the run that is being resumed.
+is_left_out() { grep -qsxF "$1" "$scratch/left-out"; }
+
+# usage: step NAME COMMAND... Skipped if it is left out, or passed in the run that is being resumed.
 step() {
   local key record
+  ! is_left_out "$1" || return 0
   key=$(file_name "$1")
   record=$run_dir/passed/$key
   : >"$scratch/flaky/$key"
