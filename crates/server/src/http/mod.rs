@@ -169,8 +169,9 @@ async fn compress(response: Response, accepted: HeaderMap) -> Response {
     // Do not compress `application/octet-stream`, so that a followed log is not held back in the compressor's buffer.
     let is_compressed = DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream"));
     // The compressor polls a body again after its end, which some streams do not allow.
-    let echo = tower::service_fn(async |request: Request<Response>| Ok::<_, Infallible>(request.into_body().map(BodyExt::fuse)));
-    let mut request = Request::new(response);
+    let mut request = Request::new(response.map(|body| axum::body::Body::new(body.fuse())));
+    // With an async closure, incremental builds crash rustc 1.95.
+    let echo = tower::service_fn(|request: Request<Response>| std::future::ready(Ok::<_, Infallible>(request.into_body())));
     *request.headers_mut() = accepted;
     // At the default level, compressing a response takes many times as long as producing it.
     Compression::new(echo).gzip(true).quality(CompressionLevel::Fastest).compress_when(is_compressed).oneshot(request).await.into_response()
