@@ -70,6 +70,7 @@ with subtest("a machine that is too small is not erased"):
 
 with subtest("a build host with 4 GB builds on its new disk with swap, which an interruption leaves on"):
     two.succeed("sed 's/^MemTotal:.*/MemTotal: 3900000 kB/' /proc/meminfo >/root/meminfo && mount --bind /root/meminfo /proc/meminfo")
+    two.succeed("(echo VARIANT_ID=installer; cat /etc/os-release) >/root/os-release && mount --bind /root/os-release /etc/os-release")
     write(two, "/root/at-install", "touch /root/building; while [ -e /root/building ]; do sleep 1; done")
     start_apply(f"{ERASE} -build-host two")
     two.wait_for_file("/root/building")
@@ -81,7 +82,7 @@ with subtest("a build host with 4 GB builds on its new disk with swap, which an 
 with subtest("the next run can erase that disk again, and removes the swap although its build fails"):
     write(two, "/root/at-install", "echo the compiler failed; rm /root/at-install; exit 1")
     t.assertRegex(apply(f"{ERASE} -build-host two", status=1), "(?s)6 GiB of temporary swap.*the compiler failed")
-    two.succeed("umount /mnt")
+    two.succeed("umount /mnt $(readlink -e /etc/os-release)")
 
 with subtest("both disk orders end with a served page and unchanged data, built on a host that was empty"):
     one.succeed(f"/root/attach {SYSTEM_DISK} {VOLUME}")

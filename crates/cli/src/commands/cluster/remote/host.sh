@@ -108,8 +108,7 @@ hardware() {
 
 # prepare_build ROOT PACKAGE SWAP_BYTES DISK_BYTES MAX_CORES: adds swap, unless the package is built. ROOT is /mnt in the installer, and otherwise empty.
 prepare_build() {
-  end_build "$1"
-  [ ! -e "$1$2" ] || return 0
+  if [ -e "$1$2" ] || [ -n "$(used_swap "$1")" ]; then return; fi
   space=$1/nix/floe-build
   umask 022
   mkdir -p "$space/tmp"
@@ -118,12 +117,16 @@ prepare_build() {
     printf 'build-dir = %s\ncores = %s\n' "$space/tmp" $(($5 < $(nproc) ? $5 : $(nproc))) >"$space/nix.conf"
     mkdir -p ~/.config/nix
     echo "!include $space/nix.conf" >>~/.config/nix/nix.conf
-  elif [ "$3" -gt 0 ] && [ $(($(stat -f -c '%a * %S' "$space"))) -lt $(($3 + $4)) ]; then
+  fi
+  [ "$3" -gt 0 ] || return 0
+  rm -f "$space/swap"
+  # The check before an installation has counted the file system's own blocks as free.
+  if [ $(($(stat -f -c '%f * %S' "$space"))) -lt $(($3 + $4 * 9 / 10)) ]; then
     echo "/nix has less than $((($3 + $4) >> 30)) GiB free" >&2
     exit 1
   fi
-  [ "$3" -gt 0 ] || return 0
   umask 077
+  trap 'rm -f "$space/swap"' EXIT
   if [ "$(stat -f -c %T "$space")" = btrfs ]; then
     btrfs filesystem mkswapfile --size "$3" "$space/swap" >&2
   else
@@ -131,12 +134,24 @@ prepare_build() {
     mkswap "$space/swap" >&2
   fi
   swapon "$space/swap"
+  trap - EXIT
   echo added
 }
 
+# used_swap ROOT: in KiB; empty unless the swap file is on.
+used_swap() { grep -s "^$1/nix/floe-build/swap[[:space:]]" /proc/swaps | tr -s ' \t' ' ' | cut -d' ' -f4; }
+
 # end_build ROOT
 end_build() {
-  if grep -qs "^$1/nix/floe-build/swap[[:space:]]" /proc/swaps; then swapoff "$1/nix/floe-build/swap"; fi
+  used=$(used_swap "$1")
+  if [ -n "$used" ]; then
+    # swapoff would have the kernel kill a task.
+    if [ "$used" -gt $(($(grep MemAvailable /proc/meminfo | tr -cd 0-9) / 2)) ]; then
+      echo "its swap file is still needed, perhaps by another build: wait for that, or reboot" >&2
+      exit 1
+    fi
+    swapoff "$1/nix/floe-build/swap"
+  fi
   rm -rf "$1/nix/floe-build"
 }
 
