@@ -43,6 +43,7 @@ in
   hasJobs = config.environment.etc ? "floe/cluster-jobs";
   package = config.services.floe.package.outPath or "";
   inherit (config.nix.settings) substituters;
+  cacheKeys = config.nix.settings.trusted-public-keys;
   # Reading any other key file could start a build.
   loginKeys = builtins.mapAttrs (
     _: own: own.keys ++ map builtins.readFile (filter builtins.isPath own.keyFiles)

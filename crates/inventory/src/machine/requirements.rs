@@ -27,6 +27,8 @@ pub struct Requirements {
     pub package: String,
     /// Its binary caches.
     pub substituters: Vec<String>,
+    /// The public keys of the binary caches that it trusts.
+    pub cache_keys: Vec<String>,
     /// Whether its disk layout has swap, which disko turns on.
     pub has_swap_partition: bool,
     /// The authorized SSH keys, by user.

@@ -138,6 +138,7 @@ fn the_key_that_logs_in_must_be_authorized() {
         };
         run(world.program("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-f", &format!("{dir}/ssh/old")])).ok();
         assert!(apply("old", false).contains(&format!("- n1: the installed system would not accept the {named}")));
+        assert!(apply("host", false).contains(&named));
         assert!(apply("old", true).contains("n1: your SSH key was not found in cluster.sshKeys"));
         assert!(!apply("user", false).contains("SSH key"));
     });

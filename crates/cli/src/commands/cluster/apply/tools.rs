@@ -123,13 +123,21 @@ pub(super) fn closure_size(builder: Option<&Host>, system: &str) -> anyhow::Resu
     line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).with_context(|| format!("find the size of {system}"))
 }
 
-/// Whether one of a host's binary caches has floe.
+/// Whether one of a host's binary caches has floe, with a signature that the host trusts.
 pub(super) fn is_cached(needs: &Requirements) -> anyhow::Result<bool> {
     // nixpkgs does not have floe.
     for cache in needs.substituters.iter().filter(|cache| cache.trim_end_matches('/') != "https://cache.nixos.org") {
-        if output(nix().args(["path-info", "--store", cache, &needs.package]))?.is_some() {
+        let mut nix = nix();
+        nix.args(["store", "verify", "--no-contents", "--store", cache, &needs.package, "--sigs-needed", "1"]);
+        nix.args(["--option", "trusted-public-keys", &needs.cache_keys.join(" "), "--option", "secret-key-files", ""]);
+        nix.args(cache.contains("trusted=").then_some("--no-trust"));
+        if output(&mut nix)?.is_some() {
             return Ok(true);
         }
+        crate::output::note(&format!(
+            "A binary cache of the host lacks {}, or its key is not in nix.settings.trusted-public-keys.",
+            needs.package
+        ));
     }
     Ok(false)
 }

@@ -28,7 +28,8 @@ impl Login<'_> {
         if !output.status.success() {
             return Err(self.failure(output.status.code(), &log));
         }
-        if fingerprints(authorized)?.iter().any(|fingerprint| log.contains(fingerprint)) {
+        let own: String = log.lines().filter(|line| !line.starts_with("debug1: Server host ")).collect();
+        if fingerprints(authorized)?.iter().any(|fingerprint| own.contains(fingerprint)) {
             return Ok(KeyMatch::Offered);
         }
         let accepted = log.lines().rev().find_map(|line| line.strip_prefix("debug1: Server accepts key: "));
