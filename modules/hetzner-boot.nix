@@ -27,7 +27,7 @@ in
   }) (cfg.disks ++ builtins.filter (device: !builtins.elem device cfg.disks) grub.devices);
   warnings = lib.mapAttrsToList (
     name: disk:
-    "disko.devices.disk.${name}.device: ${disk.device} may be a Hetzner Volume, which an installation would erase. Set hosts.${config.networking.hostName}.hetzner.disks, and copy templates/hetzner/cloud.nix from floe; see \"The system disk\" in docs/guide/nixos.md."
+    "disko.devices.disk.${name}.device: ${disk.device} may be a Hetzner Volume, which an installation would erase. Set hosts.${config.networking.hostName}.hetzner.disks, and copy templates/hetzner/cloud.nix from floe; see \"The system disk\" in docs/reference/inventory.md."
   ) unstableDisks;
 
   boot.loader.grub = {

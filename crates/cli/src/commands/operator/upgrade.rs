@@ -36,6 +36,6 @@ fn describe(status: &UpgradeStatus) -> View {
     } else {
         format!("The upgrade to version {target_version} waits for these servers: {}", outdated_servers.join(", "))
     };
-    View::line(format!("The cluster has version {cluster_version}. Its servers can be rolled back to a release of that version."))
+    View::line(format!("The cluster has version {cluster_version}. Its servers need a release that supports at least that version."))
         .then(View::line(next))
 }
