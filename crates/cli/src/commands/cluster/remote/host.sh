@@ -143,6 +143,13 @@ used_swap() { grep -s "^$1/nix/floe-build/swap[[:space:]]" /proc/swaps | tr -s '
 
 # end_build ROOT
 end_build() {
+  # In the installer, the build of an interrupted run may go on, and keep the disk busy.
+  if [ -n "$1" ] && [ -d "$1/nix/floe-build" ]; then
+    for _ in $(seq 60); do
+      pkill -f '^[^ ]*nix-daemon --stdio' || break
+      sleep 1
+    done
+  fi
   used=$(used_swap "$1")
   if [ -n "$used" ]; then
     # swapoff would have the kernel kill a task.
