@@ -4,7 +4,7 @@ use crate::commands::cluster::remote::ClusterView;
 use floe_api::types::{AllocationListStub, JobListStub};
 use floe_inventory::Role;
 use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, declared::owner_of, service::CheckStatus};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A task group: namespace, job and name.
 type GroupKey = (String, String, String);
@@ -44,8 +44,14 @@ impl ServiceHealth {
                 groups.entry(key(job, name)).or_default().desired += summary.queued;
             }
         }
-        for alloc in view.allocs.iter().filter(|alloc| should_run(alloc)) {
+        let mut names: BTreeSet<_> =
+            view.allocs.iter().filter(|alloc| should_run(alloc)).map(|alloc| (&alloc.namespace, &alloc.name)).collect();
+        for alloc in &view.allocs {
             let Some(job) = jobs.get(&(&alloc.namespace, &alloc.job_id)) else { continue };
+            let is_desired = should_run(alloc) || (awaits_replacement(job, alloc) && names.insert((&alloc.namespace, &alloc.name)));
+            if !is_desired {
+                continue;
+            }
             let count = groups.entry(key(job, &alloc.task_group)).or_default();
             count.desired += 1;
             count.healthy += i64::from(is_healthy(alloc) && counts_as_healthy(job, alloc));
@@ -76,6 +82,14 @@ fn should_run(alloc: &AllocationListStub) -> bool {
     alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status != AllocClientStatus::Complete && !is_replaced
 }
 
+/// During its rescheduling delay, a failed allocation is stopped, and its replacement is not yet queued.
+fn awaits_replacement(job: &JobListStub, alloc: &AllocationListStub) -> bool {
+    alloc.client_status == AllocClientStatus::Failed
+        && alloc.job_version == job.version
+        && !alloc.followup_eval_id.is_empty()
+        && alloc.next_allocation.is_empty()
+}
+
 fn is_healthy(alloc: &AllocationListStub) -> bool {
     alloc.client_status == AllocClientStatus::Running && alloc.checks.values().all(|check| check.status != CheckStatus::Critical)
 }
@@ -103,12 +117,23 @@ mod tests {
     /// Builds a job with allocations in the given states; `critical` is a running allocation with a failing check.
     fn services(states: &[&str], queued: i64) -> ServiceHealth {
         let alloc = |state: &&str| {
+            if let Some(name) = state.strip_prefix("delayed") {
+                return json!({ "JobID": "web", "TaskGroup": "g", "Name": name, "DesiredStatus": "stop", "ClientStatus": "failed", "FollowupEvalID": "e" });
+            }
             let (status, check) = if *state == "critical" { ("running", "critical") } else { (*state, "passing") };
             json!({ "JobID": "web", "TaskGroup": "g", "DesiredStatus": "run", "ClientStatus": status, "Checks": { "c": { "Status": check } } })
         };
         let job = json!([{ "ID": "web", "Type": "service", "JobSummary": { "Summary": { "g": { "Queued": queued } } } }]);
         let allocs = serde_json::from_value(states.iter().map(alloc).collect()).expect("allocations");
         ServiceHealth::from_view(&ClusterView { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..ClusterView::default() })
+    }
+
+    #[test]
+    fn a_failure_counts_until_it_is_replaced() {
+        let waiting = services(&["running", "delayed[1]"], 0);
+        assert_eq!(waiting.incomplete().as_deref(), Some("group g of job web has 1 of 2 healthy allocations"));
+        assert!(waiting.worse_than(&services(&["running", "running"], 0)).is_some());
+        assert_eq!(services(&["running", "delayed"], 0).incomplete(), None, "another allocation has its name");
     }
 
     #[test]
