@@ -89,6 +89,8 @@ with subtest("both disk orders end with a served page and unchanged data, built 
     write(one, "/root/at-kexec", f"/root/attach {VOLUME} {SYSTEM_DISK}")
     two.succeed(f"/root/attach {VOLUME} {SYSTEM_DISK}")
     write(two, "/root/at-kexec", f"/root/attach {SYSTEM_DISK} {VOLUME}")
+    # A container cannot mount /proc while a part of it is covered.
+    write(two, "/root/at-install", "umount /proc/meminfo")
     admin.succeed("rm /root/nix-calls")
     output = apply(f"{ERASE} -build-host two")
     t.assertIn(f"ERASE  {SYSTEM_DISK} (20 GiB", output)
