@@ -131,6 +131,10 @@ mod slow {
 
             let new = machine(world, "new", &repository, &key);
             let api = new.api();
+            // As the server's unit does during `floe cluster apply`.
+            let trial = world.file("lib/floe-apply/trial", "");
+            assert_contains(&floe(world, &new, &["cluster", "jobs", "-owner", "site", "jobs"]).ok(), &["apply is in progress"]);
+            fs::remove_dir_all(trial.parent().unwrap()).unwrap();
             floe(world, &new, &["job", "reconcile", "-owner", "site", "-wait", "1s", "jobs"]).fails(1, &[FOREIGN, "-from-repository"]);
             floe(world, &new, &["cluster", "jobs", "-owner", "site", "-force", "-wait", "1h", "jobs"]).fails(1, &[FOREIGN]);
             wait_for_snapshots(&new, "the snapshot is refused", |status| text(&status["Error"]).contains(FOREIGN));

@@ -248,6 +248,10 @@ impl Declaration<'_> {
     /// Replaces this server's notes, unless there has been a deployment since `seen` was read.
     async fn withhold(&self, seen: &Record, jobs: Vec<UnappliedJob>) -> anyhow::Result<()> {
         let write = async || {
+            // With a variable the cluster would no longer be empty, and its jobs would start without their data.
+            if seen.revisions.is_empty() && reconcile::recovery_status(self.client).await?.is_pending {
+                return Ok(());
+            }
             let member = self.client.agent_self().await?.member;
             let suffix = member.tags.get("region").map(|region| format!(".{region}")).unwrap_or_default();
             let server = member.name.strip_suffix(&suffix).unwrap_or(&member.name);
