@@ -30,7 +30,7 @@ impl BuildResources {
     pub fn of(hardware: &Hardware, needs: &Requirements) -> Self {
         // An installation ends whatever uses the memory now.
         let memory = if hardware.is_installed { hardware.available_memory_bytes } else { hardware.memory_bytes };
-        let has_swap_files = needs.store_mount().is_some_and(|mount| SWAP_FILE_SYSTEMS.contains(&mount.fs_type.as_str()));
+        let has_swap_files = needs.mount_of("/nix").is_some_and(|mount| SWAP_FILE_SYSTEMS.contains(&mount.fs_type.as_str()));
         let missing = MEMORY_WITH_SWAP.saturating_sub(memory) / GIB * GIB;
         Self { swap_bytes: if has_swap_files { missing } else { 0 }, max_cores: (memory / MEMORY_PER_CORE).max(1), disk_bytes: BUILD_SPACE }
     }
@@ -53,7 +53,13 @@ pub fn check_build(hardware: &Hardware, needs: &Requirements) -> Findings {
         }
     }
     if let Err(error) = check_space(hardware, needs, resources.disk_bytes + resources.swap_bytes) {
-        found.error(format!("to compile floe, {error}: {REMEDY}"));
+        let text = format!("to compile floe, {error}: {REMEDY}");
+        if hardware.memory_bytes < MIN_MEMORY_WITHOUT_SWAP {
+            found.error(text);
+        } else {
+            // The build's files then stay in memory.
+            found.warn(text);
+        }
     }
     found
 }
@@ -71,7 +77,7 @@ pub fn check_space(hardware: &Hardware, needs: &Requirements, bytes: u64) -> Res
 
 /// The size of the partition of `/nix`. For RAID, LVM and the like, all disks together are an upper bound. `None` if a disk is missing.
 fn store_capacity(hardware: &Hardware, needs: &Requirements) -> Option<u64> {
-    let path = needs.store_mount().map(|mount| &mount.path);
+    let path = needs.mount_of("/nix/store").map(|mount| &mount.path);
     let mut total = None;
     for layout in &needs.disks {
         let size = hardware.disk(&layout.device)?.device.size;

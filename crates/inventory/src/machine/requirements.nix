@@ -5,6 +5,27 @@ let
   inherit (config.boot.loader) grub systemd-boot;
   inherit (config.services) openssh;
   authorized = builtins.mapAttrs (_: user: user.openssh.authorizedKeys) config.users.users;
+  # Ways to write a key file that NixOS' options for keys do not show. NixOS' own entries are left out.
+  otherFiles = builtins.toJSON [
+    (config.systemd.tmpfiles.rules or [ ])
+    (map builtins.attrNames (
+      attrValues (removeAttrs (config.systemd.tmpfiles.settings or { }) [ "ssh-root-provision" ])
+    ))
+    (map (secret: secret.path) (attrValues (config.sops.secrets or { } // config.age.secrets or { })))
+    (map (script: script.text or script) (
+      attrValues (
+        removeAttrs (config.system.activationScripts or { }) [
+          "etc"
+          "script"
+          "users"
+        ]
+      )
+    ))
+  ];
+  hasOwnKeyFile =
+    user:
+    config.environment.etc ? "ssh/authorized_keys.d/${user}"
+    && authorized.${user}.keys ++ authorized.${user}.keyFiles == [ ];
   partitions =
     disk: if disk.content.type or null == "gpt" then attrValues disk.content.partitions else [ ];
 in
@@ -53,6 +74,9 @@ in
     || !builtins.all (
       file: file == "%h/.ssh/authorized_keys" || file == "/etc/ssh/authorized_keys.d/%u"
     ) openssh.authorizedKeysFiles
+    || builtins.replaceStrings [ "authorized_keys" ] [ "" ] otherFiles != otherFiles
+    || builtins.any hasOwnKeyFile (builtins.attrNames authorized)
+    || config.home-manager.users or { } != { }
     || openssh.authorizedKeysCommand != "none"
     || openssh.settings ? TrustedUserCAKeys
     || builtins.match ".*TrustedUserCAKeys.*" openssh.extraConfig != null

@@ -41,9 +41,9 @@ impl Requirements {
     /// A Nix function of a NixOS configuration. It reads the options themselves, so it works with any template and any version of floe.
     pub const EXPRESSION: &str = include_str!("requirements.nix");
 
-    /// The file system of `/nix`.
-    pub(super) fn store_mount(&self) -> Option<&Mount> {
-        ["/nix", "/"].iter().find_map(|path| self.mounts.iter().find(|mount| mount.path == *path))
+    /// The file system that holds `path`.
+    pub(super) fn mount_of(&self, path: &str) -> Option<&Mount> {
+        std::path::Path::new(path).ancestors().find_map(|parent| self.mounts.iter().find(|mount| parent.as_os_str() == mount.path.as_str()))
     }
 }
 

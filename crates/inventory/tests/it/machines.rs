@@ -269,7 +269,7 @@ fn a_small_server_compiles_with_swap_or_is_refused() {
         (server(3_900_000, "btrfs", "16G"), (6, 1)),
         (server(3_900_000, "zfs", "100%").with(|c| c.needs.has_swap_partition = true), (0, 1)),
         (server(7_900_000, "zfs", "100%"), (0, 3)),
-        (server(64_000_000, "ext4", "10G"), (0, 30)),
+        (server(64_000_000, "ext4", "8G"), (0, 30)),
     ] {
         assert_eq!((check_build(&case.hardware, &case.needs).errors, resources(&case)), (Vec::new(), expected));
     }

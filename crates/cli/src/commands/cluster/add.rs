@@ -136,7 +136,9 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
     let tool = inventory.pointer("/cluster/secrets").and_then(|name| serde_json::from_value(name.clone()).ok());
     entry.extend(args.ingress.then_some(("ingress", json!(true))));
     entry.extend(recipient(tool, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
-    warn_of_other_key(login, inventory)?;
+    if let Err(error) = warn_of_other_key(login, inventory) {
+        output::warning(&format!("your SSH key was not compared with cluster.sshKeys: {error:#}"));
+    }
     Ok((name, entry, hardware))
 }
 

@@ -31,7 +31,7 @@ impl<'a> BuildSpace<'a> {
         match self.login.run(&["prepare_build", self.root, package, &swap, &disk, &cores]) {
             Ok(added) if added.is_empty() => {}
             Ok(_) => report.preparing(self.login.name, &format!("using {} GiB of temporary swap", resources.swap_bytes >> 30)),
-            Err(error) => output::warning(&format!("no swap was added, so compiling floe may run out of memory: {error:#}")),
+            Err(error) => output::warning(&format!("compiling floe may run out of memory or space: {error:#}")),
         }
         let result = build();
         if let Err(error) = self.remove() {

@@ -130,7 +130,9 @@ pub(super) fn is_cached(needs: &Requirements) -> anyhow::Result<bool> {
         let mut nix = nix();
         nix.args(["store", "verify", "--no-contents", "--store", cache, &needs.package, "--sigs-needed", "1"]);
         nix.args(["--option", "trusted-public-keys", &needs.cache_keys.join(" "), "--option", "secret-key-files", ""]);
-        nix.args(cache.contains("trusted=").then_some("--no-trust"));
+        if cache.split(['?', '&']).any(|setting| matches!(setting, "trusted=1" | "trusted=true" | "trusted=yes")) {
+            nix.arg("--no-trust");
+        }
         if output(&mut nix)?.is_some() {
             return Ok(true);
         }

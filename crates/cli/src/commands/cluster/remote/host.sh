@@ -112,6 +112,12 @@ prepare_build() {
   space=$1/nix/floe-build
   umask 022
   mkdir -p "$space/tmp"
+  rm -f "$space/swap"
+  # The check before an installation has counted the file system's own blocks as free.
+  if [ $(($(stat -f -c '%f * %S' "$space"))) -lt $(($3 + $4 * 9 / 10)) ]; then
+    echo "/nix has less than $((($3 + $4) >> 30)) GiB free" >&2
+    exit 1
+  fi
   if [ -n "$1" ]; then
     # The installer's own directories are in memory. Nix ignores the included file once it is gone.
     printf 'build-dir = %s\ncores = %s\n' "$space/tmp" $(($5 < $(nproc) ? $5 : $(nproc))) >"$space/nix.conf"
@@ -119,12 +125,6 @@ prepare_build() {
     echo "!include $space/nix.conf" >>~/.config/nix/nix.conf
   fi
   [ "$3" -gt 0 ] || return 0
-  rm -f "$space/swap"
-  # The check before an installation has counted the file system's own blocks as free.
-  if [ $(($(stat -f -c '%f * %S' "$space"))) -lt $(($3 + $4 * 9 / 10)) ]; then
-    echo "/nix has less than $((($3 + $4) >> 30)) GiB free" >&2
-    exit 1
-  fi
   umask 077
   trap 'rm -f "$space/swap"' EXIT
   if [ "$(stat -f -c %T "$space")" = btrfs ]; then
@@ -146,7 +146,7 @@ end_build() {
   # In the installer, the build of an interrupted run may go on, and keep the disk busy.
   if [ -n "$1" ] && [ -d "$1/nix/floe-build" ]; then
     for _ in $(seq 60); do
-      pkill -f '^[^ ]*nix-daemon --stdio' || break
+      pkill -f '^[^ ]*nix-daemon --stdio' || { [ $? = 1 ] && break; } || exit 1
       sleep 1
     done
   fi
