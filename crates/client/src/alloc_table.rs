@@ -185,7 +185,7 @@ impl AllocTable {
         self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
         let db = self.components.db.clone();
         let skips_delay = alloc.desired_transition.no_shutdown_delay == Some(true);
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             crash::point("stop: received");
             if let Err(error) = db.write(vec![Change::Allocation(alloc)]).await {
                 tracing::warn!(%error, "failed to persist an allocation stop");
@@ -232,7 +232,7 @@ impl AllocTable {
         let Some(entry) = self.registry.get(&id) else { return };
         self.components.writers.mark_stopping(&id);
         let (components, registry, forwarders) = (self.components.clone(), self.registry.clone(), self.collector.forwarders.clone());
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             if !entry.runner.is_finished() {
                 entry.runner.stop("the servers garbage-collected it".to_owned()).await;
                 let _ = entry.runner.finished.clone().wait_for(|e| *e).await;
@@ -278,7 +278,7 @@ async fn remove(components: &Components, id: &AllocId) {
     let (paths, alloc) = (components.host.paths.clone(), id.clone());
     crash::point("removal: begun");
     let dirs_guard = components.dirs_lock.lock().await;
-    let removed = tokio::task::spawn_blocking(move || remove_dirs(&paths, &alloc).and(remove_reason(&paths, &alloc)));
+    let removed = floe_node::spawn_blocking(move || remove_dirs(&paths, &alloc).and(remove_reason(&paths, &alloc)));
     if let Ok(Err(error)) = removed.await {
         tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove the allocation's directories");
     }

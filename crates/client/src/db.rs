@@ -149,7 +149,7 @@ impl Db {
             let state = open.as_ref().ok_or_else(|| "the client's state is closed after a failed write".to_owned())?;
             ids.iter().filter_map(|id| state.status(id).transpose()).collect::<Result<_, _>>().map_err(|e| floe_errors::chain(&e))
         };
-        tokio::task::spawn_blocking(read).await.map_err(|e| e.to_string()).flatten().map_err(DbError)
+        floe_node::spawn_blocking(read).await.map_err(|e| e.to_string()).flatten().map_err(DbError)
     }
 
     /// Waits until all earlier [`Db::write_deferred`] changes are durable.

@@ -91,10 +91,10 @@ pub(crate) async fn exec(
     let (alloc, asked_by) = (request.alloc, request.asked_by);
     tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "exec session started");
     let enter_request = EnterRequest { command: request.command, terminal: request.terminal };
-    let session = tokio::task::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
+    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
     let session = session.map_err(|e| NodeError::Failed(format!("run the command: {e}")))??;
     let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
-    tokio::spawn(async move {
+    floe_node::spawn(async move {
         let end = session.run(input, out).await;
         let end = end.map_or_else(|| "the caller disconnected".to_owned(), |code| format!("exit code {code}"));
         tracing::info!(%alloc, %task, command = %name, by = %asked_by, end, "exec session ended");
@@ -114,7 +114,7 @@ pub(crate) async fn run_with_timeout(
     timeout: Duration,
 ) -> Result<(Option<i32>, String), String> {
     let enter_request = EnterRequest { command, terminal: false };
-    let session = tokio::task::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
+    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
     let session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     let no_input = ExecInput { stdin: Some(ExecData { data: Bytes::new(), close: true }), tty_size: None };
     // Ending the input stream kills the command.
@@ -237,7 +237,7 @@ impl Session {
         }
         // Kills the session's remaining processes.
         drop(control);
-        let waited = tokio::task::spawn_blocking(move || helper.wait()).await;
+        let waited = floe_node::spawn_blocking(move || helper.wait()).await;
         if let Ok(Err(error)) = waited {
             tracing::warn!(%error, "failed to wait for the exec helper");
         }

@@ -72,7 +72,7 @@ impl Collector {
         let removed = collect(self.registry.clone(), self.host.paths.clone(), only).await;
         let (paths, reason) = (self.host.paths.clone(), reason.to_owned());
         let save = move || selected.iter().try_for_each(|id| save_reason(&paths, id, &reason)).map(|()| selected);
-        match tokio::task::spawn_blocking(save).await.map_err(io::Error::other).flatten() {
+        match floe_node::spawn_blocking(save).await.map_err(io::Error::other).flatten() {
             Ok(saved) => {
                 let mut reasons = self.reasons.lock();
                 saved.iter().for_each(|id| drop(reasons.remove(id)));
@@ -86,7 +86,7 @@ impl Collector {
     pub(crate) async fn trim(&self, id: &AllocId, reason: &str) -> Result<(), NodeError> {
         let guard = self.dirs_lock.lock().await;
         let (paths, alloc, note) = (self.host.paths.clone(), id.clone(), reason.to_owned());
-        let trimmed = tokio::task::spawn_blocking(move || {
+        let trimmed = floe_node::spawn_blocking(move || {
             secrets::unmount(&paths, &alloc);
             trim::keep_only_logs(&paths.alloc(&alloc), &note)
         });
@@ -163,7 +163,7 @@ async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) ->
         registry.set_dirs(&gone, Dir::Absent);
         removed
     };
-    tokio::task::spawn_blocking(remove).await.map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
+    floe_node::spawn_blocking(remove).await.map_err(|e| NodeError::Failed(format!("remove directories: {e}")))?
 }
 
 /// Removes as many as possible, and returns the first error.

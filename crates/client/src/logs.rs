@@ -26,7 +26,7 @@ pub(crate) async fn read(
     let io_error = move |source| LogError::Io { task: task.clone(), source };
     let cursor = loop {
         let (root, stem) = (paths.root.clone(), stem.clone());
-        let open = tokio::task::spawn_blocking(move || Cursor::open(&root, LOGS, stem, request.offset, request.from_end)).await;
+        let open = floe_node::spawn_blocking(move || Cursor::open(&root, LOGS, stem, request.offset, request.from_end)).await;
         match open.map_err(io::Error::other).and_then(|r| r) {
             Ok(Some(cursor)) => break cursor,
             Ok(None) | Err(_) if request.follow && !entry.runner.is_finished() => tokio::time::sleep(POLL_INTERVAL).await,
@@ -42,7 +42,7 @@ pub(crate) async fn read(
             loop {
                 // Checked before the read, so that output written just before the exit is picked up by one more iteration.
                 let is_finished = entry.runner.is_finished();
-                let (returned, chunk) = tokio::task::spawn_blocking(move || {
+                let (returned, chunk) = floe_node::spawn_blocking(move || {
                     let chunk = cursor.read();
                     (cursor, chunk)
                 })
@@ -124,7 +124,7 @@ impl TimedReader {
 }
 
 async fn blocking<T: Send + 'static>(task: &str, work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, LogError> {
-    let result = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
+    let result = floe_node::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
     result.map_err(|source| LogError::Io { task: task.to_owned(), source })
 }
 

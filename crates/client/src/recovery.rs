@@ -20,7 +20,7 @@ pub(crate) async fn prepare(state: &LocalState, data: &Path, node_id: Option<&No
     if state.identity()?.is_none() {
         // Stop any running tasks, because the database has no records of them. They restart if the servers still want them.
         let paths = NodePaths::new(data);
-        let _ = tokio::task::spawn_blocking(move || floe_runtime::stop_gracefully(paths.shims())).await;
+        let _ = floe_node::spawn_blocking(move || floe_runtime::stop_gracefully(paths.shims())).await;
         let random = || uuid::Uuid::new_v4().to_string();
         let manifest = Manifest::load(data).unwrap_or_else(|| Manifest { node_id: random().into(), volumes: Vec::new() });
         let identity = NodeIdentity { node_id: node_id.unwrap_or(&manifest.node_id).clone(), secret: random() };
@@ -45,7 +45,7 @@ pub(crate) async fn stop_orphans(paths: &NodePaths, cgroup_parent: &str, known: 
     let stop = move || {
         floe_runtime::stop_orphans(&root, &parent, &known, |moved| has_other_agent(moved, &root)).map_err(|e| floe_errors::chain(&e))
     };
-    match tokio::task::spawn_blocking(stop).await.map_err(|e| e.to_string()).flatten() {
+    match floe_node::spawn_blocking(stop).await.map_err(|e| e.to_string()).flatten() {
         Ok(orphans) => {
             orphans.destroyed.iter().for_each(|task| tracing::warn!(%task, "stopped an orphaned task"));
             orphans.failed.iter().for_each(|(task, error)| tracing::error!(%task, %error, "failed to stop an orphaned task"));

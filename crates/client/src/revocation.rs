@@ -36,7 +36,7 @@ pub(crate) async fn save(paths: &NodePaths, link: &Link, membership: Membership)
         }
         path.parent().map_or(Ok(()), floe_os::sync)
     };
-    if let Err(error) = tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten() {
+    if let Err(error) = floe_node::spawn_blocking(write).await.map_err(io::Error::other).flatten() {
         tracing::error!(%error, "failed to save whether the node is revoked");
     }
 }

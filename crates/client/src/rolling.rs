@@ -86,7 +86,7 @@ impl Slot {
         let (db, cancel) = (db.clone(), CancellationToken::new());
         // Record the slot again, because releasing the previous slot may just have cleared the record.
         db.write_deferred(slot_changes(&alloc, true));
-        tokio::spawn(cancel.clone().run_until_cancelled_owned(async move {
+        floe_node::spawn(cancel.clone().run_until_cancelled_owned(async move {
             loop {
                 let is_healthy = *healthy.borrow();
                 match link.rolling_slot(&alloc, Some(is_healthy)).await {

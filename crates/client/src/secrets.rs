@@ -66,7 +66,7 @@ pub(crate) fn unmount(paths: &NodePaths, alloc: &AllocId) {
 /// Runs [`unmount`] for several allocations on a blocking thread.
 pub(crate) async fn unmount_many(paths: &NodePaths, allocs: Vec<AllocId>) {
     let paths = paths.clone();
-    let unmounted = tokio::task::spawn_blocking(move || allocs.iter().for_each(|id| unmount(&paths, id)));
+    let unmounted = floe_node::spawn_blocking(move || allocs.iter().for_each(|id| unmount(&paths, id)));
     if let Err(error) = unmounted.await {
         tracing::warn!(%error, "failed to remove secrets");
     }

@@ -43,7 +43,7 @@ impl TaskConnection {
 /// Listens in a task's secrets directory until the guard is dropped. Blocks on the file system.
 pub(crate) fn listen(secrets: &Path, agent: mpsc::Sender<TaskConnection>) -> io::Result<DropGuard> {
     let (listener, stop) = (bind(secrets)?, CancellationToken::new());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(accept(listener, agent, stop.clone())));
+    floe_node::spawn(stop.clone().run_until_cancelled_owned(accept(listener, agent, stop.clone())));
     Ok(stop.drop_guard())
 }
 

@@ -9,6 +9,7 @@ pub mod files;
 pub mod link;
 pub mod paths;
 pub mod report;
+mod spawn;
 pub mod subprocess;
 #[cfg(test)]
 #[path = "../../runtime/tests/it/support/swap.rs"]
@@ -16,6 +17,7 @@ mod swap;
 pub mod uploads;
 
 use floe_model::Allocation;
+pub use spawn::{Blocking, spawn, spawn_blocking};
 
 /// The names of an allocation's tasks. Without a job, they are those of its task states.
 pub fn task_names(alloc: &Allocation) -> Vec<String> {

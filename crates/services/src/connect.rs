@@ -72,7 +72,7 @@ pub async fn dial_in_netns(netns: PathBuf, port: u16) -> Result<TcpStream, Strin
 async fn dial_address_in_netns(netns: PathBuf, address: SocketAddr) -> Result<TcpStream, String> {
     let port = address.port();
     let permit = SOCKET_PERMITS.acquire().await.map_err(|e| e.to_string())?;
-    let created = tokio::task::spawn_blocking(move || floe_network::alloc_netns::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
+    let created = floe_node::spawn_blocking(move || floe_network::alloc_netns::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
     drop(permit);
     let socket = TcpSocket::from_std_stream(created.map_err(|e| floe_errors::chain(&e))?);
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await;

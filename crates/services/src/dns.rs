@@ -190,7 +190,7 @@ pub async fn prepare(
 ) -> (Dns, BoundServer) {
     let dir = paths.catalog();
     let inherit =
-        tokio::task::spawn_blocking(move || (standby::PreviousStandby::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
+        floe_node::spawn_blocking(move || (standby::PreviousStandby::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
     let (inherited, Context { mut namespaces, mut leases, .. }) = inherit.await.unwrap_or_default();
     // The allocations that still run register again.
     leases.addresses().into_iter().for_each(|address| leases.release(address, floe_os::unix_time().as_secs()));

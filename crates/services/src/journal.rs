@@ -34,10 +34,10 @@ impl Journal {
     pub(crate) async fn record(&mut self, update: Vec<u8>, snapshot: impl FnOnce() -> Vec<CatalogFrame>) {
         let (dir, remaining) = (self.dir.clone(), self.budget.checked_sub(update.len()));
         let written = match remaining {
-            Some(remaining) => tokio::task::spawn_blocking(move || append(&dir, &update).map(|()| remaining)),
+            Some(remaining) => floe_node::spawn_blocking(move || append(&dir, &update).map(|()| remaining)),
             None => {
                 let frames = snapshot();
-                tokio::task::spawn_blocking(move || {
+                floe_node::spawn_blocking(move || {
                     let bytes = encode(&frames);
                     replace(&dir, FILE, &bytes).map(|()| bytes.len().max(MIN_UPDATE_BYTES))
                 })

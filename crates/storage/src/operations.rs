@@ -260,5 +260,5 @@ impl journal::Record for FormerMark {
 
 /// Does disk work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    floe_node::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

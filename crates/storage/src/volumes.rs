@@ -194,7 +194,7 @@ pub async fn monitor(
 /// Fingerprints the volumes on a blocking thread. Returns `None` if the scan itself failed, in which case their state is unknown.
 async fn scan(volume_set: &VolumeSet, dirs: &VolumeDirs) -> Option<Fingerprint> {
     let (volume_set, dirs) = (volume_set.clone(), dirs.clone());
-    let result = tokio::task::spawn_blocking(move || Fingerprint::read(&volume_set, &dirs)).await;
+    let result = floe_node::spawn_blocking(move || Fingerprint::read(&volume_set, &dirs)).await;
     result.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan host volumes")).ok()
 }
 

@@ -91,7 +91,7 @@ impl Closures {
 
     async fn on_disk<T: Send + 'static>(&self, work: impl FnOnce(&Cache) -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let cache = self.cache.clone();
-        tokio::task::spawn_blocking(move || work(&cache)).await?
+        floe_node::spawn_blocking(move || work(&cache)).await?
     }
 
     /// Lets garbage collection remove an ended task's store paths. Blocks.

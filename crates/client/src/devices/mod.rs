@@ -104,7 +104,7 @@ pub(crate) async fn monitor(
 /// Returns `None` if the scan itself failed, which says nothing about the devices.
 async fn scan(dirs: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
     let (dirs, nvidia) = (dirs.to_vec(), nvidia.clone());
-    let result = tokio::task::spawn_blocking(move || Fingerprint::read(&dirs, &nvidia)).await;
+    let result = floe_node::spawn_blocking(move || Fingerprint::read(&dirs, &nvidia)).await;
     result.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan devices")).ok()
 }
 

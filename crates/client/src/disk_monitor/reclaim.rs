@@ -42,7 +42,7 @@ pub(crate) fn reclaim_before_start(collector: &Arc<Collector>) -> Option<watch::
         return None;
     }
     let (collector, (done, waiting)) = (collector.clone(), watch::channel(false));
-    tokio::spawn(async move {
+    floe_node::spawn(async move {
         collect(&collector, &CancellationToken::new()).await;
         drop(done);
     });
@@ -81,7 +81,7 @@ fn reason_to_collect(host: &Host) -> Option<String> {
 /// Syncs the file system, because some file systems report freed space only after their next commit.
 async fn sync_disk(host: &Host) {
     let dir = host.paths.allocs().to_owned();
-    let synced = tokio::task::spawn_blocking(move || nix::unistd::syncfs(std::fs::File::open(dir)?).map_err(std::io::Error::from)).await;
+    let synced = floe_node::spawn_blocking(move || nix::unistd::syncfs(std::fs::File::open(dir)?).map_err(std::io::Error::from)).await;
     if let Ok(Err(error)) = synced {
         tracing::warn!(%error, "failed to sync the disk after garbage collection");
     }

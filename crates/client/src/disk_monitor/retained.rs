@@ -51,7 +51,7 @@ async fn trim_and_measure(collector: &Collector, id: &AllocId) -> u64 {
     {
         tracing::warn!(alloc = %id, %error, "failed to remove the files of a retained allocation");
     }
-    tokio::task::spawn_blocking(move || trim::log_bytes(&paths)).await.ok().and_then(Result::ok).unwrap_or(u64::MAX)
+    floe_node::spawn_blocking(move || trim::log_bytes(&paths)).await.ok().and_then(Result::ok).unwrap_or(u64::MAX)
 }
 
 /// The oldest allocations that do not fit in `limit`. One that exceeds the limit by itself does not displace older ones.

@@ -13,7 +13,7 @@ const MAX_ATTRIBUTE_BYTES: usize = 512;
 pub(super) async fn scan(drivers: &[ExternalDriver]) -> Vec<(String, DriverStatus)> {
     let queries = drivers.iter().map(|driver| async {
         let (name, driver) = (driver.name.clone(), driver.clone());
-        let state = tokio::task::spawn_blocking(move || driver.fingerprint().map_err(|error| chain(&error))).await;
+        let state = floe_node::spawn_blocking(move || driver.fingerprint().map_err(|error| chain(&error))).await;
         (name, status(state.unwrap_or_else(|error| Err(error.to_string()))))
     });
     futures::future::join_all(queries).await

@@ -104,7 +104,7 @@ pub(crate) async fn initial_scan(node: &mut Node) -> Fingerprint {
             [(java::NAME, java::find), (qemu::NAME, qemu::find), (wasm::NAME, wasm::find), (spin::NAME, spin::find)];
         Fingerprint(all.into_iter().filter_map(|(name, find)| Some((name.to_owned(), DriverStatus::unavailable(find().err()?)))).collect())
     };
-    let found = tokio::task::spawn_blocking(missing).await.unwrap_or_default();
+    let found = floe_node::spawn_blocking(missing).await.unwrap_or_default();
     found.write_into(&Fingerprint::default(), node, clock::now());
     found
 }
@@ -131,7 +131,7 @@ pub(crate) async fn monitor(
             if has_recovered {
                 let shims = shims.clone();
                 // The cleanup logs its own failures.
-                drop(tokio::task::spawn_blocking(move || clean_up_external_tasks(&shims)).await);
+                drop(floe_node::spawn_blocking(move || clean_up_external_tasks(&shims)).await);
             }
         }
         stop.run_until_cancelled(tokio::time::sleep(SCAN_INTERVAL)).await;
@@ -152,7 +152,7 @@ async fn scan(external: &[ExternalDriver], known: &Fingerprint) -> Fingerprint {
 
 /// Queries an executable's version, unless the result for this exact file is already known.
 async fn probe(known: Option<&DriverStatus>, find: FindFn, version_arg: &str, parse: fn(&str) -> Option<StringMap>) -> DriverStatus {
-    let executable = match tokio::task::spawn_blocking(find).await {
+    let executable = match floe_node::spawn_blocking(find).await {
         Ok(Ok(executable)) => executable,
         Ok(Err(problem)) => return DriverStatus::unavailable(problem),
         Err(error) => return DriverStatus::unavailable(error.to_string()),

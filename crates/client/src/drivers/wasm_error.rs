@@ -36,7 +36,7 @@ pub(crate) async fn add_load_error(mut exit: Exit, alloc: &Allocation, task: &st
     let driver = group_of(alloc).and_then(|group| group.task(task)).map(|task| task.driver.as_str());
     if exit.code == 1 && exit.error.is_none() && matches!(driver, Some(wasm::NAME | spin::NAME)) {
         let task = task.to_owned();
-        let tail = tokio::task::spawn_blocking(move || crate::log_files::stderr_tail(&paths, &task, TAIL_BYTES)).await;
+        let tail = floe_node::spawn_blocking(move || crate::log_files::stderr_tail(&paths, &task, TAIL_BYTES)).await;
         exit.error = tail.ok().and_then(Result::ok).and_then(|tail| load_error(&String::from_utf8_lossy(&tail)));
     }
     exit

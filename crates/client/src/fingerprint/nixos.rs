@@ -15,7 +15,7 @@ pub(crate) async fn monitor(node: watch::Sender<Arc<Node>>) {
     }
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let found = tokio::task::spawn_blocking(nixos::attributes).await.unwrap_or_default();
+        let found = floe_node::spawn_blocking(nixos::attributes).await.unwrap_or_default();
         node.send_if_modified(|node| {
             let known = node.attributes.iter().filter(|(name, _)| name.starts_with(nixos::PREFIX));
             if found.is_empty() || known.eq(found.iter()) {

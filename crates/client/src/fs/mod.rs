@@ -43,7 +43,7 @@ impl ReadLimiter {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, NodeError> + Send + 'static) -> Result<T, NodeError> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| NodeError::Failed(format!("access files: {e}")))?
+    floe_node::spawn_blocking(work).await.map_err(|e| NodeError::Failed(format!("access files: {e}")))?
 }
 
 /// Lists a directory under `root`.

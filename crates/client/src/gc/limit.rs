@@ -39,7 +39,7 @@ pub(super) async fn enforce(Collector { host, registry, db, dirs_lock, max_alloc
         db.write(stubs.into_iter().map(|stub| Change::Allocation(Arc::new(stub))).collect()).await?;
         registry.set_dirs(&ids, Dir::OverLimit);
         let paths = host.paths.clone();
-        let removed = tokio::task::spawn_blocking(move || remove(&paths, &ids).map_err(|error| error.to_string())).await;
+        let removed = floe_node::spawn_blocking(move || remove(&paths, &ids).map_err(|error| error.to_string())).await;
         if let Err(error) = removed.map_err(|error| error.to_string()).flatten() {
             tracing::warn!(error, "failed to remove allocations beyond client.gc_max_allocs");
         }

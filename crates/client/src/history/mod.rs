@@ -92,7 +92,7 @@ impl Recorder {
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         for pause in [FIRST_SAMPLE].into_iter().chain(std::iter::repeat_with(|| until_next_sample(clock::wall()))) {
             let (is_last, recorder) = (stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none(), self.clone());
-            let pass = tokio::task::spawn_blocking(move || {
+            let pass = floe_node::spawn_blocking(move || {
                 let (sample, mut archive) = (recorder.sample(), recorder.archive.lock());
                 if archive.add(&sample) && !is_last {
                     recorder.report_filling_disks(&mut archive, &sample);

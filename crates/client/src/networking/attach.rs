@@ -56,14 +56,13 @@ async fn connect(
     let private: Vec<u16> = floe_model::service::connect::private_ports(alloc).into_iter().collect();
     if !private.is_empty() {
         let netns = attachment.netns.clone();
-        let closed = tokio::task::spawn_blocking(move || floe_network::alloc_netns::close_ports(&netns, &private))
-            .await
-            .map_err(|e| e.to_string())?;
+        let closed =
+            floe_node::spawn_blocking(move || floe_network::alloc_netns::close_ports(&netns, &private)).await.map_err(|e| e.to_string())?;
         closed.map_err(|e| format!("cannot close the ports of connect services: {}", floe_errors::chain(&e)))?;
     }
     if let Some(link) = attachment.link.as_ref().filter(|_| group_of(alloc).is_some_and(is_compose)) {
         let (netns, gateway) = (attachment.netns.clone(), link.gateway);
-        let forwarded = tokio::task::spawn_blocking(move || floe_network::alloc_netns::forward_docker_resolver(&netns, gateway)).await;
+        let forwarded = floe_node::spawn_blocking(move || floe_network::alloc_netns::forward_docker_resolver(&netns, gateway)).await;
         forwarded.map_err(|e| e.to_string())?.map_err(|e| format!("cannot serve Docker's resolver address: {}", floe_errors::chain(&e)))?;
     }
     attachment.cni = cni::attach(host, alloc, &attachment).await?.map(Box::new);

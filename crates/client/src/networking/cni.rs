@@ -21,7 +21,7 @@ fn record_path(host: &Host, alloc: &AllocId) -> PathBuf {
 async fn save(host: &Host, alloc: &AllocId, interfaces: &[CniAttachment]) -> Result<(), String> {
     let path = record_path(host, alloc);
     let (dir, target, bytes) = (host.paths.cni(), path.clone(), serde_json::to_vec(interfaces));
-    let write = tokio::task::spawn_blocking(move || {
+    let write = floe_node::spawn_blocking(move || {
         floe_os::create_private_dir(dir)?;
         floe_os::write_atomic(&target, &bytes?, 0o666, Durability::SyncFile)
     });
@@ -94,5 +94,5 @@ pub(super) async fn release_orphans(host: &Host, is_live: impl Fn(&AllocId) -> b
 
 pub(super) async fn scan(config: &crate::config::ClientConfig) -> Result<Networks, String> {
     let (settings, subnets) = (config.cni.clone(), config.network.subnets());
-    tokio::task::spawn_blocking(move || settings.scan(&subnets)).await.map_err(|e| e.to_string())
+    floe_node::spawn_blocking(move || settings.scan(&subnets)).await.map_err(|e| e.to_string())
 }

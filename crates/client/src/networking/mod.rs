@@ -83,7 +83,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
 /// Resolves the host networks and finds the default route's interface.
 async fn scan(host: Arc<Host>) -> Option<(ResolvedNetworks, Option<String>)> {
     let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), uplink());
-    tokio::task::spawn_blocking(read).await.ok()
+    floe_node::spawn_blocking(read).await.ok()
 }
 
 /// The interfaces over which allocations and other machines are expected to communicate.

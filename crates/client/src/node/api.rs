@@ -231,7 +231,7 @@ impl NodeApi for Client {
             // The leader's polls read only memory, and must not wait for users' queries.
             let is_poll = matches!(request, ReadRecords::Traffic(_));
             let permit = if is_poll { None } else { inner.record_readers.clone().acquire_owned().await.ok() };
-            let read = tokio::task::spawn_blocking(move || {
+            let read = floe_node::spawn_blocking(move || {
                 let (_permit, mut records) = (permit, Records::default());
                 match request {
                     ReadRecords::Image(_) => records.image = image,

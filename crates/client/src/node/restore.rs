@@ -90,7 +90,7 @@ pub(super) async fn reap_orphans(paths: &NodePaths, saved: &SavedState) {
     let known: BTreeSet<String> =
         saved.allocs.iter().filter(|a| !saved.is_terminal(a)).flat_map(|a| task_names(a).into_iter().map(|t| shim_id(&a.id, &t))).collect();
     let (root, prefetched) = (paths.shims().to_owned(), paths.prefetched());
-    let reaped = tokio::task::spawn_blocking(move || {
+    let reaped = floe_node::spawn_blocking(move || {
         let reaped = floe_runtime::destroy_unknown_tasks(&root, &known);
         // Remove prefetched artifacts, because only the previous agent knew what they were.
         drop(std::fs::remove_dir_all(prefetched));
@@ -125,7 +125,7 @@ pub(super) async fn open_images(
     let terminal = saved.allocs.iter().filter(|a| saved.is_terminal(a));
     let terminal_tasks: Vec<(AllocId, Vec<String>)> = terminal.map(|a| (a.id.clone(), task_names(a))).collect();
     let (paths, settings) = (paths.clone(), config.images.pulls.clone());
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = floe_node::spawn_blocking(move || {
         if let Some(problem) = floe_runtime::image_preflight() {
             return Err(format!("{}: {}", problem.what, problem.how_to_fix));
         }
@@ -191,7 +191,7 @@ pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry
                 rendered: saved.rendered.remove(&alloc.id).unwrap_or_default(),
             };
             let (paths, owner) = (components.host.paths.clone(), alloc.clone());
-            let attached = tokio::task::spawn_blocking(move || reattach_tasks(&paths, &owner, &handles, lost_network)).await;
+            let attached = floe_node::spawn_blocking(move || reattach_tasks(&paths, &owner, &handles, lost_network)).await;
             for (task, attached) in attached.unwrap_or_default() {
                 let recovered = match attached {
                     Attached::Running(process) => {

@@ -125,7 +125,7 @@ impl Client {
         let registry = Registry::new(std::mem::take(&mut saved.archived));
         restore::resume_all(&components, &registry, saved, &lost_networks).await;
         // Tasks with reserved cores may have exited since the previous agent stopped.
-        tokio::task::spawn_blocking(move || processes.cores.rebalance());
+        floe_node::spawn_blocking(move || processes.cores.rebalance());
 
         let volume_operations = volume_operations(&components, &registry, provisioner.dirs.clone()).await;
         let (stop_tx, stop_requests) = mpsc::channel(1);
@@ -326,7 +326,7 @@ async fn report_registration_failures(mut failures: mpsc::Receiver<(AllocId, Str
 async fn run_image_gc(images: Images, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(IMAGE_GC_INTERVAL)).await.is_some() {
         let images = images.clone();
-        match tokio::task::spawn_blocking(move || images.collect_garbage()).await {
+        match floe_node::spawn_blocking(move || images.collect_garbage()).await {
             Ok(Ok(removed)) => removed.iter().for_each(|name| tracing::info!(image = %name, "removed an unused image")),
             Ok(Err(error)) => tracing::warn!(error = %floe_errors::chain(&error), "failed to remove unused images"),
             Err(error) => tracing::warn!(%error, "failed to remove unused images"),

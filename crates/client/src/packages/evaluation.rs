@@ -42,7 +42,7 @@ impl Evaluation {
 
     /// Removes the temporary directory. If an evaluation is cancelled, its directory is removed later, with the task's packages.
     pub(super) async fn finish(self) {
-        let _ = tokio::task::spawn_blocking(move || remove(&self.home)).await;
+        let _ = floe_node::spawn_blocking(move || remove(&self.home)).await;
     }
 
     /// Removes any temporary directory left by the task's evaluations.

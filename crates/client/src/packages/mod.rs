@@ -240,7 +240,7 @@ impl Packages {
         if built.is_ok() {
             cache.evaluated().insert(submission);
         }
-        tokio::task::spawn_blocking(move || drop(cache));
+        floe_node::spawn_blocking(move || drop(cache));
         outputs(&built?).map_err(|error| PackageError::Io { operation: "parse the output of nix build".to_owned(), source: error.into() })
     }
 }
@@ -279,7 +279,7 @@ fn lines(text: &str) -> impl Iterator<Item = String> {
 
 /// Runs blocking disk I/O off the async worker threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, PackageError> + Send + 'static) -> Result<T, PackageError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = floe_node::spawn_blocking(work).await;
     result.unwrap_or_else(|e| Err(PackageError::Io { operation: "prepare packages".to_owned(), source: io::Error::other(e) }))
 }
 

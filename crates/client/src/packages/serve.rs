@@ -33,7 +33,7 @@ impl Packages {
         let missing = NodeError::NotFound(format!("{} has no path {hash}", self.store));
         // The permit is held until Nix has responded. Wait for it, because a rejection would suggest that the path is not here.
         let _permit = self.lookup_permits.acquire().await.map_err(store_error)?;
-        let found = tokio::task::spawn_blocking(move || find(&store, &hash)).await;
+        let found = floe_node::spawn_blocking(move || find(&store, &hash)).await;
         let path = found.map_err(store_error)?.map_err(store_error)?.ok_or(missing)?;
         match file {
             PackageFile::About(hash) => {

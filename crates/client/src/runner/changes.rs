@@ -48,7 +48,7 @@ impl Runner {
     fn run_scripts(&self, task: &str, scripts: Vec<ChangeScript>, done: DropGuard) {
         let Some(process) = self.tasks.running.get(task).cloned().filter(|_| !scripts.is_empty()) else { return };
         let (events, exe, task) = (self.mailbox.events.clone(), self.components.host.config.exe.clone(), task.to_owned());
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             for script in scripts {
                 let outcome = script::run(&process, &script, &exe).await;
                 send(&events, Event::Templates(task.clone(), TemplateEvent::ScriptFinished(outcome))).await;
@@ -62,7 +62,7 @@ impl Runner {
         for name in signals {
             let (signal, process) = (parse_signal(name), process.clone());
             self.dispatch(Input::Signaled { task: task.to_owned(), signal: signal.to_string(), reason: reason.to_owned() });
-            tokio::task::spawn_blocking(move || {
+            floe_node::spawn_blocking(move || {
                 // The process may have exited in the meantime.
                 if let Err(error) = process.signal(signal) {
                     tracing::debug!(%error, "failed to send a template's change_signal");

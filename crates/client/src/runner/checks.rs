@@ -38,7 +38,7 @@ impl Runner {
             let token = CancellationToken::new();
             let is_compose = group_of(&self.alloc).is_some_and(is_compose);
             let work = run_probe(check.clone(), self.target(&check), is_compose, self.mailbox.events.clone());
-            tokio::spawn(token.clone().run_until_cancelled_owned(work));
+            floe_node::spawn(token.clone().run_until_cancelled_owned(work));
             self.probes.0.insert(check.id.clone(), (check, token.drop_guard()));
         }
     }

@@ -40,7 +40,7 @@ impl Runner {
     fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
         let running: Vec<_> = tasks.iter().filter(|task| self.tasks.running.contains_key(*task)).collect();
         let exits: Vec<_> = running.into_iter().map(|task| self.tasks.exit_token(task).cancelled_owned()).collect();
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             // The restart continues after the timeout.
             let _ = tokio::time::timeout(RESTART_WAIT, futures::future::join_all(exits)).await;
             drop(reply.send(Ok(())));
@@ -68,7 +68,7 @@ impl Runner {
         for task in tasks {
             self.dispatch(Input::Signaled { task, signal: signal.to_string(), reason: "User requested signal".to_owned() });
         }
-        tokio::task::spawn_blocking(move || {
+        floe_node::spawn_blocking(move || {
             let failed = processes.into_iter().find_map(|(task, process)| {
                 let error = process.signal(signal).err()?;
                 Some(ActError::Signal { task, why: error.to_string() })

@@ -56,13 +56,13 @@ impl Runner {
     pub(super) fn launch(&mut self, task: String, flush: Flush) {
         let cancel = CancellationToken::new();
         self.tasks.starting.insert(task.clone(), cancel.clone());
-        tokio::spawn(self.launcher(task).run(flush, cancel));
+        floe_node::spawn(self.launcher(task).run(flush, cancel));
     }
 
     /// Resumes the background work for a task that a previous agent started.
     pub(super) fn resume_task(&mut self, task: String) {
         let launcher = self.launcher(task);
-        tokio::spawn(launcher.permit.cancel.clone().run_until_cancelled_owned(async move {
+        floe_node::spawn(launcher.permit.cancel.clone().run_until_cancelled_owned(async move {
             if let Err(error) = launcher.resume().await {
                 let Launcher { alloc, task, .. } = launcher;
                 tracing::error!(alloc = %alloc.id, %task, error = %error.message, "cannot watch the task's templates");
@@ -90,7 +90,7 @@ impl Runner {
         let supervisors = join_all(self.steps.iter().filter_map(|step| step.supervise(&alloc, &task, &process, &events)));
         let oom_kills = self.components.oom_kills.clone().watch(task.clone(), process.clone(), events.clone());
         let (host, history) = (self.components.host.clone(), self.components.processes.history.clone());
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             let exit = tokio::select! {
                 exit = process::wait(process) => exit,
                 never = join(supervisors, oom_kills).then(|_| pending()) => never,
@@ -157,7 +157,7 @@ impl Launcher {
         for step in self.steps.iter() {
             step.restore_task(&mut launch).await;
         }
-        tokio::spawn(launch.permit.cancel.run_until_cancelled_owned(join_all(launch.background)));
+        floe_node::spawn(launch.permit.cancel.run_until_cancelled_owned(join_all(launch.background)));
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl Launcher {
                 let at = process.started().and_then(|s| i64::try_from(s.started_at_ns).ok()).map_or_else(clock::now, Timestamp);
                 send(&events, Event::Started(task, process, at)).await;
                 // Spawn the background work separately, so that the launch's memory is freed.
-                tokio::spawn(permit.cancel.run_until_cancelled_owned(join_all(background)));
+                floe_node::spawn(permit.cancel.run_until_cancelled_owned(join_all(background)));
             }
             Launched::Exited(at, exit) => {
                 let exit = exit_cause::add(exit, &self.alloc, &task, self.components.host.paths.alloc(&self.alloc.id)).await;

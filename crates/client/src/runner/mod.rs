@@ -97,7 +97,7 @@ impl Runner {
         let machine = AllocMachine::new(&limits::cap_kill_timeouts(&alloc, components.host.config.max_kill_timeout), clock::now());
         let steps = Steps::new(&components);
         let (runner, handle) = Self::build(components, alloc, machine, steps);
-        tokio::spawn(runner.run(Vec::new(), predecessors));
+        floe_node::spawn(runner.run(Vec::new(), predecessors));
         handle
     }
 
@@ -128,7 +128,7 @@ impl Runner {
         if had_slot || runner.tasks.running.is_empty() {
             runner.hold_rolling_slot();
         }
-        tokio::spawn(runner.run(actions, Predecessors::default()));
+        floe_node::spawn(runner.run(actions, Predecessors::default()));
         handle
     }
 
@@ -293,7 +293,7 @@ impl Runner {
             return;
         }
         let (db, events, alloc) = (self.components.db.clone(), self.mailbox.events.clone(), self.alloc.clone());
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             match db.flush().await {
                 Ok(()) => crate::events::send(&events, Event::PauseSaved(alloc.desired_transition.pause.clone())).await,
                 Err(error) => tracing::error!(alloc = %alloc.id, %error, "failed to write the client state, so the tasks are not paused"),

@@ -37,7 +37,7 @@ impl Runner {
         let (components, steps, events) = (self.components.clone(), self.steps.clone(), self.mailbox.events.clone());
         let (alloc, stopped) = (self.alloc.clone(), CancellationToken::new());
         self.preparing = Some(Preparing { stopped: stopped.clone(), is_cleanup_due: false });
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             let ready = async {
                 prefetch::fetch(&components, &steps, &alloc, &events).await?;
                 for mut finished in blockers {
@@ -81,7 +81,7 @@ impl Runner {
         let mut cleanup = Cleanup { alloc: self.alloc.id.clone(), tasks: task_names(&self.alloc), changes: Vec::new() };
         self.attachment = None;
         self.mailbox.cleaning_up.send_replace(true);
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             crash::point("stop: before it is tidied up");
             for step in steps.iter().rev() {
                 step.clean_up(&mut cleanup).await;

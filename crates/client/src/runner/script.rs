@@ -19,6 +19,6 @@ pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: 
     };
     // A script dies with the task's process. The restart policy decides what follows, and the next process may be running already.
     let process = process.clone();
-    let is_running = tokio::task::spawn_blocking(move || process.is_running()).await.unwrap_or(true);
+    let is_running = floe_node::spawn_blocking(move || process.is_running()).await.unwrap_or(true);
     ScriptOutcome { message, failed: (!succeeded).then_some(is_running && script.fail_on_error == Some(true)) }
 }

@@ -70,11 +70,11 @@ impl Runner {
             crash::point("stop: after the signal");
         };
         let db = self.components.db.clone();
-        tokio::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
+        floe_node::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
             // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
             let _ = tokio::time::timeout(FLUSH_TIMEOUT, db.flush()).await;
             OptionFuture::from(delay).await;
-            tokio::task::spawn_blocking(send_signal);
+            floe_node::spawn_blocking(send_signal);
         }));
     }
 
@@ -88,12 +88,12 @@ impl Runner {
     pub(super) fn kill(&mut self, task: &str) {
         let Some(process) = self.tasks.running.get(task).cloned() else { return };
         let delay = self.stopping.delays.get(task).cloned();
-        tokio::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
+        floe_node::spawn(self.tasks.exit_token(task).run_until_cancelled_owned(async move {
             // Postpone the kill by as long as the signal was delayed, so that the task gets its whole `kill_timeout`.
             if let Some(delay) = delay {
                 tokio::time::sleep(delay.await).await;
             }
-            tokio::task::spawn_blocking(move || {
+            floe_node::spawn_blocking(move || {
                 crash::point("stop: before the kill");
                 process.kill_all();
                 crash::point("stop: after the kill");
@@ -154,7 +154,7 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
             let table = |name| std::fs::read_to_string(format!("/proc/{}/net/{name}", process.started()?.task.pid)).ok();
             ["tcp", "tcp6"].into_iter().filter_map(table).any(|table| has_connection(&table, &ports))
         };
-        if Instant::now() >= deadline || !tokio::task::spawn_blocking(is_busy).await.unwrap_or(false) {
+        if Instant::now() >= deadline || !floe_node::spawn_blocking(is_busy).await.unwrap_or(false) {
             return;
         }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;

@@ -66,7 +66,7 @@ impl Step for Artifacts {
             let dirs: Vec<_> =
                 cleanup.tasks.iter().map(|task| self.host.paths.prefetched().join(fetcher_id(&cleanup.alloc, task))).collect();
             // Ignore errors: most tasks have no such directory, and anything that cannot be removed is deleted at the next agent start.
-            drop(tokio::task::spawn_blocking(move || dirs.iter().for_each(|dir| drop(fs::remove_dir_all(dir)))).await);
+            drop(floe_node::spawn_blocking(move || dirs.iter().for_each(|dir| drop(fs::remove_dir_all(dir)))).await);
             crash::point("stop: what it ran is released");
         })
     }
@@ -146,7 +146,7 @@ impl Artifacts {
         let cancel = CancellationToken::new();
         // The fetcher is spawned, so that it cleans up even if this future is dropped.
         let _cancel_on_drop = cancel.clone().drop_guard();
-        tokio::spawn(fetcher.run(cancel)).await.unwrap_or_else(|error| Err(error.to_string()))
+        floe_node::spawn(fetcher.run(cancel)).await.unwrap_or_else(|error| Err(error.to_string()))
     }
 }
 

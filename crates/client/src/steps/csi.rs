@@ -44,7 +44,7 @@ impl Step for CsiVolumes {
         let emit = event_sink(events.clone(), Event::SetupMessage);
         Some(Box::pin(async move {
             csi.monitor_plugin(&alloc, &task, &config, &emit).await;
-            tokio::task::spawn_blocking(move || process.kill_all());
+            floe_node::spawn_blocking(move || process.kill_all());
         }))
     }
 

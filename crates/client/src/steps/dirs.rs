@@ -16,7 +16,7 @@ impl Step for Dirs {
         Box::pin(async move {
             preparation.data_source = disk::data_source(&self.host.paths, &preparation.alloc, &preparation.ancestors);
             let (host, alloc, source) = (self.host.clone(), preparation.alloc.clone(), preparation.data_source.clone());
-            let created = tokio::task::spawn_blocking(move || create_dirs(&host.paths, &alloc, source.as_ref())).await;
+            let created = floe_node::spawn_blocking(move || create_dirs(&host.paths, &alloc, source.as_ref())).await;
             crash::point("start: the folders are made");
             created.map_err(|e| e.to_string())?.map_err(|e| floe_errors::chain(&e))
         })

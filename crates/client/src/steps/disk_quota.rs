@@ -5,7 +5,6 @@ use crate::host::Host;
 use floe_model::Allocation;
 use floe_storage::disk::{has_limit, quota};
 use std::sync::Arc;
-use tokio::task::JoinHandle;
 
 pub(super) struct DiskQuota {
     pub(super) host: Arc<Host>,
@@ -27,8 +26,8 @@ impl Step for DiskQuota {
 }
 
 impl DiskQuota {
-    fn set_limit(&self, alloc: &Arc<Allocation>) -> JoinHandle<()> {
+    fn set_limit(&self, alloc: &Arc<Allocation>) -> floe_node::Blocking<()> {
         let (root, alloc) = (self.host.paths.alloc(&alloc.id).root, alloc.clone());
-        tokio::task::spawn_blocking(move || quota::set_limit(&root, &alloc))
+        floe_node::spawn_blocking(move || quota::set_limit(&root, &alloc))
     }
 }

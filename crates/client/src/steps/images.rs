@@ -76,7 +76,7 @@ impl Step for ContainerImages {
                     tasks.iter().for_each(|task| images.release(&shim_id(&alloc, task)));
                 }
             };
-            if let Err(error) = tokio::task::spawn_blocking(release).await {
+            if let Err(error) = floe_node::spawn_blocking(release).await {
                 tracing::warn!(%error, "failed to release images");
             }
             crash::point("stop: images are given back");

@@ -113,7 +113,7 @@ async fn unmount_shares(parent: PathBuf, is_wanted: impl Fn(&AllocId) -> bool + 
         let entries = fs::read_dir(parent).into_iter().flatten().flatten();
         entries.filter(|entry| is_wanted(&owner(entry))).map(|entry| entry.path()).collect::<Vec<_>>()
     };
-    let dirs = tokio::task::spawn_blocking(list).await.unwrap_or_default();
+    let dirs = floe_node::spawn_blocking(list).await.unwrap_or_default();
     let unmounts = futures::future::join_all(dirs.into_iter().map(|dir| on_thread(move || unmount(&dir))));
     match tokio::time::timeout(UNMOUNT_TIMEOUT, unmounts).await.map(|results| results.into_iter().find_map(Result::err)) {
         Ok(None) => {}

@@ -75,7 +75,7 @@ impl Step for NixPackages {
                     closures.release(owner);
                 }
             };
-            if let Err(error) = tokio::task::spawn_blocking(release).await {
+            if let Err(error) = floe_node::spawn_blocking(release).await {
                 tracing::warn!(%error, "failed to release packages");
             }
             crash::point("stop: packages are given back");

@@ -22,7 +22,7 @@ impl Step for Payload {
                 return Ok(());
             }
             let (host, alloc) = (self.host.clone(), preparation.alloc.clone());
-            let written = tokio::task::spawn_blocking(move || write(&host.paths, &alloc)).await.unwrap_or_else(|error| Err(error.into()));
+            let written = floe_node::spawn_blocking(move || write(&host.paths, &alloc)).await.unwrap_or_else(|error| Err(error.into()));
             written.map_err(|error| format!("dispatch_payload: {error}"))
         })
     }

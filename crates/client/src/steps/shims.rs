@@ -19,7 +19,7 @@ impl Step for Shims {
             // next agent removes any that are kept.
             let is_written = self.db.flush().await.is_ok();
             let dirs: Vec<_> = tasks.iter().filter(|_| is_written).map(|task| paths.shim(alloc, task)).chain(fetchers).collect();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || dirs.iter().try_for_each(|dir| floe_runtime::destroy(dir))).await {
+            if let Ok(Err(error)) = floe_node::spawn_blocking(move || dirs.iter().try_for_each(|dir| floe_runtime::destroy(dir))).await {
                 tracing::warn!(%alloc, error = %floe_errors::chain(&error), "failed to remove a task's records");
             }
             crash::point("stop: the shims' records are gone");

@@ -39,7 +39,7 @@ impl StickyDisk {
         let (from, to, owner) = (self.host.paths.alloc(&previous), self.host.paths.alloc(&alloc.id), alloc.clone());
         let dirs_guard = self.dirs_lock.lock().await;
         if disk::has_data(&from) {
-            let moved = tokio::task::spawn_blocking(move || {
+            let moved = floe_node::spawn_blocking(move || {
                 let inherited = disk::inherit_data(&from, &to, &owner);
                 disk::quota::release_project(&from.root);
                 inherited.message(previous.as_str())

@@ -107,7 +107,7 @@ impl Step for VolumeFiles {
         Box::pin(async move {
             let Some(images) = self.images.clone().ok().filter(|_| self.has_pulled.load(Ordering::Relaxed)) else { return };
             let holders: Vec<_> = cleanup.tasks.iter().map(|task| holder(&cleanup.alloc, task)).collect();
-            if let Err(error) = tokio::task::spawn_blocking(move || holders.iter().for_each(|holder| images.release(holder))).await {
+            if let Err(error) = floe_node::spawn_blocking(move || holders.iter().for_each(|holder| images.release(holder))).await {
                 tracing::warn!(%error, "failed to release a project's files");
             }
         })

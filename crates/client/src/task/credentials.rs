@@ -89,7 +89,7 @@ impl Credentials {
     fn start(alloc: &Allocation, renewer: Renewer, context: Context<'_>) -> Credentials {
         let (task, applied, stop) = (renewer.task.clone(), renewer.tokens(), CancellationToken::new());
         let (sender, current) = watch::channel(applied.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
+        floe_node::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
         let secrets = context.values.subscribe(alloc, &task.name);
         Credentials { task, events: context.events.clone(), applied, current, secrets, _renewal_guard: stop.drop_guard() }
     }

@@ -43,5 +43,5 @@ impl From<String> for LaunchFailure {
 
 /// Runs disk I/O on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, LaunchError> + Send + 'static) -> Result<T, LaunchError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| Err(LaunchError::retryable(format!("start the task: {e}"))))
+    floe_node::spawn_blocking(work).await.unwrap_or_else(|e| Err(LaunchError::retryable(format!("start the task: {e}"))))
 }

@@ -26,7 +26,7 @@ pub(crate) async fn add(mut exit: Exit, alloc: &Allocation, task: &str, paths: A
     }
     if exit.code > 0 && exit.signal == 0 && exit.error.is_none() {
         let task = task.to_owned();
-        let tail = tokio::task::spawn_blocking(move || stderr_tail(&paths, &task, TAIL_BYTES)).await;
+        let tail = floe_node::spawn_blocking(move || stderr_tail(&paths, &task, TAIL_BYTES)).await;
         let tail = tail.ok().and_then(Result::ok).unwrap_or_default();
         let tail = String::from_utf8_lossy(&tail);
         exit.error = CAUSES.iter().find(|(message, _)| tail.contains(*message)).map(|(_, cause)| (*cause).to_owned());

@@ -74,7 +74,7 @@ impl Processes {
     pub(crate) fn release(self: &Arc<Self>, alloc: &AllocId, task: &str) {
         if self.cores.remove(alloc, task) {
             let processes = self.clone();
-            tokio::task::spawn_blocking(move || processes.cores.rebalance());
+            floe_node::spawn_blocking(move || processes.cores.rebalance());
         }
     }
 }
@@ -111,7 +111,7 @@ pub(crate) async fn wait(process: Arc<TaskProcess>) -> Exit {
         while let Ok(false) = blocking_wait(process.clone()).await {}
     }
     crash::point("stop: the shim has ended");
-    let status = tokio::task::spawn_blocking(move || match process.try_exit() {
+    let status = floe_node::spawn_blocking(move || match process.try_exit() {
         Some(status) => to_exit(&status),
         None => match floe_runtime::reattach(process.handle()) {
             Ok(Attached::Exited(status)) => to_exit(&status),
@@ -126,5 +126,5 @@ pub(crate) async fn wait(process: Arc<TaskProcess>) -> Exit {
 /// Waits up to five seconds. Returns false if the shim is still running.
 async fn blocking_wait(process: Arc<TaskProcess>) -> Result<bool, ()> {
     let wait = move || process.wait(Duration::from_secs(5)).map_err(|_| ());
-    tokio::task::spawn_blocking(wait).await.map_err(|_| ())?
+    floe_node::spawn_blocking(wait).await.map_err(|_| ())?
 }

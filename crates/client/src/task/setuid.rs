@@ -30,7 +30,7 @@ pub(crate) async fn report_created(host: &Host, alloc: &Allocation, task: &str, 
         return;
     }
     let layer = host.paths.alloc(&alloc.id).task(task).join("image/upper");
-    if tokio::task::spawn_blocking(move || has_setuid_file(layer)).await.unwrap_or(false) {
+    if floe_node::spawn_blocking(move || has_setuid_file(layer)).await.unwrap_or(false) {
         let message =
             format!("Task {task:?} created a setuid file, but the bit has no effect without client.images.allow_setuid on the node");
         send(events, Event::SetupMessage(message)).await;

@@ -36,7 +36,7 @@ async fn query(nvidia: &Nvidia, devices: Vec<AllocatedDeviceResource>) -> Vec<De
         return Vec::new();
     }
     let nvidia = nvidia.clone();
-    let pending = tokio::task::spawn_blocking(move || nvidia.usage(&devices, clock::now()));
+    let pending = floe_node::spawn_blocking(move || nvidia.usage(&devices, clock::now()));
     match tokio::time::timeout(QUERY_TIMEOUT, pending).await {
         Ok(Ok(stats)) => stats,
         Ok(Err(error)) => {

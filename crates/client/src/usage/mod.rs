@@ -64,7 +64,7 @@ impl Sampler {
     /// Returns the cached samples of these tasks and fresh ones, which replace them in the cache.
     async fn sample(&self, id: &AllocId, processes: &Processes) -> Result<(BTreeMap<Key, Sample>, BTreeMap<Key, Sample>), NodeError> {
         let (id, processes) = (id.clone(), processes.clone());
-        let fresh = tokio::task::spawn_blocking(move || {
+        let fresh = floe_node::spawn_blocking(move || {
             let sample = |(task, process): (&String, &Arc<TaskProcess>)| {
                 let key = (id.clone(), task.clone(), process.handle().shim.clone());
                 (key, Sample { at: clock::now(), stats: process.stats() })
@@ -90,7 +90,7 @@ impl Sampler {
                 sample
             }
         };
-        let measured = tokio::task::spawn_blocking(move || {
+        let measured = floe_node::spawn_blocking(move || {
             let now = host::cpu_times();
             (host::usage(&before, &now, core_mhz(&node), paths.allocs(), clock::wall()), now)
         });

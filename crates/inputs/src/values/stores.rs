@@ -230,7 +230,7 @@ impl Poller {
 
 /// Loads the CA certificates for a store. No connection is made yet.
 pub async fn connect(store: Store, settings: StoreSettings) -> Result<Service, Failure> {
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = floe_node::spawn_blocking(move || {
         let client_options = match store {
             Store::Vault => vault::client_options(&settings),
             Store::Consul => consul::client_options(&settings),

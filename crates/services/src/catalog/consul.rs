@@ -79,8 +79,7 @@ impl Registrar {
         let open = move || {
             Service::new(settings.address.clone(), settings.ca_file.as_deref(), &settings.tls, stores::consul::client_options(&settings))
         };
-        let consul =
-            tokio::task::spawn_blocking(open).await.map_err(|e| e.to_string()).and_then(|opened| opened.map_err(|e| e.to_string()));
+        let consul = floe_node::spawn_blocking(open).await.map_err(|e| e.to_string()).and_then(|opened| opened.map_err(|e| e.to_string()));
         let ready = match consul {
             Ok(consul) => self.deregister_stale(&consul, desired).await.map(|refusal| (consul, refusal)),
             Err(reason) => Err(reason),

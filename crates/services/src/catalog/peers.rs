@@ -112,7 +112,7 @@ async fn reset_connections(ports: BTreeSet<SocketAddr>, scope: Reset) {
     if ports.is_empty() {
         return;
     }
-    let result = tokio::task::spawn_blocking(move || reset_until_none_is_left(&ports, scope)).await;
+    let result = floe_node::spawn_blocking(move || reset_until_none_is_left(&ports, scope)).await;
     match result.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(0) => {}
         Ok(count) => tracing::info!(count, "reset ingress connections to an unreachable machine"),

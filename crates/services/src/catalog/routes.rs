@@ -22,7 +22,7 @@ pub(crate) struct Restored {
 pub(crate) async fn restore(config: &Settings, paths: &NodePaths, network: Option<&Network>) -> Restored {
     let load = async |subnet| {
         let dir = paths.catalog();
-        tokio::task::spawn_blocking(move || journal::load(&dir, subnet)).await.unwrap_or_default()
+        floe_node::spawn_blocking(move || journal::load(&dir, subnet)).await.unwrap_or_default()
     };
     let subnet = (network.is_some() && config.dns.is_some()).then(|| config.network.service_subnet());
     let catalog = load(subnet).await;

@@ -100,7 +100,7 @@ impl Connect {
         let netns = self.netns_dir.join(alloc.id.as_str());
         let (from_service, to_service) = dial_in_netns(netns, port).await.map_err(NodeError::Failed)?.into_split();
         let held = slot.clone();
-        tokio::spawn(async move { drop((write_all(input, to_service).await, held)) });
+        floe_node::spawn(async move { drop((write_all(input, to_service).await, held)) });
         Ok(read_all(from_service).inspect(move |_| _ = &slot).boxed())
     }
 }

@@ -46,7 +46,7 @@ impl Connect {
             let listener = TcpListener::from_std(listener).map_err(|e| failed(e.to_string()))?;
             let name = declared.destination_name.to_ascii_lowercase();
             let upstream = Arc::new(Upstream { connect: self.clone(), namespace: alloc.namespace.clone(), name });
-            tokio::spawn(stop.clone().run_until_cancelled_owned(upstream.serve(listener, stop.clone())));
+            floe_node::spawn(stop.clone().run_until_cancelled_owned(upstream.serve(listener, stop.clone())));
         }
         Ok(guard)
     }
@@ -73,7 +73,7 @@ impl Upstream {
                 continue;
             };
             let upstream = self.clone();
-            tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+            floe_node::spawn(stop.clone().run_until_cancelled_owned(async move {
                 match upstream.open().await {
                     // Ignore relay errors: either end may break the connection.
                     Ok(peer) => drop((relay(caller, peer).await, slot)),

@@ -26,7 +26,7 @@ impl Connect {
         let (from_service, to_service) = socket.map_err(NodeError::Failed)?.into_split();
         let aborted = CancellationToken::new();
         let (held, guard) = (slot.clone(), aborted.clone().drop_guard());
-        tokio::spawn(async move { drop((upload(input, to_service, aborted).await, held)) });
+        floe_node::spawn(async move { drop((upload(input, to_service, aborted).await, held)) });
         let start = (ReaderStream::with_capacity(from_service, PROXY_CHUNK_BYTES), guard, slot);
         let output = stream::unfold(start, |(mut chunks, guard, slot)| async move {
             let Some(chunk) = chunks.next().await else {

@@ -133,7 +133,7 @@ impl<'a> Supervisor<'a> {
         let (dir, encoded) = (self.dir.clone(), serde_json::to_vec(context)?);
         if encoded != self.saved {
             let save = move || journal::replace(&dir, CONTEXT_FILE, &encoded).map(|()| encoded);
-            self.saved = tokio::task::spawn_blocking(save).await??;
+            self.saved = floe_node::spawn_blocking(save).await??;
         }
         if !is_wanted {
             return self.kill_standby().await;

@@ -69,7 +69,7 @@ impl Upstreams {
             return servers.clone();
         }
         let own_addresses = self.own_addresses.clone();
-        let found = tokio::task::spawn_blocking(move || super::files::node_resolvers(&own_addresses)).await.unwrap_or_default();
+        let found = floe_node::spawn_blocking(move || super::files::node_resolvers(&own_addresses)).await.unwrap_or_default();
         cached.insert((Instant::now(), found.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect())).1.clone()
     }
 }

@@ -89,7 +89,7 @@ impl Proxy {
             };
             Some(hosts.into_iter().filter_map(read_host).collect())
         };
-        tokio::task::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
+        floe_node::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
     }
 
     /// Converts a Caddyfile without loading it, which shows whether Caddy knows its directives.

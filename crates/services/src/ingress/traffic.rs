@@ -117,7 +117,7 @@ impl Traffic {
         loop {
             let changed = catalog.has_changed().unwrap_or(false).then(|| catalog.borrow_and_update().clone());
             let traffic = self.clone();
-            let pass = tokio::task::spawn_blocking(move || {
+            let pass = floe_node::spawn_blocking(move || {
                 changed.iter().for_each(|catalog| traffic.set_backends(catalog.ingress_backends()));
                 let error = tail.read(&traffic.directory, |bytes| traffic.add_lines(bytes)).err();
                 let (mut recorded, now) = (traffic.recorded.lock(), clock::now());

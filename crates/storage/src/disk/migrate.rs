@@ -50,7 +50,7 @@ pub fn send(alloc: Arc<Allocation>, is_terminal: bool, paths: &NodePaths) -> Res
         return Err(DiskError::UnknownAlloc(alloc.id.clone()));
     }
     let (sender, receiver) = mpsc::channel::<Chunk>(BUFFERED_CHUNKS);
-    tokio::task::spawn_blocking(move || {
+    floe_node::spawn_blocking(move || {
         let mut sink = ChannelWriter { sender: sender.clone(), chunk: Vec::with_capacity(CHUNK_BYTES) };
         if let Err(error) = pack_dirs(&root, &sticky_dirs(&alloc), &mut sink) {
             tracing::warn!(alloc = %alloc.id, %error, "failed to send the allocation's ephemeral disk");
@@ -93,7 +93,7 @@ async fn receive(body: Incoming, to: &AllocPaths, alloc: &Arc<Allocation>) -> Re
     let stop = CancellationToken::new();
     // Dropping this future also stops the unpacking thread.
     let cancel_guard: DropGuard = stop.clone().drop_guard();
-    let unpack = tokio::task::spawn_blocking(move || {
+    let unpack = floe_node::spawn_blocking(move || {
         let incoming = AllocPaths { root: to.root.join(STAGING_DIR) };
         let source = ChannelReader { receiver, chunk: Bytes::new() };
         let spare = if super::has_limit(&alloc) { 0 } else { super::Space::of(&to.root).spare_bytes() };

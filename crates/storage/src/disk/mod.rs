@@ -55,7 +55,7 @@ pub async fn measure_allocs(
     cutoff: fn(&Allocation) -> u64,
 ) -> Vec<(Arc<Allocation>, Usage)> {
     let paths = paths.clone();
-    let measured = tokio::task::spawn_blocking(move || {
+    let measured = floe_node::spawn_blocking(move || {
         let measure = |alloc: Arc<Allocation>| {
             let (root, logs) = (paths.alloc(&alloc.id).root, Path::new("alloc/logs"));
             match measure::measure(&root, (logs, log_allowance(&alloc)), cutoff(&alloc)) {

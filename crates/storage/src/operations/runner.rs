@@ -103,7 +103,7 @@ impl Runner {
         let work = work(request.clone(), Control { status: sender.clone(), cancel: cancel.clone() });
         let (id, volume) = (request.operation.clone(), request.volume.to_string());
         let is_measurement = request.step == VolumeStep::Measure;
-        tokio::spawn(async move {
+        floe_node::spawn(async move {
             if let Some(mut previous) = previous {
                 drop(previous.wait_for(|status| !is_running(status)).await);
             }

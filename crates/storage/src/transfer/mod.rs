@@ -121,7 +121,7 @@ fn copied(totals: Totals, sessions: &Sessions<'_>) -> Copied {
 
 async fn blocking<T: Send + 'static>(journal: &Journal, operation: &str, work: fn(&Journal) -> io::Result<T>) -> Result<T, String> {
     let owned = journal.clone();
-    let result = tokio::task::spawn_blocking(move || work(&owned)).await.map_err(io::Error::other).flatten();
+    let result = floe_node::spawn_blocking(move || work(&owned)).await.map_err(io::Error::other).flatten();
     result.map_err(|error| format!("{operation} the target {}: {error}", journal.target.display()))
 }
 

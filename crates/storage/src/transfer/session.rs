@@ -156,7 +156,7 @@ pub async fn serve(exe: PathBuf, dir: PathBuf, read: VolumeRead, input: ByteStre
     };
     let Helper { process, input: stdin, output, stderr } = Helper::start(&exe, role, &[&dir]).await?;
     let (alive, dropped) = tokio::sync::oneshot::channel::<()>();
-    tokio::spawn(async move {
+    floe_node::spawn(async move {
         let fed = async {
             // A broken connection closes the helper's input, and the target reports it.
             drop(feed(input, stdin, &AtomicU64::default()).await);

@@ -118,7 +118,7 @@ impl Ledger {
                 Ok(()) = volumes.changed() => {}
             }
             let this = self.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || this.scan()).await {
+            if let Err(error) = floe_node::spawn_blocking(move || this.scan()).await {
                 tracing::error!(%error, "failed to check the volumes' data");
             }
         }

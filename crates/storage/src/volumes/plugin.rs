@@ -115,7 +115,7 @@ async fn run(dirs: &VolumeDirs, plugin: &str, operation: &str, env: &[(&str, Str
 pub async fn fingerprint(dirs: &VolumeDirs, node: &mut Node) {
     node.attributes.insert(plugin_attribute(MKDIR), MKDIR_VERSION.to_owned());
     let (list_dirs, run_dirs) = (dirs.clone(), dirs.clone());
-    let names = tokio::task::spawn_blocking(move || plugin_names(&list_dirs.plugins)).await.unwrap_or_default();
+    let names = floe_node::spawn_blocking(move || plugin_names(&list_dirs.plugins)).await.unwrap_or_default();
     let versions = names.into_iter().map(async |name| {
         let output = run(&run_dirs, &name, "fingerprint", &[], FINGERPRINT_TIMEOUT).await;
         let version = output.and_then(|a| wire::from_slice::<Version>(a.as_bytes()).map_err(|e| e.to_string())).map(|v| v.value.version);

@@ -124,11 +124,11 @@ async fn destroy(dirs: &VolumeDirs, volume: &HostVolume) -> Result<(), NodeError
 
 /// Runs `work` in its own task, so that it completes even if the caller is cancelled.
 async fn run_detached<T: Send + 'static>(work: impl Future<Output = Result<T, NodeError>> + Send + 'static) -> Result<T, NodeError> {
-    tokio::spawn(work).await.unwrap_or_else(|error| Err(NodeError::Failed(error.to_string())))
+    floe_node::spawn(work).await.unwrap_or_else(|error| Err(NodeError::Failed(error.to_string())))
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, NodeError> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string()).flatten().map_err(NodeError::Failed)
+    floe_node::spawn_blocking(work).await.map_err(|e| e.to_string()).flatten().map_err(NodeError::Failed)
 }
 
 /// Allows registering only a directory that the operator put in the volumes directory. Otherwise an API user could register any host
@@ -178,5 +178,5 @@ async fn update_manifest(provisioner: &Arc<Provisioner>) {
         let volumes = provisioner.volume_set.borrow().dynamic.values().map(|volume| dirs.to_stored(volume)).collect();
         manifest::Manifest { node_id: provisioner.node_id.clone(), volumes }.save(&dirs.data);
     };
-    let _ = tokio::task::spawn_blocking(save).await;
+    let _ = floe_node::spawn_blocking(save).await;
 }

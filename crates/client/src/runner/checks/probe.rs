@@ -109,7 +109,7 @@ impl Probe {
         let tls = match self.tls.clone() {
             Some(tls) => tls,
             None => {
-                let loaded = tokio::task::spawn_blocking(move || ProbeTls::new(protocol, skip_verify)).await.map_err(|e| e.to_string())?;
+                let loaded = floe_node::spawn_blocking(move || ProbeTls::new(protocol, skip_verify)).await.map_err(|e| e.to_string())?;
                 self.tls.insert(loaded.map_err(|e| e.to_string())?).clone()
             }
         };
@@ -137,7 +137,7 @@ impl Probe {
 async fn run_script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
     let command = [std::slice::from_ref(&check.command), &check.args].concat();
     // Spawn the command as a separate async task, so that the helper process is reaped even if the check is cancelled.
-    let result = tokio::spawn(exec::run_with_timeout(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
+    let result = floe_node::spawn(exec::run_with_timeout(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
     let (code, output) = result?;
     let code = code.ok_or_else(|| format!("killed after the timeout of {timeout:?}{output}"))?;
     let status = match code {

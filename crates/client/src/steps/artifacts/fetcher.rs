@@ -65,7 +65,7 @@ impl Fetcher {
     pub(super) async fn run(self, cancel: CancellationToken) -> Result<Outcome, String> {
         let fetcher = Arc::new(self);
         let starting = fetcher.clone();
-        let started = tokio::task::spawn_blocking(move || starting.start()).await.map_err(|e| e.to_string())?;
+        let started = floe_node::spawn_blocking(move || starting.start()).await.map_err(|e| e.to_string())?;
         let result = match started {
             Ok(Launched::Exited(exit)) => Ok(exit),
             Ok(Launched::Running(pipe, process)) => {
@@ -93,7 +93,7 @@ impl Fetcher {
             let outcome = outcome.and_then(|text| Outcome::read(&text));
             outcome.ok_or_else(|| format!("the process that fetches them ended with exit code {}", exit.code))
         };
-        tokio::task::spawn_blocking(finish).await.map_err(|e| e.to_string())?
+        floe_node::spawn_blocking(finish).await.map_err(|e| e.to_string())?
     }
 
     fn timeout(&self) -> Duration {

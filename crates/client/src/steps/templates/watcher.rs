@@ -109,7 +109,7 @@ impl Watcher {
         loop {
             let found = self.subscription.current_values();
             let (renderer, record, values, permit) = (self.renderer.clone(), self.record.clone(), found.clone(), self.permit.clone());
-            let pass = tokio::task::spawn_blocking(move || permit.run(|| renderer.pass(&record, &values, mode)));
+            let pass = floe_node::spawn_blocking(move || permit.run(|| renderer.pass(&record, &values, mode)));
             let pass = pass.await.map_err(|e| format!("render templates: {e}"))??;
             let reads = pass.reads.iter().cloned().collect();
             self.subscription.set_dependencies(reads)?;

@@ -54,7 +54,7 @@ impl Storage {
     async fn io<T: Send + 'static>(&self, work: impl FnOnce(&Dirs) -> Result<T, String> + Send + 'static) -> Result<T, LaunchError> {
         let Storage { dirs, permit, .. } = self.clone();
         let retryable = |message| LaunchError { message, fatal: false };
-        let done = tokio::task::spawn_blocking(move || permit.run(|| work(&dirs).map_err(retryable))).await;
+        let done = floe_node::spawn_blocking(move || permit.run(|| work(&dirs).map_err(retryable))).await;
         done.map_err(|error| retryable(format!("access the task's credentials: {error}")))?
     }
 
