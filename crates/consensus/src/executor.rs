@@ -96,6 +96,11 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    spawn_boxed(Box::pin(future))
+}
+
+/// tokio's task code is compiled once for each type of future, so all tasks with one output share a type.
+fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> Task<T> {
     let Some(executor) = simulated_executor() else { return Task(TaskHandle::Tokio(tokio::spawn(future))) };
     let (sender, receiver) = oneshot::channel();
     // Ignore a send error: the task's handle may have been dropped.
@@ -108,6 +113,7 @@ where
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     let started = match simulated_executor() {
         None => Either::Left(tokio::task::spawn_blocking(work)),
         Some(executor) => {

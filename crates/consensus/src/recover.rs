@@ -26,6 +26,7 @@ use floe_store::{
     fault_injection::{self, Bug},
     log::ClusterSwitch,
 };
+use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Entries per read.
@@ -186,16 +187,18 @@ impl LogSummary {
 ///
 /// # Errors
 /// If the directory cannot be read or written, or no recovery is needed or possible. Nothing is changed in that case.
-pub async fn recover(data: DataDir, survivors: BTreeSet<ServerId>, stamp: Stamp) -> Result<LogSummary, RecoverError> {
-    let dir = data.clone();
-    let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(floe_errors::chain(&e));
-    let summary = tokio::task::spawn_blocking(move || LogSummary::read(&dir)).await.map_err(stopped)??;
-    let dir = data.clone();
-    let store = tokio::task::spawn_blocking(move || LogStore::open(&dir)).await.map_err(stopped)??;
-    let done = summary.force_new_cluster(&store, &survivors, stamp).await;
-    tokio::task::spawn_blocking(move || store.close()).await.map_err(stopped)?;
-    done?;
-    tokio::task::spawn_blocking(move || LogSummary::read(&data)).await.map_err(stopped)?
+pub fn recover(data: DataDir, survivors: BTreeSet<ServerId>, stamp: Stamp) -> BoxFuture<'static, Result<LogSummary, RecoverError>> {
+    Box::pin(async move {
+        let dir = data.clone();
+        let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(floe_errors::chain(&e));
+        let summary = tokio::task::spawn_blocking(move || LogSummary::read(&dir)).await.map_err(stopped)??;
+        let dir = data.clone();
+        let store = tokio::task::spawn_blocking(move || LogStore::open(&dir)).await.map_err(stopped)??;
+        let done = summary.force_new_cluster(&store, &survivors, stamp).await;
+        tokio::task::spawn_blocking(move || store.close()).await.map_err(stopped)?;
+        done?;
+        tokio::task::spawn_blocking(move || LogSummary::read(&data)).await.map_err(stopped)?
+    })
 }
 
 #[cfg(test)]

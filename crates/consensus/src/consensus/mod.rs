@@ -31,6 +31,7 @@ use crate::{
 use floe_model::Timestamp;
 use floe_state::{State, command::DigestReport};
 use floe_store::{DataDir, LogStore, Position, SnapshotId, SnapshotStore};
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use propose::SeenProposals;
 use std::sync::Arc;
@@ -94,13 +95,15 @@ impl Consensus {
     ///
     /// # Errors
     /// Same as [`Consensus::open`]. The log is closed on failure.
-    pub async fn open_with_stores(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
-        let log = store.clone();
-        let opened = Self::start(config, store, snapshots).await;
-        if opened.is_err() {
-            executor::blocking(move || log.close()).await.map_err(|_| OpenError::Runtime)?;
-        }
-        opened
+    pub fn open_with_stores(config: Config, store: LogStore, snapshots: SnapshotStore) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(async move {
+            let log = store.clone();
+            let opened = Self::start(config, store, snapshots).await;
+            if opened.is_err() {
+                executor::blocking(move || log.close()).await.map_err(|_| OpenError::Runtime)?;
+            }
+            opened
+        })
     }
 
     async fn start(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
@@ -266,17 +269,19 @@ impl Consensus {
     /// # Errors
     /// If the RPC is for another server, is from another cluster or is malformed, or if this server has stopped. The RPC then had no
     /// effect.
-    pub async fn handle(&self, target: &ServerId, rpc: Rpc, body: &[u8]) -> Result<Vec<u8>, HandleError> {
-        if target != self.id() {
-            return Err(HandleError::WrongTarget { target: target.clone(), own: self.id().clone() });
-        }
-        if let Some(reason) = self.inner.stop.get() {
-            return Err(HandleError::Stopped(reason));
-        }
-        if self.inner.peers.is_suspended() {
-            return Err(HandleError::PermanentlyRemoved(self.id().clone()));
-        }
-        handler::reply(self, rpc, body).await
+    pub fn handle<'a>(&'a self, target: &'a ServerId, rpc: Rpc, body: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, HandleError>> {
+        Box::pin(async move {
+            if target != self.id() {
+                return Err(HandleError::WrongTarget { target: target.clone(), own: self.id().clone() });
+            }
+            if let Some(reason) = self.inner.stop.get() {
+                return Err(HandleError::Stopped(reason));
+            }
+            if self.inner.peers.is_suspended() {
+                return Err(HandleError::PermanentlyRemoved(self.id().clone()));
+            }
+            handler::reply(self, rpc, body).await
+        })
     }
 
     /// Suspends Raft on this server after a member reports that it was permanently removed. The server stops sending and handling RPCs, so

@@ -23,6 +23,7 @@ use crate::{
 };
 use floe_state::{Command, Outcome};
 use floe_store::fault_injection::{self, Bug};
+use futures::future::BoxFuture;
 use std::{
     collections::{BTreeSet, VecDeque},
     time::Duration,
@@ -109,29 +110,31 @@ impl Consensus {
     ///
     /// # Errors
     /// Same as [`Consensus::propose`].
-    pub async fn propose_within(&self, command: Command, deadline: Duration) -> Result<Proposed, ProposeError> {
-        let name = command.name();
-        self.check_version(&command)?;
-        let mut search = self.leader_search(deadline);
-        let command = prepared(command, self.view().cluster_version())?;
-        let _permit = self.permit(name, deadline).await?;
-        loop {
-            if let Some(reason) = self.stop().get() {
-                return Err(ProposeError::Stopped { command: name, reason });
+    pub fn propose_within(&self, command: Command, deadline: Duration) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
+        Box::pin(async move {
+            let name = command.name();
+            self.check_version(&command)?;
+            let mut search = self.leader_search(deadline);
+            let command = prepared(command, self.view().cluster_version())?;
+            let _permit = self.permit(name, deadline).await?;
+            loop {
+                if let Some(reason) = self.stop().get() {
+                    return Err(ProposeError::Stopped { command: name, reason });
+                }
+                let attempt = match search.leader(self) {
+                    leader if !self.may_write_to(&leader) => return Err(ProposeError::NotLeading { command: name }),
+                    Leader::Local => self.write_local(&command, search.end(), deadline).await,
+                    Leader::Remote(leader) => self.forward_proposal(&leader, &command, &search, deadline).await,
+                    Leader::Unknown => Attempt::NotAppended,
+                };
+                match attempt {
+                    Attempt::Done(proposed) => return Ok(proposed),
+                    Attempt::Failed(error) => return Err(error),
+                    Attempt::NotAppended if search.wait(self).await => {}
+                    Attempt::NotAppended => return Err(ProposeError::Unavailable { command: name, advice: self.advice() }),
+                }
             }
-            let attempt = match search.leader(self) {
-                leader if !self.may_write_to(&leader) => return Err(ProposeError::NotLeading { command: name }),
-                Leader::Local => self.write_local(&command, search.end(), deadline).await,
-                Leader::Remote(leader) => self.forward_proposal(&leader, &command, &search, deadline).await,
-                Leader::Unknown => Attempt::NotAppended,
-            };
-            match attempt {
-                Attempt::Done(proposed) => return Ok(proposed),
-                Attempt::Failed(error) => return Err(error),
-                Attempt::NotAppended if search.wait(self).await => {}
-                Attempt::NotAppended => return Err(ProposeError::Unavailable { command: name, advice: self.advice() }),
-            }
-        }
+        })
     }
 
     /// Proposes a command that this server computed as leader, and never forwards it. After a leadership change the command may be stale,
@@ -139,25 +142,27 @@ impl Consensus {
     ///
     /// # Errors
     /// [`ProposeError::NotLeading`] if this server is not the leader; otherwise the same as [`Consensus::propose`].
-    pub async fn propose_as_leader(&self, command: Command) -> Result<Proposed, ProposeError> {
-        let (name, deadline) = (command.name(), self.timings().deadline);
-        if fault_injection::is_on(Bug::LeaderDecisionForwarded) {
-            return self.propose_within(command, deadline).await;
-        }
-        self.check_version(&command)?;
-        let end = Instant::now() + deadline;
-        let command = prepared(command, self.view().cluster_version())?;
-        let _permit = self.permit(name, deadline).await?;
-        let attempt = match self.leader() {
-            leader if !self.may_write_to(&leader) => Attempt::NotAppended,
-            Leader::Local => self.write_local(&command, end, deadline).await,
-            Leader::Remote(_) | Leader::Unknown => Attempt::NotAppended,
-        };
-        match attempt {
-            Attempt::Done(proposed) => Ok(proposed),
-            Attempt::Failed(error) => Err(error),
-            Attempt::NotAppended => Err(ProposeError::NotLeading { command: name }),
-        }
+    pub fn propose_as_leader(&self, command: Command) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
+        Box::pin(async move {
+            let (name, deadline) = (command.name(), self.timings().deadline);
+            if fault_injection::is_on(Bug::LeaderDecisionForwarded) {
+                return self.propose_within(command, deadline).await;
+            }
+            self.check_version(&command)?;
+            let end = Instant::now() + deadline;
+            let command = prepared(command, self.view().cluster_version())?;
+            let _permit = self.permit(name, deadline).await?;
+            let attempt = match self.leader() {
+                leader if !self.may_write_to(&leader) => Attempt::NotAppended,
+                Leader::Local => self.write_local(&command, end, deadline).await,
+                Leader::Remote(_) | Leader::Unknown => Attempt::NotAppended,
+            };
+            match attempt {
+                Attempt::Done(proposed) => Ok(proposed),
+                Attempt::Failed(error) => Err(error),
+                Attempt::NotAppended => Err(ProposeError::NotLeading { command: name }),
+            }
+        })
     }
 
     /// Waits for an in-flight proposal permit.

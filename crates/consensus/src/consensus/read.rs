@@ -12,6 +12,7 @@ use crate::{
 };
 use floe_state::State;
 use floe_store::fault_injection::{self, Bug};
+use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
 
 const ACTION: &str = "linearizable read";
@@ -22,30 +23,32 @@ impl Consensus {
     ///
     /// # Errors
     /// If no leader is found, the leader cannot reach a quorum in time, or this server has stopped.
-    pub async fn linearizable(&self) -> Result<State, ReadError> {
-        let after = self.timings().deadline;
-        let timed_out = || ReadError::Timeout { action: ACTION, after };
-        let mut search = None;
-        loop {
-            if let Some(reason) = self.stop().get() {
-                return Err(ReadError::Stopped { action: ACTION, reason });
+    pub fn linearizable(&self) -> BoxFuture<'_, Result<State, ReadError>> {
+        Box::pin(async move {
+            let after = self.timings().deadline;
+            let timed_out = || ReadError::Timeout { action: ACTION, after };
+            let mut search = None;
+            loop {
+                if let Some(reason) = self.stop().get() {
+                    return Err(ReadError::Stopped { action: ACTION, reason });
+                }
+                if self.can_skip_read_index() {
+                    return Ok(self.view());
+                }
+                let search = search.get_or_insert_with(|| self.leader_search(after));
+                let index = match search.leader(self) {
+                    Leader::Local => timeout_at(search.end(), self.local_read_index()).await.map_err(|_| timed_out())?,
+                    Leader::Remote(_) if fault_injection::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
+                    Leader::Remote(leader) => timeout_at(search.end(), self.remote_read_index(leader)).await.map_err(|_| timed_out())?,
+                    Leader::Unknown => None,
+                };
+                match index {
+                    Some(index) => return self.wait_for_view(index, search).await,
+                    None if search.wait(self).await => {}
+                    None => return Err(ReadError::Unavailable { action: ACTION, advice: self.advice() }),
+                }
             }
-            if self.can_skip_read_index() {
-                return Ok(self.view());
-            }
-            let search = search.get_or_insert_with(|| self.leader_search(after));
-            let index = match search.leader(self) {
-                Leader::Local => timeout_at(search.end(), self.local_read_index()).await.map_err(|_| timed_out())?,
-                Leader::Remote(_) if fault_injection::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
-                Leader::Remote(leader) => timeout_at(search.end(), self.remote_read_index(leader)).await.map_err(|_| timed_out())?,
-                Leader::Unknown => None,
-            };
-            match index {
-                Some(index) => return self.wait_for_view(index, search).await,
-                None if search.wait(self).await => {}
-                None => return Err(ReadError::Unavailable { action: ACTION, advice: self.advice() }),
-            }
-        }
+        })
     }
 
     /// The number of entries that this server missed while it was stopped or cut off, and has not applied yet. Linearizable reads wait for

@@ -18,6 +18,7 @@ use crate::{
     },
     raft_types::{StoredMembership, WatchReceiver},
 };
+use futures::future::BoxFuture;
 use std::{fmt, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -111,26 +112,28 @@ impl Consensus {
     }
 
     /// Executes a change on the leader within the configured deadline.
-    pub(crate) async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        let mut search = self.leader_search(self.timings().deadline);
-        loop {
-            if let Some(reason) = self.stop().get() {
-                return Err(ChangeError::Stopped { change: change.to_string(), reason: reason.to_string() });
+    pub(crate) fn change(&self, change: Change) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let mut search = self.leader_search(self.timings().deadline);
+            loop {
+                if let Some(reason) = self.stop().get() {
+                    return Err(ChangeError::Stopped { change: change.to_string(), reason: reason.to_string() });
+                }
+                let response = match search.leader(self) {
+                    leader if !self.may_write_to(&leader) => ChangeResponse::NotLeader,
+                    Leader::Local => self.execute_change(&change, search.end()).await,
+                    Leader::Remote(leader) => self.forward_change(&leader, &change, &search).await,
+                    Leader::Unknown => ChangeResponse::NotLeader,
+                };
+                match response {
+                    ChangeResponse::Done => return Ok(()),
+                    ChangeResponse::Failed(error) => return Err(error),
+                    ChangeResponse::HandedOver => search.reset_retry_period(self),
+                    ChangeResponse::NotLeader if search.wait(self).await => {}
+                    ChangeResponse::NotLeader => return Err(ChangeError::NoLeader { change: change.to_string(), advice: self.advice() }),
+                }
             }
-            let response = match search.leader(self) {
-                leader if !self.may_write_to(&leader) => ChangeResponse::NotLeader,
-                Leader::Local => self.execute_change(&change, search.end()).await,
-                Leader::Remote(leader) => self.forward_change(&leader, &change, &search).await,
-                Leader::Unknown => ChangeResponse::NotLeader,
-            };
-            match response {
-                ChangeResponse::Done => return Ok(()),
-                ChangeResponse::Failed(error) => return Err(error),
-                ChangeResponse::HandedOver => search.reset_retry_period(self),
-                ChangeResponse::NotLeader if search.wait(self).await => {}
-                ChangeResponse::NotLeader => return Err(ChangeError::NoLeader { change: change.to_string(), advice: self.advice() }),
-            }
-        }
+        })
     }
 
     async fn forward_change(&self, leader: &Server, change: &Change, search: &LeaderSearch) -> ChangeResponse {

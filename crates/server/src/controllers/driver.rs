@@ -1,12 +1,13 @@
 //! Runs controllers. Every `select!` is biased, so that a simulation can replay it.
 
 use super::{Context, Controller, Next};
+use crate::core::Server;
 use floe_consensus::{Subscription, executor};
 use floe_errors::Backoff;
 use floe_state::Topic;
 use futures::{
-    StreamExt,
-    future::{AbortHandle, abortable},
+    FutureExt, StreamExt,
+    future::{AbortHandle, BoxFuture, abortable},
     stream::FuturesUnordered,
 };
 use std::{future::pending, time::Duration};
@@ -21,10 +22,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs one instance in each term.
 pub(crate) fn one<C: Controller>(context: &C::Context, new: impl Fn(&C::Context) -> C + Clone + Send + Sync + 'static) {
-    spawn::<C, _>(context, move |context| {
+    let work = erase(move |context| {
         let new = new.clone();
-        async move { supervise::<C, _>(&context, || async { run_passes(&context, new(&context)).await }).await }
+        async move { run_passes(context, new(context)).await }.boxed()
     });
+    spawn(context, Terms::of::<C>(), work);
 }
 
 /// Runs one instance for each key, side by side. The keys are listed when a topic changes, after the period and after a reload. An instance
@@ -34,22 +36,42 @@ pub(crate) fn each<C: Controller, K: Clone + PartialEq + Send + Sync + 'static>(
     keys: fn(&C::Context) -> Vec<K>,
     new: fn(&C::Context, K) -> C,
 ) {
-    spawn::<C, _>(context, move |context| async move { supervise::<C, _>(&context, || run_keys(&context, keys, new)).await });
+    spawn(context, Terms::of::<C>(), erase(move |context| run_keys(context, keys, new).boxed()));
+}
+
+type Work<X> = Box<dyn Fn(&X) -> BoxFuture<'_, ()> + Send + Sync>;
+
+fn erase<X>(work: impl Fn(&X) -> BoxFuture<'_, ()> + Send + Sync + 'static) -> Work<X> {
+    Box::new(work)
+}
+
+/// When a controller runs. As a value, so that [`spawn`] is not compiled once for each controller.
+struct Terms<X> {
+    name: &'static str,
+    since: u32,
+    is_on_every_server: bool,
+    end: Work<X>,
+}
+
+impl<X: Context> Terms<X> {
+    fn of<C: Controller<Context = X>>() -> Self {
+        Self { name: C::NAME, since: C::SINCE, is_on_every_server: C::IS_ON_EVERY_SERVER, end: erase(|context| C::end(context).boxed()) }
+    }
 }
 
 /// Runs `work` once in each term that this server leads, until it stops.
-fn spawn<C: Controller, F: Future<Output = ()> + Send>(context: &C::Context, work: impl Fn(C::Context) -> F + Send + Sync + 'static) {
+fn spawn<X: Context>(context: &X, Terms { name, since, is_on_every_server, end }: Terms<X>, work: Work<X>) {
     let (context, tasks) = (context.clone(), &context.server().supervisor().tasks);
     drop(executor::spawn(tasks.track_future(async move {
         let (stop, mut leadership) = (&context.server().supervisor().stop, context.server().consensus().leadership());
         loop {
-            let elected = async { leadership.wait_for(|now| now.is_leader || C::IS_ON_EVERY_SERVER).await.map(|now| now.term) };
+            let elected = async { leadership.wait_for(|now| now.is_leader || is_on_every_server).await.map(|now| now.term) };
             let Some(Ok(term)) = stop.run_until_cancelled(elected).await else { return };
-            let context = if C::IS_ON_EVERY_SERVER { context.clone() } else { context.for_term(term) };
-            let deposed = async { leadership.wait_for(|now| !C::IS_ON_EVERY_SERVER && (!now.is_leader || now.term != term)).await.is_ok() };
+            let context = if is_on_every_server { context.clone() } else { context.for_term(term) };
+            let deposed = async { leadership.wait_for(|now| !is_on_every_server && (!now.is_leader || now.term != term)).await.is_ok() };
             let run = async {
-                wait_for_version(&context, C::SINCE).await;
-                Box::pin(work(context.clone())).await;
+                wait_for_version(&context, since).await;
+                supervise(context.server(), name, &|| work(&context)).await;
                 pending().await
             };
             let goes_on = tokio::select! {
@@ -58,7 +80,7 @@ fn spawn<C: Controller, F: Future<Output = ()> + Send>(context: &C::Context, wor
                 is_running = deposed => is_running,
                 never = run => never,
             };
-            C::end(&context).await;
+            end(&context).await;
             if !goes_on {
                 return;
             }
@@ -74,15 +96,15 @@ async fn wait_for_version(context: &impl Context, version: u32) {
 }
 
 /// Starts `work` again after each panic.
-async fn supervise<C: Controller, F: Future<Output = ()>>(context: &C::Context, work: impl Fn() -> F) {
+async fn supervise<'w>(server: &Server, name: &'static str, work: &(dyn Fn() -> BoxFuture<'w, ()> + Sync)) {
     let mut backoff = PANIC_BACKOFF;
     loop {
         let started = Instant::now();
-        if executor::catch_panic(Box::pin(work())).await.is_some() {
+        if executor::catch_panic(work()).await.is_some() {
             return;
         }
-        tracing::error!(controller = C::NAME, "a controller panicked; restarting it");
-        context.server().supervisor().statuses.record_panic(C::NAME);
+        tracing::error!(controller = name, "a controller panicked; restarting it");
+        server.supervisor().statuses.record_panic(name);
         if started.elapsed() > STABLE_TIME {
             backoff.reset();
         }
@@ -90,7 +112,7 @@ async fn supervise<C: Controller, F: Future<Output = ()>>(context: &C::Context, 
     }
 }
 
-async fn run_keys<C: Controller, K: Clone + PartialEq>(
+async fn run_keys<C: Controller, K: Clone + PartialEq + Send + Sync>(
     context: &C::Context,
     keys: fn(&C::Context) -> Vec<K>,
     new: fn(&C::Context, K) -> C,
@@ -102,7 +124,7 @@ async fn run_keys<C: Controller, K: Clone + PartialEq>(
             if started.iter().all(|(other, _)| *other != key) {
                 let own = key.clone();
                 let (instance, handle) = abortable(async move {
-                    supervise::<C, _>(context, || async { run_passes(context, new(context, own.clone())).await }).await;
+                    supervise(context.server(), C::NAME, &|| async { run_passes(context, new(context, own.clone())).await }.boxed()).await;
                     own
                 });
                 running.push(instance);
