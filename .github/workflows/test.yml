@@ -28,6 +28,16 @@ jobs:
             /var/cache/floe-lanes/linux-*
             /var/cache/floe-nix
           key: tools-${{ hashFiles('tests/lanes/kernel.sh', 'tests/lanes/uml.config', 'nix/get-*') }}
+      # A checkout gives the sources new times, so only the dependencies are worth keeping.
+      - uses: actions/cache@v5
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target/debug/.fingerprint
+            target/debug/build
+            target/debug/deps/lib*
+            !target/debug/deps/libfloe*
+          key: cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/test.yml') }}
       - run: git config --system --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: .ci/run
