@@ -1,6 +1,6 @@
 #!/bin/bash
 # usage: kernel.sh OUT
-# Builds the guest kernel (User-Mode Linux, 7.2 or newer) from Debian's linux-source package with ./uml.config. About 14 CPU minutes.
+# Builds the guest kernel (User-Mode Linux, 7.2 or newer) from Debian's linux-source package with ./uml.config.
 #
 # Debian's ready-made user-mode-linux packages do not serve: 6.1 stops with a panic on processors with AMX (its buffer for the register state
 # is too small), and 7.2 has neither nftables' inet family nor WireGuard. The source package of a newer suite is read with an apt
