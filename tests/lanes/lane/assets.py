@@ -32,7 +32,7 @@ def kernel():
         target = CACHE / f"linux-{_digest([PREBUILT_KERNEL])}"
         return _make(target, "unpack the guest kernel", lambda out: _unpack(PREBUILT_KERNEL, out))
     target = CACHE / f"linux-{_digest([HERE / 'kernel.sh', HERE / 'uml.config'])}"
-    return _make(target, "build the guest kernel (10 to 25 CPU minutes)", lambda out: _script(HERE / "kernel.sh", out))
+    return _make(target, "build the guest kernel (about 23 CPU minutes on a slow machine)", lambda out: _script(HERE / "kernel.sh", out))
 
 
 def debian_kernel():
