@@ -2,6 +2,8 @@
 //!
 //! Most of a response is field names, which `serde_json` searches for characters to escape. Numbers and the rare strings that need escapes
 //! are left to it. Every element is followed by a comma, which the closing bracket replaces.
+//!
+//! This crate has several codegen units and no LTO, so only functions marked `#[inline]` are inlined into a type's serializer.
 
 use floe_api::Filter;
 use serde::{
@@ -37,6 +39,7 @@ impl<'f> Writer<'f> {
         self.out.push(bracket);
     }
 
+    #[inline]
     pub(super) fn end_element(&mut self) {
         self.out.push(b',');
     }
@@ -83,6 +86,7 @@ impl<'f> Writer<'f> {
         Ok(())
     }
 
+    #[inline]
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         value.serialize(&mut *self)?;
         self.end_element();
@@ -96,12 +100,14 @@ impl<'f> Writer<'f> {
 }
 
 /// Has no early exit, so that it compiles to vector instructions.
+#[inline]
 fn needs_escapes(text: &[u8]) -> bool {
     text.iter().fold(false, |found, byte| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
 }
 
 macro_rules! scalars {
     ($($method:ident($from:ty => $to:ty))*) => {$(
+        #[inline]
         fn $method(self, value: $from) -> Result<()> {
             self.delegate(<$to>::from(value))
         }
@@ -126,6 +132,7 @@ impl Serializer for &mut Writer<'_> {
     }
 
     /// Most counts are zero.
+    #[inline]
     fn serialize_i64(self, number: i64) -> Result<()> {
         if number != 0 {
             return self.delegate(number);
@@ -158,21 +165,26 @@ impl Serializer for &mut Writer<'_> {
     fn serialize_bytes(self, bytes: &[u8]) -> Result<()> {
         self.collect_seq(bytes)
     }
+    #[inline]
     fn serialize_unit(self) -> Result<()> {
         self.delegate(())
     }
+    #[inline]
     fn serialize_none(self) -> Result<()> {
         self.serialize_unit()
     }
+    #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
         value.serialize(self)
     }
     fn serialize_unit_struct(self, _: &'static str) -> Result<()> {
         self.serialize_unit()
     }
+    #[inline]
     fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<()> {
         self.serialize_str(variant)
     }
+    #[inline]
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<()> {
         value.serialize(self)
     }
@@ -182,6 +194,7 @@ impl Serializer for &mut Writer<'_> {
         self.close(b'}');
         Ok(())
     }
+    #[inline]
     fn serialize_seq(self, _: Option<usize>) -> Result<Self> {
         self.open(b'[');
         Ok(self)
@@ -196,10 +209,12 @@ impl Serializer for &mut Writer<'_> {
         self.begin_variant(variant)?;
         self.serialize_seq(None)
     }
+    #[inline]
     fn serialize_map(self, _: Option<usize>) -> Result<Self> {
         self.open(b'{');
         Ok(self)
     }
+    #[inline]
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self> {
         self.serialize_map(None)
     }
@@ -216,12 +231,14 @@ macro_rules! compounds {
             type Ok = ();
             type Error = Error;
 
+            #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<()> {
                 $(if !self.begin_field($name) {
                     return Ok(());
                 })?
                 self.element(value)
             }
+            #[inline]
             fn end(self) -> Result<()> {
                 $(self.close($bracket);)+
                 Ok(())
@@ -243,14 +260,17 @@ impl ser::SerializeMap for &mut Writer<'_> {
     type Ok = ();
     type Error = Error;
 
+    #[inline]
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
         let start = self.out.len();
         key.serialize(&mut **self)?;
         self.end_key(self.out.len() - start)
     }
+    #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         self.element(value)
     }
+    #[inline]
     fn end(self) -> Result<()> {
         self.close(b'}');
         Ok(())
