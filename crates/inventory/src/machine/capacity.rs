@@ -23,6 +23,8 @@ pub struct BuildResources {
     pub max_cores: u64,
     /// What must stay free beside the swap file.
     pub disk_bytes: u64,
+    /// Whether the installer's memory can hold the build's files, if the disk cannot.
+    pub fits_in_memory: bool,
 }
 
 impl BuildResources {
@@ -32,7 +34,12 @@ impl BuildResources {
         let memory = if hardware.is_installed { hardware.available_memory_bytes } else { hardware.memory_bytes };
         let has_swap_files = needs.mount_of("/nix").is_some_and(|mount| SWAP_FILE_SYSTEMS.contains(&mount.fs_type.as_str()));
         let missing = MEMORY_WITH_SWAP.saturating_sub(memory) / GIB * GIB;
-        Self { swap_bytes: if has_swap_files { missing } else { 0 }, max_cores: (memory / MEMORY_PER_CORE).max(1), disk_bytes: BUILD_SPACE }
+        Self {
+            swap_bytes: if has_swap_files { missing } else { 0 },
+            max_cores: (memory / MEMORY_PER_CORE).max(1),
+            disk_bytes: BUILD_SPACE,
+            fits_in_memory: memory >= MIN_MEMORY_WITHOUT_SWAP,
+        }
     }
 }
 
@@ -54,11 +61,10 @@ pub fn check_build(hardware: &Hardware, needs: &Requirements) -> Findings {
     }
     if let Err(error) = check_space(hardware, needs, resources.disk_bytes + resources.swap_bytes) {
         let text = format!("to compile floe, {error}: {REMEDY}");
-        if hardware.memory_bytes < MIN_MEMORY_WITHOUT_SWAP {
-            found.error(text);
-        } else {
-            // The build's files then stay in memory.
+        if resources.fits_in_memory {
             found.warn(text);
+        } else {
+            found.error(text);
         }
     }
     found

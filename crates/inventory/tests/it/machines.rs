@@ -277,6 +277,13 @@ fn a_small_server_compiles_with_swap_or_is_refused() {
         (server(1_950_000, "ext4", "100%"), "it has 1.8 GiB of memory"),
         (server(3_900_000, "zfs", "100%"), "cannot hold a swap file"),
         (server(3_900_000, "ext4", "15872M"), "needs 16.0 GiB for /nix, and its disk layout gives 15.5 GiB"),
+        (
+            server(3_900_000, "ext4", "100%").with(|c| {
+                c.needs.mounts.push(serde_json::from_value(json!({ "path": "/nix/store", "fsType": "ext4" })).unwrap());
+                c.needs.disks[0].partitions[0].mountpoint = Some("/nix/store".to_owned());
+            }),
+            "gives 1.0 GiB",
+        ),
         (server(3_900_000, "ext4", "100%").with(|c| c.hardware.devices[0].size = 16 << 30), "gives 15.0 GiB"),
     ] {
         let errors = check_build(&case.hardware, &case.needs).errors.concat();

@@ -106,7 +106,8 @@ hardware() {
   uname -m
 }
 
-# prepare_build ROOT PACKAGE SWAP_BYTES DISK_BYTES MAX_CORES: adds swap, unless the package is built. ROOT is /mnt in the installer, and otherwise empty.
+# prepare_build ROOT PACKAGE SWAP_BYTES DISK_BYTES MAX_CORES FITS_IN_MEMORY: adds swap, unless the package is built.
+# ROOT is /mnt in the installer, and otherwise empty.
 prepare_build() {
   if [ -e "$1$2" ] || [ -n "$(used_swap "$1")" ]; then return; fi
   space=$1/nix/floe-build
@@ -114,15 +115,18 @@ prepare_build() {
   mkdir -p "$space/tmp"
   rm -f "$space/swap"
   # The check before an installation has counted the file system's own blocks as free.
-  if [ $(($(stat -f -c '%f * %S' "$space"))) -lt $(($3 + $4 * 9 / 10)) ]; then
+  spare=$(($(stat -f -c '%f * %S' "$space") - $3 - $4 * 9 / 10))
+  if [ -n "$1" ]; then
+    echo "cores = $(($5 < $(nproc) ? $5 : $(nproc)))" >"$space/nix.conf"
+    # The installer's own directories are in memory.
+    if [ $spare -ge 0 ] || [ "$6" = false ]; then echo "build-dir = $space/tmp" >>"$space/nix.conf"; fi
+    mkdir -p ~/.config/nix
+    # Nix ignores the included file once it is gone.
+    echo "!include $space/nix.conf" >>~/.config/nix/nix.conf
+  fi
+  if [ $spare -lt 0 ]; then
     echo "/nix has less than $((($3 + $4) >> 30)) GiB free" >&2
     exit 1
-  fi
-  if [ -n "$1" ]; then
-    # The installer's own directories are in memory. Nix ignores the included file once it is gone.
-    printf 'build-dir = %s\ncores = %s\n' "$space/tmp" $(($5 < $(nproc) ? $5 : $(nproc))) >"$space/nix.conf"
-    mkdir -p ~/.config/nix
-    echo "!include $space/nix.conf" >>~/.config/nix/nix.conf
   fi
   [ "$3" -gt 0 ] || return 0
   umask 077
