@@ -2,7 +2,7 @@
 //!
 //! | name | checks that |
 //! |---|---|
-//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, shared helpers are used, and the client's modules have no import cycles |
+//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, shared helpers are used, tasks are supervised, and the client's modules have no import cycles |
 //! | `deps` | dependencies follow deny.toml: licences, sources, duplicates and library owners |
 //! | `formats [ROOT]` | every change to a stored type is recorded in formats/, with a version gate |
 //! | `again LOG [CARGO ARGS]` | the possibly flaky tests that failed in this `cargo test` output pass in isolation |
@@ -23,6 +23,7 @@ mod retry;
 mod scan;
 mod schema;
 mod shared;
+mod spawns;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -81,6 +82,7 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
             let relative = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             violations.extend(headers::check(&relative, &text));
             violations.extend(shared::check(&relative, &text));
+            violations.extend(spawns::check(&relative, &text));
             sources += 1;
         }
         if cycles::PACKAGES.contains(&package.name.as_str()) {

@@ -15,10 +15,12 @@ pub(crate) fn start() -> io::Result<Runtime> {
         .build()?;
     // On its own thread, because releasing gigabytes would delay heartbeats.
     std::thread::Builder::new().name("release-memory".to_owned()).spawn(|| {
-        loop {
-            std::thread::sleep(RELEASE_INTERVAL);
-            Allocator::release_free_memory();
-        }
+        floe_os::Work::Reported("memory release").supervise_call(|| {
+            loop {
+                std::thread::sleep(RELEASE_INTERVAL);
+                Allocator::release_free_memory();
+            }
+        })
     })?;
     Ok(runtime)
 }

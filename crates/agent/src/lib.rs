@@ -16,6 +16,7 @@ mod logging;
 mod monitor;
 mod notify;
 mod operator_token;
+mod panics;
 mod reload;
 mod run;
 mod temp_dir;
@@ -34,6 +35,7 @@ pub use waiting::Lifecycle;
 
 use anyhow::Context;
 use floe_files as files;
+use floe_os::Work;
 use floe_server::Reloads;
 use notify::Supervisor;
 use reload::{ReloadRequests, Reloader};
@@ -111,7 +113,7 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     runtime.block_on(async {
         let mut interrupts = if args.config.is_empty() { Interrupts::listen()? } else { Interrupts::listen_without_sighup()? };
         let mut requests = ReloadRequests::listen(args, receiver)?;
-        tokio::spawn(lifecycle.supervisor.clone().keep_alive());
+        tokio::spawn(Work::Essential("watchdog").supervise(lifecycle.supervisor.clone().keep_alive()));
         let Some(agent) = start(args, &config, &lifecycle, (&mut interrupts, &mut requests)).await? else { return Ok(ExitCode::SUCCESS) };
         agent.log_started();
         lifecycle.supervisor.ready(&agent.status());

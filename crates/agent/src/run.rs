@@ -18,6 +18,7 @@ use floe_client::{Client, ClientConfig, ReloadableConfig, Reserve, ResourceOverr
 use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId, Start, StopReason};
 use floe_model::{Namespace, Nanos, ids::DEFAULT_NAMESPACE, node::parse_core_list};
 use floe_network::local_listener;
+use floe_os::Work;
 use floe_rpc::{Acceptor, Channels, Security, Servers};
 use floe_server::{
     Listener, Server, ServerConfig, Serving,
@@ -101,6 +102,7 @@ impl Agent {
         config: &'a AgentConfig,
         lifecycle: &'a Lifecycle,
     ) -> std::pin::Pin<Box<dyn Future<Output = anyhow::Result<Agent>> + 'a>> {
+        crate::panics::listen();
         // Boxed, because every crate that polls an `async fn` compiles its own copy.
         Box::pin(Self::start_inner(config, lifecycle))
     }
@@ -230,10 +232,12 @@ impl Agent {
         if config.client {
             self.start_client(shared, servers, &agent).await?;
         }
+        let panics = crate::panics::report(self.server.clone(), self.client.clone());
+        tokio::spawn(Work::Essential("panic reports").supervise(self.stop.clone().run_until_cancelled_owned(panics)));
         // The state of a developer's machine is no problem of a development cluster.
         if !config.is_dev {
             let monitor = crate::host_health::monitor(self.server.clone(), self.client.clone());
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(monitor));
+            tokio::spawn(Work::Reported("host health").supervise(self.stop.clone().run_until_cancelled_owned(monitor)));
         }
         let advertised = shared.rpc.parse::<SocketAddr>().ok().map(|advertised| advertised.ip());
         let acceptor = api::acceptor(config.api.as_ref(), self.server.as_ref(), advertised)?;
@@ -246,7 +250,7 @@ impl Agent {
                 client.wait_registered().await;
                 shutdown_drain.run(spec, |status| supervisor.ready(status.unwrap_or(&idle_status))).await;
             };
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(watch_shutdown));
+            tokio::spawn(Work::Reported("shutdown drain").supervise(self.stop.clone().run_until_cancelled_owned(watch_shutdown)));
         }
         Ok(())
     }
@@ -272,7 +276,7 @@ impl Agent {
                 }
             };
             let serving = api.serve(listener, agent.clone(), namespace_of);
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
+            tokio::spawn(Work::Reported("Consul API").supervise(self.stop.clone().run_until_cancelled_owned(serving)));
         }
         Ok(())
     }
@@ -280,12 +284,12 @@ impl Agent {
     /// Serves the HTTP API on the connections that the client accepts from tasks, until the agent stops.
     fn serve_tasks(&self, agent: http::Agent) -> mpsc::Sender<TaskConnection> {
         let ((sender, mut connections), stop) = (mpsc::channel::<TaskConnection>(1), self.stop.clone());
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+        tokio::spawn(Work::Essential("task API").supervise(self.stop.clone().run_until_cancelled_owned(async move {
             while let Some(connection) = connections.recv().await {
                 let agent = agent.clone();
                 tokio::spawn(stop.clone().run_until_cancelled_owned(connection.serve(|stream| http::serve_task(agent, stream))));
             }
-        }));
+        })));
         sender
     }
 
@@ -305,15 +309,36 @@ impl Agent {
     /// Spawns the tasks that keep the data version, the certificate, the CAs and the cluster membership current.
     fn spawn_maintenance(&self, shared: &Shared<'_>, peers: &Peers, servers: &Servers) {
         if let Some(server) = &self.server {
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(crate::data_version::record(server.consensus().clone())));
+            tokio::spawn(
+                Work::Reported("data version")
+                    .supervise(self.stop.clone().run_until_cancelled_owned(crate::data_version::record(server.consensus().clone()))),
+            );
         }
         let Some(identity) = shared.identity.clone() else { return };
-        tokio::spawn(identity::run_renewal(identity.clone(), servers.clone(), self.stop.clone()));
-        tokio::spawn(identity::run_ca_sync(identity.clone(), servers.clone(), self.server.clone(), self.stop.clone()));
+        tokio::spawn(Work::Essential("certificate renewal").supervise(identity::run_renewal(
+            identity.clone(),
+            servers.clone(),
+            self.stop.clone(),
+        )));
+        tokio::spawn(Work::Essential("CA sync").supervise(identity::run_ca_sync(
+            identity.clone(),
+            servers.clone(),
+            self.server.clone(),
+            self.stop.clone(),
+        )));
         if let Some(server) = &self.server {
             let (consensus, config) = (server.consensus().clone(), shared.config);
-            tokio::spawn(announce(consensus.clone(), peers.clone(), config.name.clone(), self.retry_join.subscribe(), self.stop.clone()));
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(record_membership(consensus, identity)));
+            tokio::spawn(Work::Essential("announcements").supervise(announce(
+                consensus.clone(),
+                peers.clone(),
+                config.name.clone(),
+                self.retry_join.subscribe(),
+                self.stop.clone(),
+            )));
+            tokio::spawn(
+                Work::Reported("membership record")
+                    .supervise(self.stop.clone().run_until_cancelled_owned(record_membership(consensus, identity))),
+            );
         }
     }
 
@@ -380,6 +405,13 @@ impl Agent {
 
     /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
+        tokio::select! {
+            reason = self.server_failure() => reason,
+            reason = crate::panics::fatal() => reason,
+        }
+    }
+
+    async fn server_failure(&self) -> String {
         match &self.server {
             Some(server) => loop {
                 match server.consensus().stopped().await {
@@ -394,6 +426,13 @@ impl Agent {
 
     /// Stops all components, each before those that it depends on.
     pub async fn stop(&self, shutdown: Shutdown) {
+        tokio::select! {
+            () = self.stop_components(shutdown) => {}
+            () = crate::panics::stop_deadline() => tracing::error!("the agent exits without a clean stop"),
+        }
+    }
+
+    async fn stop_components(&self, shutdown: Shutdown) {
         self.stop.cancel();
         if let Some(client) = &self.client {
             // Stop the tasks if the data directory is temporary, because they cannot be reattached once it is removed.

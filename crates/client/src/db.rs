@@ -2,6 +2,7 @@
 
 use floe_model::{AllocId, Allocation, VolumeId, alloc::AllocUpdate};
 use floe_network::Attachment;
+use floe_os::Work;
 use floe_runtime::TaskHandle;
 use floe_storage::volumes::{DynamicVolume, VolumeStore};
 use floe_store::{LocalError, LocalState};
@@ -124,7 +125,9 @@ impl Db {
         let is_failing = Arc::new(AtomicBool::new(false));
         let (path, state) = (state.path().to_owned(), Arc::new(Mutex::new(Some(state))));
         let database = Database { path, state: state.clone(), is_failing: is_failing.clone() };
-        std::thread::Builder::new().name("client-state".to_owned()).spawn(move || run(database, inbox, &waiting))?;
+        std::thread::Builder::new()
+            .name("client-state".to_owned())
+            .spawn(move || Work::Essential("client state").supervise_call(|| run(database, inbox, &waiting)))?;
         Ok(Db { writes, deferred, state, is_failing })
     }
 

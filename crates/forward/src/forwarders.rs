@@ -2,6 +2,7 @@
 
 use crate::{Config, LogSource, forwarder::Forwarder, table::LogTable};
 use floe_model::AllocId;
+use floe_os::Work;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -128,7 +129,7 @@ impl Forwarders {
         let (allocations, path, stop) =
             (self.allocations.clone(), self.checkpoint_dir.join(format!("{name}.json")), CancellationToken::new());
         let (name, owned_config, stopped) = (name.to_owned(), config.clone(), stop.clone());
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(Work::Reported("log forwarding").supervise(async move {
             // Two concurrent instances would write the same checkpoint file.
             if let Some(previous) = previous {
                 let _ = previous.await;
@@ -136,7 +137,7 @@ impl Forwarders {
             if let Ok(table) = tokio::task::spawn_blocking(move || LogTable::open(allocations, path)).await {
                 Forwarder::new(name, owned_config, table, progress_tx, stopped).run().await;
             }
-        });
+        }));
         Running { config: config.clone(), progress, stop, task }
     }
 

@@ -1,5 +1,6 @@
 //! The handle that the rest of the agent holds. Sends commands to the network actor and awaits its replies.
 
+use floe_os::Work;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -41,14 +42,16 @@ impl Network {
         let known = known.to_vec();
         std::thread::Builder::new()
             .name("floe-network".into())
-            .spawn(move || match open(config, &known) {
-                Ok((actor, report)) => {
-                    if reply.send(Ok(report)).is_ok() {
-                        actor.run(inbox);
+            .spawn(move || {
+                Work::Essential("network").supervise_call(|| match open(config, &known) {
+                    Ok((actor, report)) => {
+                        if reply.send(Ok(report)).is_ok() {
+                            actor.run(inbox);
+                        }
                     }
-                }
-                // The caller may have stopped waiting.
-                Err(error) => drop(reply.send(Err(error))),
+                    // The caller may have stopped waiting.
+                    Err(error) => drop(reply.send(Err(error))),
+                })
             })
             .map_err(|e| KernelError::refused("start the network's thread", e))?;
         let report = response.await.map_err(|_| Unavailable::Closed)??;

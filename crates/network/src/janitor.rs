@@ -4,6 +4,7 @@
 //! address. The kernel destroys namespaces asynchronously and in batches, which is far cheaper than deleting their links one by one. A link
 //! that still exists after a grace period, because a process holds the namespace, is deleted explicitly.
 
+use floe_os::Work;
 use std::net::Ipv4Addr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
@@ -50,7 +51,7 @@ impl Janitor {
         let worker = Worker { kernel, outbox, pending: Vec::new(), idle_waiters: Vec::new() };
         std::thread::Builder::new()
             .name("floe-net-janitor".into())
-            .spawn(move || worker.run(&inbox))
+            .spawn(move || Work::Reported("link removal").supervise_call(|| worker.run(&inbox)))
             .map_err(|e| KernelError::refused("start the network's janitor thread", e))?;
         Ok(Self { jobs, removed })
     }

@@ -12,9 +12,10 @@ use tokio::task::{JoinError, JoinHandle};
 
 type Erased = Box<dyn Any + Send>;
 
-/// Starts a task.
+/// Starts a task. Its panic is reported under the name of the calling file.
+#[track_caller]
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn(work.boxed())
+    tokio::spawn(floe_os::Work::Reported(std::panic::Location::caller().file()).supervise(work))
 }
 
 /// Starts work on a blocking thread.

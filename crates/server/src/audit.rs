@@ -1,5 +1,6 @@
 //! The audit log file: one JSON object per line, written and rotated by a dedicated thread.
 
+use floe_os::Work;
 use serde_json::{Value, json};
 use std::{
     fs::{self, File, OpenOptions},
@@ -46,7 +47,9 @@ impl AuditLog {
         config.open()?;
         let ((queue, records), lost) = (mpsc::sync_channel(QUEUE_CAPACITY), Arc::<AtomicU64>::default());
         let counter = lost.clone();
-        std::thread::Builder::new().name("floe-audit".to_owned()).spawn(move || config.write_all(&records, &counter))?;
+        std::thread::Builder::new()
+            .name("floe-audit".to_owned())
+            .spawn(move || Work::Essential("audit log").supervise_call(|| config.write_all(&records, &counter)))?;
         Ok(Self { queue, lost })
     }
 

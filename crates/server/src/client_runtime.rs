@@ -4,6 +4,7 @@
 //! seconds and cause an election. Separate threads let the kernel share the processors instead.
 
 use floe_model::Nanos;
+use floe_os::Work;
 use floe_rpc::Stream;
 use parking_lot::Mutex;
 use std::{
@@ -18,12 +19,12 @@ static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let built = Builder::new_multi_thread().thread_name("client-rpc").enable_all().build();
     let runtime =
         built.inspect_err(|error| tracing::warn!(%error, "failed to start threads for clients; they share those of Raft")).ok()?;
-    runtime.spawn(async {
+    runtime.spawn(Work::Essential("lag probe").supervise(async {
         loop {
             *PROBE_DUE.lock() = Some(Instant::now() + PROBE_INTERVAL);
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-    });
+    }));
     Some(runtime)
 });
 

@@ -16,6 +16,7 @@ use axum::{
     http::Version,
     response::Response,
 };
+use floe_os::Work;
 use floe_rpc::{
     Acceptor, Caller, Stream,
     channels::{REGION_CONNECTION_WINDOW, REGION_STREAM_WINDOW},
@@ -143,7 +144,7 @@ pub fn serve_rpc(listener: Listener, router: Router, acceptor: Acceptor, consens
 fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, consensus: Option<floe_consensus::Consensus>) -> Serving {
     let serving = Serving { stop: CancellationToken::new(), tasks: TaskTracker::new() };
     let (stop, tasks) = (serving.stop.clone(), serving.tasks.clone());
-    serving.tasks.spawn(async move {
+    serving.tasks.spawn(Work::Essential("listener").supervise(async move {
         let slots = Slots::new(if acceptor.is_for_users() { Limits::http() } else { Limits::rpc() });
         loop {
             let accepted = tokio::select! {
@@ -186,7 +187,7 @@ fn serve_on(listener: Listener, router: Router, acceptor: Acceptor, consensus: O
             // Yield, because an evicted connection releases its file descriptor only when its task runs.
             tokio::task::yield_now().await;
         }
-    });
+    }));
     serving
 }
 

@@ -15,6 +15,7 @@ use floe_errors::Backoff;
 use floe_model::service::feed::CatalogFrame;
 use floe_network::Network;
 use floe_node::link::{Link, LinkError};
+use floe_os::Work;
 use std::{collections::BTreeSet, net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{Mutex, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -35,13 +36,19 @@ pub(crate) fn start(
     (tasks, stop): (&TaskTracker, &CancellationToken),
 ) {
     let (applied, to_send) = watch::channel(CatalogApplied::default());
-    tasks.spawn(stop.clone().run_until_cancelled_owned(acknowledge(link.clone(), to_send)));
+    tasks.spawn(
+        Work::Essential("catalog acknowledgements").supervise(stop.clone().run_until_cancelled_owned(acknowledge(link.clone(), to_send))),
+    );
     let writer = Arc::new(Writer { catalog, network, lock: Mutex::default() });
     let (is_current, journal) = (watch::Sender::new(false), Journal::new(journal_dir));
-    tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(writer.clone(), is_current.subscribe(), has_ingress)));
+    tasks.spawn(Work::Reported("peer probes").supervise(stop.clone().run_until_cancelled_owned(peers::run(
+        writer.clone(),
+        is_current.subscribe(),
+        has_ingress,
+    ))));
     let follower =
         Follower { link, has_ingress, catalog: writer.catalog.subscribe(), writer, is_current, applied, journal, backoff: BACKOFF };
-    tasks.spawn(stop.clone().run_until_cancelled_owned(follower.run(registered)));
+    tasks.spawn(Work::Essential("catalog").supervise(stop.clone().run_until_cancelled_owned(follower.run(registered))));
 }
 
 /// Sends only the latest acknowledgement, so that a slow leader does not delay updates.

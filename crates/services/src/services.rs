@@ -11,6 +11,7 @@ use floe_catalog::Catalog;
 use floe_model::{AllocId, Allocation, Node, host_network::LISTEN_ERRORS, service::requirements};
 use floe_network::Network;
 use floe_node::{link::Link, paths::NodePaths};
+use floe_os::Work;
 use std::{net::Ipv4Addr, path::PathBuf, sync::Arc};
 use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -82,16 +83,21 @@ impl Background {
     ) {
         let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, traffic, .. } = self;
         let has_ingress = settings.ingress.is_some();
-        tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
+        tasks.spawn(Work::Essential("DNS").supervise(dns_server.run(catalog.subscribe(), stop.clone())));
         if let Some(consul) = settings.consul {
             let registrar = Registrar::new(consul, node.clone(), failures);
-            tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));
+            tasks.spawn(
+                Work::Reported("Consul registration").supervise(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe()))),
+            );
         }
         if let Some((settings, traffic)) = settings.ingress.zip(traffic) {
-            tasks.spawn(stop.clone().run_until_cancelled_owned(traffic.clone().count(catalog.subscribe())));
-            tasks.spawn(stop.clone().run_until_cancelled_owned(traffic.clone().probe()));
+            tasks.spawn(
+                Work::Reported("request counts")
+                    .supervise(stop.clone().run_until_cancelled_owned(traffic.clone().count(catalog.subscribe()))),
+            );
+            tasks.spawn(Work::Reported("instance probes").supervise(stop.clone().run_until_cancelled_owned(traffic.clone().probe())));
             let ingress = ingress::run((settings, traffic), link.clone(), node.clone(), catalog.subscribe(), dns_address);
-            tasks.spawn(stop.clone().run_until_cancelled_owned(ingress));
+            tasks.spawn(Work::Essential("ingress").supervise(stop.clone().run_until_cancelled_owned(ingress)));
         }
         catalog::start((catalog, journal_dir), (link, registered), network, has_ingress, (tasks, stop));
     }

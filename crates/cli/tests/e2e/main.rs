@@ -108,6 +108,7 @@ mod nomad_tools;
 mod notifications;
 mod operations;
 mod packages;
+mod panics;
 mod plan;
 mod plan_effects;
 mod points;

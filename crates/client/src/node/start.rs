@@ -31,6 +31,7 @@ use floe_images::Images;
 use floe_inputs::values::Values;
 use floe_model::{AllocId, Node};
 use floe_node::{clock, link::Link, paths::NodePaths, report::Reporter};
+use floe_os::Work;
 use floe_services::Services;
 use floe_storage::{
     csi::Csi,
@@ -160,8 +161,8 @@ impl Client {
 
 impl Inner {
     /// Spawns a task that is dropped when the agent stops.
-    fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+    fn spawn(&self, work: Work, task: impl Future<Output: Send> + Send + 'static) {
+        self.tasks.spawn(work.supervise(self.stop.clone().run_until_cancelled_owned(task)));
     }
 
     /// Spawns the monitors that keep the node's fingerprint current.
@@ -169,22 +170,28 @@ impl Inner {
         let Inner { components, tasks, stop, .. } = self;
         let Host { config, paths, node, .. } = &*components.host;
         let driver_settings = (config.external_drivers.clone(), config.driver_filter.clone(), paths.shims().to_owned());
-        tasks.spawn(drivers::monitor(driver_settings, drivers, node.clone(), stop.clone()));
-        self.spawn(fingerprint::nixos::monitor(node.clone()));
-        tasks.spawn(volumes::monitor(
+        tasks.spawn(Work::Reported("drivers").supervise(drivers::monitor(driver_settings, drivers, node.clone(), stop.clone())));
+        self.spawn(Work::Reported("NixOS generation"), fingerprint::nixos::monitor(node.clone()));
+        tasks.spawn(Work::Reported("host volumes").supervise(volumes::monitor(
             components.host_volumes.subscribe(),
             self.provisioner.dirs.clone(),
             volumes,
             node.clone(),
             stop.clone(),
-        ));
-        tasks.spawn(components.processes.history.clone().run(stop.clone()));
-        self.spawn(components.oom_kills.clone().monitor());
-        self.spawn(components.ledger.clone().monitor());
-        self.spawn(self.volume_operations.clone().monitor());
+        )));
+        tasks.spawn(Work::Reported("usage history").supervise(components.processes.history.clone().run(stop.clone())));
+        self.spawn(Work::Reported("OOM kills"), components.oom_kills.clone().monitor());
+        self.spawn(Work::Reported("volume marks"), components.ledger.clone().monitor());
+        self.spawn(Work::Reported("volume operations"), self.volume_operations.clone().monitor());
         let sources = (config.cdi_dirs.clone(), self.nvidia.clone());
-        tasks.spawn(devices::monitor(sources, devices, devices::SCAN_INTERVAL, node.clone(), stop.clone()));
-        self.spawn(disk_monitor::report_health(components.host.clone(), components.db.clone()));
+        tasks.spawn(Work::Reported("devices").supervise(devices::monitor(
+            sources,
+            devices,
+            devices::SCAN_INTERVAL,
+            node.clone(),
+            stop.clone(),
+        )));
+        self.spawn(Work::Reported("disk health"), disk_monitor::report_health(components.host.clone(), components.db.clone()));
     }
 
     /// Spawns the tasks for heartbeats, status reports and template data, and the allocation table with its stream of desired allocations.
@@ -194,30 +201,38 @@ impl Inner {
         // Until the first heartbeat succeeds, count the node as disconnected since now.
         let (lease, lease_expiry) = watch::channel(clock::now());
         let (statuses, is_resend_due) = (reporter.clone(), Arc::new(Notify::new()));
-        self.spawn(archive::resend_statuses(components.clone(), registry.clone(), is_resend_due.clone()));
+        self.spawn(
+            Work::Reported("archived statuses"),
+            archive::resend_statuses(components.clone(), registry.clone(), is_resend_due.clone()),
+        );
         let resend = move || {
             statuses.resend_all();
             is_resend_due.notify_one();
         };
         // Resend all statuses after registering: servers that did not know the node may also lack the statuses of its allocations.
         let on_registered = resend.clone();
-        link_tasks.spawn(link.clone().run_heartbeats(host.node.subscribe(), on_registered, (registered.clone(), lease), stop_link.clone()));
-        link_tasks.spawn(reporter.clone().run(link.clone(), stop_link.clone()));
-        tasks.spawn(values.clone().sync_with_servers(link.clone(), stop.clone()));
+        link_tasks.spawn(Work::Essential("heartbeats").supervise(link.clone().run_heartbeats(
+            host.node.subscribe(),
+            on_registered,
+            (registered.clone(), lease),
+            stop_link.clone(),
+        )));
+        link_tasks.spawn(Work::Essential("status reports").supervise(reporter.clone().run(link.clone(), stop_link.clone())));
+        tasks.spawn(Work::Essential("template data").supervise(values.clone().sync_with_servers(link.clone(), stop.clone())));
         for (store, settings) in host.config.stores.clone() {
-            tasks.spawn(values.clone().poll_store(store, settings, stop.clone()));
+            tasks.spawn(Work::Reported("Vault and Consul data").supervise(values.clone().poll_store(store, settings, stop.clone())));
         }
         let ((desired_tx, desired_updates), known_indexes) =
             (mpsc::channel(DESIRED_UPDATES_CAPACITY), watch::Sender::new(registry.indexes()));
         // A recovery from lost quorum can lose reports that the servers had acknowledged.
         let on_reports_lost = resend;
-        tasks.spawn(link.clone().watch_desired(
+        tasks.spawn(Work::Essential("desired allocations").supervise(link.clone().watch_desired(
             desired_tx,
             known_indexes.subscribe(),
             registered.subscribe(),
             on_reports_lost,
             stop.clone(),
-        ));
+        )));
         let (components, collector, registry) = (components.clone(), self.collector.clone(), registry.clone());
         let table = AllocTable {
             components,
@@ -229,14 +244,19 @@ impl Inner {
             lease_expiry,
             disconnected: BTreeSet::new(),
         };
-        tasks.spawn(table.run(stop.clone()));
+        tasks.spawn(Work::Essential("allocation table").supervise(table.run(stop.clone())));
     }
 
     fn spawn_networking(&self, services: floe_services::Background) {
         let Inner { components, registry, tasks, stop, .. } = self;
-        tasks.spawn(networking::monitor(components.host.clone(), registry.clone(), services.problem.clone(), stop.clone()));
+        tasks.spawn(Work::Reported("network monitor").supervise(networking::monitor(
+            components.host.clone(),
+            registry.clone(),
+            services.problem.clone(),
+            stop.clone(),
+        )));
         let (failures, failures_rx) = mpsc::channel(1);
-        self.spawn(report_registration_failures(failures_rx, registry.clone()));
+        self.spawn(Work::Reported("Consul failures"), report_registration_failures(failures_rx, registry.clone()));
         services.start(&components.host.node, self.registered.subscribe(), failures, (tasks, stop));
     }
 
@@ -244,15 +264,22 @@ impl Inner {
     fn spawn_collectors(&self) {
         let Inner { components, tasks, stop, .. } = self;
         let (csi, registry) = (components.csi.clone(), self.registry.clone());
+        self.spawn(Work::Reported("CSI releases"), async move {
+            csi.release_terminated(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await
+        });
+        self.spawn(Work::Reported("allocation GC"), self.collector.clone().sweep());
+        tasks.spawn(Work::Reported("disk limits").supervise(disk_monitor::enforce_limits(
+            components.host.clone(),
+            self.registry.clone(),
+            stop.clone(),
+        )));
+        tasks.spawn(Work::Reported("disk space").supervise(disk_monitor::reclaim_space(self.collector.clone(), stop.clone())));
         self.spawn(
-            async move { csi.release_terminated(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await },
+            Work::Reported("closure GC"),
+            components.closures.clone().collect_garbage(components.host.config.images.pulls.retention.delay),
         );
-        self.spawn(self.collector.clone().sweep());
-        tasks.spawn(disk_monitor::enforce_limits(components.host.clone(), self.registry.clone(), stop.clone()));
-        tasks.spawn(disk_monitor::reclaim_space(self.collector.clone(), stop.clone()));
-        self.spawn(components.closures.clone().collect_garbage(components.host.config.images.pulls.retention.delay));
         if let Ok(images) = &components.images {
-            tasks.spawn(run_image_gc(images.clone(), stop.clone()));
+            tasks.spawn(Work::Reported("image GC").supervise(run_image_gc(images.clone(), stop.clone())));
         }
     }
 }

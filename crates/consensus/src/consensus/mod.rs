@@ -29,6 +29,7 @@ use crate::{
     stop::StopCell,
 };
 use floe_model::Timestamp;
+use floe_os::Work;
 use floe_state::{State, command::DigestReport};
 use floe_store::{DataDir, LogStore, Position, SnapshotId, SnapshotStore};
 use futures::future::BoxFuture;
@@ -159,9 +160,9 @@ impl Consensus {
             data: config.data.clone(),
         };
         let consensus = Self { inner: Arc::new(inner), term: None };
-        consensus.track_task(executor::spawn(leadership::track(consensus.clone(), sender)));
-        consensus.track_task(executor::spawn(leader_probe::watch(consensus.clone())));
-        consensus.track_task(executor::spawn(consensus.clone().run_compaction(compaction)));
+        consensus.track_task(executor::spawn(Work::Essential("leadership").supervise(leadership::track(consensus.clone(), sender))));
+        consensus.track_task(executor::spawn(Work::Essential("leader probe").supervise(leader_probe::watch(consensus.clone()))));
+        consensus.track_task(executor::spawn(Work::Essential("log compaction").supervise(consensus.clone().run_compaction(compaction))));
         match consensus.start_up(&config).await {
             Ok(()) => Ok(consensus),
             Err(error) => {

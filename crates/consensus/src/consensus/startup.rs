@@ -7,6 +7,7 @@ use crate::{
     machine::LoadedSnapshot,
     raft_types::{Metrics, WatchReceiver},
 };
+use floe_os::Work;
 use floe_store::{LogStore, SnapshotStore};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
@@ -35,7 +36,7 @@ impl Consensus {
             self.update_own_address().await.map_err(|e| OpenError::Announce(Box::new(e)))?;
             self.purge_pre_recovery_log(config.timings.startup).await?;
         }
-        self.track_task(executor::spawn(self.clone().run_maintenance()));
+        self.track_task(executor::spawn(Work::Essential("Raft maintenance").supervise(self.clone().run_maintenance())));
         Ok(())
     }
 

@@ -20,6 +20,8 @@ pub const DEGRADED_ARRAYS: &str = "unique.host.raid.degraded";
 pub const REBUILDING_ARRAYS: &str = "unique.host.raid.rebuilding";
 /// The failed systemd units.
 pub const FAILED_UNITS: &str = "unique.host.failed_units";
+/// The background work of a client-only agent that has panicked. A server reports its own with its controllers.
+pub const PANICKED_WORK: &str = "unique.floe.panicked_work";
 /// Separates the items of these lists.
 pub const SEPARATOR: &str = "; ";
 const NIXOS_VERSION: &str = "os.nixos.version";
@@ -40,7 +42,7 @@ pub(super) fn check(state: &State, observed: &Observations, now: Timestamp) -> V
     let (mut found, mut versions) = (Vec::new(), BTreeMap::<&str, BTreeSet<&str>>::new());
     for (host, facts) in nodes.map(|node| (node_object(node), &node.attributes)).chain(servers) {
         let raid = degraded(host, facts).or_else(|| rebuilding(host, facts));
-        found.extend([raid, failed_units(host, facts), reboot(host, facts)].into_iter().flatten());
+        found.extend([raid, failed_units(host, facts), reboot(host, facts), panics(host, facts)].into_iter().flatten());
         if let Some(version) = facts.get(NIXOS_VERSION).filter(|_| facts.contains_key(MONITORED)) {
             versions.entry(version).or_default().insert(host.name);
         }
@@ -67,6 +69,13 @@ fn failed_units(host: Object<'_>, facts: &StringMap) -> Option<Finding> {
     let finding = Finding::new(host, Kind::UnitFailed, Severity::Warning, &format!("A systemd unit of {} has failed", host.name));
     let next = "Read the unit's journal on that machine. Then restart it, or dismiss it with systemctl reset-failed.";
     Some(finding.cause(cause).next(next, "systemctl --failed").grace(UNIT_GRACE))
+}
+
+fn panics(host: Object<'_>, facts: &StringMap) -> Option<Finding> {
+    let cause = format!("A panic has ended: {}.", facts.get(PANICKED_WORK)?.replace(SEPARATOR, ", "));
+    let finding =
+        Finding::new(host, Kind::ControllerFailed, Severity::Critical, &format!("Background work on node {} has ended", host.name));
+    Some(finding.cause(cause).next("That node's log has the cause. Restart its agent; tasks keep running.", "journalctl -u floe"))
 }
 
 fn reboot(host: Object<'_>, facts: &StringMap) -> Option<Finding> {

@@ -6,6 +6,7 @@ use crate::core::{
     federation::{DeclaredPeer, exchange, join, port::announce},
 };
 use floe_errors::Backoff;
+use floe_os::Work;
 use floe_state::{State, Table, regions::RegionChange};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
@@ -89,8 +90,10 @@ fn sync_tasks(server: &Server, env: &Arc<dyn Environment>, state: &State, declar
     for key in wanted {
         tasks.entry(key).or_insert_with_key(|(name, link)| {
             AbortOnDropHandle::new(match link {
-                Some(_) => tokio::spawn(exchange::run(server.clone(), name.clone())),
-                None => tokio::spawn(join::run_declared(server.clone(), env.clone(), name.clone())),
+                Some(_) => tokio::spawn(Work::Reported("region link").supervise(exchange::run(server.clone(), name.clone()))),
+                None => {
+                    tokio::spawn(Work::Reported("region join").supervise(join::run_declared(server.clone(), env.clone(), name.clone())))
+                }
             })
         });
     }

@@ -228,6 +228,11 @@ impl Server {
         *self.observed().host_health.lock() = tags;
     }
 
+    /// Reports a panic in other work of this agent, like that of a controller that cannot be restarted.
+    pub fn record_ended_work(&self, name: &'static str) {
+        self.supervisor().statuses.record_end(name);
+    }
+
     /// One sentence for each faulty controller.
     pub(crate) fn controller_faults(&self) -> Vec<String> {
         self.supervisor().statuses.faults(tokio::time::Instant::now())

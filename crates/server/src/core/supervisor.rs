@@ -21,7 +21,7 @@ pub(crate) struct Status {
     pub(crate) errors: u64,
     pub(crate) panics: u64,
     last_panic: Option<Instant>,
-    /// A task of [`Supervisor::spawn`] has panicked.
+    /// Work that cannot be restarted has panicked.
     has_ended: bool,
     instances: BTreeMap<u64, Deadlines>,
 }
@@ -54,6 +54,13 @@ impl Statuses {
 
     pub(crate) fn record_panic(&self, name: &'static str) {
         self.update(name, |status| (status.panics, status.last_panic) = (status.panics + 1, Some(Instant::now())));
+    }
+
+    pub(crate) fn record_end(&self, name: &'static str) {
+        self.update(name, |status| {
+            status.panics += u64::from(!status.has_ended);
+            status.has_ended = true;
+        });
     }
 
     pub(crate) fn add(&self, name: &'static str, deadline: Duration) -> Instance<'_> {
@@ -115,7 +122,7 @@ impl Supervisor {
         drop(executor::spawn(self.tasks.track_future(async move {
             if executor::catch_panic(work).await.is_none() {
                 tracing::error!(controller = name, "a controller panicked; restart this agent");
-                statuses.update(name, |status| (status.panics, status.has_ended) = (status.panics + 1, true));
+                statuses.record_end(name);
             }
         })));
     }

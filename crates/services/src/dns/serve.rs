@@ -11,6 +11,7 @@ use floe_catalog::{
 };
 use floe_model::{Namespace, ids::DEFAULT_NAMESPACE};
 use floe_network::{Subnet, local_listener::is_own_address};
+use floe_os::Work;
 use futures::FutureExt;
 use nix::{
     errno::Errno,
@@ -80,7 +81,7 @@ impl Server {
         // Dropping this task stops the thread, so that it cannot hold up the end of the runtime.
         let held = (self.stop.clone().drop_guard(), running);
         self.spawn(self.stop.clone().cancelled_owned().map(|()| drop(held)));
-        self.tasks.spawn_blocking(move || server.serve_udp(&udp, &stopped));
+        self.tasks.spawn_blocking(move || Work::Essential("DNS over UDP").supervise_call(|| server.serve_udp(&udp, &stopped)));
         Ok(())
     }
 
@@ -154,7 +155,7 @@ impl Server {
 
     /// Spawns a task that [`Self::stop`] waits for, and aborts if necessary.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(self.abort.clone().run_until_cancelled_owned(task));
+        self.tasks.spawn(Work::Reported("DNS queries").supervise(self.abort.clone().run_until_cancelled_owned(task)));
     }
 
     /// Blocks its thread. On the runtime, each packet would also wake an idle worker, which costs as much as responding.

@@ -109,7 +109,7 @@ impl LogWriter {
             }
             self.finish();
         };
-        std::thread::Builder::new().name("raft-log-writer".to_owned()).spawn(run)
+        std::thread::Builder::new().name("raft-log-writer".to_owned()).spawn(|| floe_os::Work::Essential("Raft log").supervise_call(run))
     }
 
     /// Waits for work. Returns `None` when every log handle is dropped. Cancel-safe.

@@ -3,6 +3,7 @@
 use crate::core::Server;
 use floe_consensus::EventError;
 use floe_model::{AllocClientStatus, AllocId, Allocation, NodeId};
+use floe_os::Work;
 use floe_state::{Change, State};
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
@@ -41,7 +42,7 @@ impl Feed {
         let (mut entries, states) = (server.consensus().events(), server.consensus().watch());
         let feed = Self::new(server.view());
         let writer = feed.clone();
-        tokio::spawn(server.stopping().clone().run_until_cancelled_owned(async move {
+        tokio::spawn(Work::Essential("allocation feed").supervise(server.stopping().clone().run_until_cancelled_owned(async move {
             loop {
                 match entries.next().await {
                     Ok(entry) => writer.publish(&entry.state, &entry.effects.changes),
@@ -52,7 +53,7 @@ impl Feed {
                     Err(EventError::Closed) => return,
                 }
             }
-        }));
+        })));
         feed
     }
 
