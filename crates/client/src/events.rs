@@ -72,6 +72,8 @@ pub(crate) enum Event {
     OomKills(String, u64),
     /// The result of the check with this ID.
     CheckCompleted(String, CheckResult),
+    /// A request to remove the allocation's secret values from a text.
+    Redact(String, oneshot::Sender<String>),
     /// A request for the latest check results.
     GetChecks(oneshot::Sender<floe_api::node::AllocChecks>),
     /// A request to restart or signal running tasks.

@@ -58,6 +58,7 @@ mod packages;
 mod place;
 mod reconcile;
 pub mod recovery;
+mod redactor;
 mod registry;
 mod revocation;
 mod rolling;

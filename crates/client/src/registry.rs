@@ -138,6 +138,13 @@ impl RunnerHandle {
         RunnerHandle { events, cleaning_up: finished.clone(), finished }
     }
 
+    /// The text without the allocation's secret values. Empty once the runner has finished, and has forgotten them.
+    pub(crate) async fn redact(&self, text: String) -> String {
+        let (reply, response) = oneshot::channel();
+        send(&self.events, Event::Redact(text, reply)).await;
+        response.await.unwrap_or_default()
+    }
+
     /// Waits for the runner to finish if its cleanup has started. Otherwise returns at once.
     pub(crate) async fn wait_for_cleanup(&self) {
         let mut finished = self.finished.clone();

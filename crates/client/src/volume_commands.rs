@@ -8,16 +8,15 @@ use std::path::PathBuf;
 pub(crate) async fn run(registry: Registry, exe: PathBuf, step: StepCommand) -> Result<(), String> {
     let StepCommand { name, alloc, task, command, timeout } = step;
     let subject = format!("the {name} command in task {task:?}");
-    let process = match registry.get(&alloc) {
-        Some(entry) => entry.runner.processes().await.remove(&task),
-        None => None,
+    let not_running = || format!("{subject} was not run: the task is not running");
+    let runner = registry.get(&alloc).ok_or_else(not_running)?.runner;
+    let process = runner.processes().await.remove(&task).ok_or_else(not_running)?;
+    let (failure, output) = match exec::run_with_timeout(process, command, exe, timeout.to_std()).await {
+        Ok((Some(0), _)) => return Ok(()),
+        Ok((Some(code), output)) => (format!("ended with exit code {code}"), output),
+        Ok((None, output)) => (format!("took longer than its timeout of {timeout} and was killed"), output),
+        Err(reason) => ("was not run".to_owned(), format!(": {reason}")),
     };
-    let process = process.ok_or_else(|| format!("{subject} was not run: the task is not running"))?;
-    let one_line = |output: String| output.replace(char::is_control, " ");
-    match exec::run_with_timeout(process, command, exe, timeout.to_std()).await {
-        Ok((Some(0), _)) => Ok(()),
-        Ok((Some(code), output)) => Err(format!("{subject} ended with exit code {code}{}", one_line(output))),
-        Ok((None, output)) => Err(format!("{subject} took longer than its timeout of {timeout} and was killed{}", one_line(output))),
-        Err(reason) => Err(format!("{subject} was not run: {reason}")),
-    }
+    let output = runner.redact(output).await.replace(char::is_control, " ");
+    Err(format!("{subject} {failure}{output}"))
 }

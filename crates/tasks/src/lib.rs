@@ -11,12 +11,14 @@
 //! | [`restart`] | the restart policy |
 //! | [`env`] | a task's environment variables and `${...}` interpolation |
 //! | [`events`] | task event constructors |
+//! | [`redaction`] | the removal of secret values from reported text |
 #![forbid(unsafe_code)]
 
 pub mod alloc;
 pub mod checks;
 pub mod env;
 pub mod events;
+pub mod redaction;
 pub mod restart;
 pub mod task;
 

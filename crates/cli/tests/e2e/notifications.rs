@@ -1,6 +1,7 @@
 //! Problems in the CLI and the API, and their delivery to webhooks.
 
 mod host_health;
+mod leaks;
 mod receivers;
 mod refusals;
 mod slow;

@@ -25,7 +25,7 @@ use std::{
 const TOKEN: &str = "hvs.the-token-of-this-node";
 
 /// A stub of Vault (a KV engine at `secret`, a database engine at `database`) and Consul, on one address.
-struct StubStores {
+pub(crate) struct StubStores {
     service: StubServer,
     shared: Arc<StubState>,
 }
@@ -39,7 +39,7 @@ struct StubState {
 }
 
 impl StubStores {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let shared = Arc::new(StubState::default());
         let state = shared.clone();
         let service = StubServer::start(move |path, head| {
@@ -51,7 +51,7 @@ impl StubStores {
     }
 
     /// Writes the secret `secret/data/PATH`, with one item.
-    fn put_secret(&self, path: &str, password: &str) {
+    pub(crate) fn put_secret(&self, path: &str, password: &str) {
         let data = json!({ "lease_id": "", "data": { "data": { "password": password }, "metadata": {} } });
         self.shared.values.lock().unwrap().insert(format!("/v1/secret/data/{path}"), data);
     }
@@ -65,7 +65,7 @@ impl StubStores {
     }
 
     /// Builds an agent that polls both stores every second.
-    fn agent<'w>(&self, world: &'w World, name: &str) -> AgentBuilder<'w> {
+    pub(crate) fn agent<'w>(&self, world: &'w World, name: &str) -> AgentBuilder<'w> {
         let address = self.service.url();
         world.agent(name).set(|c| {
             c["vault"] = json!({ "enabled": true, "address": address, "token_file": token_file(world), "poll_interval": "1s" });
@@ -103,7 +103,7 @@ fn token_file(world: &World) -> PathBuf {
     path
 }
 
-fn secret_template(path: &str) -> String {
+pub(crate) fn secret_template(path: &str) -> String {
     format!("{{{{ with secret \"{path}\" }}}}{{{{ .Data.data.password }}}}{{{{ end }}}}")
 }
 

@@ -5,7 +5,9 @@ use crate::{
     components::Components,
     db::Change,
     events::{Event, send},
-    networking, revocation,
+    networking,
+    redactor::Redactor,
+    revocation,
     steps::{Launch, Steps},
     task::{
         credentials::{Context, Credentials},
@@ -47,6 +49,7 @@ struct Launcher {
     task: String,
     events: mpsc::Sender<Event>,
     permit: WritePermit,
+    redactor: Redactor,
     netns: Option<PathBuf>,
     is_restart: bool,
 }
@@ -64,8 +67,8 @@ impl Runner {
         let launcher = self.launcher(task);
         floe_node::spawn(launcher.permit.cancel.clone().run_until_cancelled_owned(async move {
             if let Err(error) = launcher.resume().await {
-                let Launcher { alloc, task, .. } = launcher;
-                tracing::error!(alloc = %alloc.id, %task, error = %error.message, "cannot watch the task's templates");
+                let Launcher { alloc, task, redactor, .. } = launcher;
+                tracing::error!(alloc = %alloc.id, %task, error = %redactor.redact(&error.message), "cannot watch the task's templates");
             }
         }));
     }
@@ -76,6 +79,7 @@ impl Runner {
             steps: self.steps.clone(),
             alloc: Arc::new(Allocation { network_status: self.network_status(), ..(*self.alloc).clone() }),
             events: self.mailbox.events.clone(),
+            redactor: self.redactor.clone(),
             permit: self.tasks.next_permit(&task),
             netns: self.attachment.as_ref().map(|attachment| attachment.netns.clone()),
             is_restart: self.machine.restarts(&task) > 0 && self.machine.has_run(&task),
@@ -163,7 +167,7 @@ impl Launcher {
 
     fn context(&self) -> Context<'_> {
         let Components { host, link, values, .. } = &*self.components;
-        Context { host, link, values, permit: &self.permit, events: &self.events }
+        Context { host, link, values, permit: &self.permit, events: &self.events, redactor: &self.redactor }
     }
 
     /// Builds the task's initial spec. Credentials are obtained before any step runs, because any field of the task may refer to them.
@@ -175,6 +179,7 @@ impl Launcher {
             alloc: self.alloc.clone(),
             events: self.events.clone(),
             permit: self.permit.clone(),
+            redactor: self.redactor.clone(),
             is_restart: self.is_restart,
             background: credentials.into_iter().map(|credentials| credentials.maintain().boxed()).collect(),
         })

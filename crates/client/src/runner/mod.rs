@@ -23,6 +23,7 @@ use crate::{
     db::Change,
     events::Event,
     networking,
+    redactor::Redactor,
     registry::{Mailbox, RunnerHandle},
     rolling,
     steps::{Restoration, Steps},
@@ -48,6 +49,7 @@ pub(crate) struct Runner {
     machine: AllocMachine,
     steps: Steps,
     mailbox: Mailbox,
+    redactor: Redactor,
     /// When the state machine next needs a tick.
     wake_at: Option<Timestamp>,
     preparing: Option<prepare::Preparing>,
@@ -75,6 +77,7 @@ impl Runner {
         let (handle, mailbox) = RunnerHandle::new();
         components.writers.add(&components.host, &alloc);
         let runner = Runner {
+            redactor: Redactor::new(&alloc),
             alloc: with_current_addresses(&alloc, &components.host.node()).map_or(alloc, Arc::new),
             components,
             machine,
@@ -117,6 +120,9 @@ impl Runner {
         runner.attachment = restoration.attachment;
         restoration.messages.into_iter().for_each(|message| runner.dispatch(Input::SetupMessage(message)));
         for (task, process) in running {
+            if let Err(error) = runner.redactor.load(&task, &runner.components.host.paths.alloc(&runner.alloc.id).task(&task)) {
+                tracing::warn!(alloc = %runner.alloc.id, %task, %error, "failed to read the values to redact");
+            }
             runner.components.processes.restore(&runner.alloc, &task, process.clone());
             runner.watch_exit(task.clone(), process);
             runner.resume_task(task);
@@ -247,6 +253,7 @@ impl Runner {
             }
             Event::OomKills(task, count) => self.dispatch(Input::OomKills { task, count }),
             Event::CheckCompleted(check, result) => self.handle_check_result(check, result),
+            Event::Redact(text, reply) => drop(reply.send(self.redactor.redact(&text))),
             Event::GetChecks(reply) => drop(reply.send(self.check_results())),
             Event::RestartOrSignal(request, reply) => self.handle_request(request, reply),
             // The caller may have stopped waiting.
@@ -258,7 +265,11 @@ impl Runner {
         }
     }
 
-    fn dispatch(&mut self, input: Input) {
+    /// All text of task events and check results passes through here.
+    fn dispatch(&mut self, mut input: Input) {
+        if let Some(text) = input.text_mut() {
+            *text = self.redactor.redact(text);
+        }
         let actions = self.machine.handle(input, clock::now(), jitter());
         self.execute(actions);
     }

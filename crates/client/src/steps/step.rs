@@ -3,6 +3,7 @@
 use crate::{
     db::Change,
     events::Event,
+    redactor::Redactor,
     task::{
         error::{LaunchError, LaunchFailure, blocking},
         permit::WritePermit,
@@ -112,6 +113,7 @@ pub(crate) struct Launch {
     pub(crate) draft: Draft,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) permit: WritePermit,
+    pub(crate) redactor: Redactor,
     /// Whether an earlier start of the task created a process. If not, a missing file may never have been written, as opposed to deleted by
     /// the task.
     pub(crate) is_restart: bool,

@@ -57,7 +57,7 @@ impl Templates {
         Self { host, db, link, values, rendered: RenderRecords::default() }
     }
 
-    fn watcher(&self, Launch { alloc, draft, events, permit, .. }: &Launch) -> Watcher {
+    fn watcher(&self, Launch { alloc, draft, events, permit, redactor, .. }: &Launch) -> Watcher {
         let (task, job) = (&draft.task, alloc.submitted_job_id());
         let stores =
             self.host.config.stores.iter().map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &job)));
@@ -82,6 +82,7 @@ impl Templates {
             renderer: Arc::new(renderer),
             subscription: self.values.subscribe(alloc, &task.name),
             record,
+            redactor: redactor.clone(),
             permit: permit.clone(),
             needs_slot: rolling::needs_slot(alloc),
         }

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     events::{Event, TemplateEvent, send},
     host::Host,
+    redactor::Redactor,
 };
 use floe_inputs::values::{Subscription, Values};
 use floe_model::{Allocation, Task, task::ChangeMode};
@@ -33,6 +34,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(crate) struct Credentials {
     task: Task,
     events: mpsc::Sender<Event>,
+    redactor: Redactor,
     /// The tokens that the process has been given.
     applied: Tokens,
     current: watch::Receiver<Tokens>,
@@ -50,6 +52,7 @@ pub(crate) struct Context<'a> {
     /// The permit to write the task's files.
     pub(crate) permit: &'a WritePermit,
     pub(crate) events: &'a mpsc::Sender<Event>,
+    pub(crate) redactor: &'a Redactor,
 }
 
 impl Credentials {
@@ -66,6 +69,7 @@ impl Credentials {
         let secrets = secret_blocks::resolve(alloc, &credentials.task, &env, &mut credentials.secrets, context.events).await?;
         let resolved = InUse::new(&credentials.task, &env, secrets.clone())?;
         in_use.get_or_init(|| resolved);
+        context.redactor.add_injected(task, &vars, &secrets);
         let injected = Injected { vars, secrets };
         storage.save_injected(injected.clone()).await?;
         Ok(Some((credentials, injected)))
@@ -91,7 +95,15 @@ impl Credentials {
         let (sender, current) = watch::channel(applied.clone());
         floe_node::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
         let secrets = context.values.subscribe(alloc, &task.name);
-        Credentials { task, events: context.events.clone(), applied, current, secrets, _renewal_guard: stop.drop_guard() }
+        let redactor = context.redactor.clone();
+        let credentials =
+            Credentials { task, events: context.events.clone(), redactor, applied, current, secrets, _renewal_guard: stop.drop_guard() };
+        credentials.redact_tokens();
+        credentials
+    }
+
+    fn redact_tokens(&self) {
+        self.redactor.add(&self.task.name, "tokens", self.applied.identities.values().chain(&self.applied.vault).cloned());
     }
 
     /// Keeps the credentials valid, and applies replaced tokens. Runs until it is dropped.
@@ -106,6 +118,7 @@ impl Credentials {
             let current = self.current.borrow_and_update().clone();
             let ChangeActions { restart, signals, replaced } = ChangeActions::new(&self.task, &self.applied, &current);
             self.applied = current;
+            self.redact_tokens();
             if restart || !signals.is_empty() {
                 let (reason, done) = (format!("new token: {}", replaced.join(", ")), CancellationToken::new().drop_guard());
                 let event = TemplateEvent::Changed { restart, reads_services: false, signals, scripts: Vec::new(), reason, done };

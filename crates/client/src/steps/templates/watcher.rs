@@ -9,9 +9,10 @@
 use crate::{
     db::{Change, Db},
     events::{Event, TemplateEvent, send},
+    redactor::{Redactor, secrets_in},
     rolling,
     task::{
-        error::LaunchError,
+        error::{LaunchError, blocking},
         permit::WritePermit,
         render::{FilePolicy, RenderMode, RenderPass, RenderRecord, Renderer, is_disruptive, script_ran_key},
     },
@@ -23,7 +24,7 @@ use floe_model::{
     task::{ChangeMode, Template},
 };
 use floe_node::{jitter, link::Link};
-use floe_template::Dependency;
+use floe_template::{Dependency, Found};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,6 +56,7 @@ pub(super) struct Watcher {
     pub(super) subscription: Subscription,
     pub(super) record: RenderRecord,
     pub(super) permit: WritePermit,
+    pub(super) redactor: Redactor,
     /// Whether disruptive changes need a rolling change slot.
     pub(super) needs_slot: bool,
 }
@@ -108,6 +110,7 @@ impl Watcher {
     async fn render(&mut self, mode: RenderMode) -> Result<RenderPass, LaunchError> {
         loop {
             let found = self.subscription.current_values();
+            self.record_secrets(&found, mode).await?;
             let (renderer, record, values, permit) = (self.renderer.clone(), self.record.clone(), found.clone(), self.permit.clone());
             let pass = floe_node::spawn_blocking(move || permit.run(|| renderer.pass(&record, &values, mode)));
             let pass = pass.await.map_err(|e| format!("render templates: {e}"))??;
@@ -121,6 +124,20 @@ impl Watcher {
                 return Ok(pass);
             }
         }
+    }
+
+    /// The values of the start have their own source, because the process keeps its environment through any number of changes.
+    async fn record_secrets(&self, found: &BTreeMap<Dependency, Found>, mode: RenderMode) -> Result<(), LaunchError> {
+        let source = if mode.is_start() { "first render" } else { "render" };
+        if !self.redactor.add(&self.task, source, found.values().flat_map(secrets_in)) {
+            return Ok(());
+        }
+        let redactor = self.redactor.clone();
+        let permit = self.permit.clone();
+        let task = self.task.clone();
+        let task_dir = self.renderer.dirs.task_dir.clone();
+        let failure = |error| LaunchError::retryable(format!("record the values to redact: {error}"));
+        blocking(move || permit.run(|| redactor.save(&task, &task_dir).map_err(failure))).await
     }
 
     async fn notify(&self, event: TemplateEvent) {
@@ -227,7 +244,7 @@ impl Watcher {
             Err(error) => [(error.message.clone(), error.message.clone())].into(),
         };
         for (_, words) in warnings.iter().filter(|(subject, _)| !reported.contains_key(*subject)) {
-            tracing::warn!(alloc = %self.alloc, task = %self.task, %words, "templates are not up to date");
+            tracing::warn!(alloc = %self.alloc, task = %self.task, words = %self.redactor.redact(words), "templates are not up to date");
             // Without dependencies the watcher ends, and could not close the condition.
             match self.subscription.has_dependencies() {
                 true => self.set_condition(Condition::StaleTemplate, Some(words.clone())).await,

@@ -3,6 +3,7 @@
 use crate::{
     fingerprint::IMAGE_DRIVERS,
     host::Host,
+    redactor::INJECTED_FILE,
     secrets::{self, CREDENTIALS_DIR},
     task::{dirs::Dirs, error::LaunchError, permit::WritePermit, spec::ResolvedTask},
 };
@@ -11,8 +12,6 @@ use floe_node::files::Attributes;
 use floe_tasks::env::Injected;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The record file with the variables and secrets that the running process was started with.
-const INJECTED_FILE: &str = "injected.json";
 const MAX_RECORD_BYTES: usize = 16 << 20;
 pub(super) const VAULT_TOKEN_FILE: &str = "secrets/vault_token";
 /// The attributes of a token file when the user that reads it is unknown. It is world-readable, but its directory keeps other users out.
