@@ -1,12 +1,22 @@
 //! The defaults of a migration: it runs once, and has a time limit, unless its file says otherwise.
 
-use floe_model::{Job, TaskGroup, release::MIGRATION_TIME_LIMIT};
+use floe_model::{
+    Job, JobType, TaskGroup,
+    canonical::{default_reschedule, default_restart},
+    release::MIGRATION_TIME_LIMIT,
+};
 
-/// Gives a job that is not canonical yet the defaults of a migration. A group that is registered without a time limit gets none.
+/// Gives a job that is not canonical yet the defaults of a migration. A group that was first registered as an ordinary batch job keeps
+/// the default retries of one, and gets no time limit.
 pub fn apply_defaults(job: &mut Job, stored: Option<&Job>) {
+    let had_defaults = |old: &TaskGroup| stored.is_some_and(Job::is_migration) && old.max_run_duration == Some(MIGRATION_TIME_LIMIT);
     fill(job, |name| {
-        let is_unlimited = stored.and_then(|job| job.group(name)).is_some_and(|old| old.max_run_duration.is_none());
-        Defaults { no_restart: true, no_reschedule: true, time_limit: !is_unlimited }
+        let old = stored.and_then(|job| job.group(name)).filter(|old| !had_defaults(old));
+        Defaults {
+            no_restart: old.is_none_or(|old| old.restart_policy != Some(default_restart(JobType::Batch))),
+            no_reschedule: old.is_none_or(|old| old.reschedule_policy != default_reschedule(JobType::Batch)),
+            time_limit: old.is_none_or(|old| old.max_run_duration.is_some()),
+        }
     });
 }
 

@@ -150,7 +150,10 @@ fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> Vec<
         let batch = eval.job_type.is_batch();
         let threshold = if batch { retention.batch_evals } else { retention.evals };
         let job = view.job(&eval.job_key());
-        let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead || required.contains(&j.key()));
+        let is_earlier_run = |j: &floe_model::Job| {
+            j.is_migration() && eval.create_index < j.job_modify_index && view.current_allocs(j).all(|alloc| alloc.eval_id != eval.id)
+        };
+        let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead || (required.contains(&j.key()) && !is_earlier_run(j)));
         if needed || Timestamp(eval.modify_time).plus(threshold) > now {
             continue;
         }

@@ -75,11 +75,18 @@ async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow
 
 pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<View> {
     let Some(prefix) = &args.job else { return list(client, args).await };
-    let id = resolve::job(client, prefix).await?;
-    let job = client.job(&id).await?;
+    let resolved = resolve::job(client, prefix).await;
+    // The prefix may also be the whole ID of a job that is not registered yet.
+    if !resolved.as_ref().is_ok_and(|id| id == prefix)
+        && let Ok(job) = newest_version(client, prefix).await
+        && is_waiting(&job)
+    {
+        return if args.json { json_view(unregistered_json(&job)) } else { Ok(header(&job, None)) };
+    }
+    let id = resolved?;
+    let job = newest_version(client, &id).await?;
     if args.json {
-        let value = status_json(client, &job, args).await?;
-        return View::json(&if output::template::is_set() { serde_json::json!([value]) } else { value });
+        return json_view(status_json(client, &job, args).await?);
     }
     let allocs = allocations(client, &id, args).await?;
     let problems = super::problems::or_warn(super::problems::of_job(client, &job).await);
@@ -99,10 +106,37 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     View::either(evaluations(&evals, args.verbose).when(args.evals), evaluations(&evals, args.verbose).when(args.evals || args.verbose))
         .print();
     super::rollout::job::dependency_table(client, &job).await?.then(failures(&evals)).print();
-    let deployment = client.job_deployment(&id).await?.map(|deployment| latest_deployment(&deployment, args.verbose));
+    let deployment =
+        client.job_deployment(&id).await?.filter(|_| !is_waiting(&job)).map(|deployment| latest_deployment(&deployment, args.verbose));
     deployment.unwrap_or_default().then(allocation_table(&allocs, args.verbose).titled("Allocations")).print();
     super::unreachable::warn(client, &allocs).await?;
     Ok(View::default())
+}
+
+/// Includes a version that waits in a release, so that a script does not take the old version's health for that of the new one.
+async fn newest_version(client: &ApiClient, id: &str) -> Result<Job, ApiError> {
+    Ok(client.call(floe_api::route::endpoint::Job(id.to_owned()), &[("waiting", "true".to_owned())], &()).await?.value)
+}
+
+fn is_waiting(job: &Job) -> bool {
+    job.job_modify_index == 0
+}
+
+fn json_view(value: serde_json::Value) -> anyhow::Result<View> {
+    View::json(&if output::template::is_set() { serde_json::json!([value]) } else { value })
+}
+
+fn unregistered_json(job: &Job) -> serde_json::Value {
+    let summary = job.task_groups.iter().map(|group| (group.name.clone(), Default::default())).collect();
+    serde_json::json!({
+        "Job": job,
+        "Problems": [],
+        "Summary": JobSummary { job_id: job.id.clone(), namespace: job.namespace.clone(), summary, ..JobSummary::default() },
+        "Allocations": [],
+        "Dependencies": [],
+        "LatestDeployment": null,
+        "Evaluations": [],
+    })
 }
 
 async fn allocations(client: &ApiClient, id: &str, args: &JobStatusArgs) -> Result<Vec<AllocationListStub>, ApiError> {
@@ -118,7 +152,7 @@ async fn status_json(client: &ApiClient, job: &Job, args: &JobStatusArgs) -> any
         "Summary": client.job_summary(id).await?,
         "Allocations": allocations(client, id, args).await?,
         "Dependencies": super::rollout::job::dependencies(client, job).await?,
-        "LatestDeployment": client.job_deployment(id).await?,
+        "LatestDeployment": client.job_deployment(id).await?.filter(|_| !is_waiting(job)),
         "Evaluations": client.job_evaluations(id).await?,
     }))
 }
@@ -161,6 +195,7 @@ fn header(job: &Job, next_launch: Option<String>) -> View {
         (nomad_only("Parameterized"), job.is_parameterized()),
         (nomad_only("Next Periodic Launch"), maybe(next_launch)),
     ];
+    let keys = keys.then(View::line(format!("This version {}.", job.status_description)).spaced().when(is_waiting(job)));
     keys.then(job.ui.iter().filter(|ui| !ui.description.is_empty()).map(|ui| View::line(&ui.description).spaced()).collect())
 }
 

@@ -4,7 +4,8 @@
 //! backups --> the jobs that migrations depend on --> migrations --> all other jobs, in one entry
 //! ```
 //!
-//! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started.
+//! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started. A new service
+//! that needs no migration starts at once.
 
 mod history;
 mod order;
@@ -13,11 +14,11 @@ mod start;
 
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
 pub use outcome::{START_DEADLINE, failed_before_migrating};
-pub use start::{Deploy, begin, cancel, deploy, retry, rollback};
+pub use start::{Deploy, begin, cancel, deploy, retry, rollback, unrelated_running};
 
 use floe_model::{
-    Timestamp,
-    release::{Release, ReleaseJob, ReleaseStatus, StepStatus},
+    Job, JobKey, JobStatus, Timestamp,
+    release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
     volume_operation::{DataOperation, OperationKind, OperationStatus, VolumeRef},
 };
 use floe_state::{
@@ -65,6 +66,22 @@ pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<Relea
     (!steps.is_empty()).then(|| change(release, steps))
 }
 
+/// The version of a job that a running release has yet to register, unless it equals the registered one.
+pub fn waiting_version(state: &State, key: &JobKey) -> Option<Job> {
+    let stored = state.job(key);
+    state.releases().filter(|release| release.is_running() && release.namespace == key.namespace).find_map(|release| {
+        let spec = release.job(key.id.as_str()).filter(|job| job.status == StepStatus::Waiting)?.spec.as_ref()?;
+        stored.is_none_or(|stored| floe_model::change::spec_changed(stored, spec)).then(|| Job {
+            status: JobStatus::Pending,
+            status_description: format!("waits for its turn in release {} of app {:?}", release.number, release.app),
+            version: stored.map_or(0, |stored| stored.version + 1),
+            submit_time: release.create_time.0,
+            modify_index: release.modify_index,
+            ..spec.clone()
+        })
+    })
+}
+
 /// A volume whose backup the release needs now.
 pub fn due_backup<'r>(state: &State, release: &'r Release) -> Option<&'r VolumeRef> {
     let mut missing = release.backups.iter().filter(|backup| backup.snapshot_id.is_empty()).map(|backup| &backup.volume);
@@ -103,7 +120,14 @@ fn fail(state: &State, release: &Release, failed: &ReleaseJob) -> Vec<ReleaseSte
     let mut steps = end(release, ReleaseStatus::Failed, description);
     let is_reverted = release.restores == 0 && release.jobs.iter().any(|job| outcome::was_reverted(state, release, job));
     if let Some(target) = rollback_target(state, &release.namespace, &release.app).filter(|_| is_reverted) {
-        steps.extend(start::create(state, Release { person: AUTOMATIC.to_owned(), ..rollback(state, target) }));
+        let mut undo = Release { person: AUTOMATIC.to_owned(), ..rollback(state, target) };
+        // Another pipeline may deploy the jobs that the release has left alone.
+        for job in &mut undo.jobs {
+            if let Some(kept) = release.job(job.id.as_str()).filter(|own| own.action == ReleaseAction::Keep) {
+                job.clone_from(kept);
+            }
+        }
+        steps.extend(start::create(state, undo));
     }
     steps
 }

@@ -1,8 +1,9 @@
 //! Decides whose turn it is among the jobs of a release.
 
 use floe_model::{
-    AllocClientStatus, Job, JobId,
+    AllocClientStatus, Allocation, Job, JobId,
     release::{Release, ReleaseAction, ReleaseJob, StepStatus},
+    service::ingress::claimed_hostnames,
     stage::written_volumes,
 };
 use floe_state::{State, releases::ReleaseStep};
@@ -46,7 +47,7 @@ fn awaited(state: &State, release: &Release, spec: &Job) -> BTreeSet<JobId> {
 }
 
 /// The jobs of the release that `job` depends on, directly or not.
-fn needs<'r>(release: &'r Release, job: &'r ReleaseJob) -> BTreeSet<&'r JobId> {
+pub(super) fn needs<'r>(release: &'r Release, job: &'r ReleaseJob) -> BTreeSet<&'r JobId> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![job]);
     while let Some(next) = pending.pop() {
         let direct = next.spec.iter().flat_map(Job::job_dependencies).filter_map(|dependency| release.job(&dependency.job));
@@ -75,12 +76,33 @@ impl Order<'_> {
             return true;
         }
         let migrations = || unfinished().filter(|other| other.is_migration());
+        if self.is_new_service(job) && !unfinished().any(|other| self.needs(job, other) && !self.is_new_service(other)) {
+            return true;
+        }
         let is_prerequisite = migrations().any(|migration| self.needs(migration, job));
         migrations().all(|migration| match (self.needs(migration, job), self.needs(job, migration)) {
             // One group of the job is the database, and another is the app. The job waits if its registered version can serve the migration.
             (true, true) => !self.can_run_on_registered_jobs(migration),
             (_, waits) => is_prerequisite && !waits,
         })
+    }
+
+    /// Whether the job is a service that can start without changing anything that works. A migration may be waiting for it in a loop of
+    /// its own.
+    fn is_new_service(&self, job: &ReleaseJob) -> bool {
+        let Some(spec) = job.spec.as_ref().filter(|spec| !spec.job_type.is_batch()) else { return false };
+        let has_hostnames = claimed_hostnames(spec).next().is_some();
+        let may_replace = |other: &ReleaseJob| other.action == ReleaseAction::Stop || (has_hostnames && self.has_worked(other));
+        !self.has_worked(job) && !self.release.jobs.iter().any(may_replace)
+    }
+
+    fn has_worked(&self, job: &ReleaseJob) -> bool {
+        let key = self.release.job_key(&job.id);
+        let is_up = |alloc: &Allocation| {
+            alloc.client_status == AllocClientStatus::Running && (alloc.deployment_id.is_empty() || alloc.is_healthy())
+        };
+        // A stopped service counts, because it may have been stopped to keep it away from the migration.
+        self.state.job_versions(&key).iter().any(|version| version.stable) || self.state.allocs_of_job(&key).any(|alloc| is_up(alloc))
     }
 
     /// Whether `new` is `old` under another name. It inherits the volumes only if `old` is stopped first.

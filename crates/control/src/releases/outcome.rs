@@ -1,11 +1,14 @@
 //! Finds out what has become of a job that a release submitted.
 
+use super::order::needs;
 use floe_model::{
-    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskState, Timestamp,
+    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, Task, TaskGroup, TaskState, Timestamp,
     alloc::{BatchOutcome, TaskPhase, event},
+    canonical::default_reschedule,
     container::compose::is_compose,
     declared::owner_of,
     deployment::DeploymentStatus,
+    group::RestartMode,
     release::{
         Release, ReleaseJob, ReleaseStatus,
         StepStatus::{self, Complete, Failed, Running, Unknown, Unplaced},
@@ -15,7 +18,7 @@ use floe_state::{State, releases::ReleaseStep};
 
 /// How long a migration may take to start, and any job to be placed.
 pub const START_DEADLINE: Nanos = Nanos::from_mins(30);
-/// An instance that crashes this often before it is healthy fails the release.
+/// An instance that crashes this often before it is healthy fails the release, unless its job allows more.
 const CRASHES: u64 = 3;
 /// Quick restarts count only after this time, because a task may be waiting for another that started with it.
 const CRASH_GRACE: Nanos = Nanos::from_secs(20);
@@ -27,7 +30,7 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
     let is_ours = |job: &&Job| job.release.as_ref().is_some_and(|mark| mark.app == release.app && mark.number == release.number);
     let stored = state.job(&release.job_key(&own.id)).map(|job| &**job).filter(is_ours);
     let mut steps = Vec::new();
-    let (status, description) = match (failed_deployment(state, release, own), stored) {
+    let (mut status, description) = match (failed_deployment(state, release, own), stored) {
         (Some(failed), _) => (Failed, failed.status_description.clone()),
         (None, None) => (Failed, "it was changed or purged outside the release".to_owned()),
         (None, Some(job)) if job.stop && own.spec.as_ref().is_some_and(|spec| !spec.stop) => (Failed, "it was stopped".to_owned()),
@@ -37,10 +40,30 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
             if own.is_migration() { submitted.migration(&mut steps) } else { submitted.rollout(&mut steps) }
         }
     };
+    // A service that started beside a migration may have failed for lack of it, so it gets another try afterwards.
+    if status == Failed && stored.is_some_and(|job| !job.stop) && started_beside_migration(state, release, own) {
+        steps.clear();
+        status = Running;
+        if release.jobs.iter().all(|job| !job.is_migration() || job.status.is_done()) {
+            steps.push(ReleaseStep::FailDeployment(own.id.clone(), "Failed beside a migration, and is started again".to_owned()));
+            status = StepStatus::Waiting;
+        }
+    }
     if (status, &description) != (own.status, &own.description) {
         steps.push(ReleaseStep::Progress(own.id.clone(), status, description));
     }
     steps
+}
+
+fn started_beside_migration(state: &State, release: &Release, own: &ReleaseJob) -> bool {
+    let migrations = || release.jobs.iter().filter(|job| job.is_migration() && job.status != StepStatus::Skipped);
+    let ended_later = |migration: &ReleaseJob| {
+        let stored = state.job(&release.job_key(&migration.id));
+        !migration.status.is_done()
+            || stored.is_some_and(|job| state.current_allocs(job).any(|alloc| alloc.modify_index > own.submit_index))
+    };
+    let is_related = |migration: &ReleaseJob| needs(release, migration).contains(&own.id) || needs(release, own).contains(&migration.id);
+    !own.is_migration() && migrations().any(ended_later) && !migrations().any(is_related)
 }
 
 /// Fails a job that was stopped while it waited for its turn, which would start it again.
@@ -187,10 +210,26 @@ impl Submitted<'_> {
                 let is_same =
                     |run: &&Allocation| run.name == alloc.name && (!self.job.job_type.is_system() || run.node_id == alloc.node_id);
                 let crashes: u64 = new().filter(is_same).map(count).sum();
-                (crashes >= CRASHES).then(|| format!("task {:?} failed {crashes} times: {}", task.name, cause(own)))
+                (crashes >= crash_limit(self.job, self.job.group(&alloc.task_group)?, task)?)
+                    .then(|| format!("task {:?} failed {crashes} times: {}", task.name, cause(own)))
             })
         })
     }
+}
+
+/// The number of crashes that fails a release. `None` if the job asks for retries that only its deployment's deadlines should end.
+fn crash_limit(job: &Job, group: &TaskGroup, task: &Task) -> Option<u64> {
+    let restart = task.restart_policy.clone().unwrap_or_default();
+    if restart.mode == Some(RestartMode::Delay) {
+        // Compose's `restart: always` says nothing about how a service starts.
+        return is_compose(group).then_some(CRASHES);
+    }
+    let stated =
+        group.reschedule_policy.as_ref().filter(|_| !is_compose(group) && group.reschedule_policy != default_reschedule(job.job_type));
+    if stated.is_some_and(|policy| policy.unlimited == Some(true) || policy.attempts > Some(0)) {
+        return None;
+    }
+    Some(CRASHES.max(restart.attempts.unwrap_or(0).unsigned_abs().saturating_add(1)))
 }
 
 fn has_started(alloc: &Allocation) -> bool {

@@ -171,6 +171,14 @@ pub fn retry(state: &State, failed: &Release) -> Release {
     }
 }
 
+/// The app's running release, if `new` changes none of the jobs that it changes.
+pub fn unrelated_running<'s>(state: &'s State, new: &Release) -> Option<&'s Release> {
+    let running = state.latest_release(&new.namespace, &new.app).filter(|latest| latest.is_running())?;
+    let is_changed = |job: &ReleaseJob| job.status != StepStatus::Skipped;
+    let overlaps = new.jobs.iter().any(|job| is_changed(job) && running.job(job.id.as_str()).is_some_and(is_changed));
+    (!overlaps).then_some(&**running)
+}
+
 /// Starts `new`, which supersedes the app's running release.
 ///
 /// # Errors

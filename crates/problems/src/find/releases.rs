@@ -2,10 +2,11 @@
 
 use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_model::{
-    Job, Nanos, Timestamp,
+    AllocClientStatus, Job, Nanos, Timestamp,
     declared::owner_of,
+    deployment::DeploymentStatus,
     problem::Severity,
-    release::{Release, ReleaseStatus, StepStatus},
+    release::{Release, ReleaseJob, ReleaseStatus, StepStatus},
 };
 use floe_state::State;
 
@@ -30,7 +31,7 @@ fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Find
     if !release.is_running() {
         let failed = finding(Kind::ReleaseFailed, "failed").cause(&release.description);
         if owner_of(&job.meta).is_none() {
-            return Some(failed.next("Deploy again, or roll back.", command));
+            return (!is_repaired(state, release)).then(|| failed.next("Deploy again, or roll back.", command));
         }
         let waiting = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting);
         let failed = failed.causes(waiting.map(|job| format!("Job {:?} was not updated to its declaration.", job.id)));
@@ -46,4 +47,19 @@ fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Find
         let causes = unfinished.map(|job| format!("Job {:?} is {}. {}", job.id, job.status, job.description));
         finding(Kind::ReleaseStuck, "makes no progress").causes(causes).next("See what it waits for, or cancel it.", command)
     })
+}
+
+/// Whether each job that failed the release has been rolled out since, for example by `job revert`.
+fn is_repaired(state: &State, release: &Release) -> bool {
+    let is_healthy = |own: &ReleaseJob| {
+        let Some(job) = state.job(&release.job_key(&own.id)).filter(|job| !job.stop) else { return false };
+        if let Some(deployment) = state.latest_deployment(&job.key()).filter(|deployment| deployment.job_version == job.version) {
+            return deployment.status == DeploymentStatus::Successful && deployment.modify_index > release.modify_index;
+        }
+        let is_running = || state.current_allocs(job).any(|alloc| alloc.client_status == AllocClientStatus::Running);
+        let is_later = job.job_modify_index > release.modify_index;
+        is_later && if job.runs_once() { state.has_completed(job) } else { job.stable || is_running() }
+    };
+    let mut failed = release.jobs.iter().filter(|job| job.status.is_failure()).peekable();
+    failed.peek().is_some() && failed.all(is_healthy)
 }

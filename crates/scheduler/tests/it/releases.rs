@@ -324,6 +324,47 @@ fn renamed_database_is_stopped_before_its_successor_starts() {
     assert_eq!(["db", "postgres", "report"].map(|id| w.state.job(&key(id)).unwrap().stop), [true, false, false]);
 }
 
+fn with_worker(version: &str) -> Deploy {
+    request([app(version), vec![with_new_env(&job("worker", JobType::Service, 1), version)]].concat())
+}
+
+#[test]
+fn only_a_new_service_starts_beside_the_migration() {
+    let mut w = released(&["1"]);
+    for version in ["2", "3"] {
+        start(&mut w, &with_worker(version)).unwrap();
+        assert_eq!(version_of(w.state.job(&key("worker")).unwrap()), "2");
+        assert_eq!(version_of(&releases::waiting_version(&w.state, &key("web")).unwrap()), version);
+        assert_eq!(finish(&mut w), Status::Successful);
+    }
+}
+
+#[test]
+fn service_that_fails_beside_the_migration_gets_one_more_try() {
+    for (failures, expected) in [(1, Status::Successful), (2, Status::Failed)] {
+        let mut w = released(&["1"]);
+        start(&mut w, &with_worker("2")).unwrap();
+        for _ in 0..failures {
+            w.live_allocs("worker").iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(false)));
+            report(&mut w, true);
+            w.advance_clock(900);
+            settle(&mut w);
+            migrate(&mut w, Complete);
+        }
+        assert_eq!((finish(&mut w), w.state.job(&key("worker")).unwrap().version), (expected, 1));
+    }
+}
+
+#[test]
+fn earlier_runs_of_a_migration_are_collected() {
+    let mut w = released(&["1", "2", "3"]);
+    for command in floe_control::garbage::collect(&w.state, w.now, floe_control::garbage::Thresholds::ZERO) {
+        w.run(command);
+    }
+    deploy(&mut w, "3").unwrap();
+    assert_eq!((finish(&mut w), runs(&w)), (Status::Successful, 1));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 

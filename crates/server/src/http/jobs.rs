@@ -203,7 +203,12 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    ctx.read(Change::Job(key.clone()), "job", |state| state.job(&key).map(|j| (j.modify_index, super::scaling::with_policies(j)))).await
+    let prefers_waiting = ctx.query.flag("waiting").map_err(Failure::bad)?;
+    ctx.read(Change::Job(key.clone()), "job", |state| {
+        let waiting = if prefers_waiting { floe_control::releases::waiting_version(state, &key).map(Arc::new) } else { None };
+        waiting.as_ref().or(state.job(&key)).map(|j| (j.modify_index, super::scaling::with_policies(j)))
+    })
+    .await
 }
 
 /// The parameters of a request to stop a job.

@@ -21,9 +21,9 @@ routes! {
     ValidateJob: Put "/v1/validate/job", Namespace(Cap::ParseJob), Server,
         types::JobValidateRequest => types::JobValidateResponse, [max_body(crate::MAX_JOB_BODY_BYTES)], jobs::validate();
 
-    /// Read a job.
+    /// Read a job. `waiting` prefers a version that a release has yet to register, whose `JobModifyIndex` is 0.
     Job(id): Get "/v1/job/{id*}", Namespace(Cap::ReadJob), Server,
-        () => model::Job, [blocking], jobs::read(id).await;
+        () => model::Job, [blocking, query("waiting:bool")], jobs::read(id).await;
 
     /// Register or update this job.
     UpdateJob(id): Put "/v1/job/{id*}", Namespace(Cap::RegisterJob), Server,

@@ -8,8 +8,9 @@ routes! {
         () => Vec<model::release::Release>, [list, query("app")], releases::list().await;
 
     /// Start a release. If one with the same jobs is running, that is returned. While another runs its migration, the status is 409.
+    /// With `yield`, it is 412 while a release of the app's other jobs runs, which is otherwise superseded.
     StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
-        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES)],
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool")],
         releases::deploy::start().await;
 
     /// Preview a release.

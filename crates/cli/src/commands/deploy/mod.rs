@@ -87,8 +87,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             release::Attempt::Ended(code) => return Ok(code),
             release::Attempt::Impossible(reason) => reason,
         };
-        let needs_release = args.app.is_some() || args.backup || args.migrate || args.prune;
-        anyhow::ensure!(!needs_release, "-app, -backup, -migrate and -prune need a release, but {reason}");
+        anyhow::ensure!(!needs_release(args), "-app, -backup, -migrate and -prune need a release, but {reason}");
         crate::output::warning(&format!("no release is made, because {reason}; the jobs are submitted as by floe job run"));
         plan::show_all(&client, &sources, args.verbose).await?;
         if args.dry_run {
@@ -105,6 +104,10 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         };
         job::submit_all(&client, sources, &run).await
     })
+}
+
+fn needs_release(args: &DeployArgs) -> bool {
+    args.app.is_some() || args.backup || args.migrate || args.prune || is_compose(args)
 }
 
 fn is_compose(args: &DeployArgs) -> bool {

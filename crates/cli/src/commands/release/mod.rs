@@ -100,7 +100,9 @@ pub(super) fn detached(client: &ApiClient, release: &Release) -> View {
         View::line(format!("job {:?} submitted", job.id)).then(eval)
     });
     let next = format!("Follow it with: {}", hint(client, "releases status -monitor", release));
-    View::line(summary::title(release)).then(submitted.collect()).then(View::line(next))
+    let waiting = release.jobs.iter().filter(|job| job.status == floe_model::release::StepStatus::Waiting);
+    let waiting = waiting.map(|job| View::line(format!("job {:?} waits for its turn", job.id)));
+    View::line(summary::title(release)).then(submitted.chain(waiting).collect()).then(View::line(next))
 }
 
 /// The releases of the namespace, newest first.

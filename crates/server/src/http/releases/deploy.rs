@@ -23,9 +23,14 @@ use std::collections::BTreeSet;
 
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let admitted = admit(ctx, Operation::Register).await?;
+    let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
     commit(ctx, admitted.warnings.clone(), |state| {
         let new = admitted.release(state)?;
         check_backups(ctx, state, &new)?;
+        if let Some(other) = releases::unrelated_running(state, &new).filter(|_| yields) {
+            let message = format!("release {} of app {:?} is running, with other jobs", other.number, other.app);
+            return Err(Failure::text(axum::http::StatusCode::PRECONDITION_FAILED, message));
+        }
         match admitted.not_retried(state, &new) {
             Some(last) => Ok((shown(last), None)),
             None => begin(ctx, state, new, &admitted.request.person),
