@@ -307,6 +307,8 @@ pub(super) struct TargetNamespace {
     from_route: String,
     /// The first namespace that the handler checked, which may come from the body or from a stored object.
     from_handler: Arc<OnceLock<String>>,
+    /// The app in it that a deploy's handler has chosen.
+    pub(super) app: Arc<OnceLock<String>>,
 }
 
 impl TargetNamespace {
@@ -382,7 +384,7 @@ impl RequiredPermission<'_> {
             Permission::Namespace(_) | Permission::Variable(_) => query.namespace().to_string(),
             _ => self.object_namespace(state).map(Namespace::to_string).unwrap_or_default(),
         };
-        TargetNamespace { from_route, from_handler: Arc::default() }
+        TargetNamespace { from_route, ..TargetNamespace::default() }
     }
 
     /// The capability that the caller also needs in the namespace of each listed row.

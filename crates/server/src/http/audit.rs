@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{audit::AuditLog, serve::Peer};
 use axum::{extract::Request, http::StatusCode};
-use floe_api::{Method, Route};
+use floe_api::{Method, Route, releases::MAX_RELEASE_JOBS};
 use floe_model::{Timestamp, wire};
 use floe_rpc::Caller;
 use serde_json::{Map, Value, json};
@@ -22,6 +22,13 @@ wire! {
         "Name" name: String,
         "AuthMethodName" auth_method: String,
         "Job" job: Option<Box<Named>>,
+    }
+
+    /// The same for releases and consoles.
+    struct NamedJobs {
+        "App" app: String,
+        "JobID" job_id: String,
+        "Jobs" jobs: Vec<Named>,
     }
 }
 
@@ -111,6 +118,9 @@ impl Record {
     /// Records the object named in the body, unless the path already names one. Uses the same field as the route's handler.
     pub(super) fn body(&mut self, route: &Route, body: &[u8]) {
         let is_needed = self.log.is_some() && self.should_log && !self.fields.contains_key("object");
+        if is_needed && matches!(route, Route::StartRelease | Route::PlanRelease | Route::OpenConsole) {
+            return self.jobs(route, body);
+        }
         let Some(named) = is_needed.then(|| wire::from_slice::<Named>(body).ok()).flatten().map(|decoded| decoded.value) else { return };
         let object = match route {
             Route::RegisterJob => named.job.unwrap_or_default().id,
@@ -119,6 +129,16 @@ impl Record {
             _ => named.name,
         };
         self.set("object", object);
+    }
+
+    fn jobs(&mut self, route: &Route, body: &[u8]) {
+        let Ok(named) = wire::from_slice::<NamedJobs>(body).map(|decoded| decoded.value) else { return };
+        if matches!(route, Route::OpenConsole) {
+            return self.set("object", named.job_id);
+        }
+        self.set("object", named.app);
+        let ids = named.jobs.iter().take(MAX_RELEASE_JOBS).map(|job| job.id.chars().take(MAX_FIELD_CHARS).collect::<String>());
+        self.fields.insert("jobs".to_owned(), ids.collect());
     }
 
     /// Creates a second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
@@ -139,6 +159,9 @@ impl Drop for Record {
         if let Some(log) = self.log.clone().filter(|_| self.should_log) {
             let namespace = self.namespace.clone();
             self.set("namespace", namespace.get());
+            if let Some(app) = namespace.app.get() {
+                self.set("object", app);
+            }
             let nanos = floe_os::unix_time().as_nanos();
             self.fields.insert("time".to_owned(), json!(Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX))));
             log.record(std::mem::take(&mut self.fields).into());

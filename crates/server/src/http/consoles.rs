@@ -40,6 +40,10 @@ pub(super) async fn open(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("job {:?} already has {MAX_CONSOLES} consoles: close one", parent.id)));
     }
     let mut job = console::reduce(parent, group, task);
+    // With a running instance, `exec` reaches the same volumes.
+    if !state.allocs_of_job(&parent.key()).any(|alloc| alloc.task_group == group.name && !alloc.is_terminal()) {
+        ctx.check_mounts(&job)?;
+    }
     // Its warnings were shown when the job was submitted.
     ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?;
     job.task_groups.iter_mut().try_for_each(|group| place_beside(&state, parent, group))?;

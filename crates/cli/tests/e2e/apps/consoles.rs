@@ -4,7 +4,7 @@ use super::{Project, node};
 use crate::{
     command::Running,
     volume_backups::fixtures::{wait_for_start, writer},
-    world::world,
+    world::{eventually, world},
 };
 use nix::sys::signal::Signal;
 
@@ -27,6 +27,7 @@ fn console_has_the_secrets_and_runs_only_its_command() {
         app.floe(&format!("{reader} console web -- true")).fails(1, &["alloc-exec"]);
         let support = app.token("support", "namespace \"default\" {\npolicy = \"read\"\ncapabilities = [\"alloc-exec\"]\n}");
         app.floe(&format!("{support} console web -- true")).ok();
+        app.floe(&format!("{support} console migrate -- true")).fails(1, &["mount-readwrite"]);
         assert!(!has_console(&app.agent.api().get("/v1/jobs")));
     });
 }
@@ -49,6 +50,22 @@ fn console_gets_no_traffic_and_is_no_second_writer() {
         assert!(api.evaluate(&db)["FailedTGAllocs"]["g"].is_object());
         console.signal(Signal::SIGINT);
         wait_for_start(&app.agent, &db, 2);
+    });
+}
+
+#[test]
+fn audit_log_names_what_was_deployed_and_entered() {
+    world(|world| {
+        let path = world.dir().join("audit.log");
+        let app = Project::new(world, node(world).set(|c| c["audit"] = serde_json::json!({ "enabled": true, "path": path })).start());
+        app.floe("deploy").ok();
+        app.floe("console report -- true").ok();
+        let record = |route: &str| -> serde_json::Value {
+            eventually(route, || std::fs::read_to_string(&path).ok()?.lines().find(|line| line.contains(route))?.parse().ok())
+        };
+        assert_eq!(record("StartRelease")["object"], "web");
+        assert_eq!(record("StartRelease")["jobs"], serde_json::json!(["migrate", "report", "web"]));
+        assert_eq!(record("OpenConsole")["object"], "report");
     });
 }
 

@@ -75,6 +75,7 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
     let jobs = authorized_jobs(ctx, &namespace, std::mem::take(&mut request.jobs))?;
     let state = linearizable(ctx.server()?).await?;
     let app = choose_app(&state, &request, &jobs)?;
+    ctx.namespace.app.get_or_init(|| app.clone());
     let ctx = &Ctx { app: Some(app.clone()), ..ctx.clone() };
     // The steps of a batch pipeline are ordinary batch jobs, which are retried and replaced.
     let is_pipeline = jobs.iter().all(Job::runs_once);
