@@ -152,6 +152,7 @@ fn check_registration_allowed(cluster: &Cluster<'_>) -> Outcome {
 fn check_stage(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
     if cluster.state.namespace(&job.namespace).is_some_and(|namespace| namespace.meta.contains_key(stage::STAGE_KEY)) {
         stage::check(job)?;
+        return Ok(crate::secrets::outside_stage(job, cluster));
     }
     Ok(Vec::new())
 }

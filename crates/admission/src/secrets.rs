@@ -53,6 +53,23 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     check(job, cluster).unwrap_or_else(|errors| errors.lines().map(str::to_owned).collect())
 }
 
+/// Warnings about the secrets that a stage's job reads from where production may read them too.
+pub(crate) fn outside_stage(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+    let mut shared = BTreeSet::new();
+    for group in &job.task_groups {
+        for task in &group.tasks {
+            let check = TaskCheck { job, group, task, state: cluster.state, variables: cluster.variables };
+            let of_templates = variable_names(task).into_iter().map(|name| check.key_of(name));
+            let variables = task.secrets.iter().filter_map(|secret| check.variable_of(secret)).chain(of_templates);
+            shared.extend(variables.filter(|key| key.namespace != job.namespace).map(|key| format!("variable {key}")));
+            let blocks = task.secrets.iter().filter(|secret| secret.provider == "vault").filter_map(|secret| check.expand(&secret.path));
+            let paths = blocks.chain(literal_paths(task, &["secret"]).into_iter().map(str::to_owned));
+            shared.extend(paths.filter(|path| !path.contains(job.namespace.as_str())).map(|path| format!("Vault secret {path}")));
+        }
+    }
+    shared.into_iter().take(MAX_WARNINGS).map(|secret| format!("the {secret} is not the stage's own, so it may be production's")).collect()
+}
+
 /// Derives the result of [`check`] from a server's [`warnings`], as if the server had the `pending` variables.
 pub(crate) fn revise(job: &Job, pending: &BTreeMap<VariableKey, BTreeSet<String>>, warnings: &mut Vec<String>) -> Result<(), String> {
     let (state, mut errors) = (State::default(), Vec::new());

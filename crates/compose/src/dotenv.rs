@@ -48,6 +48,20 @@ impl Environment {
 
     /// Adds the variables of a file. References are looked up in `outer`, then among those set so far.
     pub(crate) fn read(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
+        let Some(overrides) = &source.overrides else { return self.read_lines(source, outer, is_raw, out) };
+        let mut original = self.clone();
+        original.read_lines(source, outer, is_raw, &mut Conversion::default())?;
+        let mut changed = original.clone();
+        changed.read_lines(overrides, outer, is_raw, out)?;
+        changed.0.retain(|name, text| original.0.get(name).is_none_or(|old| old.value != text.value));
+        // The file is read again, because its URLs may be made of an overridden password.
+        let visible = Environment(changed.0.clone().into_iter().chain(outer.0.clone()).collect());
+        self.read_lines(source, &visible, is_raw, out)?;
+        self.0.extend(changed.0);
+        Ok(())
+    }
+
+    fn read_lines(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
         let text = source.text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = text.lines().zip(1..);
         while let Some((line, number)) = lines.next() {

@@ -32,9 +32,11 @@ const PATHS: [&str; 9] = [
 pub(crate) fn read_text(files: &dyn Files, name: &str, place: &str) -> Result<Option<Source>, Error> {
     let error = |reason: String| Error::new(place, format!("{name}: {reason}"));
     match files.read(name).map_err(error)? {
-        Entry::File { bytes, .. } => {
-            Ok(Some(Source { name: name.to_owned(), text: floe_jobspec::decode_text(bytes).map_err(|reason| error(reason.to_string()))? }))
-        }
+        Entry::File { bytes, .. } => Ok(Some(Source {
+            name: name.to_owned(),
+            overrides: None,
+            text: floe_jobspec::decode_text(bytes).map_err(|reason| error(reason.to_string()))?,
+        })),
         Entry::Missing => Ok(None),
         Entry::Directory(_) | Entry::Other => Err(error(format!("expected a file of at most {MAX_FILE_BYTES} bytes"))),
     }
@@ -44,8 +46,21 @@ pub(crate) fn require_text(files: &dyn Files, name: &str, place: &str) -> Result
     read_text(files, name, place)?.ok_or_else(|| Error::new(place, format!("{name}: the file does not exist")))
 }
 
+/// Reads an env file with the stage's overrides. Either one is enough.
+pub(crate) fn read_env(files: &dyn Files, stage: Option<&str>, name: &str, place: &str) -> Result<Option<Source>, Error> {
+    let overrides = stage.map_or(Ok(None), |stage| read_text(files, &format!("{name}.{stage}"), place))?;
+    Ok(match read_text(files, name, place)? {
+        Some(source) => Some(Source { overrides: overrides.map(Box::new), ..source }),
+        None => overrides,
+    })
+}
+
+pub(crate) fn require_env(files: &dyn Files, stage: Option<&str>, name: &str, place: &str) -> Result<Source, Error> {
+    read_env(files, stage, name, place)?.map_or_else(|| require_text(files, name, place), Ok)
+}
+
 pub(crate) fn resolve(input: &Input<'_>, environment: &mut Environment, out: &mut Conversion) -> Result<Vec<Entries>, Error> {
-    let mut resolver = Resolver { files: input.files, environment, out, documents: Vec::new(), imports: 0 };
+    let mut resolver = Resolver { files: input.files, stage: input.stage, environment, out, documents: Vec::new(), imports: 0 };
     for source in input.documents {
         yaml::parse(source)?.into_iter().try_for_each(|document| resolver.add(document, &Scope::default()))?;
     }
@@ -63,6 +78,7 @@ struct Scope {
 
 struct Resolver<'a> {
     files: &'a dyn Files,
+    stage: Option<&'a str>,
     environment: &'a mut Environment,
     out: &'a mut Conversion,
     documents: Vec<Entries>,
@@ -166,9 +182,10 @@ impl Resolver<'_> {
         let paths = self.paths(entry.take("path").or(Some(entry)), outer, place)?;
         scope.directory =
             directory.or_else(|| paths.first().map(|path| parent(path))).filter(|path| !path.is_empty()).unwrap_or_else(|| ".".to_owned());
-        let mut sources: Vec<Source> = env_files.iter().map(|name| require_text(self.files, name, place)).collect::<Result<_, _>>()?;
+        let mut sources: Vec<Source> =
+            env_files.iter().map(|name| require_env(self.files, self.stage, name, place)).collect::<Result<_, _>>()?;
         if sources.is_empty() {
-            sources.extend(read_text(self.files, &format!("{}/.env", scope.directory), place)?);
+            sources.extend(read_env(self.files, self.stage, &format!("{}/.env", scope.directory), place)?);
         }
         let (visible, mut own) = (self.visible(outer), Environment::default());
         sources.iter().try_for_each(|source| own.read(source, &visible, false, self.out))?;

@@ -47,6 +47,8 @@ pub struct Input<'a> {
     pub directory: &'a str,
     /// A project name that overrides all others.
     pub name: Option<&'a str>,
+    /// The stage, for which `FILE.STAGE` overrides an env file and replaces a secret's file.
+    pub stage: Option<&'a str>,
     /// The enabled profiles.
     pub profiles: &'a [String],
     /// The node, in place of `x-floe.node`.
@@ -94,11 +96,14 @@ pub struct Facts {
 }
 
 /// A file's text, and its name for messages.
+#[derive(Clone)]
 pub struct Source {
     /// The name.
     pub name: String,
     /// The text.
     pub text: String,
+    /// For an env file, the stage's file that overrides it.
+    pub overrides: Option<Box<Source>>,
 }
 
 /// Read access to files, by paths relative to the project's directory.

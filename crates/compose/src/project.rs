@@ -171,6 +171,11 @@ fn environment(env_files: &[Source], of_caller: &BTreeMap<String, String>, out: 
     let (mut caller, mut files) = (Environment::default(), Environment::default());
     of_caller.iter().for_each(|(name, value)| caller.set(name, Text::plain(value)));
     env_files.iter().try_for_each(|source| files.read(source, &caller, false, out))?;
+    for (name, text) in files.0.iter().filter(|(_, text)| text.is_secret) {
+        if caller.0.get(name).is_some_and(|own| own.value != text.value) {
+            out.note(name, "your environment overrides the value of the env files");
+        }
+    }
     files.0.extend(caller.0);
     Ok(files)
 }

@@ -2,11 +2,12 @@
 
 use super::Service;
 use crate::{
-    Error, Form, Item,
+    Error, Form, Input, Item,
     dotenv::Environment,
     hcl,
-    imports::{read_text, require_text},
+    imports::{read_env, require_env},
     node::Node,
+    secret::is_secret_name,
     split_version,
 };
 
@@ -23,6 +24,10 @@ impl Service<'_> {
             if node.is_null() {
                 variables.0.remove(&name);
                 variables.inherit(&name, &self.project.environment);
+                if self.project.input.form == Form::Release && is_secret_name(&name) && !variables.0.contains_key(&name) {
+                    self.out
+                        .note(&node.path, format!("{name} is set neither in .env nor in your environment, so the service runs without it"));
+                }
             } else {
                 variables.set(&name, node.text()?.clone());
             }
@@ -57,9 +62,18 @@ impl Service<'_> {
         } else {
             (node.str()?.to_owned(), true, false)
         };
-        let files = self.project.input.files;
-        let source = if is_required { Some(require_text(files, &name, &place)?) } else { read_text(files, &name, &place)? };
-        source.map_or(Ok(()), |source| variables.read(&source, &outer, is_raw, self.out))
+        let Input { files, stage, form, .. } = *self.project.input;
+        let source = if is_required { Some(require_env(files, stage, &name, &place)?) } else { read_env(files, stage, &name, &place)? };
+        let Some(source) = source else {
+            if form == Form::Release {
+                self.out.note(&place, format!("{name} does not exist, so the service gets none of its variables"));
+            }
+            return Ok(());
+        };
+        if let Some(stage) = stage.filter(|_| source.overrides.is_none() && source.name == name) {
+            self.out.note(&place, format!("there is no {name}.{stage}, so the stage gets all values of {name}"));
+        }
+        variables.read(&source, &outer, is_raw, self.out)
     }
 
     /// The expression for a literal in `env` or in a check.

@@ -84,7 +84,12 @@ impl Service<'_> {
     fn secret_file(&mut self, path: &str, place: &str) -> Option<Item> {
         match self.project.input.form {
             Form::JobFiles => Some(Item::File(path.to_owned())),
-            Form::Release => self.text_file(path, place).map(|file| Item::Value(file.text)),
+            Form::Release => {
+                let input = self.project.input;
+                let staged =
+                    input.stage.map(|stage| format!("{path}.{stage}")).filter(|own| !matches!(input.files.read(own), Ok(Entry::Missing)));
+                self.text_file(staged.as_deref().unwrap_or(path), place).map(|file| Item::Value(file.text))
+            }
         }
     }
 

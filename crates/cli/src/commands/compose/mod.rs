@@ -79,6 +79,9 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     )?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
+    if let Some(stage) = stage {
+        secrets::shared(project, stage, &conversion).iter().for_each(|warning| output::warning(warning));
+    }
     target.warnings(&jobs).iter().for_each(|warning| output::warning(warning));
     for job in &mut jobs {
         images::remember(job, &conversion, &facts)?;

@@ -17,6 +17,7 @@ use std::{
 /// The names that Compose looks for, in its order.
 const DEFAULT_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
+#[derive(Clone)]
 pub(in crate::commands) struct Project {
     pub(in crate::commands) files: Vec<PathBuf>,
     /// The directory of the first file as the user wrote it; empty for the working directory.
@@ -27,6 +28,7 @@ pub(in crate::commands) struct Project {
     environment: BTreeMap<String, String>,
     name: Option<String>,
     profiles: Vec<String>,
+    stage: Option<String>,
     /// Whether job files get all the keys that a release gets.
     pub(in crate::commands) is_full: bool,
 }
@@ -54,9 +56,7 @@ impl Project {
             _ => None,
         };
         let dir = searched.clone().unwrap_or_else(|| parent(given));
-        let defaults = [".env".to_owned()].into_iter().chain(stage.map(|stage| format!(".env.{stage}"))).map(|name| dir.join(name));
-        let env_files =
-            read_all(&defaults.filter(|file| args.env_file.is_empty() && file.is_file()).chain(args.env_file.clone()).collect::<Vec<_>>())?;
+        let env_files = read_env_files(&dir, &args.env_file, stage)?;
         let files = match (searched, floe_compose::variable("COMPOSE_FILE", &env_files, &environment)?) {
             (Some(dir), Some(list)) => list.split(':').map(|name| dir.join(name)).collect(),
             (Some(dir), None) => {
@@ -81,8 +81,14 @@ impl Project {
             environment,
             name: name.map(str::to_owned),
             profiles: args.profile.clone(),
+            stage: stage.map(str::to_owned),
             is_full: true,
         })
+    }
+
+    /// The project as a plain `floe deploy` reads it.
+    pub(super) fn without_stage(&self) -> anyhow::Result<Self> {
+        Ok(Self { stage: None, env_files: read_env_files(&self.path, &[], None)?, ..self.clone() })
     }
 
     pub(in crate::commands) fn convert(&self, form: Form, node: Option<&str>, facts: &Facts) -> Result<Conversion, floe_compose::Error> {
@@ -93,6 +99,7 @@ impl Project {
             directory: &self.canonical.to_string_lossy(),
             name: self.name.as_deref(),
             profiles: &self.profiles,
+            stage: self.stage.as_deref(),
             node,
             files: self,
             form,
@@ -113,10 +120,23 @@ fn override_of(file: &Path) -> Option<PathBuf> {
     ["override.yaml", "override.yml"].map(|end| file.with_extension(end)).into_iter().find(|file| file.is_file())
 }
 
+/// The `given` files or else `.env`, each with its `FILE.STAGE`.
+fn read_env_files(dir: &Path, given: &[PathBuf], stage: Option<&str>) -> anyhow::Result<Vec<Source>> {
+    let default = [dir.join(".env")];
+    let mut sources = Vec::new();
+    for file in if given.is_empty() { &default } else { given } {
+        let own = Some(file.clone()).filter(|file| !given.is_empty() || file.is_file());
+        let staged = stage.map(|stage| PathBuf::from(format!("{}.{stage}", file.display()))).filter(|file| file.is_file());
+        let mut found = read_all(&own.into_iter().chain(staged).collect::<Vec<_>>())?.into_iter();
+        sources.extend(found.next().map(|source| Source { overrides: found.next().map(Box::new), ..source }));
+    }
+    Ok(sources)
+}
+
 fn read_all(files: &[PathBuf]) -> anyhow::Result<Vec<Source>> {
     let read = |file: &PathBuf| {
         let name = file.display().to_string();
-        anyhow::Ok(Source { text: read_text(file, MAX_FILE_BYTES).with_context(|| format!("read {name}"))?, name })
+        anyhow::Ok(Source { text: read_text(file, MAX_FILE_BYTES).with_context(|| format!("read {name}"))?, name, overrides: None })
     };
     files.iter().map(read).collect()
 }

@@ -1,9 +1,9 @@
 //! Adds a project's new secret values to its variables. Earlier ones stay, for the running jobs and for rollbacks.
 
-use super::running::Running;
+use super::{Project, running::Running};
 use anyhow::Context;
 use floe_api::{ApiClient, types::Variable};
-use floe_compose::{Conversion, Facts, Item, split_version};
+use floe_compose::{Conversion, Facts, Form, Item, split_version};
 use floe_model::{StringMap, variable::MAX_ITEMS_BYTES};
 
 /// How many values of one secret are kept.
@@ -30,6 +30,31 @@ pub(super) fn missing(client: &ApiClient, conversion: &Conversion, facts: &Facts
     let absent = items
         .filter(|(path, key, item)| **item == Item::External && facts.variables.get(*path).is_none_or(|stored| !stored.contains_key(*key)));
     absent.map(|(path, key, _)| format!("an external secret or config has no value: floe var set{flag} {path} {key}=@FILE")).collect()
+}
+
+/// Warnings about the secrets that a stage has in common with production, as far as this machine's files tell.
+pub(super) fn shared(project: &Project, stage: &str, staged: &Conversion) -> Vec<String> {
+    let original = match project.without_stage().and_then(|project| Ok(project.convert(Form::Release, None, &Facts::default())?)) {
+        Ok(original) => original,
+        Err(error) => return vec![format!("the stage's secrets are not compared with production's: {error:#}")],
+    };
+    let is_shared =
+        |item: &Item| *item != Item::External && original.variables.iter().flat_map(|v| v.items.values()).any(|other| other == item);
+    let mut warnings = Vec::new();
+    for variable in &staged.variables {
+        let keys = variable.items.iter().filter(|(_, item)| is_shared(item));
+        let names = keys.map(|(key, _)| split_version(key).map_or(key.as_str(), |(name, _)| name)).collect::<Vec<_>>().join(", ");
+        if !names.is_empty() {
+            warnings
+                .push(format!("{} gets the same {names} as without -stage; override them in .env.{stage} or FILE.{stage}", variable.group));
+        }
+    }
+    for path in staged.copies.iter().map(|copy| project.resolve(&copy.path)) {
+        if path.ends_with(".env") || path.join(".env").is_file() {
+            warnings.push(format!("the mount of {} has production's .env, without the overrides of .env.{stage}", path.display()));
+        }
+    }
+    warnings
 }
 
 pub(super) async fn store(client: &ApiClient, conversion: &Conversion, stored: Vec<Variable>, running: &Running) -> anyhow::Result<()> {

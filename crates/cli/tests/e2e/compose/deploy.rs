@@ -98,6 +98,33 @@ fn a_project_keeps_its_data_and_addresses_through_updates_and_a_rollback() {
 }
 
 #[test]
+fn a_stage_gets_its_own_secrets_by_every_route_and_shared_ones_are_named() {
+    world(|world| {
+        let site = Site::start(world);
+        let keys = "env_file: [.env, mail.env], environment: ['URL=db://a:${DB_PASSWORD}@db', API_TOKEN], secrets: [key]";
+        site.write("shop", &format!("services: {{ web: {{ BASE, {keys} }} }}\nsecrets: {{ key: {{ file: ./key }} }}"));
+        let files = [
+            (".env", "DB_PASSWORD=live\nPAY=live\nDERIVED=x-${DB_PASSWORD}"),
+            (".env.qa", "DB_PASSWORD=test\nPAY=sandbox"),
+            ("mail.env", "SMTP_PASSWORD=both"),
+            ("key", "live-key"),
+            ("key.qa", "test-key"),
+        ];
+        write_project(world, "shop", &files);
+        let output = site.sh("shop", "floe deploy -stage qa 2>&1").ok();
+        assert_contains(&output, &["the same SMTP_PASSWORD as", "there is no mail.env.qa", "API_TOKEN is set neither"]);
+        let values = site.exec("-stage qa shop-web", "echo $DB_PASSWORD $PAY $DERIVED $URL; cat /run/secrets/key");
+        assert_eq!(values, "test sandbox x-test db://a:test@db\ntest-key");
+        assert_contains(&site.sh("shop", "DB_PASSWORD=other floe deploy -dry-run -stage qa 2>&1").ok(), &["your environment overrides"]);
+
+        let job = crate::job::service("api", "true").template(r#"{{ nomadVar "a@default" }}{{ secret "kv/live" }}"#, "local/a");
+        world.file("shop/api.json", json!({ "Job": job.json() }).to_string());
+        let output = site.sh("shop", "floe deploy -dry-run -stage qa api.json 2>&1").ok();
+        assert_eq!(output.matches("is not the stage's own").count(), 2, "{output}");
+    });
+}
+
+#[test]
 fn bad_input_is_named_before_anything_is_sent() {
     world(|world| {
         let site = Site::start(world);
