@@ -7,6 +7,9 @@ pub const RECEIVERS_TAG: &str = "notification_receivers";
 /// Member tag: `true` if the server has a backup repository, else `false`. Older servers omit it.
 pub const HAS_BACKUP_REPOSITORY_TAG: &str = "has_backup_repository";
 
+/// The kinds of problem with which the cluster may be working as intended.
+pub const ADVISORY_KINDS: &[&str] = &["listen-failed", "nixpkgs-outdated", "raid-rebuilding", "unit-failed"];
+
 wire! {
     /// A new silence. Empty selectors match every problem.
     pub struct SilenceRequest {

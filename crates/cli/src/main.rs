@@ -14,6 +14,7 @@ mod agent;
 mod args;
 mod argv;
 mod commands;
+mod compat;
 mod files;
 mod output;
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod steps;
 use super::compose::{Project, inspect_image, is_usable, named_volumes, pinned_node, print_notes};
 use crate::{
     args::{Global, convert::ConvertArgs},
+    compat,
     files::{create_private_dir, write_atomic},
     output,
 };
@@ -85,6 +86,7 @@ async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClie
 
 /// Asks the servers, and the named node or else every usable one.
 async fn check_compose_support(client: &ApiClient, named: Option<&str>) -> anyhow::Result<()> {
+    anyhow::ensure!(!compat::keeps(compat::Release::V0_1), "FLOE_COMPAT is 0.1.0");
     for stub in client.nodes(Rows::default()).await? {
         let is_candidate = named.map_or(is_usable(&stub), |name| stub.name == name);
         if is_candidate && !client.node(stub.id.as_str()).await?.attributes.contains_key(COMPOSE_ATTRIBUTE) {

@@ -79,6 +79,7 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
+    crate::compat::selected()?;
     stage::check_flag(global, &cli.command)?;
     match cli.command {
         #[cfg(feature = "agent")]

@@ -3,12 +3,13 @@
 use super::resolve;
 use crate::{
     args::problems::{NotifyCommand, ProblemsArgs, SilenceArgs, SilenceCommand},
+    compat,
     output::{self, REGION, View, row, table},
 };
 use anyhow::bail;
 use floe_api::{
     ApiClient, ApiError,
-    problems::{NotificationTestDetails, SilenceRequest},
+    problems::{ADVISORY_KINDS, NotificationTestDetails, SilenceRequest},
     route::{
         Endpoint, RouteSpec,
         endpoint::{AddSilence, ProblemHistory, Problems, RemoveSilence, Silences, TestNotifications},
@@ -123,7 +124,18 @@ pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::
         None => all(client).await?,
     };
     let view = View::json_or(args.json, &problems, |all| View::paragraphs(all.iter().map(describe)).or("No problems"))?;
-    Ok(if problems.is_empty() { view } else { view.exit(EXIT_PROBLEMS) })
+    Ok(if has_fault(client, &problems).await? { view.exit(EXIT_PROBLEMS) } else { view })
+}
+
+/// Whether the problems count for the exit code. The health scripts of a cluster from before 0.4.0 do not expect advice.
+async fn has_fault(client: &ApiClient, problems: &[Problem]) -> anyhow::Result<bool> {
+    if problems.is_empty() || !problems.iter().all(|problem| ADVISORY_KINDS.contains(&problem.kind.as_str())) {
+        return Ok(!problems.is_empty());
+    }
+    Ok(match compat::selected()? {
+        Some(release) => release >= compat::Release::V0_4,
+        None => !fetch(client, vec![namespace_query(client), ("faults", "true".to_owned())]).await?.is_empty(),
+    })
 }
 
 pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<View> {

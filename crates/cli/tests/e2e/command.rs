@@ -32,7 +32,7 @@ pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
         command.env_remove(name).env_remove(name.to_lowercase());
     }
     // The developer's current context may be a real cluster.
-    command.env("FLOE_E2E", tag).env("TMPDIR", tmp).env("FLOE_CONTEXT", "none");
+    command.env("FLOE_E2E", tag).env("TMPDIR", tmp).env("FLOE_CONTEXT", "none").env_remove("FLOE_COMPAT");
 }
 
 /// Exit code and output of a finished command.

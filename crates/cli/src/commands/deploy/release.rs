@@ -9,7 +9,7 @@ use crate::{
         source::Source,
         unreachable,
     },
-    output,
+    compat, output,
 };
 use floe_api::{
     ApiClient, ApiError,
@@ -59,6 +59,9 @@ fn can_submit_alone(planned: &ReleaseResponse) -> bool {
 }
 
 pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: ReleaseRequest, args: &DeployArgs) -> anyhow::Result<Attempt> {
+    if compat::keeps(compat::Release::V0_1) && !super::needs_release(args) {
+        return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
+    }
     let Some(client) = &common_client(selected, sources) else {
         return Ok(Attempt::Impossible("the file spans several namespaces or regions"));
     };

@@ -2,10 +2,8 @@
 
 use super::{Advice, Check, Finding, finding};
 use crate::commands::problems::headline;
+use floe_api::problems::ADVISORY_KINDS;
 use floe_model::problem::Problem;
-
-/// The kinds of problem with which the cluster may be working as intended.
-const ADVISORY_KINDS: [&str; 4] = ["listen-failed", "nixpkgs-outdated", "raid-rebuilding", "unit-failed"];
 
 /// The check that looks for the same fault directly, and so also works without a leader.
 fn direct_check(problem: &Problem) -> Option<&'static str> {
@@ -26,7 +24,7 @@ pub(super) fn findings(problems: &[Problem], checks: &[Check]) -> Vec<Finding> {
 }
 
 pub(super) fn advice(problem: &Problem) -> Option<Advice> {
-    ADVISORY_KINDS.into_iter().find(|kind| problem.kind == *kind).map(|name| Advice { name, finding: describe(problem) })
+    ADVISORY_KINDS.iter().copied().find(|kind| problem.kind == *kind).map(|name| Advice { name, finding: describe(problem) })
 }
 
 fn describe(problem: &Problem) -> Finding {

@@ -6,6 +6,7 @@ use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
     commands::resolve,
+    compat,
     output::{self, REGION},
 };
 use anyhow::{Context, bail, ensure};
@@ -104,7 +105,7 @@ async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStu
         let restart = async { if args.reschedule { reschedule(client, alloc, args).await } else { restart(client, alloc, args).await } };
         let result = tokio::time::timeout(timeout, restart).await.context("it is not running again").and_then(|result| result);
         let result = match result {
-            Ok(running) if !args.no_health_wait => wait_until_healthy(client, &running).await,
+            Ok(running) if !args.no_health_wait && !compat::keeps(compat::Release::V0_1) => wait_until_healthy(client, &running).await,
             result => result.map(drop),
         };
         let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs, VolumeWaitArgs},
     commands::tenancy::namespace_column,
+    compat,
     output::{self, View, or_dash, row, table},
 };
 use anyhow::{Context, ensure};
@@ -80,14 +81,14 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         source_namespace: Default::default(),
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
-        only: args.only,
+        only: args.only || compat::keeps(compat::Release::V0_1),
         snapshot_id: args.backup.clone().unwrap_or_default(),
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
         target_node: args.to_node.clone().unwrap_or_default(),
         dry_run: true,
     };
-    let offers_set = !args.yes && !args.only && args.to.is_none() && std::io::stdin().is_terminal();
+    let offers_set = !args.yes && !request.only && args.to.is_none() && std::io::stdin().is_terminal();
     if offers_set {
         name_whole_set(client, &mut request).await?;
     }

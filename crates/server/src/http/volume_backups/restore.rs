@@ -29,7 +29,7 @@ use floe_model::{
     backup_policy::Consistency,
     container::is_valid_name,
     ids::short,
-    volume_operation::{DataOperation, HoldReason, OperationKind, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationKind, VOLUME_SETS_SINCE, VolumeRef},
 };
 use floe_restic::VolumeBackup;
 use floe_scheduler::volumes::{check_restart, check_target};
@@ -217,6 +217,9 @@ async fn may_come_along(ctx: &Ctx, state: &State, namespace: &Namespace, named: 
         }
     }
     let Some(target) = occupied else { return Ok(true) };
+    if state.predates(VOLUME_SETS_SINCE) && named.iter().all(|(_, backup)| was_requested(state, backup)) {
+        return Ok(false);
+    }
     // A backup does not record its commands.
     let has_commands = state.known_volume(&target.key()).is_some_and(|known| {
         known.policy.is_some_and(|block| block.policy.has_commands())
@@ -230,6 +233,12 @@ async fn may_come_along(ctx: &Ctx, state: &State, namespace: &Namespace, named: 
         "nothing was restored: the backup's set would also overwrite {target}. With the same options, run `floe volume restore {named} \
          {unnamed}` for the whole set, or `floe volume restore -only {named}` if the volumes need not match"
     )))
+}
+
+/// Whether `volume backup` made the set for this volume. Before there were sets, that saved the volume alone.
+fn was_requested(state: &State, backup: &VolumeBackup) -> bool {
+    let is_of_release = state.releases().flat_map(|release| &release.backups).any(|own| own.snapshot_id == backup.id);
+    !is_of_release && state.data_operation(&backup.labels.operation).is_some_and(|op| !op.is_follower() && op.scheduled_for.is_never())
 }
 
 /// Whether a volume has files or a task that may write some, or cannot be examined.

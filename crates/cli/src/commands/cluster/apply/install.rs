@@ -9,6 +9,7 @@ use super::{
     tools::{self, nix},
 };
 use crate::commands::cluster::remote::{Login, Remote, ssh_options};
+use crate::compat;
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_inventory::{
     Host,
@@ -109,7 +110,7 @@ impl Installation<'_> {
     fn phases(&self, phases: &str, arguments: &[&OsStr]) -> anyhow::Result<()> {
         let host = self.machine.host;
         let destination = Remote(host).login().destination();
-        let mut command = self.apply.args.installer.as_ref().map_or_else(locked_installer, Command::new);
+        let mut command = self.apply.args.installer.as_ref().map_or_else(default_installer, Command::new);
         command.args(["--phases", phases, "--target-host", &destination]).args(arguments);
         match self.disko_script {
             Some(script) => command.args(["--store-paths", script, self.system, "--build-on", "local"]),
@@ -133,7 +134,11 @@ impl Installation<'_> {
 }
 
 /// The nixos-anywhere of the nixpkgs in the flake's lock file.
-fn locked_installer() -> Command {
+fn default_installer() -> Command {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if compat::keeps(compat::Release::V0_1) && std::env::split_paths(&path).any(|dir| dir.join("nixos-anywhere").is_file()) {
+        return Command::new("nixos-anywhere");
+    }
     let mut nix = nix();
     nix.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
     nix

@@ -9,7 +9,7 @@ use crate::{
         remote::{KeyMatch, Remote, on_each},
         secrets,
     },
-    output,
+    compat, output,
 };
 use anyhow::{Context, bail, ensure};
 use floe_inventory::{
@@ -107,7 +107,7 @@ fn check_login(host: &Host, needs: &Requirements, found: &mut Findings) -> anyho
     let has_other_logins = needs.has_other_logins || keys.iter().any(|key| key.contains("cert-authority"));
     match Remote(host).login().match_keys(keys)? {
         KeyMatch::Offered => {}
-        KeyMatch::Other(key) if !has_other_logins => found.errors.push(format!(
+        KeyMatch::Other(key) if !has_other_logins && !compat::keeps(compat::Release::V0_4) => found.errors.push(format!(
             "the installed system would not accept the SSH key {key:?}, with which you log in: add its public key to {option}"
         )),
         KeyMatch::Other(_) | KeyMatch::Unknown => {
