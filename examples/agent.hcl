@@ -435,6 +435,9 @@ client {
   #   acme_ca_file   = ""
   #   renew_interval = "10m"
   #   request_log    = true # false keeps no paths and clients
+  #   count_requests  = true
+  #   probe_instances = true
+  #   error_pages     = true
   #   reserve_ports  = true # false if Caddy runs as a job
   #
   #   trusted_proxies = []

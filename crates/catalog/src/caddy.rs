@@ -50,6 +50,8 @@ pub struct Settings {
     pub dns_provider: BTreeMap<String, String>,
     /// The addresses and ranges whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<String>,
+    /// Whether ingress's own errors have a page. Without one, Caddy logs their reason.
+    pub has_error_pages: bool,
 }
 
 /// Capabilities of the running Caddy, which rejects a whole configuration if it has one unknown field.
@@ -108,7 +110,9 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     };
     let mut https = server(https_port, proxied.chain([not_found.clone()]).collect());
     set(&mut https, "tls_connection_policies", json!([{}]));
-    set(&mut https, "errors", pages::errors(inputs.logging));
+    if inputs.settings.has_error_pages {
+        set(&mut https, "errors", pages::errors(inputs.logging));
+    }
     // Exclude admin API requests from the log, because the agent polls the admin socket.
     let mut logs = json!({ "default": { "exclude": ["admin.api", request_log::LOGGER] } });
     if inputs.logging != Logging::Nothing {

@@ -175,7 +175,7 @@ impl Ingress {
         let (features, mut warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
         let log_error = self.loader.log_error();
         let logging = match self.settings.logs_requests.or(self.cluster.as_ref().map(|cluster| cluster.logs_requests)) {
-            _ if !features.is_supported || log_error.is_some() => Logging::Nothing,
+            _ if !self.settings.counts_requests || !features.is_supported || log_error.is_some() => Logging::Nothing,
             Some(true) => Logging::Requests,
             _ => Logging::Outcomes,
         };

@@ -95,7 +95,9 @@ impl Background {
                 Work::Reported("request counts")
                     .supervise(stop.clone().run_until_cancelled_owned(traffic.clone().count(catalog.subscribe()))),
             );
-            tasks.spawn(Work::Reported("instance probes").supervise(stop.clone().run_until_cancelled_owned(traffic.clone().probe())));
+            if settings.probes_instances {
+                tasks.spawn(Work::Reported("instance probes").supervise(stop.clone().run_until_cancelled_owned(traffic.clone().probe())));
+            }
             let ingress = ingress::run((settings, traffic), link.clone(), node.clone(), catalog.subscribe(), dns_address);
             tasks.spawn(Work::Essential("ingress").supervise(stop.clone().run_until_cancelled_owned(ingress)));
         }

@@ -55,6 +55,10 @@ pub struct IngressSettings {
     pub reserves_ports: bool,
     /// Whether paths and clients are logged. `None` takes the cluster's default.
     pub logs_requests: Option<bool>,
+    /// Whether Caddy writes a line for each request.
+    pub counts_requests: bool,
+    /// Whether the node connects to idle instances.
+    pub probes_instances: bool,
     /// Port and ACME settings.
     pub proxy: caddy::Settings,
 }

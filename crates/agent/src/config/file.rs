@@ -284,6 +284,9 @@ wire! {
         "trusted_proxies" trusted_proxies: Vec<String>,
         "reserve_ports" reserve_ports: Option<bool>,
         "request_log" request_log: Option<bool>,
+        "count_requests" count_requests: Option<bool>,
+        "probe_instances" probe_instances: Option<bool>,
+        "error_pages" error_pages: Option<bool>,
     }
 
     /// Consul's catalog API, for this machine and its tasks.

@@ -25,7 +25,11 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         trusted_proxies,
         reserve_ports,
         request_log,
+        count_requests,
+        probe_instances,
+        error_pages,
     } = client.ingress.clone();
+    ensure!(count_requests != Some(false) || request_log != Some(true), "client.ingress.request_log needs count_requests");
     ensure!(Path::new(&directory).is_absolute(), "client.ingress.directory must be the absolute path of Caddy's working directory");
     ensure!(client.dns.enabled != Some(false), "client.ingress finds instances by DNS; remove client.dns.enabled = false");
     let (http_port, https_port) = (http_port.unwrap_or(80), https_port.unwrap_or(443));
@@ -48,11 +52,23 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     }
     // If the directory is also a host volume, Caddy runs as a job. That job requests the ports itself, so by default they are not reserved.
     let runs_as_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
-    let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file, renew_interval, dns_provider, trusted_proxies };
+    let proxy = ProxySettings {
+        http_port,
+        https_port,
+        acme_directory,
+        email,
+        acme_ca_file,
+        renew_interval,
+        dns_provider,
+        trusted_proxies,
+        has_error_pages: error_pages != Some(false),
+    };
     Ok(Some(IngressSettings {
         directory: directory.into(),
         reserves_ports: reserve_ports.unwrap_or(!runs_as_job),
         logs_requests: request_log,
+        counts_requests: count_requests != Some(false),
+        probes_instances: probe_instances != Some(false),
         proxy,
     }))
 }

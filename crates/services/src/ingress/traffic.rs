@@ -99,7 +99,7 @@ impl Traffic {
     pub fn search(&self, query: &RequestLogQuery) -> Result<RequestLog, String> {
         let mut log = log_files::search(&self.directory, query).map_err(|error| self.describe(&error))?;
         log.warnings.extend(match self.recorded.lock().logging {
-            Logging::Nothing => Some("Caddy logs no requests; see floe node status".to_owned()),
+            Logging::Nothing => Some("Caddy logs no requests; see floe node status and client.ingress.count_requests".to_owned()),
             Logging::Outcomes => Some("paths and clients are not logged; set client.ingress.request_log = true".to_owned()),
             Logging::Requests => None,
         });

@@ -72,6 +72,24 @@ seq 999
     }
 
     #[test]
+    fn counting_probes_and_error_pages_can_be_turned_off() {
+        world(|world| {
+            let settings = json!({ "count_requests": false, "probe_instances": false, "error_pages": false });
+            let node = IngressNode::start(world, "n1", None, &settings);
+            let _caddy = node.start_caddy();
+            let job = site("shop", 200, Value::Null).script("exec busybox nc -ll -p 8080 -e /bin/sh -c 'echo connected >&2'");
+            let alloc = node.api.run_one(&job);
+            // The time of two probes.
+            std::thread::sleep(std::time::Duration::from_secs(12));
+            assert_eq!(node.api.logs(&alloc, "t", "stderr"), "");
+            node.wait_for("https://shop.internal/", "HTTP/2 502");
+            assert!(!node.get("https://shop.internal/", &[]).contains("<h1>"));
+            assert!(node.api.logs(&alloc, "t", "stderr").contains("connected"));
+            assert!(!node.directory.join("requests.log").exists());
+        });
+    }
+
+    #[test]
     fn errors_time_outs_and_unreachable_instances_are_problems() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
