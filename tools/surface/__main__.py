@@ -36,8 +36,9 @@ def check(tree: Path, floe: Path) -> int:
     for release in recorded.values():
         breaks |= releases.lost(release.facts, current.union(observed.examples(floe, release.examples)), api.aliases())
     violations = list(releases.violations(breaks, (releases.RECORDS / "exceptions.txt").read_text(), recorded))
-    total = len({fact for release in recorded.values() for fact in release.facts})
-    print(*violations, f"surface: {total} facts of {len(recorded)} releases, {len(violations)} violations", sep="\n")
+    released = {fact for release in recorded.values() for fact in release.facts}
+    violations += api.extensibility(released)
+    print(*violations, f"surface: {len(released)} facts of {len(recorded)} releases, {len(violations)} violations", sep="\n")
     if violations:
         print("keep the old form working beside the new one; for a corrected wrong result, see formats/README.md")
     return 1 if violations else 0

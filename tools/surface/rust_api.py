@@ -204,6 +204,8 @@ class Api:
         elif item.keyword in ("struct", "enum"):
             derived = " ".join([*re.findall(r"derive\((.*?)\)", item.attributes), MACROS.get(macro, "")])
             yield from [" type", *members(item), *(f" impl {trait}" for trait in re.findall(r"\w+", derived))]
+            if "non_exhaustive" in item.attributes:
+                yield " non_exhaustive"
         else:
             yield f" {signature(item)}"
 
@@ -263,3 +265,16 @@ class Api:
             if (name := path.rpartition("::")[2]) != node.name:
                 found.setdefault(name, set()).add(node.name)
         return found
+
+    def extensibility(self, released: set[str]) -> Iterator[str]:
+        """A new type must be non_exhaustive. A released one must not become so, because that breaks its literals."""
+        exposed = self.facts(only_exposed=True)
+        old = {node for path, node in self.paths.items() if f"rust {path} type" in released}
+        marked = {node for path, node in self.paths.items() if f"rust {path} non_exhaustive" in released}
+        for path, node in sorted(self.paths.items()):
+            has_members = any(fact.startswith(".") or " variant" in fact for fact in node.facts)
+            if " non_exhaustive" in node.facts:
+                if node in old - marked:
+                    yield f"{path} is released, so it must not become non_exhaustive"
+            elif f"rust {path} type" in exposed and has_members and node not in old:
+                yield f"{path} is new, so it must be non_exhaustive"

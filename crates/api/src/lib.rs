@@ -10,6 +10,26 @@
 //! | [`node`] | the interface between the HTTP layer and the in-process node |
 //! | [`rpc`] | RPC messages between nodes and servers |
 //! | [`client`] | a typed client for the CLI and tests |
+//!
+//! # Code that keeps compiling
+//!
+//! A release never removes or changes a public item, but it may add fields and variants, here and in floe-model. So start a struct from
+//! its default, end a struct pattern with `..`, and give a `match` a wildcard arm. Types added after 0.4.0 are `non_exhaustive`, so the
+//! compiler enforces that for them.
+//!
+//! ```
+//! use floe_api::{ApiError, packages::MissingPackagesRequest};
+//!
+//! let mut request = MissingPackagesRequest::default();
+//! request.jobs.push(floe_model::Job::default());
+//!
+//! fn status(error: &ApiError) -> Option<u16> {
+//!     match error {
+//!         ApiError::Refused { status, .. } => Some(*status),
+//!         _ => None,
+//!     }
+//! }
+//! ```
 #![forbid(unsafe_code)]
 
 pub mod client;

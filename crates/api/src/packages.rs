@@ -7,11 +7,13 @@ pub const STORE_ATTRIBUTE: &str = "driver.nix.store";
 
 wire! {
     /// The jobs to check.
+    #[non_exhaustive]
     pub struct MissingPackagesRequest {
         "Jobs" jobs: Vec<Job>,
     }
 
     /// A store path of a job that a node neither has nor can fetch.
+    #[non_exhaustive]
     pub struct MissingPackage {
         "Namespace" namespace: Namespace,
         "JobID" job_id: JobId,

@@ -2,6 +2,7 @@
 
 floe_model::wire! {
     /// The cluster version, and the versions that the servers support.
+    #[non_exhaustive]
     pub struct UpgradeStatus {
         /// The format of the cluster's data. A server can be rolled back to any release that supports it.
         "ClusterVersion" cluster_version: u32,

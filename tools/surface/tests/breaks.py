@@ -11,7 +11,8 @@ from pathlib import Path
 
 TOOL = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(TOOL))
-from releases import Release, lost, violations  # noqa: E402
+from releases import Release, load, lost, violations  # noqa: E402
+from rust_api import Api  # noqa: E402
 
 OPENAPI = "crates/server/src/http/openapi.json"
 # A file, a pattern, its replacement, and the start of a fact that is lost.
@@ -52,6 +53,15 @@ WRAPPED = [
 
 
 class Breaks(unittest.TestCase):
+    def test_only_new_types_are_non_exhaustive(self):
+        tree = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name in ("crates/api", "crates/model"):
+            shutil.copytree(TOOL.parents[1] / name, tree / name)
+        file = tree / "crates/api/src/releases.rs"
+        file.write_text(file.read_text().replace("pub struct Repeat", "#[non_exhaustive] pub struct Repeat") + "pub enum Added { A }")
+        found = Api(tree).extensibility({fact for release in load().values() for fact in release.facts})
+        self.assertEqual([line.split()[0] for line in found], ["floe_api::releases::Added", "floe_api::releases::RepeatRequest"])
+
     def test_each_kind_of_break_is_reported(self):
         tree, root = Path(self.enterContext(tempfile.TemporaryDirectory())), TOOL.parents[1]
         for name in "crates/api crates/model crates/server/src/http docs/reference examples hosts modules nix nixos-tests templates".split():

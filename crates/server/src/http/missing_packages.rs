@@ -49,7 +49,13 @@ async fn of_group(ctx: &Ctx, state: &State, job: &Job) -> Vec<MissingPackage> {
     let in_use: BTreeSet<_> = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()).map(|alloc| &alloc.node_id).collect();
     let is_spare = |node: &Node| !is_nowhere && !job.job_type.is_system() && !in_use.contains(&node.id);
     let listed = nodes.into_iter().zip(results).filter(|(node, _)| is_nowhere || is_host(node));
-    listed.filter_map(|(node, missing)| Some(MissingPackage { is_spare: is_spare(node), ..missing? })).collect()
+    listed
+        .filter_map(|(node, missing)| {
+            let mut missing = missing?;
+            missing.is_spare = is_spare(node);
+            Some(missing)
+        })
+        .collect()
 }
 
 /// The nodes with Nix on which the job may be placed. Those that are down or ineligible count only if all nodes are.
@@ -81,14 +87,13 @@ async fn first_missing(ctx: &Ctx, job: &Job, node: &Node) -> Option<MissingPacka
                 Ok(Err(error)) => error,
                 Err(_) => "it or a binary cache does not respond".to_owned(),
             };
-            return Some(MissingPackage {
-                namespace: job.namespace.clone(),
-                job_id: job.id.clone(),
-                node_name: node.name.clone(),
-                path: path.to_owned(),
-                error,
-                is_spare: false,
-            });
+            let mut missing = MissingPackage::default();
+            missing.namespace = job.namespace.clone();
+            missing.job_id = job.id.clone();
+            missing.node_name = node.name.clone();
+            missing.path = path.to_owned();
+            missing.error = error;
+            return Some(missing);
         }
     }
     None

@@ -14,7 +14,7 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn finalize(ctx: &Ctx) -> Result<Reply, Failure> {
-    let status = read_status(ctx).await?;
+    let mut status = read_status(ctx).await?;
     if !status.outdated_servers.is_empty() {
         let names = status.outdated_servers.join(", ");
         return Err(Failure::text(StatusCode::CONFLICT, format!("these servers run an older floe: {names}; upgrade or remove them first")));
@@ -22,7 +22,8 @@ pub(super) async fn finalize(ctx: &Ctx) -> Result<Reply, Failure> {
     if status.can_finalize() {
         ctx.server()?.consensus().finalize_upgrade(status.target_version).await.map_err(Failure::internal)?;
     }
-    Reply::plain(&UpgradeStatus { cluster_version: status.target_version, ..status })
+    status.cluster_version = status.target_version;
+    Reply::plain(&status)
 }
 
 async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
@@ -30,7 +31,11 @@ async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
     let members = ctx.server()?.consensus().members();
     let target_version = members.iter().map(|member| member.address.supported_version()).fold(cluster_version, u32::max);
     let outdated = members.into_iter().filter(|member| member.address.supported_version() < target_version);
-    Ok(UpgradeStatus { cluster_version, target_version, outdated_servers: outdated.map(|member| member.address.name).collect() })
+    let mut status = UpgradeStatus::default();
+    status.cluster_version = cluster_version;
+    status.target_version = target_version;
+    status.outdated_servers = outdated.map(|member| member.address.name).collect();
+    Ok(status)
 }
 
 /// Raises the cluster version if a request failed for the lack of one that is given on demand. Returns whether to repeat the request.

@@ -28,7 +28,7 @@ async fn finalize(client: &ApiClient) -> anyhow::Result<View> {
 }
 
 fn describe(status: &UpgradeStatus) -> View {
-    let UpgradeStatus { cluster_version, target_version, outdated_servers } = status;
+    let UpgradeStatus { cluster_version, target_version, outdated_servers, .. } = status;
     let next = if status.can_finalize() {
         format!("The upgrade to version {target_version} becomes final within a day, or with: floe operator upgrade finalize{REGION}")
     } else if outdated_servers.is_empty() {

@@ -218,7 +218,9 @@ impl Declaration<'_> {
         changed.retain(|job| only.is_none_or(|only| only.contains(&job.key)));
         let mut missing = Vec::new();
         for job in changed.iter().filter_map(|job| job.declared.clone()) {
-            match self.client.call(endpoint::MissingPackages, &[], &MissingPackagesRequest { jobs: vec![job] }).await {
+            let mut request = MissingPackagesRequest::default();
+            request.jobs.push(job);
+            match self.client.call(endpoint::MissingPackages, &[], &request).await {
                 Err(error @ ApiError::Refused { status: 403 | 404 | 501, .. }) => {
                     output::warning(&format!("cannot check whether the nodes have the packages: {error}"));
                     break;
