@@ -119,6 +119,7 @@ mod recover;
 mod refusals;
 mod regions;
 mod release;
+mod released_scripts;
 mod reload;
 mod restart;
 mod rolling;
