@@ -23,7 +23,7 @@ alloc() { floe job status -json "$1" | jq -r '[.Allocations[] | select(.ClientSt
 
 # soon COMMAND...: repeats it until it succeeds.
 soon() {
-  until "$@"; do
+  until "$@" >/dev/null; do
     [ $SECONDS -lt 150 ] || return 1
     sleep 0.5
   done

@@ -38,7 +38,7 @@ fn failing_jobs() -> Vec<Job> {
     let idle = |name| service(name, "exec sleep 10000");
     let from_env = |job| with_file(job, &format!("K={VARIABLE}")).task(|t| t["Templates"][0]["Envvars"] = json!(true));
     vec![
-        with_secret("command", |t| t["Config"]["command"] = json!(format!("/bin/tool --password {REFERENCE}"))),
+        with_secret("command", |t| t["Config"]["command"] = json!(format!("/bin/tool --password {REFERENCE}"))).kind("batch"),
         with_secret("artifact", |t| t["Artifacts"] = json!([{ "GetterSource": format!("http://127.0.0.1:1/{REFERENCE}") }])),
         with_secret("image", |t| t["Config"] = json!({ "image": format!("127.0.0.1:1/{REFERENCE}") })).driver("docker"),
         from_env(idle("template")).task(|t| t["Config"]["command"] = json!("/bin/${K}")),
