@@ -5,6 +5,7 @@ use floe_model::{
     Job, JobId, JobStatus, Namespace,
     change::{clear_server_fields, spec_changed},
     declared::owner_of,
+    deployment::DeploymentStatus,
     release::{Release, ReleaseAction, ReleaseBackup, ReleaseJob, ReleaseStatus, StepStatus},
     service::{ingress::is_wildcard, routes},
 };
@@ -171,12 +172,22 @@ pub fn retry(state: &State, failed: &Release) -> Release {
     }
 }
 
-/// The app's running release, if `new` changes none of the jobs that it changes.
+/// The app's running release, if `new` changes none of its jobs, and it can end without an operator.
 pub fn unrelated_running<'s>(state: &'s State, new: &Release) -> Option<&'s Release> {
     let running = state.latest_release(&new.namespace, &new.app).filter(|latest| latest.is_running())?;
-    let is_changed = |job: &ReleaseJob| job.status != StepStatus::Skipped;
-    let overlaps = new.jobs.iter().any(|job| is_changed(job) && running.job(job.id.as_str()).is_some_and(is_changed));
-    (!overlaps).then_some(&**running)
+    let is_changed = |old: &ReleaseJob| {
+        let Some(job) = new.job(old.id.as_str()).filter(|job| job.status != StepStatus::Skipped) else { return false };
+        !(job.is_migration() && old.spec.iter().zip(&job.spec).any(|(old, new)| does_same_work(old, new)))
+    };
+    let needs_operator = |old: &ReleaseJob| {
+        let deployment = state.latest_deployment(&running.job_key(&old.id)).filter(|deployment| deployment.is_active());
+        let mut groups = deployment.into_iter().flat_map(|deployment| deployment.task_groups.values());
+        old.status == StepStatus::Unplaced
+            || deployment.is_some_and(|deployment| deployment.status == DeploymentStatus::Paused)
+            || groups.any(|group| group.desired_canaries > 0 && !group.promoted && !group.auto_promote)
+    };
+    let mut own = running.jobs.iter().filter(|old| old.status != StepStatus::Skipped);
+    (!own.any(|old| is_changed(old) || needs_operator(old))).then_some(&**running)
 }
 
 /// Starts `new`, which supersedes the app's running release.

@@ -356,6 +356,20 @@ fn service_that_fails_beside_the_migration_gets_one_more_try() {
 }
 
 #[test]
+fn deploy_of_other_jobs_waits_unless_an_operator_must_act() {
+    let mut w = released(&["1"]);
+    let waits = |w: &World, jobs: &[Job]| {
+        releases::unrelated_running(&w.state, &releases::deploy(&w.state, &request(jobs.to_vec())).unwrap()).is_some()
+    };
+    let mut jobs = app("2");
+    jobs[0] = with_group_fields(&jobs[0], json!({"Update": {"Canary": 1}}));
+    start(&mut w, &request(jobs[..2].to_vec())).unwrap();
+    assert_eq!([&jobs[1..3], &jobs[..2], &app("3")[1..3]].map(|jobs| waits(&w, jobs)), [true, false, false]);
+    migrate(&mut w, Complete);
+    assert!(!waits(&w, &jobs[1..3]));
+}
+
+#[test]
 fn earlier_runs_of_a_migration_are_collected() {
     let mut w = released(&["1", "2", "3"]);
     for command in floe_control::garbage::collect(&w.state, w.now, floe_control::garbage::Thresholds::ZERO) {

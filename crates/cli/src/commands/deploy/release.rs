@@ -13,14 +13,14 @@ use crate::{
 };
 use floe_api::{
     ApiClient, ApiError,
-    releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse},
+    releases::{MAX_RELEASE_JOBS, ReleaseRequest},
     route::endpoint,
     types::JobPlanResponse,
 };
 use floe_model::{JobId, diff::DiffType, ids::DEFAULT_NAMESPACE, secret::UNUSABLE};
 use std::{path::Path, process::ExitCode, time::Duration};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) enum Attempt {
     Ended(ExitCode),
@@ -50,12 +50,6 @@ fn common_client(client: &ApiClient, sources: &[Source]) -> Option<ApiClient> {
     let place = |client: &ApiClient| (client.namespace().unwrap_or(DEFAULT_NAMESPACE).to_owned(), client.region().map(str::to_owned));
     let first = clients.next()?;
     (clients.all(|other| place(&other) == place(&first)) && sources.iter().all(|source| source.job.multiregion.is_none())).then_some(first)
-}
-
-/// Whether the jobs are registered, and need no migration.
-fn can_submit_alone(planned: &ReleaseResponse) -> bool {
-    let is_new = |plan: &JobPlanResponse| plan.diff.as_ref().is_none_or(|diff| diff.diff_type == DiffType::Added);
-    !planned.plans.values().any(is_new) && !planned.release.jobs.iter().any(|job| job.is_migration())
 }
 
 pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: ReleaseRequest, args: &DeployArgs) -> anyhow::Result<Attempt> {
@@ -105,16 +99,14 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
     if args.dry_run {
         return Ok(Attempt::Ended(ExitCode::SUCCESS));
     }
+    let mut is_waiting = false;
     let response = loop {
         let response = client.call(endpoint::StartRelease, &[("yield", "true".to_owned())], &request).await;
         let Err(ApiError::Refused { status: 412, message, .. }) = &response else { break response };
-        if !super::needs_release(args) && can_submit_alone(&planned) {
-            return Ok(Attempt::Impossible("a release of the app's other jobs is running"));
+        if !std::mem::replace(&mut is_waiting, true) {
+            output::line(format!("Waiting, because {message}"));
         }
-        output::line(format!("Waiting, because {message}"));
-        while client.call(endpoint::Release(planned.release.app.clone()), &[], &()).await?.value.is_running() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
     let started = response.map_err(|error| match error {
         ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } => {
