@@ -24,8 +24,8 @@ pub fn redact<'a>(text: &str, values: impl IntoIterator<Item = &'a str>) -> Stri
     let (prefix, text) = text.split_at(KEPT_PREFIXES.iter().find(|prefix| text.starts_with(**prefix)).map_or(0, |prefix| prefix.len()));
     let (plain, origins): (Vec<u8>, Vec<Range<usize>>) = decode(text).unzip();
     let mut is_hidden = vec![false; text.len()];
-    for part in values.into_iter().flat_map(parts) {
-        let needle: Vec<u8> = decode(part).map(|(byte, _)| byte).collect();
+    for part in values.into_iter().flat_map(parts).flat_map(|part| [Some(part.to_owned()), as_url_path(part)]).flatten() {
+        let needle: Vec<u8> = decode(&part).map(|(byte, _)| byte).collect();
         for origin in find(&plain, &needle).into_iter().filter_map(|found| origins.get(found)).flatten() {
             is_hidden.get_mut(origin.clone()).unwrap_or_default().fill(true);
         }
@@ -46,6 +46,11 @@ fn parts(value: &str) -> impl Iterator<Item = &str> {
     let words = value.split(|c: char| c.is_whitespace() || ":=,;@\"'".contains(c)).filter(|word| word.len() >= MIN_WORD_BYTES);
     let passwords = value.split("://").skip(1).filter_map(|rest| Some(rest.split_once('@')?.0.split_once(':')?.1));
     value.split(char::is_control).map(str::trim).chain(words).chain(passwords)
+}
+
+/// What a URL's path keeps of a value, unless that is the same.
+fn as_url_path(value: &str) -> Option<String> {
+    Some(value.split(['?', '#']).next()?.replace('\\', "/")).filter(|path| path != value)
 }
 
 /// The bytes of a text without case, backslashes and percent-encoding, each with its place in the text.
@@ -145,5 +150,6 @@ mod tests {
         ] {
             assert_eq!(redact(text, values), expected);
         }
+        assert_eq!(redact("http://a/one/two: not found", [r"one\two?three"]), "http://a/[redacted]: not found");
     }
 }
