@@ -78,9 +78,13 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 /// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
-    let global = &cli.global;
     crate::compat::selected()?;
-    stage::check_flag(global, &cli.command)?;
+    stage::check_flag(&cli.global, &cli.command)?;
+    dispatch(cli)
+}
+
+fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
+    let global = &cli.global;
     match cli.command {
         #[cfg(feature = "agent")]
         Command::Agent(args) => crate::agent::command(&args),
