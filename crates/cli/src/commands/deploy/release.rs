@@ -8,9 +8,11 @@ use crate::{
         release::{self, Detail},
         source::Source,
         unreachable,
+        volume::patiently,
     },
     compat, output,
 };
+use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError,
     releases::{MAX_RELEASE_JOBS, ReleaseRequest},
@@ -107,6 +109,9 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
             output::line(format!("Waiting, because {message}"));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
+        // Only a read can safely be repeated through an outage.
+        let read = async || client.call(endpoint::Release(planned.release.app.clone()), &[], &()).await;
+        patiently(read, |error| output::line(format!("  waiting for the cluster: {error}"))).await.context("nothing was deployed")?;
     };
     let started = response.map_err(|error| match error {
         ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } => {
