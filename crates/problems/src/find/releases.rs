@@ -56,9 +56,13 @@ fn is_repaired(state: &State, release: &Release) -> bool {
         if let Some(deployment) = state.latest_deployment(&job.key()).filter(|deployment| deployment.job_version == job.version) {
             return deployment.status == DeploymentStatus::Successful && deployment.modify_index > release.modify_index;
         }
+        // The deployment may have been garbage-collected.
+        if job.stable && job.modify_index > release.modify_index {
+            return true;
+        }
         let is_running = || state.current_allocs(job).any(|alloc| alloc.client_status == AllocClientStatus::Running);
         let is_later = job.job_modify_index > release.modify_index;
-        is_later && if job.runs_once() { state.has_completed(job) } else { job.stable || is_running() }
+        is_later && if job.runs_once() { state.has_completed(job) } else { is_running() }
     };
     let mut failed = release.jobs.iter().filter(|job| job.status.is_failure()).peekable();
     failed.peek().is_some() && failed.all(is_healthy)
