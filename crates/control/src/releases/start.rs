@@ -172,9 +172,9 @@ pub fn retry(state: &State, failed: &Release) -> Release {
     }
 }
 
-/// The app's running release, if `new` changes none of its jobs, and it can end without an operator.
+/// The app's running release, if `new` neither repeats it nor changes its jobs, and it can end without an operator.
 pub fn unrelated_running<'s>(state: &'s State, new: &Release) -> Option<&'s Release> {
-    let running = state.latest_release(&new.namespace, &new.app).filter(|latest| latest.is_running())?;
+    let running = state.latest_release(&new.namespace, &new.app).filter(|latest| latest.is_running() && !latest.has_same_jobs(new))?;
     let is_changed = |old: &ReleaseJob| {
         let Some(job) = new.job(old.id.as_str()).filter(|job| job.status != StepStatus::Skipped) else { return false };
         !(job.is_migration() && old.spec.iter().zip(&job.spec).any(|(old, new)| does_same_work(old, new)))

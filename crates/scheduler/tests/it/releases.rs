@@ -370,6 +370,15 @@ fn deploy_of_other_jobs_waits_unless_an_operator_must_act() {
 }
 
 #[test]
+fn repeated_deploy_of_a_migration_does_not_wait_to_run_it_again() {
+    let mut w = released(&["1"]);
+    let request = request(app("2")[1..2].to_vec());
+    start(&mut w, &request).unwrap();
+    assert!(latest(&w).is_running());
+    assert!(releases::unrelated_running(&w.state, &releases::deploy(&w.state, &request).unwrap()).is_none());
+}
+
+#[test]
 fn earlier_runs_of_a_migration_are_collected() {
     let mut w = released(&["1", "2", "3"]);
     for command in floe_control::garbage::collect(&w.state, w.now, floe_control::garbage::Thresholds::ZERO) {
