@@ -53,6 +53,11 @@ fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Find
 fn is_repaired(state: &State, release: &Release) -> bool {
     let is_healthy = |own: &ReleaseJob| {
         let Some(job) = state.job(&release.job_key(&own.id)).filter(|job| !job.stop) else { return false };
+        let is_later = job.job_modify_index > release.modify_index;
+        // A job that recovers by itself does not deploy those that waited for it.
+        if !is_later && release.jobs.iter().any(|other| other.status == StepStatus::Waiting) {
+            return false;
+        }
         if let Some(deployment) = state.latest_deployment(&job.key()).filter(|deployment| deployment.job_version == job.version) {
             return deployment.status == DeploymentStatus::Successful && deployment.modify_index > release.modify_index;
         }
@@ -61,7 +66,6 @@ fn is_repaired(state: &State, release: &Release) -> bool {
             return true;
         }
         let is_running = || state.current_allocs(job).any(|alloc| alloc.client_status == AllocClientStatus::Running);
-        let is_later = job.job_modify_index > release.modify_index;
         is_later && if job.runs_once() { state.has_completed(job) } else { is_running() }
     };
     let mut failed = release.jobs.iter().filter(|job| job.status.is_failure()).peekable();
