@@ -27,7 +27,7 @@ use floe_model::{
     acl::Capability,
     backup_policy::{BackupPolicy, Consistency},
     data_volume::is_local,
-    volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
+    volume_operation::{DataOperation, OperationKind, VOLUME_SETS_SINCE, VolumeKind, VolumeRef},
 };
 use floe_restic::VolumeBackup;
 use floe_scheduler::volumes::{check_restart, check_target, choose_node};
@@ -102,7 +102,15 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     if !request.consistency.is_empty() {
         operation.consistency = request.consistency.parse().map_err(|error| Failure::bad(format!("Consistency: {error}")))?;
     }
-    let operations = authorized_set(ctx, &state, &namespace, operation.clone())?;
+    let operations = match authorized_set(ctx, &state, &namespace, operation.clone()) {
+        // A token from before sets has the rights for one volume.
+        Err(_) if state.predates(VOLUME_SETS_SINCE) => {
+            authorize(ctx, &namespace, &operation)?;
+            "the token may not mount the group's other volumes, so only this one is saved".clone_into(&mut operation.warning);
+            vec![operation.clone()]
+        }
+        set => set?,
+    };
     if let Some(reply) = join(&state, &operation, &[]) {
         return reply;
     }
@@ -120,14 +128,19 @@ pub(in crate::http) fn authorized_set(
     namespace: &Namespace,
     first: DataOperation,
 ) -> Result<Vec<DataOperation>, Failure> {
-    if first.consistency == Consistency::Stop || first.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
+    let operations = with_rest_of_set(upgrade::raised_state(ctx, state).as_ref().unwrap_or(state), first);
+    operations.iter().try_for_each(|member| authorize(ctx, namespace, member))?;
+    Ok(operations)
+}
+
+fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation) -> Result<(), Failure> {
+    if backup.consistency == Consistency::Stop || backup.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
         ctx.check_capability(namespace, Capability::AllocLifecycle)?;
     }
-    let operations = with_rest_of_set(upgrade::raised_state(ctx, state).as_ref().unwrap_or(state), first);
-    for member in operations.iter().filter(|member| member.volume.kind == VolumeKind::Static) {
-        select::check_mount(ctx, &member.volume, false)?;
+    if backup.volume.kind == VolumeKind::Static {
+        select::check_mount(ctx, &backup.volume, false)?;
     }
-    Ok(operations)
+    Ok(())
 }
 
 /// A job that uses the volume in its namespace, preferably one that writes it.
