@@ -373,6 +373,8 @@ client {
   # bridge_network_mtu, such as 1400, replaces the default: the smallest MTU of the node's links, at most 1500
   # bridge_network_hairpin_mode = true # an allocation reaches itself through its own port
   # bridge_network_subnet_ipv6  = "" # such as fd00:26::/64, for a dual-stack bridge
+  # ipv6_defaults               = true # an IPv6 address makes the bridge dual-stack
+  # reported_version, such as "0.1.0", replaces the value of ${attr.nomad.version}
   # bridge_network_isolate_namespaces = false # drop direct traffic between allocations of different namespaces
   # cni_path                    = "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
   # cni_config_dir              = "/opt/cni/config"

@@ -25,8 +25,10 @@ pub struct ClientConfig {
     pub node_class: String,
     /// Operator-defined metadata.
     pub meta: StringMap,
-    /// The version of this build.
-    pub version: &'static str,
+    /// The value of `${attr.nomad.version}`.
+    pub version: String,
+    /// Whether an IPv6 address turns on IPv6 for the bridge and for mapped ports.
+    pub ipv6_defaults: bool,
     /// The build identifier.
     pub revision: &'static str,
     /// The address of the node's HTTP API, `host:port`.

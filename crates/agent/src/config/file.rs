@@ -232,6 +232,8 @@ wire! {
         "cni_path" cni_path: String,
         "cni_config_dir" cni_config_dir: String,
         "bridge_network_subnet_ipv6" bridge_network_subnet_ipv6: String,
+        "ipv6_defaults" ipv6_defaults: Option<bool>,
+        "reported_version" reported_version: Option<String>,
         "bridge_network_mtu" bridge_network_mtu: Option<u32>,
         "bridge_network_isolate_namespaces" bridge_network_isolate_namespaces: Option<bool>,
         "cdi_spec_dirs" cdi_spec_dirs: Option<Vec<String>>,

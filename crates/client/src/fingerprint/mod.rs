@@ -59,7 +59,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set("unique.storage.bytestotal", disk.total_bytes.to_string());
     set("unique.storage.bytesfree", disk.free_bytes.to_string());
     set("storage.quotas", quota::is_enforced(NodePaths::new(checks.data_dir).allocs()).to_string());
-    set("nomad.version", config.version.to_owned());
+    set("nomad.version", config.version.clone());
     set(floe_model::node::REVISION_ATTRIBUTE, config.revision.to_owned());
     set("nomad.service_discovery", "true".to_owned());
     set(PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS.to_owned());

@@ -16,7 +16,7 @@ const SUBNET_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xf10e, 0, 0, 0, 0, 0, 0);
 
 /// Gives the bridge an IPv6 subnet, and lets the host networks of the default route use IPv6. `live` are the allocations to resume.
 pub(crate) fn apply_defaults<'a>(config: &mut ClientConfig, live: impl Iterator<Item = &'a Allocation>) {
-    if !has_ipv6_address(config) {
+    if !config.ipv6_defaults || !has_ipv6_address(config) {
         return;
     }
     if config.network.subnet_ipv6.is_none() {
