@@ -125,6 +125,20 @@ fn a_stage_gets_its_own_secrets_by_every_route_and_shared_ones_are_named() {
 }
 
 #[test]
+fn a_first_deploy_starts_the_database_that_a_migration_awaits_by_itself() {
+    world(|world| {
+        let site = Site::start(world);
+        let project = "services:
+  db: { BASE, restart: always, command: ['echo up >/index.html; exec busybox httpd -f -p 8000 -h /'] }
+  migrate: { BASE, command: ['for try in $$(busybox seq 40); do busybox wget -qO- http://db:8000/ && exit; sleep 1; done; false'] }
+  app: { BASE, restart: always, depends_on: { migrate: { condition: service_completed_successfully } } }";
+        site.write("shop", project);
+        site.sh("shop", "floe deploy").ok();
+        assert_eq!(site.live().len(), 2);
+    });
+}
+
+#[test]
 fn bad_input_is_named_before_anything_is_sent() {
     world(|world| {
         let site = Site::start(world);

@@ -178,6 +178,22 @@ mod slow {
     }
 
     #[test]
+    fn a_failed_start_does_not_quote_a_secret() {
+        isolated(|world| {
+            let (_server, agent) = start(world, "1h");
+            vault(world, "kv put secret/db password=MarkedValue7");
+            let secret = json!([{ "Name": "db", "Provider": "vault", "Path": "secret/data/db", "Config": { "engine": "kv_v2" } }]);
+            let web =
+                job("web", json!({})).task(|t| t["Secrets"] = secret).task(|t| t["Config"]["command"] = json!("/${secret.db.password}"));
+            agent.api().put("/v1/jobs", &json!({ "Job": web.json() }));
+            agent.api().wait("the start fails", "/v1/job/web/allocations", |allocs| {
+                assert!(!allocs.to_string().contains("MarkedValue7"), "{allocs}");
+                allocs.to_string().contains("[redacted]").then_some(())
+            });
+        });
+    }
+
+    #[test]
     fn a_restart_is_refused_while_vault_hangs() {
         isolated(|world| {
             let (server, agent) = start(world, "1h");
