@@ -18,6 +18,7 @@ mod formats;
 mod headers;
 mod layers;
 mod metadata;
+mod phrases;
 mod purity;
 mod retry;
 mod scan;
@@ -83,6 +84,7 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
             violations.extend(headers::check(&relative, &text));
             violations.extend(shared::check(&relative, &text));
             violations.extend(spawns::check(&relative, &text));
+            violations.extend(phrases::check(&relative, &text));
             sources += 1;
         }
         if cycles::PACKAGES.contains(&package.name.as_str()) {

@@ -9,6 +9,7 @@ use floe_model::{
     AllocClientStatus, Job, Namespace, Task, TaskGroup, Value, VariableKey,
     acl::{VariableCapability, Workload},
     node::store_attribute,
+    phrase::Phrase,
     secret::{References, UNUSABLE, VAULT_PATHS_ATTRIBUTE, references_in},
     task::Secret,
 };
@@ -99,7 +100,7 @@ fn located(group: &TaskGroup, task: &Task, message: &str) -> String {
 }
 
 fn absence(key: &VariableKey) -> String {
-    format!("the variable {key} does not exist; the task waits until floe var put creates it")
+    format!("the variable {key} does not exist; {}", Phrase::AwaitsVariable)
 }
 
 fn missing_keys(references: &References, secret: &Secret, variable: &VariableKey, keys: &BTreeSet<String>) -> Option<String> {

@@ -3,6 +3,7 @@
 use floe_model::{
     Job, Namespace, Task, Value,
     container::compose::{COMPOSE_SINCE, has_compose_settings},
+    phrase::Phrase,
     upload::{IMAGE_REGISTRY, Upload, UploadKind, UploadRef, digest_hex, is_valid_tag, require_architecture},
 };
 use floe_state::State;
@@ -90,7 +91,7 @@ fn not_uploaded(reference: UploadRef<'_>, namespace: &Namespace) -> String {
         UploadKind::Closure => format!("its store paths are not uploaded to namespace {namespace:?} yet; floe deploy sends them"),
         UploadKind::Image => {
             let tag = reference.tag();
-            format!("image {IMAGE_REGISTRY}/{tag}{digest} is not in namespace {namespace:?}; send it with floe image push SOURCE {tag}")
+            format!("image {IMAGE_REGISTRY}/{tag}{digest} is not in namespace {namespace:?}; {} SOURCE {tag}", Phrase::AwaitsImage)
         }
     }
 }

@@ -25,7 +25,7 @@ pub use volumes::MadeHostVolume;
 
 use crate::types::PartHealth;
 use bytes::Bytes;
-use floe_model::{AllocId, HostVolume, NodeId};
+use floe_model::{AllocId, HostVolume, NodeId, phrase::Phrase};
 use futures::{future::BoxFuture, stream::BoxStream};
 use std::collections::BTreeMap;
 
@@ -150,7 +150,7 @@ pub enum LogError {
         tasks: String,
     },
     /// The task has not started.
-    #[error("task {task:?} of allocation {alloc:?} has no output yet: it has not started")]
+    #[error("task {task:?} of allocation {alloc:?} has no output yet: {}", Phrase::NotStarted)]
     NotStarted {
         /// The allocation.
         alloc: AllocId,

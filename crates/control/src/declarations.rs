@@ -3,7 +3,7 @@
 //! A revision is a digest of the job files. The record is a variable, so it needs no cluster version. Earlier releases keep only its
 //! revisions.
 
-use floe_model::{Deployment, Job, JobId, JobKey, Namespace, StringMap, Timestamp, declared::owner_of, wire};
+use floe_model::{Deployment, Job, JobId, JobKey, Namespace, StringMap, Timestamp, declared::owner_of, phrase::Phrase, wire};
 use floe_state::State;
 use std::collections::BTreeMap;
 
@@ -134,7 +134,7 @@ impl Record {
 
 /// Whether a deployment has failed and reverted its job. As in Nomad, only its stored description records that.
 pub fn has_reverted(deployment: &Deployment) -> bool {
-    deployment.status_description.contains(" - rolling back to")
+    Phrase::Reverted.is_in(&deployment.status_description)
 }
 
 /// The declared job that still runs the version to which this failed deployment has reverted it.

@@ -73,6 +73,7 @@ pub mod multiregion;
 pub mod network;
 pub mod node;
 mod packed;
+pub mod phrase;
 pub mod problem;
 pub mod release;
 #[doc(hidden)]

@@ -65,7 +65,7 @@ macro_rules! string_enum {
             #[deprecated = "use `NAMES`"]
             pub const WORDS: &'static [&'static str] = Self::NAMES;
             /// The variant's wire string.
-            pub fn as_str(self) -> &'static str { match self { $name::$first => $first_text $(, $name::$variant => $text)* } }
+            pub const fn as_str(self) -> &'static str { match self { $name::$first => $first_text $(, $name::$variant => $text)* } }
         }
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result { f.write_str(self.as_str()) }

@@ -4,6 +4,7 @@
 //! case-insensitively, `null` selects the default, and unknown keys are returned with their paths so that the caller can reject them (job
 //! files) or warn about them (the API). Errors give the path: `TaskGroups[0].Tasks[1].Resources.CPU`.
 
+use crate::phrase::Phrase;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 use serde_json::Value;
 use std::{cell::RefCell, fmt};
@@ -252,7 +253,7 @@ impl Entries<'_, '_> {
     fn record_unknown(&self, key: &str, fields: &[&str]) {
         let mut unknown = self.node.unknown.borrow_mut();
         if unknown.len() < MAX_UNKNOWN {
-            let suggestion = nearest(key, fields).map(|n| format!(" (did you mean {n}?)")).unwrap_or_default();
+            let suggestion = nearest(key, fields).map(|n| format!("{} {n}?)", Phrase::Suggestion)).unwrap_or_default();
             unknown.push(format!("{}{suggestion}", self.path_of(key)));
         }
     }

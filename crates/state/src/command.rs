@@ -17,7 +17,7 @@ use crate::{
 pub use floe_model::alloc::AllocUpdate;
 use floe_model::{
     AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId,
-    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, release::RELEASES_SINCE,
+    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, phrase::Phrase, release::RELEASES_SINCE,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -580,7 +580,7 @@ pub enum Refusal {
     #[error("deployment {0:?} not found or already finished")]
     DeploymentNotFound(DeploymentId),
     /// The job was modified concurrently. Clients match on the message's prefix.
-    #[error("Enforcing job modify index {wanted}: {}", if *.found == 0 { "job does not exist".to_owned() } else { format!("job exists with conflicting job modify index: {found}") })]
+    #[error("{} {wanted}: {}", Phrase::IndexMismatch, if *.found == 0 { "job does not exist".to_owned() } else { format!("job exists with conflicting job modify index: {found}") })]
     IndexConflict {
         /// The index that the caller expected.
         wanted: u64,

@@ -9,6 +9,7 @@ use floe_model::{
     data_volume::DataVolume,
     host_volume::{AccessMode, HostVolume, HostVolumeState, VolumeClaim, used_by},
     ids::{alloc_index, short},
+    phrase::Phrase,
     volume::{HOST_VOLUME, VolumeRequest},
 };
 use serde::{Deserialize, Serialize};
@@ -237,7 +238,7 @@ impl State {
         let is_sticky = is_sticky(pending.job, request);
         let has_single_writers = self.cluster_version() >= SINGLE_WRITERS;
         let conflicts = |(other, other_mode): &(String, AccessMode)| *other == name && other_mode.conflicts_with(mode);
-        let other_writer = || (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| " that nobody else writes".to_owned());
+        let other_writer = || (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| format!(" {}", Phrase::OtherWriter));
         // A static volume has no ID.
         if offered.id.is_empty() {
             if is_sticky || (mode == AccessMode::SingleWriter && !has_single_writers) {

@@ -4,7 +4,7 @@ use crate::{
     Input,
     events::{WAITING_FOR_ADDRESS, WAITING_FOR_EXIT, WAITING_FOR_WRITER},
 };
-use floe_model::secret::UNUSABLE;
+use floe_model::{phrase::Phrase, secret::UNUSABLE};
 use std::ops::Range;
 
 const REDACTED: &str = "[redacted]";
@@ -17,7 +17,7 @@ const MIN_CUT_BYTES: usize = 6;
 /// A word of this length is also removed without the rest of its value.
 const MIN_WORD_BYTES: usize = 16;
 /// Servers recognize these beginnings, so a password such as `secret` must not change them.
-const KEPT_PREFIXES: [&str; 5] = [UNUSABLE, "Missing: ", WAITING_FOR_ADDRESS, WAITING_FOR_EXIT, WAITING_FOR_WRITER];
+const KEPT_PREFIXES: [&str; 5] = [UNUSABLE, Phrase::MissingInput.as_str(), WAITING_FOR_ADDRESS, WAITING_FOR_EXIT, WAITING_FOR_WRITER];
 
 /// Replaces the values in `text`, also where quoting or a URL has changed them.
 pub fn redact<'a>(text: &str, values: impl IntoIterator<Item = &'a str>) -> String {

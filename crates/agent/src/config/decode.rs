@@ -5,7 +5,10 @@ use super::{
     document::{get, take},
     durations, nomad, snapshot, stores,
 };
-use floe_model::wire::{self, WireError};
+use floe_model::{
+    phrase::Phrase,
+    wire::{self, WireError},
+};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +64,7 @@ impl Findings {
     }
 
     fn handle_unknown_key(&mut self, document: &mut Value, unknown: &str) -> Option<()> {
-        let key = unknown.split_once(" (did you").map_or(unknown, |(key, _)| key);
+        let key = Phrase::Suggestion.split(unknown).map_or(unknown, |(key, _)| key);
         let value = take(document, key);
         match (snapshot::inline_secret_error(unknown).or_else(|| stores::inline_secret_error(unknown)), &value) {
             (Some(_), Some(value)) if value == "" => {}

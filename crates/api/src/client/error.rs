@@ -1,6 +1,7 @@
 //! API client errors.
 
 use crate::reason::Reason;
+use floe_model::phrase::Phrase;
 
 /// A failed API request.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +84,16 @@ impl ApiError {
     /// Whether the connection failed, so the request was never sent.
     pub fn is_nobody_there(&self) -> bool {
         matches!(self, ApiError::Unreachable { source, .. } if source.is_connect())
+    }
+
+    /// Whether the agent is too old to have the route.
+    pub fn is_unknown_route(&self) -> bool {
+        matches!(self, ApiError::Refused { status: 404, message, .. } if Phrase::NoSuchRoute.is_in(message))
+    }
+
+    /// Whether the agent, or the cluster version, is too old for the request.
+    pub fn is_unsupported(&self) -> bool {
+        self.is_unknown_route() || self.is_ahead_of_cluster()
     }
 
     /// Whether the requested object does not exist.

@@ -15,11 +15,11 @@ use crate::{
 };
 use anyhow::bail;
 use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
-use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary};
+use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary, phrase::Phrase};
 use std::process::ExitCode;
 
 /// Prefix of the server's error when the job's modify index does not match the given one.
-pub(super) const INDEX_MISMATCH_PREFIX: &str = "Enforcing job modify index";
+pub(super) const INDEX_MISMATCH_PREFIX: &str = Phrase::IndexMismatch.as_str();
 
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
     let sources = source::read_all(global, &args.file, None)?;

@@ -11,6 +11,7 @@ use floe_model::{
     alloc::{TaskEvent, TaskPhase, event},
     deployment::DeploymentStatus,
     ids,
+    phrase::Phrase,
     service::CheckStatus,
 };
 use std::{
@@ -434,7 +435,7 @@ fn keeps_crashing(job: &Job, allocs: &[&AllocationListStub], submit_index: u64) 
 fn is_part_of_pause(events: &[TaskEvent], position: usize) -> bool {
     let earlier = events.iter().take(position).rev().take_while(|e| ![event::STARTED, event::RESTARTING].contains(&e.event_type.as_str()));
     let request = events.get(position).into_iter().chain(earlier).find(|e| e.event_type == event::RESTART_SIGNALED);
-    request.is_some_and(|e| e.restart_reason.starts_with("Paused for ") || e.restart_reason.starts_with("Resumed after "))
+    request.is_some_and(|e| Phrase::Paused.starts(&e.restart_reason) || Phrase::Resumed.starts(&e.restart_reason))
 }
 
 /// Waits until all of a job's allocations are terminal.

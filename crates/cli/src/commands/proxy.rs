@@ -5,7 +5,7 @@ use crate::{
     output,
 };
 use anyhow::{Context, bail};
-use floe_api::{ApiClient, ApiError, client::ProxyError};
+use floe_api::{ApiClient, client::ProxyError};
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{net::SocketAddr, process::ExitCode, time::Duration};
 use tokio::{
@@ -22,7 +22,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) async fn command(client: &ApiClient, args: &ProxyArgs) -> anyhow::Result<ExitCode> {
     let Destination { service, port } = &args.destination;
     match client.check_proxy(service, port.as_deref()).await {
-        Err(ApiError::Refused { status: 404, message, .. }) if message.starts_with("no such path") => {
+        Err(error) if error.is_unknown_route() => {
             bail!("the agent at {} is too old for floe proxy: upgrade it", client.address())
         }
         checked => checked?,

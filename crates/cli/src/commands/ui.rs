@@ -10,7 +10,7 @@ use crate::{
 };
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, client::escape, route::endpoint, search::SearchRequest};
-use floe_model::ids::DEFAULT_NAMESPACE;
+use floe_model::{ids::DEFAULT_NAMESPACE, phrase::Phrase};
 use std::process::{Command, ExitCode, Stdio};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -88,7 +88,7 @@ async fn resolve_page(client: &ApiClient, prefix: &str) -> anyhow::Result<String
 async fn one_time_token(client: &ApiClient) -> anyhow::Result<Option<String>> {
     match client.call(endpoint::CreateOneTimeToken, &[], &()).await {
         Ok(created) => Ok(Some(created.value.token.secret)),
-        Err(ApiError::Refused { status: 400, message, .. }) if message.starts_with("ACL support disabled") => Ok(None),
+        Err(ApiError::Refused { status: 400, message, .. }) if Phrase::AclDisabled.starts(&message) => Ok(None),
         Err(error) => Err(error).context("create a one-time token (-authenticate=false opens the UI without one)"),
     }
 }

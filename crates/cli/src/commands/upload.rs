@@ -133,7 +133,7 @@ impl Sender<'_> {
     /// Asks the server what it lacks, and sends that.
     async fn round(&self) -> anyhow::Result<Round> {
         let status = match self.client.call(endpoint::PutUpload, &[], &self.request).await {
-            Err(error) if error.is_not_found() && error.to_string().contains("no such path") => {
+            Err(error) if error.is_unknown_route() => {
                 bail!("the cluster does not support uploads yet: upgrade it")
             }
             status => status?.value,

@@ -9,6 +9,7 @@ use floe_model::{
     declared::owner_of,
     deployment::DeploymentStatus,
     group::RestartMode,
+    phrase::Phrase,
     release::{
         Release, ReleaseJob, ReleaseStatus,
         StepStatus::{self, Complete, Failed, Running, Unknown, Unplaced},
@@ -161,7 +162,7 @@ impl Submitted<'_> {
             let is_watched = active.is_some_and(|deployment| deployment.status_description == floe_model::deployment::AWAITS_REQUESTS);
             return (Running, if is_watched { "watching its requests" } else { "" }.to_owned());
         }
-        let verdict = deployment.filter(|_| has_succeeded).and_then(|deployment| deployment.status_description.split_once(" - "));
+        let verdict = deployment.filter(|_| has_succeeded).and_then(|deployment| Phrase::Remark.split(&deployment.status_description));
         (Complete, verdict.unwrap_or_default().1.to_owned())
     }
 
@@ -181,7 +182,8 @@ impl Submitted<'_> {
             let is_awaited = !self.job.job_type.is_batch() || self.own.is_migration() || !is_later_step;
             return is_awaited.then(|| (Running, format!("it waits for {dependency}")));
         }
-        let missing = |task: &TaskState| task.events.last().map(|e| e.display_message.clone()).filter(|text| text.contains("Missing: "));
+        let missing =
+            |task: &TaskState| task.events.last().map(|e| e.display_message.clone()).filter(|text| Phrase::MissingInput.is_in(text));
         let mut pending = self.allocs().filter(|alloc| !alloc.is_terminal() && alloc.client_status == AllocClientStatus::Pending);
         let reason = pending.find_map(|alloc| alloc.task_states.unpack().values().find_map(missing));
         reason.or_else(|| blocked.map(|_| String::new())).map(|reason| (Running, reason))

@@ -11,6 +11,7 @@ use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, TaskState, Timestamp,
     alloc::{TaskPhase, event},
     container::compose::has_finished,
+    phrase::Phrase,
     problem::Severity,
     service::{CheckState, CheckStatus},
 };
@@ -219,9 +220,7 @@ pub(super) fn explain_check(job: &Job, alloc: &Allocation, check: &CheckState, f
         (Some(status), _) => (format!("gets HTTP status {status}"), "Verify the check's path, method and headers."),
         (_, Some(code)) => (format!("exits with code {code}"), "Look for the reason in the check's output and the task's logs."),
         _ if output.contains("Connection refused") => ("cannot connect".to_owned(), "Verify that the task listens on the check's port."),
-        _ if output.starts_with("no response in") => {
-            ("times out".to_owned(), "Find out why the task is slow, or raise the check's timeout.")
-        }
+        _ if Phrase::NoResponse.starts(output) => ("times out".to_owned(), "Find out why the task is slow, or raise the check's timeout."),
         _ => ("fails".to_owned(), "Look for the reason in the check's output and the task's logs."),
     };
     // A check without a name gets one that only repeats the service's.

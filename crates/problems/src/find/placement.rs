@@ -2,7 +2,7 @@
 
 use super::availability::blame_node;
 use crate::{Finding, Kind, finding::Object, text::job_command};
-use floe_model::{EvalStatus, Evaluation, Job, Nanos, problem::Severity};
+use floe_model::{EvalStatus, Evaluation, Job, Nanos, phrase::Phrase, problem::Severity};
 use floe_state::State;
 
 /// How long a wait is normal when it ends by itself: for a dependency, a stopping allocation, a new machine or a batch job's turn.
@@ -48,7 +48,7 @@ fn unplaced(state: &State, job: &Job, eval: &Evaluation, mut finding: Finding, o
         }
         is_exhausted |= metric.nodes_exhausted > 0;
         let reasons = floe_scheduler::explain(metric, group);
-        if reasons.iter().any(|line| line.contains("that nobody else writes")) {
+        if reasons.iter().any(|line| Phrase::OtherWriter.is_in(line)) {
             has_writer = true;
             has_canary |= job.group(group).is_some_and(|spec| spec.canaries() > 0) && runs_somewhere();
         }

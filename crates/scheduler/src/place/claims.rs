@@ -1,7 +1,7 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
-use floe_model::{Node, alloc::AllocationMetric, data_volume::DataVolume, ids::short, volume_operation::HoldReason};
+use floe_model::{Node, alloc::AllocationMetric, data_volume::DataVolume, ids::short, phrase::Phrase, volume_operation::HoldReason};
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
 
 impl<'a> Placer<'a> {
@@ -56,7 +56,7 @@ impl<'a> Placer<'a> {
         let others = (self.candidates.len as u64).saturating_sub(stats.evaluated);
         if others > 0 {
             stats.evaluated += others;
-            let has_writer = stats.alloc_filtered.keys().any(|reason| reason.contains("that nobody else writes"));
+            let has_writer = stats.alloc_filtered.keys().any(|reason| Phrase::OtherWriter.is_in(reason));
             stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first), has_writer).into(), others);
         }
         Err(Box::new(self.metric(request.group, stats)))

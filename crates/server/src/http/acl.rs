@@ -17,6 +17,7 @@ use floe_model::{
         JobAcl, MAX_RULES_BYTES, MAX_TOKEN_POLICIES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, Policy, Token, TokenKind, check_policy_name,
         check_text_length,
     },
+    phrase::Phrase,
     wire,
 };
 use floe_state::{Change, Command, State, Table, acl::AclChange, auth::AuthChange, replication::Kind};
@@ -44,7 +45,7 @@ pub(super) fn require_acls(ctx: &Ctx) -> Result<(), Failure> {
     if ctx.agent.access.is_enabled() {
         return Ok(());
     }
-    Err(Failure::bad("ACL support disabled: this agent allows all requests (acl { enabled = false }, or -dev)"))
+    Err(Failure::bad(format!("{}: this agent allows all requests (acl {{ enabled = false }}, or -dev)", Phrase::AclDisabled)))
 }
 
 /// Returns the ID from the path or the body, which must agree. Either may be empty.

@@ -111,7 +111,7 @@ use floe_api::{
     Method, NodeApi, Query, Route, RouteError,
     route::{Permission, ServedBy},
 };
-use floe_model::{acl::Capability, host_volume::VolumeOperation};
+use floe_model::{acl::Capability, host_volume::VolumeOperation, phrase::Phrase};
 use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
@@ -325,7 +325,7 @@ async fn dispatch(agent: Arc<Agent>, mut request: Request, record: &mut audit::R
 fn parse_route(method: Method, request: &Request) -> Result<Route, Failure> {
     let uri = request.uri();
     let route = Route::parse(method, uri.path()).map_err(|error| match error {
-        RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("no such path: {}", uri.path())),
+        RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("{}: {}", Phrase::NoSuchRoute, uri.path())),
         RouteError::MethodNotAllowed => {
             Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
         }

@@ -9,6 +9,7 @@ use floe_model::{
     Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, JobType,
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
     multiregion::BLOCKED,
+    phrase::Phrase,
 };
 
 pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
@@ -103,7 +104,9 @@ impl Writer<'_> {
                 if blocks { (DeploymentStatus::Blocked, BLOCKED) } else { (DeploymentStatus::Successful, SUCCESSFUL) };
             deployment.status = status;
             description.clone_into(&mut deployment.status_description);
-            deployment.status_description.extend(verdict.filter(|_| !blocks).into_iter().flat_map(|verdict| [" - ", verdict]));
+            deployment
+                .status_description
+                .extend(verdict.filter(|_| !blocks).into_iter().flat_map(|verdict| [Phrase::Remark.as_str(), verdict]));
         }
         self.put_deployment(deployment);
         if complete {

@@ -12,6 +12,7 @@ use floe_model::{
     change, dependency,
     deployment::{DeploymentState, DeploymentStatus, FAILED_BY_REQUESTS},
     multiregion::FAILED_BY_PEER,
+    phrase::Phrase,
 };
 use std::collections::BTreeSet;
 
@@ -231,7 +232,7 @@ impl Writer<'_> {
         deployment.status = status;
         deployment.status_description = match &rollback {
             None => description.to_owned(),
-            Some(Ok(version)) => format!("{description} - rolling back to job version {version}"),
+            Some(Ok(version)) => format!("{description}{} job version {version}", Phrase::Reverted),
             Some(Err(reason)) => format!("{description} - not rolling back: {reason}"),
         };
         self.put_deployment(deployment);

@@ -3,7 +3,7 @@
 
 use super::{Action, AllocMachine, HealthTracker};
 use crate::task::RestartScope;
-use floe_model::{Allocation, Nanos, Timestamp};
+use floe_model::{Allocation, Nanos, Timestamp, phrase::Phrase};
 
 impl AllocMachine {
     /// Stops the tasks of the current stage, and keeps those without a process from starting.
@@ -11,7 +11,7 @@ impl AllocMachine {
         let delay = if self.order.all_main_running(&self.tasks) { self.shutdown_delay } else { Nanos::ZERO };
         let stage = self.tasks.iter().filter(|(_, task)| task.may_have_process()).map(|(name, _)| self.order.stage(name)).min();
         let due = self.tasks.iter().filter(|(name, task)| !task.may_have_process() || Some(self.order.stage(name)) == stage);
-        let (due, reason): (Vec<String>, _) = (due.map(|(name, _)| name.clone()).collect(), format!("Paused for {name}"));
+        let (due, reason): (Vec<String>, _) = (due.map(|(name, _)| name.clone()).collect(), format!("{}{name}", Phrase::Paused));
         due.iter().flat_map(|name| self.with_task(name, |task| task.pause(&reason, RestartScope::Group(delay), now))).collect()
     }
 
@@ -23,7 +23,7 @@ impl AllocMachine {
         // Tasks that prepare the data run again, because it may have been replaced.
         if !self.may_have_processes() {
             for task in self.tasks.values_mut().filter(|task| task.is_dead() && !task.may_exit) {
-                task.restart_in_order(&format!("Resumed after {name}"), RestartScope::Process, now);
+                task.restart_in_order(&format!("{}{name}", Phrase::Resumed), RestartScope::Process, now);
             }
         }
     }

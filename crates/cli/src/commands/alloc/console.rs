@@ -3,7 +3,7 @@
 use super::exec::{run_session, wants_terminal};
 use crate::{
     args::ConsoleArgs,
-    commands::{monitor::is_running, reasons, release::is_unsupported, resolve, volume::EXIT_INTERRUPTED},
+    commands::{monitor::is_running, reasons, resolve, volume::EXIT_INTERRUPTED},
     output,
 };
 use anyhow::{Context, anyhow, bail};
@@ -33,7 +33,7 @@ pub(crate) async fn console(client: &ApiClient, args: &ConsoleArgs) -> anyhow::R
         output::note(&format!("Opening a console of job {:?}", request.job_id));
     }
     let console = match client.call(endpoint::OpenConsole, &[], &request).await {
-        Err(error) if is_unsupported(&error) => bail!("not all servers have consoles yet: upgrade them, or use floe exec"),
+        Err(error) if error.is_unsupported() => bail!("not all servers have consoles yet: upgrade them, or use floe exec"),
         opened => opened?.value,
     };
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;

@@ -19,7 +19,7 @@ use floe_api::{
     route::endpoint,
     types::JobPlanResponse,
 };
-use floe_model::{JobId, diff::DiffType, ids::DEFAULT_NAMESPACE, secret::UNUSABLE};
+use floe_model::{JobId, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, secret::UNUSABLE};
 use std::{path::Path, process::ExitCode, time::Duration};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,13 +65,16 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
         return Ok(Attempt::Impossible("the file is too large for one"));
     }
     let planned = match client.call(endpoint::PlanRelease, &[], &request).await {
-        Err(error) if release::is_unsupported(&error) => return Ok(Attempt::Impossible("not all servers are upgraded")),
+        Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
         planned => planned?.value,
     };
     let is_compose = super::is_compose(args);
     // The deploy itself sends what these ask for.
-    let is_premature =
-        |text: &str| is_compose && args.dry_run && [UNUSABLE, "floe var put", "floe image push"].iter().any(|part| text.contains(part));
+    let is_premature = |text: &str| {
+        is_compose
+            && args.dry_run
+            && [UNUSABLE, Phrase::AwaitsVariable.as_str(), Phrase::AwaitsImage.as_str()].iter().any(|part| text.contains(part))
+    };
     planned.warnings.iter().filter(|warning| !is_premature(warning)).for_each(|warning| output::warning(warning));
     let detail = match (args.verbose, output::is_terminal() && !args.dry_run) {
         (true, _) => Detail::Verbose,

@@ -14,6 +14,7 @@ use floe_api::{
 use floe_jobspec::{Format, ParseInput};
 use floe_model::{
     Job, VariableKey,
+    phrase::Phrase,
     tenancy::{self, NamespaceSpec, NodePool},
     variable, wire,
 };
@@ -122,7 +123,7 @@ impl Import<'_> {
         let entries = match self.source.get::<Option<Vec<Value>>>(path, &[("namespace", "*".to_owned())]).await {
             // Nomad before 1.6 has no node pools.
             Err(error) if error.is_not_found() && kind == Kind::NodePool => None,
-            Err(error) if kind == Kind::Policy && error.to_string().contains("ACL support disabled") => None,
+            Err(error) if kind == Kind::Policy && Phrase::AclDisabled.is_in(&error.to_string()) => None,
             other => other.with_context(|| format!("read {path} from {}", self.source.address()))?.value,
         };
         let is_built_in = |entry: &Value| kind == Kind::NodePool && matches!(str_field(entry, "Name"), "all" | "default");

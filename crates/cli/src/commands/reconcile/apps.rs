@@ -51,7 +51,7 @@ impl Reconciler<'_> {
             let mut ids: Vec<JobId> = jobs.iter().map(|job| job.id.clone()).collect();
             match self.release(jobs, &steps, &mut ids, counts).await {
                 Ok(()) => {}
-                Err(error) if error.downcast_ref().is_some_and(release::is_unsupported) => continue,
+                Err(error) if error.downcast_ref().is_some_and(ApiError::is_unsupported) => continue,
                 Err(error) => {
                     counts.differences.extend(ids.iter().map(|id| self.difference(Outcome::Failed, id, &format!("{error:#}"))));
                     counts.record(Outcome::Failed, &ids.iter().map(JobId::as_str).collect::<Vec<_>>().join(", "), &format!("{error:#}"))

@@ -17,18 +17,9 @@ use crate::{
     output::{self, View, or_dash, pairs, row, table},
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{ApiClient, ApiError, Reason, releases::RepeatRequest, route::endpoint};
+use floe_api::{ApiClient, releases::RepeatRequest, route::endpoint};
 use floe_model::release::{Release, ReleaseAction, ReleaseJob, StepStatus};
 use std::{collections::BTreeSet, process::ExitCode};
-
-/// Whether the servers are too old for releases.
-pub(super) fn is_unsupported(error: &ApiError) -> bool {
-    match error {
-        ApiError::Refused { reason: Some(Reason::AheadOfCluster), .. } => true,
-        ApiError::Refused { status: 404, message, .. } => message.starts_with("no such path"),
-        _ => false,
-    }
-}
 
 /// Whether no release in `all` follows this one in its app.
 pub(super) fn is_latest(release: &Release, all: &[Release]) -> bool {
@@ -108,7 +99,7 @@ pub(super) fn detached(client: &ApiClient, release: &Release) -> View {
 /// The releases of the namespace, newest first.
 async fn all(client: &ApiClient) -> anyhow::Result<Vec<Release>> {
     match client.call(endpoint::Releases, &[], &()).await {
-        Err(error) if is_unsupported(&error) => bail!("the servers are too old for releases: upgrade them, or use floe job revert"),
+        Err(error) if error.is_unsupported() => bail!("the servers are too old for releases: upgrade them, or use floe job revert"),
         listed => Ok(listed?.value),
     }
 }

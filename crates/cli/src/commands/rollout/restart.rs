@@ -14,7 +14,9 @@ use floe_api::{
     ApiClient,
     types::{AllocRestartRequest, AllocationListStub},
 };
-use floe_model::{AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, service::CheckStatus};
+use floe_model::{
+    AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, phrase::Phrase, service::CheckStatus,
+};
 use health::HealthWait;
 use std::{process::ExitCode, time::Duration};
 use tokio::time::Instant;
@@ -178,7 +180,7 @@ fn secret_error(alloc: &AllocationListStub) -> Option<&str> {
 /// The node's report of the secrets that a replacement waits for, because they do not exist or Vault does not return them.
 fn secret_wait(alloc: &AllocationListStub) -> Option<&str> {
     let latest = alloc.task_states.values().filter_map(|task| task.events.last());
-    latest.map(|event| event.driver_error.as_str()).find(|error| error.starts_with("Missing: "))
+    latest.map(|event| event.driver_error.as_str()).find(|error| Phrase::MissingInput.starts(error))
 }
 
 async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<()> {

@@ -2,10 +2,7 @@
 
 use super::{MAX_SPEC_BYTES, read_spec, read_value};
 use crate::{
-    commands::{
-        monitor::{Monitor, Outcome, exit_code},
-        release::is_unsupported,
-    },
+    commands::monitor::{Monitor, Outcome, exit_code},
     files::read_stdin,
     output::{self, Progress, View},
 };
@@ -59,7 +56,7 @@ fn typed_value(key: &str) -> std::io::Result<String> {
 pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, detach: bool) -> anyhow::Result<View> {
     ensure!(certificate_host(path).is_none(), "a certificate and its key are checked together: store both with floe var put");
     let edited = match client.call(endpoint::EditVariable(path.to_owned()), &[], edit).await {
-        Err(error) if is_unsupported(&error) => bail!("not all servers can change single keys yet: upgrade them, or use floe var put"),
+        Err(error) if error.is_unsupported() => bail!("not all servers can change single keys yet: upgrade them, or use floe var put"),
         edited => edited?.value,
     };
     let (verb, unchanged) = if edit.set.is_empty() {

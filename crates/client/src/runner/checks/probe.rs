@@ -3,7 +3,10 @@
 use super::{grpc, http};
 use crate::exec;
 use floe_https::probe::ProbeTls;
-use floe_model::service::{CheckStatus, ServiceCheck};
+use floe_model::{
+    phrase::Phrase,
+    service::{CheckStatus, ServiceCheck},
+};
 use floe_node::clock;
 use floe_runtime::TaskProcess;
 use floe_tasks::{Check, CheckResult, env::host_and_port};
@@ -100,7 +103,7 @@ impl Probe {
             }
             Err(format!("still redirected after {} requests", http::MAX_REQUESTS))
         };
-        let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| format!("no response in {timeout:?}"))?;
+        let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| format!("{} {timeout:?}", Phrase::NoResponse))?;
         outcome.map_err(|reason| format!("{address}: {reason}"))
     }
 

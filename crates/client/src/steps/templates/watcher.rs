@@ -21,6 +21,7 @@ use floe_inputs::values::{MissingReason, Subscription};
 use floe_model::{
     AllocId, Nanos,
     condition::Condition,
+    phrase::Phrase,
     task::{ChangeMode, Template},
 };
 use floe_node::{jitter, link::Link};
@@ -88,7 +89,7 @@ impl Watcher {
                 reported = kinds;
                 let descriptions =
                     reason.iter().map(|(d, reason)| reason.as_ref().map_or_else(|| d.to_string(), |reason| format!("{d} ({reason})")));
-                let message = format!("Missing: {}", descriptions.collect::<Vec<_>>().join(", "));
+                let message = format!("{}{}", Phrase::MissingInput, descriptions.collect::<Vec<_>>().join(", "));
                 self.notify(TemplateEvent::Message(message)).await;
             }
             self.subscription.any_update().await;

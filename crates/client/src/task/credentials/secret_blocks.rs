@@ -7,6 +7,7 @@ use floe_inputs::{
 };
 use floe_model::{
     Allocation, StringMap, Task,
+    phrase::Phrase,
     secret::{References, UNUSABLE},
     task::Secret,
 };
@@ -129,7 +130,7 @@ pub(super) fn evaluate(
             reason => missing.extend(reason.map(|reason| format!("{dependency} ({reason})"))),
         }
     }
-    let message = if missing.is_empty() { String::new() } else { format!("Missing: {}", missing.join(", ")) };
+    let message = if missing.is_empty() { String::new() } else { format!("{}{}", Phrase::MissingInput, missing.join(", ")) };
     Ok(if is_complete { Progress::Complete(values) } else { Progress::Waiting(message) })
 }
 

@@ -10,7 +10,7 @@ use floe_api::{
     node::{LogKind, TimedLogChunk},
     types::AllocationListStub,
 };
-use floe_model::Timestamp;
+use floe_model::{Timestamp, phrase::Phrase};
 use futures::{StreamExt, stream::BoxStream};
 use std::{io, time::Duration};
 
@@ -232,7 +232,7 @@ async fn within<T>(timeout: Option<Duration>, future: impl Future<Output = T>) -
 
 /// Whether the task has no log because it has not started. Released nodes give no machine-readable reason.
 pub(super) fn is_not_started(error: &ApiError) -> bool {
-    error.is_not_found() && error.to_string().contains("it has not started")
+    error.is_not_found() && Phrase::NotStarted.is_in(&error.to_string())
 }
 
 /// The HTTP status of a refused request.

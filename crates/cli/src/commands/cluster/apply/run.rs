@@ -11,7 +11,7 @@ use floe_inventory::{
     Host,
     deploy::{Activation, Machine, Step},
 };
-use floe_model::StringMap;
+use floe_model::{StringMap, phrase::Phrase};
 use std::time::{Duration, Instant};
 
 /// How long a machine may take to reboot. Bare-metal servers take minutes.
@@ -124,7 +124,7 @@ impl StepRunner<'_> {
         let has_booted = || match probe() {
             Ok(facts) if facts.is_installed => Ok(()),
             Ok(_) => bail!("it still runs the installer or a rescue system"),
-            Err(error) if error.to_string().contains("is unreachable") => bail!("it is rebooting"),
+            Err(error) if Phrase::Unreachable.is_in(&error.to_string()) => bail!("it is rebooting"),
             Err(error) => Err(error),
         };
         self.retry(REBOOT_TIMEOUT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))

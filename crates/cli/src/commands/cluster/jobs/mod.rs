@@ -194,7 +194,7 @@ impl Declaration<'_> {
             }
         }
         let releases = match self.client.in_namespace("*").call(endpoint::Releases, &[], &()).await {
-            Err(error) if crate::commands::release::is_unsupported(&error) => Vec::new(),
+            Err(error) if error.is_unsupported() => Vec::new(),
             listed => listed?.value,
         };
         let latest = releases.iter().filter(|release| crate::commands::release::is_latest(release, &releases));

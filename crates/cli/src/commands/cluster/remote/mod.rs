@@ -14,6 +14,7 @@ pub(super) use probe::{Probe, Trial, on_each, probe_all};
 
 use anyhow::{Context, anyhow};
 use floe_inventory::Host;
+use floe_model::phrase::Phrase::Unreachable;
 use std::{
     io::Write,
     process::{Child, Command, Stdio},
@@ -105,10 +106,10 @@ impl Login<'_> {
                 anyhow!("{name}: {destination} rejected the login: authorize your SSH key there, and load it with ssh-add ({last})")
             }
             Some(SSH_FAILED) if !self.is_declared => {
-                anyhow!("{destination} is unreachable ({last}): start the machine, or correct its address")
+                anyhow!("{destination} {Unreachable} ({last}): start the machine, or correct its address")
             }
             Some(SSH_FAILED) => anyhow!(
-                "{name}: {destination} is unreachable ({last}): start the machine, correct its address, or remove it from the inventory; \
+                "{name}: {destination} {Unreachable} ({last}): start the machine, correct its address, or remove it from the inventory; \
                  -skip {name} continues without it"
             ),
             _ => anyhow!("{name}: a command on {destination} failed: {last}"),
