@@ -47,6 +47,7 @@ pub mod console;
 pub mod consul;
 pub mod container;
 pub mod container_network;
+pub mod crash_loop;
 pub mod csi;
 pub mod data_volume;
 pub mod declared;

@@ -9,6 +9,7 @@ use floe_api::{ApiClient, ApiError, types::AllocationListStub};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobType, Nanos,
     alloc::{TaskEvent, TaskPhase, event},
+    crash_loop::{self, Observer, is_crash_loop},
     deployment::DeploymentStatus,
     ids,
     phrase::Phrase,
@@ -426,9 +427,9 @@ fn keeps_crashing(job: &Job, allocs: &[&AllocationListStub], submit_index: u64) 
         let main = job.group(&alloc.task_group).into_iter().flat_map(|group| &group.tasks).filter(|task| task.lifecycle.is_none());
         let down = main.filter_map(|task| alloc.task_states.get(&task.name)).filter(|task| task.state != TaskPhase::Running);
         let instance = (&alloc.name, job.job_type.is_system().then_some(&alloc.node_id));
-        *crashes.entry(instance).or_default() += down.map(|task| task.restarts + u64::from(task.failed)).max().unwrap_or(0);
+        *crashes.entry(instance).or_default() += down.map(crash_loop::crashes).max().unwrap_or(0);
     }
-    crashes.values().any(|count| *count >= 3)
+    crashes.values().any(|count| is_crash_loop(Observer::Command, *count))
 }
 
 /// Whether the event at `position` lies between a volume operation's request to restart the task and that restart.

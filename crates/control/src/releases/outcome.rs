@@ -2,13 +2,12 @@
 
 use super::order::needs;
 use floe_model::{
-    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, Task, TaskGroup, TaskState, Timestamp,
+    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskState, Timestamp,
     alloc::{BatchOutcome, TaskPhase, event},
-    canonical::default_reschedule,
     container::compose::is_compose,
+    crash_loop::{Observer, crashes, is_crash_loop},
     declared::owner_of,
     deployment::DeploymentStatus,
-    group::RestartMode,
     phrase::Phrase,
     release::{
         Release, ReleaseJob, ReleaseStatus,
@@ -19,8 +18,6 @@ use floe_state::{State, releases::ReleaseStep};
 
 /// How long a migration may take to start, and any job to be placed.
 pub const START_DEADLINE: Nanos = Nanos::from_mins(30);
-/// An instance that crashes this often before it is healthy fails the release, unless its job allows more.
-const CRASHES: u64 = 3;
 /// Quick restarts count only after this time, because a task may be waiting for another that started with it.
 const CRASH_GRACE: Nanos = Nanos::from_secs(20);
 
@@ -208,30 +205,15 @@ impl Submitted<'_> {
                 let is_restarting =
                     |own: &TaskState| is_old && task.lifecycle.is_none() && own.state == TaskPhase::Pending && own.restarts > 0;
                 let own = states.get(&task.name).filter(|own| own.failed || is_restarting(own))?;
-                let count = |run: &Allocation| run.task_states.unpack().get(&task.name).map_or(0, |t| t.restarts + u64::from(t.failed));
+                let count = |run: &Allocation| run.task_states.unpack().get(&task.name).map_or(0, crashes);
                 let is_same =
                     |run: &&Allocation| run.name == alloc.name && (!self.job.job_type.is_system() || run.node_id == alloc.node_id);
                 let crashes: u64 = new().filter(is_same).map(count).sum();
-                (crashes >= crash_limit(self.job, self.job.group(&alloc.task_group)?, task)?)
+                is_crash_loop(Observer::Release(self.job, self.job.group(&alloc.task_group)?, task), crashes)
                     .then(|| format!("task {:?} failed {crashes} times: {}", task.name, cause(own)))
             })
         })
     }
-}
-
-/// The number of crashes that fails a release. `None` if the job asks for retries that only its deployment's deadlines should end.
-fn crash_limit(job: &Job, group: &TaskGroup, task: &Task) -> Option<u64> {
-    let restart = task.restart_policy.clone().unwrap_or_default();
-    if restart.mode == Some(RestartMode::Delay) {
-        // Compose's `restart: always` says nothing about how a service starts.
-        return is_compose(group).then_some(CRASHES);
-    }
-    let stated =
-        group.reschedule_policy.as_ref().filter(|_| !is_compose(group) && group.reschedule_policy != default_reschedule(job.job_type));
-    if stated.is_some_and(|policy| policy.unlimited == Some(true) || policy.attempts > Some(0)) {
-        return None;
-    }
-    Some(CRASHES.max(restart.attempts.unwrap_or(0).unsigned_abs().saturating_add(1)))
 }
 
 fn has_started(alloc: &Allocation) -> bool {

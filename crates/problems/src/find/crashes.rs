@@ -9,6 +9,7 @@ use crate::{
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, TaskState, Timestamp,
     alloc::{TaskPhase, event},
+    crash_loop::{Observer, is_crash_loop},
     problem::Severity,
 };
 use floe_state::State;
@@ -20,8 +21,6 @@ const LOOP_WINDOW: Nanos = Nanos::from_mins(30);
 const MIN_STABLE_TIME: Nanos = Nanos::from_secs(10);
 /// How many failed predecessors are examined.
 const MAX_PREDECESSORS: usize = 3;
-/// A batch task restarts a few times before its run fails. More restarts than this mean that it retries forever.
-const BATCH_RESTARTS: u64 = 5;
 
 /// One failed run of a task.
 pub(super) struct Failure<'a> {
@@ -143,7 +142,11 @@ fn find_loop<'a>(state: &'a State, job: &Job, alloc: &'a Allocation, now: Timest
     let retry_at = state.eval(&alloc.followup_eval_id).filter(|eval| !eval.is_terminal()).map(|eval| eval.wait_until);
     let is_looping = if job.job_type.is_batch() {
         !alloc.is_terminal()
-            && alloc.task_states.unpack().values().any(|task| task.restarts > BATCH_RESTARTS && !is_stable(task, &recent, now))
+            && alloc
+                .task_states
+                .unpack()
+                .values()
+                .any(|task| is_crash_loop(Observer::BatchProblem, task.restarts) && !is_stable(task, &recent, now))
     } else if alloc.client_status == AllocClientStatus::Failed {
         let is_node_available = state.node(&alloc.node_id).is_some_and(|node| !super::machines::is_out_of_service(node));
         let is_wanted = if job.job_type.is_system() { is_node_available } else { alloc.index().is_none_or(|index| index < group.count()) };
@@ -153,7 +156,7 @@ fn find_loop<'a>(state: &'a State, job: &Job, alloc: &'a Allocation, now: Timest
     } else {
         let has_recovered =
             |last: &Failure<'_>| alloc.task_states.unpack().get(last.task).is_some_and(|task| is_stable(task, &recent, now));
-        recent.len() > 1 && !recent.last().is_some_and(has_recovered)
+        is_crash_loop(Observer::ServiceProblem, recent.len() as u64) && !recent.last().is_some_and(has_recovered)
     };
     is_looping.then(|| Loop { alloc, is_repeated: recent.len() > 1, last: recent.pop(), retry_at })
 }
