@@ -25,6 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_DEADLINE: Nanos = Nanos::from_mins(10);
 /// Added to the deadline, so that a failing deployment auto-reverts first and the old allocation is not stopped needlessly.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
+/// The keys of a driver's configuration that say what is fetched, and from where.
+const SOURCE_KEYS: [&str; 3] = ["image", "auth", "packages"];
 
 /// If the allocation prefetches, checks its secrets, fetches its images, packages and artifacts, and then sends [`Event::Prefetched`].
 ///
@@ -72,12 +74,13 @@ async fn fetch_task(
     task: &Task,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), LaunchFailure> {
-    // Skip the task: its image and artifacts may refer to secrets and tokens, which it gets only when it starts.
-    if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
-        return Ok(());
-    }
     // Configuration errors are reported when the task starts.
     let Ok(resolved) = spec::resolve(host, alloc, &task.name) else { return Ok(()) };
+    // The task gets its secrets and tokens only when it starts.
+    let mut sources = task.config.iter().filter(|(key, _)| SOURCE_KEYS.contains(&key.as_str()));
+    if task.needs_credentials() && sources.any(|(_, value)| resolved.env.interpolate(&value.to_string()).contains("${")) {
+        return Ok(());
+    }
     for step in steps.iter().rev() {
         step.prefetch(alloc, &resolved, events).await?;
     }

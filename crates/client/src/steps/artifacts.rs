@@ -85,7 +85,8 @@ impl Artifacts {
         events: &mpsc::Sender<Event>,
     ) -> Result<(), LaunchError> {
         let (task, id) = (resolved.task, fetcher_id(alloc, &resolved.task.name));
-        if task.artifacts.is_empty() || self.prefetched.lock().contains_key(&id) {
+        // Artifacts may refer to secrets and tokens, which the task gets only when it starts.
+        if task.artifacts.is_empty() || task.needs_credentials() || self.prefetched.lock().contains_key(&id) {
             return Ok(());
         }
         send(events, Event::Downloading(task.name.clone())).await;
