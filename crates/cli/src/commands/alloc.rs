@@ -13,7 +13,7 @@ pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
 pub(super) use logs::{CrashOutput, LiveOutput, Run, logs};
 
-use super::{monitor, network_status, reasons, resolve, tenancy::namespace_column, usage};
+use super::{connect::namespace_column, monitor, network_status, reasons, resolve, usage};
 use crate::{
     args::{AllocRestartArgs, AllocSignalArgs, AllocStatusArgs, AllocStopArgs},
     output::{self, Layout, Progress, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},

@@ -4,11 +4,11 @@ mod region;
 mod submit;
 mod unchanged;
 
-pub(super) use region::{ensure_same_region, job_client, own_region, warn_of_own_region};
+pub(super) use region::{ensure_same_region, job_client, warn_of_own_region};
 pub(super) use submit::{message_prefix, submit_all};
 pub(super) use unchanged::image_hints;
 
-use super::{batch_outcome, block_on, client, deploy::Transfer, monitor, reasons, resolve, source, tenancy::namespace_column};
+use super::{batch_outcome, block_on, build::Transfer, client, connect::namespace_column, monitor, reasons, resolve, source};
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
     output::{self, Layout, Progress, Text, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},

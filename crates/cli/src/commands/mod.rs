@@ -5,6 +5,7 @@ mod alloc;
 mod auth;
 mod batch;
 mod batch_outcome;
+mod build;
 mod ca;
 mod cluster;
 mod compose;

@@ -1,8 +1,9 @@
 //! `floe job plan`: shows what submitting a job would change.
 
 use super::{
-    block_on, client,
-    deploy::Transfer,
+    block_on,
+    build::Transfer,
+    client,
     job::{job_client, message_prefix},
     reasons,
     source::{self, Source},

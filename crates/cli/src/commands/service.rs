@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(super) async fn list(client: &ApiClient, json: bool) -> anyhow::Result<View> {
     View::json_or(json, &client.services().await?, |namespaces| {
         let services = namespaces.iter().flat_map(|n| n.services.iter().map(|service| (&n.namespace, service)));
-        let header = row!["Service Name", super::tenancy::namespace_column(client), "Tags"];
+        let header = row!["Service Name", super::connect::namespace_column(client), "Tags"];
         table(header, services, |(namespace, s)| row![s.service_name, namespace, format!("[{}]", s.tags.join(","))])
             .or(either("No services found", "No service registrations found"))
     })

@@ -5,7 +5,7 @@ mod shared;
 pub(super) use floe_model::release::depends_on;
 pub(super) use shared::{Role, SharedFiles};
 
-use super::deploy::{self, BuildOptions, BuildRequest, Store, Transfer};
+use super::build::{self, BuildOptions, BuildRequest, Store, Transfer};
 use crate::{
     args::{Global, JobFileArgs, VariableArgs},
     files::{ProjectDir, SearchPath, SourceDir, read_stdin, read_text},
@@ -42,10 +42,15 @@ impl Source {
     pub(super) async fn resolved_job(&self, client: &ApiClient, transfer: Transfer) -> anyhow::Result<Job> {
         let mut job = self.job.clone();
         if self.is_built {
-            deploy::attach_uploads(client, &mut job, &Store::Local, transfer).await?;
+            build::attach_uploads(client, &mut job, &Store::Local, transfer).await?;
         }
         Ok(job)
     }
+}
+
+/// The region that a job asks for. The default name asks for none, and a multiregion job's `region` is set by the servers.
+pub(super) fn own_region(job: &Job) -> Option<&str> {
+    Some(job.region.as_str()).filter(|name| job.multiregion.is_none() && !["", floe_model::ids::DEFAULT_REGION].contains(name))
 }
 
 /// The IDs of a file's jobs; `None` if it is invalid, or needs Nix or variables.
@@ -70,7 +75,7 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
             ensure!(!file.is_stdin(), "{}\nNix cannot build standard input: save the job to a .nix file", needs.reason);
             let options = options.unwrap_or_default();
             let request = BuildRequest { file: &args.file, args: needs.arguments, is_strict: args.variables.hcl2_strict, options };
-            let json = deploy::build(global, &request).map_err(|error| match error.downcast_ref::<deploy::NotInstalled>() {
+            let json = build::build(global, &request).map_err(|error| match error.downcast_ref::<build::NotInstalled>() {
                 Some(missing) => anyhow!("{missing}\nNix is needed because of {}", needs.reason),
                 None => error,
             })?;
@@ -163,7 +168,7 @@ impl<'a> SourceFile<'a> {
             output::warning(&warning.to_string());
         }
         // Anyone who can read a job can read its submission, which must not reveal the jobs of another namespace or region.
-        let regions: BTreeSet<&str> = parsed.jobs.iter().filter_map(super::job::own_region).collect();
+        let regions: BTreeSet<&str> = parsed.jobs.iter().filter_map(own_region).collect();
         let is_one_namespace = parsed.jobs.iter().zip(parsed.jobs.iter().skip(1)).all(|(a, b)| a.namespace == b.namespace);
         let submission = (is_one_namespace && regions.len() <= 1).then(|| JobSubmission {
             source: self.text.clone(),

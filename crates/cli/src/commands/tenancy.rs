@@ -3,7 +3,7 @@
 use super::{resolve, source};
 use crate::{
     args::tenancy::{ListArgs, MembersArgs, NamespaceCommand, PoolCommand},
-    output::{self, Text, View, maybe, optional, pairs, row, when},
+    output::{self, Text, View, maybe, optional, pairs, row},
 };
 use anyhow::{Context, anyhow, ensure};
 use floe_api::{
@@ -128,11 +128,6 @@ pub(super) async fn sync_pools(client: &ApiClient, file: &Path, dry_run: bool) -
         client.put_node_pool(pool).await?;
     }
     Ok(!pools.is_empty())
-}
-
-/// The title of the Namespace column, which only a table that spans all namespaces has.
-pub(super) fn namespace_column(client: &ApiClient) -> Text {
-    when(client.namespace() == Some("*"), "Namespace")
 }
 
 fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>> {

@@ -142,6 +142,11 @@ pub(super) fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<
     })
 }
 
+/// The title of the Namespace column, which only a table that spans all namespaces has.
+pub(super) fn namespace_column(client: &ApiClient) -> crate::output::Text {
+    crate::output::when(client.namespace() == Some("*"), "Namespace")
+}
+
 fn warn_of_ignored_region(requested: &str, own: &str) {
     // A task whose job was stored without a region has the default name.
     if requested != floe_model::ids::DEFAULT_REGION {

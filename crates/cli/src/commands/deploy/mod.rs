@@ -1,35 +1,21 @@
 //! `floe deploy`: builds jobs with Nix or from a Compose project, uploads what they need, and releases them.
 
-mod architecture;
-mod build;
-mod caches;
-mod closure;
-mod flake;
-mod host;
-mod nix;
 mod release;
-mod uploads;
 
-pub(super) use architecture::local_nix_system;
-pub(super) use build::{BuildOptions, BuildRequest, build};
-pub(super) use caches::warn_if_build_host_misses_caches;
-pub(super) use closure::Store;
-pub(super) use nix::NotInstalled;
-pub(super) use uploads::{Transfer, attach_uploads};
-
-use super::{block_on, client, compose, job, plan, source};
+use super::{
+    block_on,
+    build::{BuildHost, BuildOptions, Store, Transfer, attach_uploads, default_file},
+    client, compose, job, plan, source,
+};
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
 use floe_api::{ApiError, route::endpoint};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc};
 
-/// The job files that are used without an argument, in order of preference.
-const DEFAULT_FILES: [&str; 2] = ["jobs.nix", "job.nix"];
-
 pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(args.from.is_none() || global.stage.is_some(), "-from needs -stage");
     let store = match &args.build_host {
-        Some(destination) => Store::Remote(Arc::new(host::BuildHost::new(destination)?)),
+        Some(destination) => Store::Remote(Arc::new(BuildHost::new(destination)?)),
         None => Store::Local,
     };
     let is_compose = is_compose(args);
@@ -132,15 +118,4 @@ async fn deploy_project(global: &Global, client: &floe_api::ApiClient, args: &De
             .map(|()| code)
             .context("the release succeeded, but its tasks cannot be read"),
     }
-}
-
-/// The job file beside the nearest flake.nix, or in the current directory if there is no flake.
-pub(super) fn default_file() -> anyhow::Result<PathBuf> {
-    let current = std::env::current_dir().context("read the current directory")?;
-    let dir = flake::find(&current).unwrap_or(&current);
-    let file = DEFAULT_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file());
-    let file = file.with_context(|| {
-        format!("{} has no jobs.nix or job.nix, and there is no compose.yaml; write one, or run floe deploy FILE", dir.display())
-    })?;
-    Ok(file.strip_prefix(&current).unwrap_or(&file).to_owned())
 }

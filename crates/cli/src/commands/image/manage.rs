@@ -3,7 +3,7 @@
 use super::name::ImageName;
 use crate::{
     args::image::ImageListArgs,
-    commands::tenancy::namespace_column,
+    commands::connect::namespace_column,
     output::{self, REGION, View, or_dash, row, table},
 };
 use anyhow::{Context, bail};

@@ -1,13 +1,9 @@
 //! The region and namespace that a job is sent to.
 
+use crate::commands::source::own_region;
 use anyhow::{Context, ensure};
 use floe_api::{ApiClient, route::endpoint};
 use floe_model::{Job, ids};
-
-/// The region that a job asks for. The default name asks for none, and a multiregion job's `region` is set by the servers.
-pub(crate) fn own_region(job: &Job) -> Option<&str> {
-    Some(job.region.as_str()).filter(|name| job.multiregion.is_none() && !["", ids::DEFAULT_REGION].contains(name))
-}
 
 /// A client for the region and namespace that `job` is submitted to. The job's own override those of the flags.
 pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {

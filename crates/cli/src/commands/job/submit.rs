@@ -5,7 +5,7 @@ use crate::{
     args::JobRunArgs,
     commands::{
         batch,
-        deploy::Transfer,
+        build::Transfer,
         monitor::{Monitor, Outcome, exit_code},
         multiregion,
         source::{self, Source},

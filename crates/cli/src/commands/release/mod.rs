@@ -8,7 +8,7 @@ pub(super) use follow::{Detail, follow};
 pub(super) use origin::{commit, person};
 pub(super) use summary::{summarize, target};
 
-use super::{client, deploy, rollout::confirm, source, volume::namespace_flag};
+use super::{build, client, rollout::confirm, source, volume::namespace_flag};
 use crate::{
     args::{
         Global,
@@ -111,7 +111,7 @@ fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>
             releases.iter().find(|release| release.app == *name).or_else(|| releases.iter().find(|release| release.job(name).is_some()));
         return Ok(Some(found.with_context(|| format!("{name:?} has no release in this namespace{}", choices(releases)))?.app.clone()));
     }
-    let Ok(file) = deploy::default_file() else {
+    let Ok(file) = build::default_file() else {
         return Ok(super::compose::current_app().filter(|app| releases.iter().any(|release| release.app == *app)));
     };
     let (text, ids) = (source::read_file(&file)?, source::job_ids(&file)?);

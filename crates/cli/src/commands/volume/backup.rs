@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs, VolumeWaitArgs},
-    commands::tenancy::namespace_column,
+    commands::connect::namespace_column,
     compat,
     output::{self, View, or_dash, row, table},
 };

@@ -3,7 +3,7 @@
 use super::text::capacity;
 use crate::{
     args::{PluginCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
-    commands::{resolve, tenancy::namespace_column},
+    commands::{connect::namespace_column, resolve},
     output::{self, REGION, View, pairs, row, table},
 };
 use anyhow::{Context, bail};

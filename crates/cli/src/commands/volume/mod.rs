@@ -14,9 +14,9 @@ pub(super) use relocate::Moves;
 pub(super) use text::namespace_flag;
 
 use super::{
+    connect::namespace_column,
     resolve,
     source::{read_file, read_stdin_source},
-    tenancy::namespace_column,
 };
 use crate::{
     args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},

@@ -5,7 +5,7 @@
 use super::text::{ago, describe, namespace_flag, node_name, selection, time_and_age};
 use crate::{
     args::{VolumeOperationCommand, VolumeWaitArgs},
-    commands::{resolve, tenancy::namespace_column},
+    commands::{connect::namespace_column, resolve},
     output::{self, Progress, REGION, View, pairs, row, table},
 };
 use anyhow::Context;

@@ -2,7 +2,7 @@
 
 use super::text::{ago, node_name, selection, time_and_age};
 use crate::{
-    commands::tenancy::namespace_column,
+    commands::connect::namespace_column,
     output::{self, REGION, View, or_dash, pairs, row, table},
 };
 use anyhow::bail;

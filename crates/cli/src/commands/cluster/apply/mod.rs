@@ -80,7 +80,7 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Surv
         errors.iter().for_each(|error| crate::output::warning(&format!("before you apply: {error}")));
     }
     if !args.build_host.is_empty() {
-        crate::commands::deploy::warn_if_build_host_misses_caches(&project.flake)?;
+        crate::commands::build::warn_if_build_host_misses_caches(&project.flake)?;
     }
     let nix = Nix::new(&project.flake)?;
     let targets = apply.hosts.iter().map(|host| Ok((host.name.clone(), apply.build(&nix, host)?))).collect::<anyhow::Result<_>>()?;

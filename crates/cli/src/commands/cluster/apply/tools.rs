@@ -79,7 +79,7 @@ impl<'a> Nix<'a> {
     }
 
     pub(super) fn build_system(&self, host: &Host) -> anyhow::Result<Target> {
-        let path = self.build(host, "toplevel")?.with_context(|| match host.system == crate::commands::deploy::local_nix_system() {
+        let path = self.build(host, "toplevel")?.with_context(|| match host.system == crate::commands::build::local_nix_system() {
             true => build_failed(host),
             false => format!("{}. If your Nix cannot build for {}, add -build-host {}", build_failed(host), host.system, host.name),
         })?;

@@ -18,7 +18,7 @@ const NOT_FOUND: i32 = 127;
 /// A machine with Nix, which is not contacted until it is needed.
 pub(in crate::commands) struct BuildHost {
     /// `[USER@]HOST`, as ssh takes it.
-    pub(super) name: String,
+    pub(in crate::commands) name: String,
     store_url: String,
     /// Holds the socket of a shared connection, without which each store path would take a login.
     socket_dir: TempDir,
@@ -26,7 +26,7 @@ pub(in crate::commands) struct BuildHost {
 }
 
 impl BuildHost {
-    pub(super) fn new(destination: &str) -> anyhow::Result<Self> {
+    pub(in crate::commands) fn new(destination: &str) -> anyhow::Result<Self> {
         let (login, host) = destination.split_at(destination.find('@').map_or(0, |at| at + 1));
         let is_name = |s: &str| !s.is_empty() && !s.starts_with('-') && s.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         let ipv6 = host.trim_matches(['[', ']']).parse::<Ipv6Addr>().ok();
@@ -43,7 +43,7 @@ impl BuildHost {
         Ok(Self { name, store_url, socket_dir, connected: OnceLock::new() })
     }
 
-    pub(super) fn is_connected(&self) -> bool {
+    pub(in crate::commands) fn is_connected(&self) -> bool {
         self.connected.get().is_some()
     }
 

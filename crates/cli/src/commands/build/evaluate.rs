@@ -39,9 +39,9 @@ pub(in crate::commands) struct BuildRequest<'a> {
 #[derive(Clone, Copy, Default)]
 pub(in crate::commands) struct BuildOptions<'a> {
     /// The Nix system to build for; `None` selects that of the cluster's nodes.
-    pub(super) system: Option<&'a str>,
+    pub(in crate::commands) system: Option<&'a str>,
     /// `None` builds on this machine.
-    pub(super) host: Option<&'a BuildHost>,
+    pub(in crate::commands) host: Option<&'a BuildHost>,
 }
 
 /// The result of entry.nix.

@@ -23,7 +23,7 @@ pub(in crate::commands) enum Store {
 }
 
 impl Store {
-    pub(super) fn host(&self) -> Option<&BuildHost> {
+    pub(in crate::commands) fn host(&self) -> Option<&BuildHost> {
         match self {
             Self::Local => None,
             Self::Remote(host) => Some(host),
