@@ -35,6 +35,7 @@ mod macros;
 
 pub mod acl;
 pub mod alloc;
+pub mod app;
 pub mod artifact;
 pub mod backup_policy;
 pub mod bind_mount;

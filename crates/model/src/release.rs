@@ -154,6 +154,16 @@ impl Release {
         self.jobs.iter().filter_map(|job| job.spec.as_ref())
     }
 
+    /// Whether the release removes its app.
+    pub fn is_removal(&self) -> bool {
+        self.jobs.iter().all(|job| job.action == ReleaseAction::Stop)
+    }
+
+    /// The host names of the URLs.
+    pub fn hosts(&self) -> impl Iterator<Item = &str> {
+        self.urls.iter().filter_map(|url| url.split('/').nth(2))
+    }
+
     /// Whether both releases leave the app with the same jobs.
     pub fn has_same_jobs(&self, other: &Self) -> bool {
         let is_in_other = |own: &Job| other.specs().any(|job| job.id == own.id && !spec_changed(own, job));

@@ -52,17 +52,26 @@ pub fn written_volumes<'j>(jobs: impl IntoIterator<Item = &'j Job>) -> Vec<DataV
 /// # Errors
 /// If a job would still share data with the original.
 pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
+    apply_to_app(None, stage, jobs)
+}
+
+/// Like [`apply`], for a file that may name its app.
+///
+/// # Errors
+/// As [`apply`].
+pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
+    let namespace = crate::app::namespace_of(app, Some(stage)).unwrap_or_default();
     let requests = jobs.iter_mut().flat_map(|job| &mut job.task_groups).flat_map(|group| group.volumes.values_mut());
     requests.filter(|volume| volume.volume_type.is_empty()).for_each(|volume| volume.volume_type = HOST_VOLUME.to_owned());
     let written: BTreeSet<_> = written_volumes(jobs.iter().map(|job| &**job)).into_iter().filter(|v| !v.is_named).map(|v| v.name).collect();
     let hosts: BTreeSet<_> = jobs.iter().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_ascii_lowercase()).collect();
     for job in jobs {
         obstacle(stage, job).map_or(Ok(()), |reason| Err(format!("job {:?} cannot be staged: {reason}", job.id)))?;
-        job.namespace = stage.into();
+        job.namespace = namespace.as_str().into();
         for group in &mut job.task_groups {
             for volume in group.volumes.values_mut().filter(|volume| volume.volume_type == HOST_VOLUME && written.contains(&volume.source))
             {
-                volume.source.insert_str(0, &volume_prefix(stage));
+                volume.source.insert_str(0, &volume_prefix(&namespace));
             }
             let services = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
             services.for_each(|service| rename_hosts(stage, service, &hosts));
@@ -76,11 +85,19 @@ pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
 /// # Errors
 /// If it could have the original's data or host names.
 pub fn check(job: &Job) -> Result<(), String> {
-    let stage = job.namespace.as_str();
-    let volume = written_volumes([job]).into_iter().find(|volume| !volume.is_named && !volume.name.starts_with(&volume_prefix(stage)));
+    check_in(job.namespace.as_str(), job)
+}
+
+/// Like [`check`], for a stage whose namespace may have another name.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_in(stage: &str, job: &Job) -> Result<(), String> {
+    let namespace = job.namespace.as_str();
+    let volume = written_volumes([job]).into_iter().find(|volume| !volume.is_named && !volume.name.starts_with(&volume_prefix(namespace)));
     let host = claimed_hostnames(job).find(|(host, _)| !has_part(host, stage)).map(|(host, _)| format!("it has the host name {host}"));
     let reason = volume.map(|volume| format!("it writes {volume}")).or(host).or_else(|| obstacle(stage, job));
-    reason.map_or(Ok(()), |reason| Err(format!("namespace {stage:?} is a stage, so submit the job with -stage {stage}: {reason}")))
+    reason.map_or(Ok(()), |reason| Err(format!("namespace {namespace:?} is a stage, so submit the job with -stage {stage}: {reason}")))
 }
 
 fn obstacle(stage: &str, job: &Job) -> Option<String> {

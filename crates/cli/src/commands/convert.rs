@@ -2,7 +2,7 @@
 
 mod steps;
 
-use super::compose::{Project, inspect_image, is_usable, named_volumes, pinned_node, print_notes};
+use super::compose::{Project, inspect_image, is_usable, named_volumes, print_notes};
 use crate::{
     args::{Global, convert::ConvertArgs},
     compat,
@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail};
 use floe_api::{ApiClient, Rows};
 use floe_compose::{Build, Conversion, Facts, Form, Item, JobFile, Variable};
 use floe_jobspec::{Format, NoFiles, ParseInput};
-use floe_model::container::compose::COMPOSE_ATTRIBUTE;
+use floe_model::{app::pinned_node, container::compose::COMPOSE_ATTRIBUTE};
 use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 /// How long to wait for the list of nodes. Conversion also works without a cluster.

@@ -8,7 +8,7 @@ mod running;
 mod secrets;
 
 pub(super) use images::inspect_image;
-pub(super) use node::{is_usable, pinned_node};
+pub(super) use node::is_usable;
 pub(super) use project::Project;
 pub(super) use report::{print_notes, warn_of_outcome};
 pub(super) use running::named_volumes;

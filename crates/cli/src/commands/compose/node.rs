@@ -12,6 +12,7 @@ use floe_api::{
 };
 use floe_model::{
     Job, Node, Task,
+    app::pinned_node,
     container::{
         compose::{COMPOSE_ATTRIBUTE, Compose},
         config_strings,
@@ -28,14 +29,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::commands) fn is_usable(node: &NodeListStub) -> bool {
     node.status.as_str() == "ready" && node.scheduling_eligibility.as_str() == "eligible"
-}
-
-/// The name of the only node that the job may run on.
-pub(in crate::commands) fn pinned_node(job: &Job) -> Option<&str> {
-    job.constraints
-        .iter()
-        .find(|c| c.l_target == "${node.unique.name}" && ["", "="].contains(&c.operand.as_str()))
-        .map(|c| c.r_target.as_str())
 }
 
 pub(super) struct Target {

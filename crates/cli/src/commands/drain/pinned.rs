@@ -1,12 +1,10 @@
 //! Warns about pinned allocations: those that a drain cannot move, because their data is on the node.
 
-use crate::{
-    commands::compose::pinned_node,
-    output::{self, REGION},
-};
+use crate::output::{self, REGION};
 use floe_api::{ApiClient, ApiError, Rows};
 use floe_model::{
     Allocation, Node, NodeId,
+    app::pinned_node,
     container::compose::is_compose,
     data_volume::{DataVolume, Mobility},
     disconnect::group_of,

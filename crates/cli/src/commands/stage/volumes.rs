@@ -2,7 +2,7 @@
 
 use crate::{
     args::VolumeWaitArgs,
-    commands::{compose::pinned_node, source::Source, volume},
+    commands::{source::Source, volume},
     output,
 };
 use anyhow::{Context, ensure};
@@ -13,6 +13,7 @@ use floe_api::{
 };
 use floe_model::{
     HostVolume, NodeId, TaskGroup,
+    app::pinned_node,
     console::equals,
     data_volume::DataVolume,
     host_volume::{AccessMode, Capability},

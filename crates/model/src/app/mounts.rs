@@ -1,0 +1,101 @@
+//! Where a job mounts the volumes that it writes. Apply records these, so changing the results requires a new cluster version.
+
+use crate::{
+    Job, JobId, TaskGroup,
+    bind_mount::BindMount,
+    container::{
+        compose::{volume_mounts, volume_option},
+        config_strings,
+    },
+    data_volume::DataVolume,
+    host_volume::VolumeClaim,
+    ids::alloc_name,
+    service::requirements::group_services,
+};
+use serde::{Deserialize, Serialize};
+
+/// A volume at one path of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Mount {
+    /// The job.
+    pub job: JobId,
+    /// The volume's name, for the job's first instance.
+    pub volume: String,
+    /// Whether it is a container's named volume.
+    pub is_named: bool,
+    /// The path in the task; empty if the task uses the host's.
+    pub path: String,
+    /// Whether a deploy copies a Compose project's files into it.
+    pub has_files: bool,
+    /// The services of the group.
+    pub services: Vec<String>,
+}
+
+impl Mount {
+    /// Whether both have one volume, if they are in one namespace.
+    pub fn has_volume_of(&self, other: &Self) -> bool {
+        self.volume == other.volume && self.is_named == other.is_named
+    }
+
+    /// Whether one job has one volume at one path in both.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.has_volume_of(other) && self.job == other.job && self.path == other.path
+    }
+
+    /// Whether the claim is on a volume of this kind and name.
+    pub fn matches(&self, claim: &VolumeClaim) -> bool {
+        self.volume == claim.volume_name && self.is_named == claim.named_volume
+    }
+}
+
+/// The mounts of the volumes that a canonical job writes.
+pub fn mounts(job: &Job) -> Vec<Mount> {
+    let mut found = Vec::<Mount>::new();
+    for group in &job.task_groups {
+        for (volume, _) in DataVolume::written(group, &alloc_name(&job.id, &group.name, 0)) {
+            for target in targets(group, &volume) {
+                let mount = Mount {
+                    job: job.id.clone(),
+                    volume: volume.name.clone(),
+                    is_named: volume.is_named,
+                    path: target.path.trim_end_matches('/').to_owned(),
+                    has_files: target.has_files,
+                    services: group_services(group).map(|service| service.name.clone()).collect(),
+                };
+                if !found.iter().any(|other| other.is_same(&mount)) {
+                    found.push(mount);
+                }
+            }
+        }
+    }
+    found
+}
+
+#[derive(Default)]
+struct Target {
+    path: String,
+    has_files: bool,
+}
+
+fn targets(group: &TaskGroup, volume: &DataVolume) -> Vec<Target> {
+    let plain = |path| Target { path, has_files: false };
+    let is_source = |source: &str| source == volume.name || source.replace("${NOMAD_ALLOC_INDEX}", "0") == volume.name;
+    let mut found = Vec::new();
+    for task in &group.tasks {
+        if !volume.is_named {
+            let is_request = |label: &String| group.volumes.get(label).is_some_and(|request| request.source_of(Some(0)) == volume.name);
+            found.extend(task.volume_mounts.iter().filter(|mount| is_request(&mount.volume)).map(|mount| plain(mount.destination.clone())));
+            continue;
+        }
+        let short_form = config_strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok());
+        found.extend(short_form.filter(|mount| is_source(&mount.source)).map(|mount| plain(mount.destination)));
+        for mount in volume_mounts(task) {
+            let text = |key: &str| mount.get(key).and_then(|value| value.as_str()).unwrap_or_default();
+            if is_source(text("source")) {
+                found.push(Target { path: text("target").to_owned(), has_files: volume_option(mount, "files").is_some() });
+            }
+        }
+    }
+    if found.is_empty() { vec![Target::default()] } else { found }
+}
