@@ -16,7 +16,7 @@ use crate::{
 };
 pub use floe_model::alloc::AllocUpdate;
 use floe_model::{
-    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId,
+    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId, app::APPS_SINCE,
     backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, phrase::Phrase, release::RELEASES_SINCE,
 };
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,8 @@ use std::collections::BTreeSet;
 /// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
 /// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads; volume backups |
 /// | 15 | volume identities; backup sets |
-pub const CLUSTER_VERSION: u32 = 15;
+/// | 16 | apps |
+pub const CLUSTER_VERSION: u32 = 16;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
 /// while the group's main tasks are active.
@@ -302,6 +303,8 @@ pub enum Command {
     OpenConsole(Box<Job>),
     /// Extends the lease of a console.
     RenewConsole(JobKey),
+    /// Creates or deletes an app.
+    App(Box<crate::apps::AppChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -334,6 +337,8 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::App(_) => APPS_SINCE,
+            Command::Release(change) if change.describes_app() => APPS_SINCE,
             Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.uses_traffic_features() => floe_model::traffic::TRAFFIC_SINCE,
@@ -465,6 +470,7 @@ impl Command {
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
             Command::Release(_) => "release",
+            Command::App(_) => "app",
             Command::ChangeSecret { .. } => "change-secret",
             Command::OpenConsole(_) => "open-console",
             Command::RenewConsole(_) => "renew-console",

@@ -19,7 +19,8 @@ impl State {
         if dependency.job.is_empty() { Some(job) } else { self.sibling_job(job, &dependency.job) }
     }
 
-    pub(crate) fn sibling_job(&self, job: &Job, id: &str) -> Option<&Job> {
+    /// The job with this ID in the namespace of `job`.
+    pub fn sibling_job(&self, job: &Job, id: &str) -> Option<&Job> {
         self.job(&JobKey { namespace: job.namespace.clone(), id: id.into() }).map(|found| &**found)
     }
 

@@ -50,6 +50,7 @@
 
 pub mod acl;
 pub mod apply;
+pub mod apps;
 pub mod archive;
 pub mod auth;
 pub mod ca;

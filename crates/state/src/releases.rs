@@ -46,6 +46,14 @@ pub enum ReleaseStep {
     Expire(u64),
     /// Removes the release with this number.
     Remove(u64),
+    /// Writes the app's source, data and broken releases.
+    Describe(Box<crate::apps::App>),
+}
+
+impl ReleaseChange {
+    pub(crate) fn describes_app(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, ReleaseStep::Describe(_)))
+    }
 }
 
 impl From<ReleaseChange> for Command {

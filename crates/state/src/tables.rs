@@ -10,6 +10,7 @@
 //! Names and order are part of the snapshot format. Add new tables at the end.
 
 use crate::{
+    apps::App,
     archive::redact::{self, clear, edit, keep, separately},
     auth::OneTimeToken,
     ca::CaState,
@@ -341,6 +342,12 @@ tables! {
         #[table(since = 15, backup = Replaced, redact = keep)]
         #[rows(Origin, key = |_| ())]
         origin: Option<Arc<Origin>>,
+
+        #[table(since = 16, backup = Content, redact = keep)]
+        #[topic(Apps, App(String))]
+        #[rows(App, key = App::key)]
+        #[write(change = |row| Change::App(row.name.clone()), created = create_index)]
+        apps: Rows<(Namespace, String), Arc<App>>,
 
         // New tables go above this line.
     }

@@ -5,6 +5,7 @@
 
 mod acl;
 mod allocs;
+mod apps;
 mod auth;
 mod ca_rotation;
 mod children;
@@ -144,6 +145,7 @@ impl Writer<'_> {
             Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),
             Command::VolumeData(change) => Ok(self.change_volume_data(change)?),
             Command::Regions(change) => Ok(self.change_regions(change).map(|()| Outcome::Done)?),
+            Command::App(change) => self.change_app(change),
             Command::Release(change) => self.change_release(change),
             Command::LaunchChild(launch) => self.launch_child(launch),
             Command::OpenConsole(job) => self.open_console(job),

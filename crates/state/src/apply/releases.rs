@@ -39,6 +39,7 @@ impl Writer<'_> {
                 fail_if_refused(release, id, submitted);
             }
             ReleaseStep::Create(_) | ReleaseStep::Submit(..) => {}
+            ReleaseStep::Describe(app) => self.describe_app(app),
             ReleaseStep::Adopt(id) => self.join_release(release, id, &[]),
             ReleaseStep::Stop(id) => {
                 if self.state.job(&release.job_key(id)).is_some_and(|job| !job.stop) {
@@ -89,8 +90,9 @@ impl Writer<'_> {
         let Some(stored) = self.state.job(&release.job_key(id)) else { return };
         let is_migration = release.job(id.as_str()).is_some_and(ReleaseJob::is_migration);
         let mark = JobRelease { app: release.app.clone(), number: release.number, is_migration, awaited: awaited.to_vec() };
-        let version = self.put_job(Job { release: Some(mark), ..(**stored).clone() }).version;
-        edit(release, id, |job| job.version = Some(version));
+        let joined = self.put_job(Job { release: Some(mark), ..(**stored).clone() });
+        self.record_app_data(release, &joined);
+        edit(release, id, |job| job.version = Some(joined.version));
     }
 
     /// Keeps a job in its app when a version is registered outside a release.

@@ -84,6 +84,7 @@ impl Writer<'_> {
         uploads.iter().for_each(|key| drop(self.remove::<floe_model::upload::Upload>(key)));
         let releases: Vec<_> = self.state.releases().filter(|release| release.namespace == *name).map(|release| release.key()).collect();
         releases.iter().for_each(|key| drop(self.remove::<floe_model::release::Release>(key)));
+        self.remove_apps_of(name);
         self.remove_volume_history(name);
         self.remove::<NamespaceSpec>(name);
         Ok(())
