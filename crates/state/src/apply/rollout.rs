@@ -9,6 +9,7 @@ use crate::{
 };
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Evaluation, Job, JobKey, JobType, Timestamp,
+    app::{APPS_SINCE, Mount, mounts},
     change, dependency,
     deployment::{DeploymentState, DeploymentStatus, FAILED_BY_REQUESTS},
     multiregion::FAILED_BY_PEER,
@@ -243,6 +244,18 @@ impl Writer<'_> {
         let key = current.key();
         let stable = self.state.job_versions(&key).into_iter().find(|job| job.stable && !job.stop && job.version < current.version);
         let stable = stable.ok_or("the job has no stable version")?;
+        if self.state.cluster_version() >= APPS_SINCE && current.app().is_some() {
+            let earlier = mounts(&stable);
+            let present = mounts(current);
+            let is_replaced = |new: &&Mount| {
+                !earlier.iter().any(|old| old.has_volume_of(new))
+                    && earlier.iter().any(|old| !present.iter().any(|own| own.has_volume_of(old)))
+                    && self.state.claims_of_job(&key).any(|claim| new.matches(claim))
+            };
+            if let Some(new) = present.iter().find(is_replaced) {
+                return Err(format!("stable version {} would leave the data of volume {:?} behind", stable.version, new.volume));
+            }
+        }
         let mut job = Job { version_tag: None, ..(*stable).clone() };
         job.leave_rollout();
         self.preserve_counts(&mut job, current);

@@ -5,6 +5,7 @@
 use crate::{State, apply::writer::Writer, rollout::RolloutRefusal};
 use floe_model::{
     AllocDesiredStatus, Job,
+    app::APPS_SINCE,
     service::{
         Service,
         ingress::{self, wildcard_of},
@@ -125,7 +126,11 @@ impl Writer<'_> {
         for alloc in subsets.site_allocs.iter().filter_map(|id| self.state.alloc(id)) {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
             let is_serving = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
-            if is_serving && checked.insert((std::ptr::from_ref(owner), &alloc.task_group)) {
+            // A release stops a job, and submits it under its new name, in one entry.
+            let is_replaced = self.state.cluster_version() >= APPS_SINCE
+                && owner.namespace == job.namespace
+                && self.state.job(&owner.key()).is_some_and(|stored| stored.stop && stored.app().is_some());
+            if is_serving && !is_replaced && checked.insert((std::ptr::from_ref(owner), &alloc.task_group)) {
                 let mut services = owner.group(&alloc.task_group).into_iter().flat_map(group_services);
                 services.try_for_each(|service| requested.check(job, (owner, service, Reservation::Served)))?;
             }
