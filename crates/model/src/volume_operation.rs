@@ -130,6 +130,9 @@ wire! {
         "Outage" outage: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Set" set: Option<VolumeSet>,
+        /// For a restore, the digests of the migrations that the backup has; `None` if it does not say.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Migrations" migrations: Option<Vec<String>>,
         "EndTime" end_time: Timestamp,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
@@ -168,7 +171,18 @@ wire! {
         "FailedPhase" failed_phase: Option<OperationPhase>,
         /// Whether a move or restore made this volume the successor of another.
         "TookOver" took_over: bool,
+        /// The latest restore, if its backup lists its migrations.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Restored" restored: Option<RestoredData>,
         "ModifyIndex" modify_index: u64,
+    }
+
+    /// What a restore has put into a volume.
+    #[non_exhaustive]
+    pub struct RestoredData {
+        "Index" index: u64,
+        /// The digests of the migrations that the data has.
+        "Migrations" migrations: Vec<String>,
     }
 
     /// A successful backup.
@@ -227,6 +241,11 @@ impl fmt::Display for VolumeRef {
 }
 
 impl DataOperation {
+    /// What this restore leaves in its target, if it takes effect at `index`.
+    pub fn restored_data(&self, index: u64) -> Option<RestoredData> {
+        Some(RestoredData { index, migrations: self.migrations.clone()? })
+    }
+
     /// Whether the operation has not ended.
     pub fn is_running(&self) -> bool {
         self.status == OperationStatus::Running

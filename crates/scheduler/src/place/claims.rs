@@ -81,6 +81,12 @@ impl<'a> Placer<'a> {
         };
         let (name, claim) = (node.map_or(&data.claim.node_name, |node| &node.name), short(&data.claim.id));
         let key = self.view.claimed_volume(data.claim).key();
+        if data.claim.job_id.is_empty() {
+            return format!(
+                "missing {} (it was restored on node {name}{state}; make the job fit that node, or run `floe volume move`)",
+                data.volume
+            );
+        }
         if data.claim.job_id != self.job.id && self.view.job(&data.claim.job_key()).is_some_and(|owner| !owner.stop) {
             return format!(
                 "missing {} of job {:?} (the data is on node {name}{state}; stop that job to take it over, or constrain this one to another node)",

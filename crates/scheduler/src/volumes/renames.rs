@@ -3,6 +3,7 @@
 use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_and_pool};
 use floe_model::{
     Job, JobType, TaskGroup,
+    app::APPS_SINCE,
     data_volume::{DataVolume, Mobility},
     host_volume::{AccessMode, VolumeClaim},
     ids::{alloc_index, alloc_name},
@@ -14,7 +15,17 @@ use floe_state::{State, host_volumes::PendingAlloc, volume_claims::DataLocation}
 /// onto another node's empty one. Dynamic volumes are exempt: unrelated jobs use single-writer mode to get one each.
 pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> Vec<DataLocation<'a>> {
     let PendingAlloc { job, group, name } = pending;
-    let known = view.data_locations(pending);
+    let mut known = view.data_locations(pending);
+    if view.cluster_version() >= APPS_SINCE {
+        for volume in DataVolume::all(job, group, name) {
+            if volume.is_named
+                && known.iter().all(|data| data.volume != volume)
+                && let Some(claim) = existing_copy(view, pending, &volume)
+            {
+                known.push(DataLocation { volume, claim, node: &claim.node_id, is_required: true });
+            }
+        }
+    }
     let is_settled = known.iter().any(|data| data.is_required || data.claim.job_id == job.id);
     if is_settled || group.volumes.is_empty() || job.job_type != JobType::Service || view.cluster_version() < MARKS_SINCE {
         return known;
@@ -27,6 +38,26 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
         Some(vec![DataLocation { volume, claim, node: &claim.node_id, is_required: true }])
     });
     awaited.unwrap_or(known)
+}
+
+/// Where a named volume that is new to `pending` already is: with another job of its app, or where a restore has put its only copy.
+fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVolume) -> Option<&'a VolumeClaim> {
+    let job = pending.job;
+    if volume.mobility(pending.group) != Mobility::Pinned {
+        return None;
+    }
+    let mut claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim));
+    let first = claims.next()?;
+    if first.job_id.is_empty() && view.node(&first.node_id).is_some() && claims.next().is_none() {
+        return Some(first);
+    }
+    let app = job.app()?;
+    if view.predates(APPS_SINCE) && view.named_app(&job.namespace).is_none() {
+        return None;
+    }
+    claims_of_others(view, pending, volume)
+        .into_iter()
+        .find(|claim| view.job(&claim.job_key()).is_some_and(|other| other.app() == Some(app)))
 }
 
 /// Warns if a purged job returns to its earlier data although a stopped job claims the volume on another node. Either may be the right one.

@@ -11,6 +11,7 @@ use floe_model::{
     disconnect::group_of,
     host_volume::VolumeClaim,
     ids::alloc_index,
+    volume_operation::VolumeRef,
 };
 use std::sync::Arc;
 
@@ -37,6 +38,23 @@ impl Writer<'_> {
                 None if self.supports_marks() && !node.host_volumes.contains_key(&volume.name) => {}
                 None => drop(self.remove::<VolumeClaim>(&key_of(alloc, &volume))),
             }
+        }
+    }
+
+    /// Gives a restored named volume a released claim without a job. Any other node would create an empty volume for its first user.
+    pub(super) fn locate_copy(&mut self, volume: &VolumeRef) {
+        if volume.is_named() && self.state.claims_on(&volume.key()).is_empty() {
+            let claim = VolumeClaim {
+                id: self.ids.next_uuid(),
+                namespace: volume.namespace.clone(),
+                volume_name: volume.name.clone(),
+                named_volume: true,
+                node_id: volume.node_id.clone(),
+                node_name: volume.node_name.clone(),
+                released: true,
+                ..VolumeClaim::default()
+            };
+            self.put_claim(claim);
         }
     }
 

@@ -9,6 +9,7 @@ use crate::{
 };
 use floe_model::{
     AllocClientStatus, AllocId, Namespace, Timestamp,
+    app::APPS_SINCE,
     backup_policy::BackupPolicy,
     ids::short,
     volume_operation::{
@@ -98,6 +99,7 @@ impl Writer<'_> {
             warning: truncated(&request.warning),
             start_time: self.now,
             phase_time: self.now,
+            migrations: if self.state.cluster_version() >= APPS_SINCE { request.migrations.clone() } else { None },
             ..request.clone()
         }
     }
@@ -236,6 +238,11 @@ impl Writer<'_> {
                 (status.size_bytes, status.size_time) = (bytes, now);
             }
         });
+        if operation.kind == OperationKind::Restore && self.state.cluster_version() >= APPS_SINCE {
+            let restored = operation.restored_data(self.index);
+            self.edit_status(&target, |status| status.restored = restored);
+            self.locate_copy(&target);
+        }
         self.remove_hold(&target.key());
         operation.is_committed = true;
         self.record_release(operation);
