@@ -150,8 +150,9 @@ fn check_registration_allowed(cluster: &Cluster<'_>) -> Outcome {
 }
 
 fn check_stage(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
-    if cluster.state.namespace(&job.namespace).is_some_and(|namespace| namespace.meta.contains_key(stage::STAGE_KEY)) {
-        stage::check(job)?;
+    if let Some(name) = cluster.state.stage_of(&job.namespace) {
+        stage::check_in(&name, job)?;
+        floe_control::apps::check_stage_ports(cluster.state, cluster.variables.app.unwrap_or_default(), job)?;
         return Ok(crate::secrets::outside_stage(job, cluster));
     }
     Ok(Vec::new())

@@ -31,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 pub mod absence;
+pub mod apps;
 pub mod autopilot;
 pub mod autoscaler;
 pub mod blocked;

@@ -11,6 +11,8 @@ pub const INTERVAL: Nanos = Nanos::from_hours(1);
 pub const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
 /// Default number of backups to keep.
 pub const RETAIN: usize = 30;
+/// Number of backups to keep of those that follow migrations.
+const RETAIN_AFTER_MIGRATIONS: usize = 5;
 /// Default file name prefix.
 pub const PREFIX: &str = "floe";
 
@@ -47,6 +49,12 @@ pub struct Backup {
 }
 
 impl Schedule {
+    /// The series of backups that follow migrations. It has its own names and retention, and so displaces no scheduled backup.
+    #[must_use]
+    pub fn after_migrations(&self) -> Self {
+        Self { interval: self.interval, retain: RETAIN_AFTER_MIGRATIONS, prefix: format!("{}-migration", self.prefix) }
+    }
+
     /// The common prefix of the cluster's backup file names.
     pub fn stem(&self, cluster_id: &str) -> String {
         format!("{}-{}-", self.prefix, cluster_id.get(..CLUSTER_CHARS).unwrap_or(cluster_id))

@@ -11,15 +11,19 @@ pub const KEPT_RECORDS: usize = 100;
 /// The jobs of this many earlier releases are kept, and those of as many different good ones.
 pub const KEPT_SPECS: usize = 5;
 
-/// The successful releases that can be restored, newest first, without those that a rollback has undone.
+/// The successful releases that can be restored, newest first, without those that a rollback has undone or that stopped working.
 fn good<'s>(state: &'s State, namespace: &Namespace, app: &str) -> Vec<&'s Release> {
     let (mut found, mut newest) = (Vec::<&Release>::new(), u64::MAX);
+    let broken: Vec<_> =
+        state.app_or_new(namespace, app).broken.iter().filter_map(|number| state.release(namespace, app, *number)).collect();
     for release in state.releases_of(namespace, app) {
         if release.number > newest {
             continue;
         }
-        let is_repeated = || found.last().is_some_and(|later| later.has_same_jobs(release));
-        if release.status == ReleaseStatus::Successful && !release.is_expired && !is_repeated() {
+        let is_repeated = || found.last().is_some_and(|later| later.restores == release.number || later.has_same_jobs(release));
+        // A later success with the same jobs shows that the cause was not theirs.
+        let has_broken = broken.iter().any(|bad| bad.number >= release.number && bad.has_same_jobs(release));
+        if release.status == ReleaseStatus::Successful && !release.is_expired && !release.is_removal() && !has_broken && !is_repeated() {
             found.push(release);
         }
         if release.restores != 0 {

@@ -10,15 +10,18 @@
 mod history;
 mod order;
 mod outcome;
+mod rollback;
 mod start;
 
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
 pub use outcome::{START_DEADLINE, failed_before_migrating};
-pub use start::{Deploy, begin, cancel, deploy, retry, rollback, unrelated_running};
+pub use rollback::rollback;
+pub use start::{Deploy, begin, begin_reviewed, cancel, deploy, removal, retry, unrelated_running};
+pub(crate) use start::{urls, without_limits};
 
 use floe_model::{
     Job, JobKey, JobStatus, Timestamp,
-    release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
+    release::{Release, ReleaseJob, ReleaseStatus, StepStatus},
     volume_operation::{DataOperation, OperationKind, OperationStatus, VolumeRef},
 };
 use floe_state::{
@@ -120,14 +123,8 @@ fn fail(state: &State, release: &Release, failed: &ReleaseJob) -> Vec<ReleaseSte
     let mut steps = end(release, ReleaseStatus::Failed, description);
     let is_reverted = release.restores == 0 && release.jobs.iter().any(|job| outcome::was_reverted(state, release, job));
     if let Some(target) = rollback_target(state, &release.namespace, &release.app).filter(|_| is_reverted) {
-        let mut undo = Release { person: AUTOMATIC.to_owned(), ..rollback(state, target) };
-        // Another pipeline may deploy the jobs that the release has left alone.
-        for job in &mut undo.jobs {
-            if let Some(kept) = release.job(job.id.as_str()).filter(|own| own.action == ReleaseAction::Keep) {
-                job.clone_from(kept);
-            }
-        }
-        steps.extend(start::create(state, undo));
+        let app = crate::apps::current(state, &state.app_or_new(&release.namespace, &release.app));
+        steps.extend(start::create(state, rollback::automatic(state, release, target), app));
     }
     steps
 }

@@ -22,17 +22,28 @@ pub(super) fn due_steps(state: &State, release: &Release) -> Vec<ReleaseStep> {
     let mut steps = Vec::new();
     for job in release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job)) {
         let id = || job.id.clone();
-        let is_live = |status| matches!(status, AllocClientStatus::Pending | AllocClientStatus::Running);
         if job.action == ReleaseAction::Stop {
             steps.extend([ReleaseStep::Progress(id(), StepStatus::Complete, String::new()), ReleaseStep::Stop(id())]);
-        } else if job.is_migration() && state.allocs_of_job(&release.job_key(&job.id)).any(|alloc| is_live(alloc.client_status)) {
-            let reason = "an earlier run has not ended";
+        } else if let Some(reason) = migration_obstacle(state, release, job) {
             steps.extend((job.description != reason).then(|| ReleaseStep::Progress(id(), StepStatus::Waiting, reason.to_owned())));
         } else {
             steps.push(ReleaseStep::Submit(id(), job.spec.iter().flat_map(|spec| awaited(state, release, spec)).collect()));
         }
     }
     steps
+}
+
+/// Why a migration must wait although its turn has come.
+fn migration_obstacle(state: &State, release: &Release, job: &ReleaseJob) -> Option<&'static str> {
+    if !job.is_migration() {
+        return None;
+    }
+    let is_live = |status| matches!(status, AllocClientStatus::Pending | AllocClientStatus::Running);
+    if state.allocs_of_job(&release.job_key(&job.id)).any(|alloc| is_live(alloc.client_status)) {
+        return Some("an earlier run has not ended");
+    }
+    let volumes = crate::apps::migrations::volumes(state, &release.app, job.spec.as_ref()?);
+    volumes.iter().any(|volume| state.operation_on(volume).is_some()).then_some("a backup, restore or move of its data has not ended")
 }
 
 /// The migrations that `spec` need not wait for.

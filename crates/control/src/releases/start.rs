@@ -1,8 +1,10 @@
 //! Builds new releases, and decides whether one may take the place of the running one.
 
 use super::{change, end, history, order, outcome, running_migration};
+use crate::apps::{self, migrations::is_due_again};
 use floe_model::{
     Job, JobId, JobStatus, Namespace,
+    app::APPS_SINCE,
     change::{clear_server_fields, spec_changed},
     declared::owner_of,
     deployment::DeploymentStatus,
@@ -11,6 +13,7 @@ use floe_model::{
 };
 use floe_state::{
     State,
+    apps::App,
     releases::{ReleaseChange, ReleaseStep},
 };
 use std::collections::BTreeSet;
@@ -41,7 +44,7 @@ impl Deploy {
     }
 }
 
-fn entry(spec: &Job, action: ReleaseAction, status: StepStatus) -> ReleaseJob {
+pub(super) fn entry(spec: &Job, action: ReleaseAction, status: StepStatus) -> ReleaseJob {
     let mut spec = spec.clone();
     let token = std::mem::take(&mut spec.nomad_token_id);
     clear_server_fields(&mut spec);
@@ -49,17 +52,21 @@ fn entry(spec: &Job, action: ReleaseAction, status: StepStatus) -> ReleaseJob {
     ReleaseJob { id: spec.id.clone(), action, status, spec: Some(spec), ..ReleaseJob::default() }
 }
 
-fn stop(id: &JobId) -> ReleaseJob {
+pub(super) fn stop(id: &JobId) -> ReleaseJob {
     ReleaseJob { id: id.clone(), action: ReleaseAction::Stop, ..ReleaseJob::default() }
 }
 
-fn next_release(state: &State, namespace: &Namespace, app: &str, jobs: Vec<ReleaseJob>) -> Release {
-    let services = jobs.iter().filter_map(|job| job.spec.as_ref()).flat_map(routes::services);
+/// Where ingress serves the jobs.
+pub(crate) fn urls<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<String> {
+    let services = jobs.flat_map(routes::services);
     let public = services.flat_map(|service| service.routes().filter(|(host, _)| service.hostnames.iter().any(|own| own == host)));
-    let urls: BTreeSet<_> =
-        public.filter(|(host, _)| !is_wildcard(host)).map(|(host, path)| format!("https://{host}{}", path.trim_end_matches('/'))).collect();
+    public.filter(|(host, _)| !is_wildcard(host)).map(|(host, path)| format!("https://{host}{}", path.trim_end_matches('/'))).collect()
+}
+
+pub(super) fn next_release(state: &State, namespace: &Namespace, app: &str, jobs: Vec<ReleaseJob>) -> Release {
+    let urls = urls(jobs.iter().filter_map(|job| job.spec.as_ref())).into_iter().collect();
     let number = state.latest_release(namespace, app).map_or(1, |latest| latest.number + 1);
-    Release { namespace: namespace.clone(), app: app.to_owned(), number, urls: urls.into_iter().collect(), jobs, ..Release::default() }
+    Release { namespace: namespace.clone(), app: app.to_owned(), number, urls, jobs, ..Release::default() }
 }
 
 /// The release that a deploy makes.
@@ -67,7 +74,9 @@ fn next_release(state: &State, namespace: &Namespace, app: &str, jobs: Vec<Relea
 /// # Errors
 /// If it would repeat a migration whose result is unknown, or start a job without its migration.
 pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
-    let last_good = state.releases_of(&request.namespace, &request.app).find(|release| release.status == ReleaseStatus::Successful);
+    let last_good = state
+        .releases_of(&request.namespace, &request.app)
+        .find(|release| release.status == ReleaseStatus::Successful && !release.is_removal());
     let released = |id: &JobId| last_good.and_then(|release| release.job(id.as_str())?.spec.as_ref());
     let mut jobs: Vec<_> = request.removed.iter().map(stop).collect();
     for job in request.left_out(state).filter(|job| !request.removed.contains(&job.id)) {
@@ -95,7 +104,9 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
             let mut later = state.releases_of(&request.namespace, &request.app).filter(|r| r.create_index > stored.job_modify_index);
             later.any(|release| release.restores != 0) && !released(&job.id).is_some_and(|old| does_same_work(old, job))
         };
-        let has_run = state.job(&job.key()).is_some_and(|old| does_same_work(old, job) && state.has_completed(old) && !is_undone(old));
+        let has_run = state
+            .job(&job.key())
+            .is_some_and(|old| does_same_work(old, job) && state.has_completed(old) && !is_undone(old) && !is_due_again(state, old));
         if !request.forces_migration {
             check_result_is_known(state, request, job)?;
         }
@@ -105,17 +116,18 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
     Ok(next_release(state, &request.namespace, &request.app, jobs))
 }
 
-/// Compares two versions of a migration without the limits that a release gives it.
+/// A migration without the limits that a release gives it.
+pub(crate) fn without_limits(migration: &Job) -> Job {
+    let mut job = migration.clone();
+    for group in &mut job.task_groups {
+        (group.restart_policy, group.reschedule_policy, group.max_run_duration) = (None, None, None);
+        group.tasks.iter_mut().for_each(|task| task.restart_policy = None);
+    }
+    job
+}
+
 fn does_same_work(old: &Job, new: &Job) -> bool {
-    let [old, new] = [old, new].map(|job| {
-        let mut job = job.clone();
-        for group in &mut job.task_groups {
-            (group.restart_policy, group.reschedule_policy, group.max_run_duration) = (None, None, None);
-            group.tasks.iter_mut().for_each(|task| task.restart_policy = None);
-        }
-        job
-    });
-    !spec_changed(&old, &new)
+    !spec_changed(&without_limits(old), &without_limits(new))
 }
 
 fn check_result_is_known(state: &State, request: &Deploy, job: &Job) -> Result<(), String> {
@@ -137,20 +149,14 @@ fn check_result_is_known(state: &State, request: &Deploy, job: &Job) -> Result<(
     })
 }
 
-/// The release that restores the jobs of `target`. It runs no batch job, and stops the jobs that the app has gained since.
-pub fn rollback(state: &State, target: &Release) -> Release {
-    let current = state.jobs_of_app(&target.namespace, &target.app).filter(|job| !job.stop && !job.runs_once());
-    let mut jobs: Vec<_> = current.filter(|job| target.specs().all(|spec| spec.id != job.id)).map(|job| stop(&job.id)).collect();
-    let is_own = |spec: &&Job| state.job(&spec.key()).and_then(|stored| stored.app()).is_none_or(|app| app == target.app);
-    for spec in floe_model::release::dependencies_first(target.specs().filter(is_own).cloned().collect()) {
-        jobs.push(match target.job(spec.id.as_str()).map(|old| old.action) {
-            Some(ReleaseAction::Migrate) => entry(&spec, ReleaseAction::Migrate, StepStatus::Skipped),
-            _ if spec.runs_once() => entry(&spec, ReleaseAction::Keep, StepStatus::Skipped),
-            _ => entry(&spec, ReleaseAction::Run, StepStatus::Waiting),
-        });
-    }
-    let (commit, submission) = (target.commit.clone(), target.submission.clone());
-    Release { restores: target.number, commit, submission, ..next_release(state, &target.namespace, &target.app, jobs) }
+/// The release that stops all jobs of an app, with their runs. A migration that has ended stays registered, so that it is not repeated.
+pub fn removal(state: &State, app: &App) -> Release {
+    let members = state.members(app);
+    let is_own = |job: &&Job| {
+        members.iter().any(|member| member.id == job.id || member.id == *job.parent_id) || job.app() == Some(&app.name) || app.is_named
+    };
+    let live = state.jobs_in(&app.namespace).filter(is_own).filter(|job| !job.stop && !(job.runs_once() && job.status == JobStatus::Dead));
+    next_release(state, &app.namespace, &app.name, live.map(|job| stop(&job.id)).collect())
 }
 
 /// The release that repeats `failed`, with its backups and the migrations that have not succeeded.
@@ -158,6 +164,9 @@ pub fn retry(state: &State, failed: &Release) -> Release {
     let is_latest = state.latest_release(&failed.namespace, &failed.app).is_some_and(|latest| latest.number == failed.number);
     let has_run = |job: &ReleaseJob| {
         let stored = state.job(&failed.job_key(&job.id)).filter(|stored| Some(stored.version) == job.version);
+        if job.is_migration() && state.job(&failed.job_key(&job.id)).is_some_and(|stored| is_due_again(state, stored)) {
+            return false;
+        }
         job.status == StepStatus::Skipped || (job.is_migration() && is_latest && stored.is_some_and(|stored| state.has_completed(stored)))
     };
     let again = |job: &ReleaseJob| match &job.spec {
@@ -195,6 +204,15 @@ pub fn unrelated_running<'s>(state: &'s State, new: &Release) -> Option<&'s Rele
 /// # Errors
 /// While a migration of that release runs.
 pub fn begin(state: &State, new: Release) -> Result<ReleaseChange, String> {
+    let app = apps::current(state, &state.app_or_new(&new.namespace, &new.app));
+    begin_reviewed(state, new, app)
+}
+
+/// Like [`begin`], with the app's row from [`apps::review`].
+///
+/// # Errors
+/// As [`begin`].
+pub fn begin_reviewed(state: &State, new: Release, mut app: App) -> Result<ReleaseChange, String> {
     let latest = state.latest_release(&new.namespace, &new.app);
     let mut started = change(latest.map_or(&new, |latest| latest), Vec::new());
     if let Some(running) = latest.filter(|latest| latest.is_running()) {
@@ -208,15 +226,20 @@ pub fn begin(state: &State, new: Release) -> Result<ReleaseChange, String> {
         }
         started.steps = end(running, ReleaseStatus::Superseded, format!("release {} took its place", new.number));
     }
-    started.steps.extend(create(state, new));
+    app.broken.retain(|number| state.release(&new.namespace, &new.app, *number).is_some());
+    app.broken.extend(latest.filter(|latest| apps::health::has_broken(state, latest)).map(|latest| latest.number));
+    started.steps.extend(create(state, new, app));
     Ok(started)
 }
 
 /// Adds a release, and takes its first steps.
-pub(super) fn create(state: &State, new: Release) -> Vec<ReleaseStep> {
+pub(super) fn create(state: &State, new: Release, app: App) -> Vec<ReleaseStep> {
     let unchanged = new.jobs.iter().filter(|job| job.is_migration() && job.status.is_done() && new.restores == 0);
     let adoptions = unchanged.map(|job| ReleaseStep::Adopt(job.id.clone()));
     let mut steps: Vec<_> = adoptions.chain(history::trim(state, &new)).chain(order::due_steps(state, &new)).collect();
+    if state.cluster_version() >= APPS_SINCE {
+        steps.insert(0, ReleaseStep::Describe(Box::new(app)));
+    }
     steps.insert(0, ReleaseStep::Create(Box::new(new)));
     steps
 }

@@ -80,6 +80,8 @@ pub enum Companion {
 pub struct Facts {
     /// Whether the operation must wait for others before it starts.
     pub is_queued: bool,
+    /// Whether it must wait for a migration before it starts.
+    pub awaits_migration: bool,
     /// The node of the operation's `volume`.
     pub source: Presence,
     /// The node that runs the steps: the target's, if there is a target.
@@ -136,6 +138,7 @@ impl Facts {
             obstacle: starts.iter().filter_map(|start| start.as_ref().err()).max().cloned(),
             replicas: users.iter().filter_map(|user| replicas(state, operation, user)).max(),
             is_queued: operation.phase == OperationPhase::Prepare && is_queued(operation, running().map(|other| &**other), connections),
+            awaits_migration: awaits_migration(state, operation),
             awaits_set: awaits_set(operation, &state.rest_of_set(operation).map(|other| &**other).collect::<Vec<_>>()),
             awaits_turn: operation.phase == OperationPhase::Stop && operation.hold_time.is_never() && state.awaits_turn(operation),
             resumption: awaited.filter_map(|id| resumption(state, operation, state.alloc(id)?)).chain(starts.into_iter().flatten()).max(),
@@ -305,6 +308,14 @@ pub fn worked_on(operation: &DataOperation) -> &VolumeRef {
 /// Whether a node can be expected to respond.
 pub fn presence(state: &State, node: &NodeId) -> Presence {
     state.node(node).map_or(Presence::Gone, |node| if node.status.is_unreachable() { Presence::Down } else { Presence::Ready })
+}
+
+/// A backup that stops nothing may be one that the migration itself has asked for.
+fn awaits_migration(state: &State, operation: &DataOperation) -> bool {
+    operation.phase == OperationPhase::Prepare
+        && operation.kind == OperationKind::Backup
+        && (operation.stops_users() || !operation.scheduled_for.is_never())
+        && crate::apps::migrations::is_migrating(state, &operation.volume)
 }
 
 /// Hands out the slots, first to operations that have begun and then to the oldest. Each kind has its own, so that a restore does not wait

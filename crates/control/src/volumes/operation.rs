@@ -260,6 +260,7 @@ fn propose(advance: Advance) -> Action {
 fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
     let lacks_target = op.creates_target && worked_on(op).id.is_empty();
     match (op.phase, op.kind) {
+        (Phase::Prepare, _) if facts.awaits_migration => Action::Wait("waiting for a migration".to_owned()),
         (Phase::Prepare, _) if facts.is_queued => Action::Wait(format!("waiting for other {}s", op.kind)),
         (Phase::Prepare, _) if lacks_target => Action::CreateTarget,
         (Phase::Prepare, Kind::Move) => propose(change(op, Phase::Copy)),

@@ -1,0 +1,204 @@
+//! Finds the written data that a release would leave behind, while an empty or older volume takes its place.
+
+use super::{Intent, Objection, Permit, current, is_strict};
+use floe_model::{
+    AllocClientStatus, Job, JobId, JobKey, Namespace,
+    app::{Mount, mounts},
+    declared::owner_of,
+    release::Release,
+    service::routes::services,
+};
+use floe_state::{State, apps::App};
+use std::collections::BTreeSet;
+
+pub(super) struct Loss {
+    pub(super) mount: Mount,
+    /// The job of the volume that takes its place.
+    pub(super) successor: Option<JobId>,
+    pub(super) objection: Objection,
+}
+
+/// Whether the job has run on the volume, which has not been deleted since.
+pub fn is_written(state: &State, namespace: &Namespace, mount: &Mount) -> bool {
+    let key = JobKey::new(namespace.clone(), mount.job.clone());
+    // System jobs and shared storage have no claims.
+    let running = state.allocs_of_job(&key).filter(|alloc| alloc.client_status == AllocClientStatus::Running);
+    state.claims_of_job(&key).any(|claim| mount.matches(claim))
+        || running.filter_map(|alloc| alloc.job.as_deref()).flat_map(mounts).any(|own| own.is_same(mount))
+}
+
+/// Whether two mounts look as if they had one purpose.
+fn are_alike(a: &Mount, b: &Mount) -> bool {
+    a.path == b.path || (a.job != b.job && a.services.iter().any(|name| b.services.contains(name)))
+}
+
+/// What becomes of one mount.
+enum Fate<'a> {
+    /// It stays, or nothing takes its place yet.
+    Unchanged,
+    /// Its volume goes on in another mount.
+    Continued,
+    /// A volume that the app has not been using takes its place.
+    Replaced(&'a Mount),
+    /// It goes, and a volume of the same purpose stays.
+    Outlived(&'a Mount),
+    /// Its volume is mounted at another path.
+    Moved(&'a Mount),
+    /// Its job goes on without a volume there.
+    Unmounted,
+}
+
+struct Comparison<'a> {
+    intent: &'a Intent<'a>,
+    is_strict: bool,
+    /// The mounts of the jobs that run.
+    live: Vec<Mount>,
+    /// Those, and the earlier ones that the app has not left.
+    before: Vec<Mount>,
+    after: Vec<Mount>,
+}
+
+impl Comparison<'_> {
+    fn fate(&self, old: &Mount) -> Fate<'_> {
+        if self.after.iter().any(|new| new.is_same(old)) {
+            return Fate::Unchanged;
+        }
+        let added = || self.after.iter().filter(|new| !self.live.iter().any(|own| own.is_same(new)));
+        if let Some(new) = added().find(|new| new.job == old.job && new.path == old.path) {
+            return Fate::Replaced(new);
+        }
+        if added().any(|new| new.has_volume_of(old) && new.path == old.path) {
+            return Fate::Continued;
+        }
+        let is_mounted = self.after.iter().any(|new| new.has_volume_of(old));
+        let ends_now = self.live.iter().any(|own| own.is_same(old)) && !self.intent.dropped.contains(&old.job) && !old.has_files;
+        let gained = || added().filter(|new| !self.before.iter().any(|own| own.has_volume_of(new)));
+        let unlike = || gained().find(|new| self.is_strict && ends_now && !is_mounted && !new.has_files);
+        if let Some(new) = gained().find(|new| are_alike(old, new)).or_else(unlike) {
+            return Fate::Replaced(new);
+        }
+        if let Some(new) = added().find(|new| new.has_volume_of(old) && !old.has_files) {
+            return Fate::Moved(new);
+        }
+        if !old.has_files && self.intent.jobs.iter().any(|job| job.id == old.job && !job.job_type.is_batch()) {
+            return Fate::Unmounted;
+        }
+        if is_mounted {
+            return Fate::Continued;
+        }
+        self.after.iter().find(|new| ends_now && are_alike(old, new)).map_or(Fate::Unchanged, Fate::Outlived)
+    }
+}
+
+/// The app's own data that the release leaves. Marks it in `app`, so that the user is asked once.
+pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> Vec<Loss> {
+    let members = state.members(app).into_iter().filter(|job| !job.stop);
+    let live: Vec<_> = members.flat_map(mounts).collect();
+    let is_untouched =
+        |id: &JobId| !intent.stopped.contains(id) && !intent.dropped.contains(id) && intent.jobs.iter().all(|job| job.id != *id);
+    let untouched = live.iter().filter(|mount| is_untouched(&mount.job)).cloned();
+    let comparison = Comparison {
+        intent,
+        is_strict: is_strict(state, app),
+        before: app.data.iter().filter(|used| !used.is_left).map(|used| used.mount.clone()).collect(),
+        after: untouched.chain(intent.jobs.iter().flat_map(|job| mounts(job))).collect(),
+        live,
+    };
+    let written: Vec<_> = app.data.iter().map(|used| used.mount.clone()).filter(|mount| is_written(state, &app.namespace, mount)).collect();
+    let has_data = |mount: &Mount| written.iter().any(|own| own.has_volume_of(mount));
+    let mut losses = Vec::new();
+    for used in app.data.iter_mut().filter(|used| !used.is_left) {
+        let old = &used.mount;
+        let fate = comparison.fate(old);
+        used.is_left = !matches!(fate, Fate::Unchanged);
+        let (change, successor) = match fate {
+            Fate::Unchanged | Fate::Continued => continue,
+            _ if !has_data(old) => continue,
+            Fate::Replaced(new) if has_data(new) => (format!("the older volume {:?} would take its place", new.volume), Some(new)),
+            Fate::Replaced(new) => (format!("volume {:?} would take its place, and nothing is copied to it", new.volume), Some(new)),
+            Fate::Outlived(new) => (format!("only volume {:?} of job {:?} would remain", new.volume, new.job), Some(new)),
+            Fate::Moved(new) => (format!("it would move from {:?} to {:?}, where the task may not look", old.path, new.path), None),
+            Fate::Unmounted => (format!("the job would run without it at {:?}", old.path), None),
+        };
+        let objection = Objection {
+            text: format!("volume {:?} has the data of job {:?}, but {change}", old.volume, old.job),
+            permit: Permit::Leave(old.volume.clone()),
+            is_silent: matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job),
+        };
+        losses.push(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection });
+    }
+    losses
+}
+
+/// The data that an app without any had under another name, or before its file named it.
+pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Objection> {
+    let wanted: Vec<_> = intent.jobs.iter().flat_map(|job| mounts(job)).collect();
+    if wanted.is_empty() || !app.data.is_empty() || !app.stage.is_empty() {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for other in state.apps().iter().filter(|other| other.key() != app.key() && other.stage.is_empty()) {
+        let Some(last) = state.releases_of(&other.namespace, &other.name).find(|release| !release.is_removal()) else { continue };
+        let urls = crate::releases::urls(intent.jobs.iter().copied());
+        let has_its_url = last.urls.iter().any(|url| urls.contains(url));
+        if !has_its_url && !resembles(app, intent, other, last) {
+            continue;
+        }
+        let App { name, namespace, data, .. } = current(state, other);
+        let is_neighbour = namespace == app.namespace;
+        let advice = if is_neighbour {
+            format!("to go on with it, deploy with -app {name}")
+        } else {
+            format!(
+                "to bring it along, run floe app remove -namespace {namespace} {name} and floe volume backup -namespace {namespace} VOLUME, \
+                 and deploy with -from {namespace}"
+            )
+        };
+        for old in data.into_iter().filter(|used| !used.is_left).map(|used| used.mount) {
+            if is_written(state, &namespace, &old) && !(is_neighbour && wanted.iter().any(|new| new.has_volume_of(&old))) {
+                let text = format!("it would start without volume {:?} of app {name:?} in namespace {namespace:?}; {advice}", old.volume);
+                found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url });
+            }
+        }
+    }
+    if app.is_named {
+        found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, mount)));
+    }
+    found
+}
+
+/// Whether an unnamed app looks like an earlier form of `app`, although they have no URL in common.
+fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> bool {
+    fn groups<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<&'j str> {
+        jobs.flat_map(|job| &job.task_groups).map(|group| group.name.as_str()).collect()
+    }
+    if other.is_named {
+        return false;
+    }
+    let has_hosts = !last.urls.is_empty() || intent.jobs.iter().flat_map(|job| services(job)).any(|service| !service.hostnames.is_empty());
+    let has_same_shape = !has_hosts && groups(last.specs()) == groups(intent.jobs.iter().copied());
+    let has_same_source = app.source.is_same(&other.source);
+    if app.is_named {
+        return other.name == app.name || (has_same_shape && has_same_source != Some(false));
+    }
+    has_same_shape && has_same_source == Some(true) && other.namespace == app.namespace && intent.inventory().is_none()
+}
+
+/// The data of a job that was never part of a release, and now moves into the namespace of a named app.
+fn of_plain_job(state: &State, app: &App, intent: &Intent<'_>, mount: &Mount) -> Option<Objection> {
+    let claims =
+        state.volume_claims().filter(|claim| claim.job_id == mount.job && claim.namespace != app.namespace && mount.matches(claim));
+    let mut jobs = claims.filter_map(|claim| state.job(&claim.job_key()));
+    let old =
+        jobs.find(|job| job.app().is_none() && owner_of(&job.meta) == intent.inventory() && state.named_app(&job.namespace).is_none())?;
+    let namespace = &old.namespace;
+    Some(Objection {
+        text: format!(
+            "it would start without volume {:?} of job {:?} in namespace {namespace:?}; to bring it along, stop that job, back the volume \
+             up, and deploy with -from {namespace}",
+            mount.volume, old.id
+        ),
+        permit: Permit::Leave(mount.volume.clone()),
+        is_silent: true,
+    })
+}

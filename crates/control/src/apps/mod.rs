@@ -1,0 +1,187 @@
+//! Reviews a release before it starts: it must take nothing from another app or source, and leave no written data behind.
+//!
+//! An unnamed app in a cluster from before cluster version 16 is refused only where the result would be wrong without a warning.
+
+mod data;
+pub mod health;
+pub mod migrations;
+mod ownership;
+
+pub use data::is_written;
+pub use ownership::{check_new_app, check_stage_ports};
+
+use floe_model::{
+    Job, JobId,
+    app::{
+        APPS_SINCE, LEAVE_KEY, TAKE_OVER_KEY,
+        membership::{self, Evidence, Known},
+    },
+    declared::owner_of,
+    release::{Release, ReleaseAction},
+    service::ingress::claimed_hostnames,
+};
+use floe_state::{
+    State,
+    apps::{App, AppSource},
+};
+use std::collections::BTreeSet;
+
+/// What the caller states about a release.
+#[derive(Clone, Debug, Default)]
+pub struct Consent {
+    /// Where the jobs come from; `None` for those of an earlier release.
+    pub source: Option<AppSource>,
+    /// The apps that it may take from. `*` stands for all.
+    pub take_over: Vec<String>,
+    /// The volumes that it may leave behind. `*` stands for all.
+    pub leave: Vec<String>,
+}
+
+/// What a release would do.
+#[derive(Clone, Debug, Default)]
+pub struct Intent<'a> {
+    /// The canonical jobs that it submits.
+    pub jobs: Vec<&'a Job>,
+    /// The jobs that it stops.
+    pub stopped: Vec<JobId>,
+    /// The jobs that its file no longer has, but that keep running.
+    pub dropped: Vec<JobId>,
+    /// The jobs that are left out on purpose.
+    pub kept: &'a [JobId],
+}
+
+impl<'a> Intent<'a> {
+    /// That of a rollback or a retry.
+    pub fn of(release: &'a Release) -> Self {
+        let due = || release.jobs.iter().filter(|job| !job.status.is_done());
+        Self {
+            jobs: due().filter_map(|job| job.spec.as_ref()).collect(),
+            stopped: due().filter(|job| job.action == ReleaseAction::Stop).map(|job| job.id.clone()).collect(),
+            ..Self::default()
+        }
+    }
+
+    fn inventory(&self) -> Option<&str> {
+        self.jobs.iter().find_map(|job| owner_of(&job.meta))
+    }
+}
+
+/// A release that may start.
+#[derive(Clone, Debug)]
+pub struct Review {
+    /// The app's row from then on.
+    pub app: App,
+    /// What only a named app or a new cluster would be refused.
+    pub warnings: Vec<String>,
+}
+
+/// What lets a release go ahead all the same.
+enum Permit {
+    TakeOver(String),
+    Leave(String),
+}
+
+struct Objection {
+    text: String,
+    permit: Permit,
+    /// Whether earlier releases of floe got this wrong without a warning.
+    is_silent: bool,
+}
+
+/// The app that the jobs of one namespace belong to, unless `name` says so.
+pub fn identify(state: &State, name: Option<String>, jobs: &[Job], kept: &[JobId]) -> Option<String> {
+    let first = jobs.first()?;
+    let mut evidence = Evidence::of(jobs);
+    evidence.name = name;
+    evidence.kept = kept.to_vec();
+    membership::app_of(&evidence, |id| {
+        let app = state.sibling_job(first, id.as_str())?.app()?;
+        let members = || state.jobs_of_app(&first.namespace, app);
+        let hosts = members().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_owned());
+        let mut ids: Vec<_> = members().filter(|job| !job.stop).map(|job| job.id.clone()).collect();
+        // A removed app has little more than its migration registered, whose name other projects have too.
+        let removals = state.releases_of(&first.namespace, app).take_while(|release| release.is_removal());
+        ids.extend(removals.flat_map(|release| &release.jobs).map(|job| job.id.clone()));
+        Some(Known::new(app, ids, hosts.collect()))
+    })
+}
+
+/// The app's row with what its jobs do now. This adopts an app from before there were rows.
+pub fn current(state: &State, app: &App) -> App {
+    let mut row = app.clone();
+    let number = state.latest_release(&app.namespace, &app.name).map_or(0, |release| release.number);
+    row.source.inventory.clear();
+    for job in state.members(app).into_iter().filter(|job| !job.stop) {
+        row.record_data(job, number);
+        if let Some(owner) = owner_of(&job.meta) {
+            row.source = AppSource { inventory: owner.to_owned(), ..AppSource::default() };
+        }
+    }
+    row
+}
+
+fn is_strict(state: &State, app: &App) -> bool {
+    app.is_named || !state.predates(APPS_SINCE)
+}
+
+/// Reviews a release of `app`.
+///
+/// # Errors
+/// Everything that it would take or leave behind, and the flags that allow that.
+pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) -> Result<Review, String> {
+    let mut app = current(state, app);
+    if !app.stage.is_empty() {
+        intent.jobs.iter().try_for_each(|job| check_stage_ports(state, &app.name, job))?;
+    }
+    let declared = intent.inventory().map(|owner| AppSource { inventory: owner.to_owned(), ..AppSource::default() });
+    let mut objections = Vec::new();
+    if let Some(given) = &consent.source {
+        objections.extend(ownership::change_source(state, &mut app, declared.as_ref().unwrap_or(given)));
+    }
+    objections.extend(ownership::conflicts(state, &app, intent));
+    objections.extend(data::of_predecessors(state, &app, intent));
+    objections.extend(data::left_behind(state, &mut app, intent).into_iter().map(|loss| loss.objection));
+
+    let mut warnings = BTreeSet::new();
+    let mut refusals = BTreeSet::new();
+    let mut ways = BTreeSet::new();
+    for Objection { text, permit, is_silent } in objections {
+        let (name, given, flag, key) = match &permit {
+            Permit::TakeOver(name) => (name, &consent.take_over, "-take-over", TAKE_OVER_KEY),
+            Permit::Leave(name) => (name, &consent.leave, "-leave", LEAVE_KEY),
+        };
+        let mut stated = intent.jobs.iter().filter_map(|job| job.meta.get(key)).flat_map(|list| list.split_whitespace());
+        if given.contains(name) || stated.any(|word| word == name) {
+            continue;
+        }
+        if given.iter().any(|word| word == "*") || !(is_silent || is_strict(state, &app)) {
+            warnings.insert(text);
+            continue;
+        }
+        refusals.insert(format!("\n  * {text}"));
+        let has_flags = declared.is_none() || consent.source.is_none();
+        ways.insert(if has_flags { format!(" {flag} {name}") } else { format!(" meta.{key:?} = {name:?} to a job;") });
+    }
+    if refusals.is_empty() {
+        return Ok(Review { app, warnings: warnings.into_iter().collect() });
+    }
+    let ways = String::from_iter(ways);
+    Err(format!(
+        "app {:?} was not changed:{}\nIf that is intended, add{}",
+        app.name,
+        String::from_iter(refusals),
+        ways.trim_end_matches(';')
+    ))
+}
+
+/// The jobs that an automatic rollback must leave alone, each with the volume whose data it would leave behind.
+pub(crate) fn jobs_with_newer_data(state: &State, rollback: &Release) -> Vec<(JobId, String)> {
+    let mut app = current(state, &state.app_or_new(&rollback.namespace, &rollback.app));
+    let mut jobs = Vec::new();
+    for loss in data::left_behind(state, &mut app, &Intent::of(rollback)) {
+        if let Some(successor) = loss.successor {
+            jobs.extend([(successor, loss.mount.volume.clone()), (loss.mount.job, loss.mount.volume)]);
+        }
+    }
+    jobs
+}

@@ -1,0 +1,189 @@
+//! What a release would take from other apps and sources. Sharing that exists goes on. Host names are guarded when a job is registered.
+
+use super::{Intent, Objection, Permit, current, data::is_written};
+use floe_model::{
+    Job, JobStatus,
+    app::{mounts, pinned_node},
+    container::compose::is_compose,
+    data_volume::DataVolume,
+    declared::owner_of,
+    host_network,
+    host_volume::AccessMode,
+    network::Port,
+    release::ReleaseAction,
+    service::routes::services,
+};
+use floe_state::{
+    State,
+    apps::{App, AppSource},
+};
+
+/// Checks that a named app can have its namespace to itself.
+///
+/// # Errors
+/// If the namespace has another use.
+pub fn check_new_app(state: &State, app: &App, take_over: &[String]) -> Result<(), String> {
+    let App { namespace, name, .. } = app;
+    if state.named_app(namespace).is_some() || state.namespace(namespace).is_none() {
+        return Ok(());
+    }
+    if !app.stage.is_empty() || state.stage_of(namespace).is_some() {
+        return Err(format!("the namespace {namespace:?} has another use: choose another name"));
+    }
+    match state.jobs_in(namespace).find(|job| !job.stop && job.parent_id.is_empty() && job.app() != Some(name)) {
+        Some(other) if !take_over.contains(name) => Err(format!(
+            "the namespace {namespace:?} has other jobs, such as {:?}: choose another name, or make them the app's with floe deploy \
+             -take-over {name}",
+            other.id
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Gives the app its new source, and objects if it had another.
+pub(super) fn change_source(state: &State, app: &mut App, new: &AppSource) -> Option<Objection> {
+    let old = std::mem::replace(&mut app.source, new.clone());
+    if old.is_same(new) != Some(false) {
+        if new.repository.is_empty() {
+            app.source.repository = old.repository;
+        }
+        if new.root.is_empty() {
+            app.source.root = old.root;
+        }
+        return None;
+    }
+    let members = state.members(app);
+    // Inventories settle their differences job by job.
+    let is_running = members.iter().any(|job| !job.stop && job.status != JobStatus::Dead);
+    if old == AppSource::default() || (!new.inventory.is_empty() && (!old.inventory.is_empty() || !is_running)) {
+        return None;
+    }
+    let is_project = members.iter().flat_map(|job| &job.task_groups).any(is_compose);
+    let is_fork = !old.root.is_empty() && old.root == new.root;
+    let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
+    Some(Objection {
+        text: format!("it is deployed from another source, the {old}; if this is a second app, give it another name with {advice}"),
+        permit: Permit::TakeOver(app.name.clone()),
+        is_silent: old.inventory.is_empty() && is_project && !is_fork,
+    })
+}
+
+fn static_ports(job: &Job) -> impl Iterator<Item = &Port> {
+    let all = job.task_groups.iter().flat_map(|group| &group.networks).flat_map(|network| network.ports());
+    all.filter(|port| port.value > 0 && !port.ignore_collision)
+}
+
+fn has_port(job: &Job, port: &Port) -> bool {
+    static_ports(job).any(|own| {
+        let are_default = host_network::is_default(&own.host_network) && host_network::is_default(&port.host_network);
+        own.value == port.value && (are_default || own.host_network == port.host_network)
+    })
+}
+
+fn may_share_node(a: &Job, b: &Job) -> bool {
+    pinned_node(a).zip(pinned_node(b)).is_none_or(|(a, b)| a == b)
+}
+
+/// Checks a job of a stage of `app`.
+///
+/// # Errors
+/// If it gains a static port of the original, which it would take as soon as that stops.
+pub fn check_stage_ports(state: &State, app: &str, job: &Job) -> Result<(), String> {
+    let stored = state.job(&job.key()).filter(|stored| !stored.stop);
+    for port in static_ports(job).filter(|port| !job.stop && !stored.is_some_and(|stored| has_port(stored, port))) {
+        let is_original = |other: &Job| (other.id == job.id || other.app() == Some(app)) && state.stage_of(&other.namespace).is_none();
+        if let Some(other) = state.jobs().find(|other| has_port(other, port) && may_share_node(other, job) && is_original(other)) {
+            return Err(format!(
+                "the stage would take port {} from job {:?} in namespace {:?}: make the port a variable, and set it in STAGE.vars.json or \
+                 .env.STAGE",
+                port.value, other.id, other.namespace
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Something that one app has to itself.
+enum Resource<'a> {
+    Job,
+    Service(&'a str),
+    Port(&'a Port),
+    Volume(floe_model::app::Mount),
+}
+
+/// What `job` has, and its app does not have yet.
+fn gained<'j>(state: &State, app: &App, job: &'j Job) -> Vec<Resource<'j>> {
+    let members = state.members(app);
+    // A job that joins an app keeps what it shares, unless it is stopped.
+    let stored = state.job(&job.key()).map(|stored| &**stored);
+    let own = || members.iter().copied().chain(stored.filter(|stored| !stored.stop));
+    let mut found = Vec::new();
+    if !app.is_named && stored.and_then(Job::app).is_some_and(|owner| owner != app.name) {
+        found.push(Resource::Job);
+    }
+    let names = services(job).map(|service| service.name.as_str()).filter(|name| !name.contains("${"));
+    found.extend(names.filter(|name| !own().flat_map(services).any(|service| service.name == *name)).map(Resource::Service));
+    found.extend(static_ports(job).filter(|port| !own().any(|old| has_port(old, port))).map(Resource::Port));
+    let written: Vec<_> = job.task_groups.iter().flat_map(|group| DataVolume::written(group, "")).collect();
+    let known: Vec<_> = own().flat_map(mounts).chain(app.data.iter().map(|used| used.mount.clone())).collect();
+    for mount in mounts(job) {
+        let is_shareable = written.iter().any(|(volume, mode)| volume.name == mount.volume && *mode == AccessMode::MultiWriter);
+        if !is_shareable && !known.iter().any(|old| old.has_volume_of(&mount)) {
+            found.push(Resource::Volume(mount));
+        }
+    }
+    found
+}
+
+pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Objection> {
+    let wanted: Vec<_> = intent.jobs.iter().flat_map(|job| gained(state, app, job).into_iter().map(move |new| (*job, new))).collect();
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for other in state.apps().iter().filter(|other| other.key() != app.key()) {
+        let is_neighbour = other.namespace == app.namespace;
+        let mut jobs = state.members(other);
+        // One inventory may regroup its unnamed apps, and lets them share.
+        let has_same_author =
+            !other.is_named && intent.inventory().is_some() && jobs.iter().any(|job| owner_of(&job.meta) == intent.inventory());
+        // A job that was stopped by hand is still the app's.
+        let latest = state.latest_release(&other.namespace, &other.name);
+        jobs.retain(|job| latest.and_then(|release| release.job(job.id.as_str())).is_some_and(|own| own.action != ReleaseAction::Stop));
+        for (job, resource) in &wanted {
+            let taken = match resource {
+                Resource::Service(name) => {
+                    let stays = |own: &Job| !own.stop && (!has_same_author || intent.kept.contains(&own.id));
+                    let is_taken = is_neighbour && jobs.iter().any(|own| stays(own) && services(own).any(|service| service.name == *name));
+                    is_taken.then(|| format!("service {name:?}"))
+                }
+                _ if has_same_author => None,
+                Resource::Job => (is_neighbour && jobs.iter().any(|own| own.id == job.id)).then(|| format!("job {:?}", job.id)),
+                Resource::Port(port) => {
+                    jobs.iter().any(|own| has_port(own, port) && may_share_node(own, job)).then(|| format!("port {}", port.value))
+                }
+                Resource::Volume(mount) if is_neighbour || !mount.is_named => {
+                    let mut data = current(state, other).data.into_iter().map(|used| used.mount).filter(|old| old.has_volume_of(mount));
+                    let is_taken = data.any(|old| match jobs.iter().find(|own| own.id == old.job) {
+                        Some(own) => may_share_node(own, job),
+                        None => is_written(state, &other.namespace, &old),
+                    });
+                    is_taken.then(|| format!("volume {:?}", mount.volume))
+                }
+                Resource::Volume(_) => None,
+            };
+            let Some(taken) = taken else { continue };
+            let rest = if is_neighbour && !matches!(resource, Resource::Port(_)) {
+                "; a file that names its app has names of its own".to_owned()
+            } else {
+                format!(" in namespace {:?}", other.namespace)
+            };
+            found.push(Objection {
+                text: format!("{taken} belongs to app {:?}{rest}", other.name),
+                permit: Permit::TakeOver(other.name.clone()),
+                is_silent: other.is_named || matches!(resource, Resource::Service(_)),
+            });
+        }
+    }
+    found
+}
