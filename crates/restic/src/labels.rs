@@ -43,6 +43,10 @@ pub struct VolumeLabels {
     pub data_id: String,
     /// The backups that were made together with this one.
     pub set: Option<VolumeSet>,
+    /// The release whose data it has, as `APP/NUMBER`; empty if that is unknown.
+    pub release: String,
+    /// With a release, the digests of the migrations that the data has.
+    pub migrations: Vec<String>,
 }
 
 /// Whether a backup can be restored.
@@ -91,6 +95,7 @@ impl VolumeLabels {
     pub fn tags(&self) -> Vec<String> {
         let bytes = self.bytes.to_string();
         let (set, set_size) = self.set.as_ref().map(|set| (set.id.as_str(), set.size.to_string())).unwrap_or_default();
+        let migrations = self.migrations.join(".");
         let pairs = [
             ("namespace", self.namespace.as_str()),
             ("kind", self.kind()),
@@ -104,6 +109,8 @@ impl VolumeLabels {
             ("data", self.data_id.as_str()),
             ("set", set),
             ("set-size", set_size.as_str()),
+            ("release", self.release.as_str()),
+            ("migrations", migrations.as_str()),
         ];
         let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={}", encode(value)));
         std::iter::once(VOLUME_TAG.to_owned()).chain(pairs).collect()
@@ -135,6 +142,8 @@ impl VolumeLabels {
             bytes: optional("bytes").parse().unwrap_or(0),
             cluster: optional("cluster"),
             data_id: optional("data"),
+            release: optional("release"),
+            migrations: optional("migrations").split_terminator('.').map(str::to_owned).collect(),
             // A set of unknown size is never complete.
             set: value(snapshot, "set").map(|id| VolumeSet { id, size: optional("set-size").parse().unwrap_or(u32::MAX) }),
         })
@@ -175,6 +184,8 @@ mod tests {
         let set = Some(VolumeSet { id: "s".to_owned(), size: 2 });
         let labels = VolumeLabels { cluster: "c".to_owned(), data_id: "d".to_owned(), set, ..labels };
         assert!(labels.tags().join(" ").ends_with(" bytes=7 cluster=c data=d set=s set-size=2"));
+        let labels = VolumeLabels { release: "shop/3".to_owned(), migrations: vec!["a".to_owned(), "b".to_owned()], ..labels };
+        assert!(labels.tags().join(" ").ends_with(" release=shop%2F3 migrations=a.b"));
         let snapshot = |id: &str, tag: &str| {
             let tags = [labels.tags(), vec![tag.to_owned()]].concat();
             Snapshot { id: id.repeat(64), time: Timestamp(1), hostname: "n1".to_owned(), tags }

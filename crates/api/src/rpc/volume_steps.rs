@@ -107,7 +107,7 @@ pub struct StepCommand {
 }
 
 /// What the repository records about a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepBackup {
     /// The job that uses the volume; empty if there is none.
     pub job: String,
@@ -121,6 +121,12 @@ pub struct StepBackup {
     /// The backups that are made together with this one.
     #[serde(default)]
     pub set: Option<VolumeSet>,
+    /// The release whose data the volume has, as `APP/NUMBER`; empty if there is none.
+    #[serde(default)]
+    pub release: String,
+    /// The digests of the migrations that the data has.
+    #[serde(default)]
+    pub migrations: Vec<String>,
 }
 
 /// The state of a step.

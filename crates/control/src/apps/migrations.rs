@@ -5,13 +5,13 @@ use floe_model::{
     app::is_pin,
     change::clear_server_fields,
     release::{Release, ReleaseJob, StepStatus},
-    volume_operation::{VolumeKey, VolumeRef},
+    volume_operation::{DataOperation, VolumeKey, VolumeRef},
 };
 use floe_state::{State, digest::Digest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies what a migration does, wherever and with whatever limits it runs.
-pub fn digest(migration: &Job) -> String {
+fn digest(migration: &Job) -> String {
     let mut work = crate::releases::without_limits(migration);
     clear_server_fields(&mut work);
     work.constraints.retain(|constraint| !is_pin(constraint));
@@ -55,17 +55,17 @@ pub fn is_due_again(state: &State, migration: &Job) -> bool {
 }
 
 /// The latest successful version of a migration.
-pub struct Applied<'s> {
+struct Applied<'s> {
     /// The latest release that has it.
-    pub release: &'s Release,
+    release: &'s Release,
     /// The migration.
-    pub job: &'s Job,
+    job: &'s Job,
     /// When it last ran; 0 if that release is no longer listed.
     index: u64,
 }
 
 /// The migrations that have run on a volume.
-pub fn applied<'s>(state: &'s State, volume: &VolumeRef) -> Vec<Applied<'s>> {
+fn applied<'s>(state: &'s State, volume: &VolumeRef) -> Vec<Applied<'s>> {
     let mut found = BTreeMap::<&JobId, Applied<'s>>::new();
     let mut runs = BTreeMap::new();
     for release in state.releases().filter(|release| release.namespace == volume.namespace && release.restores == 0) {
@@ -82,6 +82,22 @@ pub fn applied<'s>(state: &'s State, volume: &VolumeRef) -> Vec<Applied<'s>> {
 pub fn of_backup(state: &State, volume: &VolumeRef) -> Vec<String> {
     let present = applied(state, volume).into_iter().filter(|done| !lacks(state, &volume.key(), done.job, done.index));
     present.map(|done| digest(done.job)).collect()
+}
+
+/// Names the migrations that a restore undoes, or may undo.
+pub fn restore_warnings(state: &State, restore: &DataOperation) -> Vec<String> {
+    if !restore.stops_users() {
+        return Vec::new();
+    }
+    let warn = |Applied { release, job, .. }: Applied<'_>| {
+        let name = format!("the migration {:?} of app {:?}", job.id, release.app);
+        match &restore.migrations {
+            Some(present) if present.contains(&digest(job)) => None,
+            Some(_) => Some(format!("the backup lacks {name}, so the next deploy runs it again")),
+            None => Some(format!("the backup does not say whether it has {name}; if it is older, run floe deploy -migrate")),
+        }
+    };
+    applied(state, &restore.volume).into_iter().filter_map(warn).collect()
 }
 
 /// Whether a migration is changing the volume.

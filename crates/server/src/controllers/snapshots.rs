@@ -13,9 +13,12 @@ use crate::core::{
     },
 };
 use bytes::Bytes;
-use floe_control::snapshots::{Backup, Schedule};
+use floe_control::{
+    apps::migrations,
+    snapshots::{Backup, Schedule},
+};
 use floe_errors::Backoff;
-use floe_model::{Nanos, volume_operation::VolumeKey};
+use floe_model::{Nanos, Timestamp, volume_operation::VolumeKey};
 use floe_restic::Repository;
 use std::{collections::BTreeSet, time::Duration};
 
@@ -33,13 +36,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 struct Landmarks {
     has_content: bool,
     backed_up: BTreeSet<VolumeKey>,
+    /// The end of the last release with a migration. An earlier snapshot would run old code on its data.
+    migrated: Timestamp,
 }
 
 impl Landmarks {
     fn of(server: &Server) -> Self {
         let state = server.view();
         let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some()).map(|status| status.volume.key());
-        Self { has_content: !state.is_empty(), backed_up: backed_up.collect() }
+        Self { has_content: !state.is_empty(), backed_up: backed_up.collect(), migrated: migrations::last_end(&state) }
     }
 
     fn is_ahead_of(&self, other: &Self) -> bool {
@@ -48,7 +53,8 @@ impl Landmarks {
 
     /// Waits until the state is ahead of these.
     async fn passed(&self, server: &Server) {
-        while !Self::of(server).is_ahead_of(self) {
+        let is_passed = |present: Self| present.is_ahead_of(self) || present.migrated > self.migrated;
+        while !is_passed(Self::of(server)) {
             tokio::time::sleep(LANDMARK_INTERVAL).await;
         }
     }
@@ -169,9 +175,27 @@ impl SnapshotAgent {
             repository::store(&self.server, repository, scope, &name, backup).await?;
             self.record_saved(size);
             retained.extend(self.schedule.parse(&scope.cluster, &name));
+        } else if self.saved.as_ref().is_none_or(|saved| landmarks.migrated > saved.migrated)
+            && retained.last().is_some_and(|last| last.created < landmarks.migrated)
+        {
+            self.save_after_migration(repository, &scope.cluster, landmarks.migrated).await?;
         }
         self.saved = Some(landmarks);
         Ok(retained)
+    }
+
+    async fn save_after_migration(&self, repository: &Repository, cluster: &str, migrated: Timestamp) -> Result<(), AgentError> {
+        let scope = BackupScope { schedule: self.schedule.after_migrations(), cluster: cluster.to_owned() };
+        // An earlier leader may have saved it.
+        if self.saved.is_none() && repository::list(&self.server, repository, &scope).await?.iter().any(|saved| saved.created >= migrated) {
+            return Ok(());
+        }
+        let backup = save(&self.server, false, floe_state::archive::encode).await?;
+        let name = scope.schedule.name(cluster, self.server.now(), backup.index);
+        let size = backup.archive.len();
+        repository::store(&self.server, repository, &scope, &name, backup).await?;
+        self.record_saved(size);
+        Ok(())
     }
 
     fn record_saved(&self, bytes: usize) {

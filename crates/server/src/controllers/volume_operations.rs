@@ -11,9 +11,12 @@ use floe_api::{
     types::VolumeProgress,
 };
 use floe_consensus::fault_injection::{self, Bug};
-use floe_control::volumes::{
-    facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
-    operation::{Action, Response, Results, Run, Step},
+use floe_control::{
+    apps::migrations,
+    volumes::{
+        facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
+        operation::{Action, Response, Results, Run, Step},
+    },
 };
 use floe_errors::Backoff;
 use floe_model::{
@@ -214,6 +217,8 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
             is_preliminary,
             cluster: server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(),
             set: op.set.clone(),
+            release: migrations::release_of(&server.view(), &op.volume.namespace, &op.job_id).unwrap_or_default(),
+            migrations: migrations::of_backup(&server.view(), &op.volume),
         }),
         Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
         Step::Swap => VolumeStep::Swap,

@@ -19,6 +19,8 @@ pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, no
         operation: operation.to_owned(),
         cluster: step.cluster.clone(),
         set: step.set.clone(),
+        release: step.release.clone(),
+        migrations: step.migrations.clone(),
         ..VolumeLabels::default()
     }
 }

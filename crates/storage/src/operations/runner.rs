@@ -60,6 +60,16 @@ fn ends_operation(step: &VolumeStep) -> bool {
     matches!(step, VolumeStep::Undo | VolumeStep::Finish)
 }
 
+/// A backup keeps the release that it began with, although the leader's later polls may name a newer one.
+fn is_repetition(first: &StepRequest, request: &StepRequest) -> bool {
+    let mut request = request.clone();
+    if let (VolumeStep::Backup(old), VolumeStep::Backup(new)) = (&first.step, &mut request.step) {
+        new.release.clone_from(&old.release);
+        new.migrations.clone_from(&old.migrations);
+    }
+    *first == request
+}
+
 /// Measurements belong to no operation.
 fn key(request: &StepRequest) -> String {
     if request.step == VolumeStep::Measure { format!("{:?}", request.volume) } else { request.operation.clone() }
@@ -90,7 +100,7 @@ impl Runner {
         operations.retain(|_, operation| operation.last_request.elapsed() < RETENTION || operation.steps.iter().any(Step::is_running));
         let operation = operations.entry(key(request)).or_insert_with(|| Operation { steps: Vec::new(), last_request: Instant::now() });
         operation.last_request = Instant::now();
-        if let Some(step) = operation.steps.iter().find(|step| step.request == *request) {
+        if let Some(step) = operation.steps.iter().find(|step| is_repetition(&step.request, request)) {
             return Some(step.status.clone());
         }
         let may_follow_the_end = ends_operation(&request.step) || matches!(request.step, VolumeStep::Command(_) | VolumeStep::Delete);

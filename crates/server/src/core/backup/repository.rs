@@ -102,8 +102,8 @@ pub(super) fn add_writers(clusters: Vec<String>) -> Command {
 /// along with that of volume backups. A predecessor's snapshots never expire.
 pub(crate) fn expired_snapshots(server: &Server, all: &[Snapshot]) -> Vec<String> {
     let Some((schedule, cluster)) = server.snapshot_agents().schedule().zip(server.consensus().cluster()) else { return Vec::new() };
-    let scope = BackupScope { schedule, cluster: cluster.to_string() };
-    let surplus = scope.schedule.to_prune(&backups(all, &scope), server.now());
+    let scopes = [schedule.after_migrations(), schedule].map(|schedule| BackupScope { schedule, cluster: cluster.to_string() });
+    let surplus: Vec<_> = scopes.iter().flat_map(|scope| scope.schedule.to_prune(&backups(all, scope), server.now())).collect();
     let is_surplus = |s: &&Snapshot| surplus.iter().any(|backup| tag(s, NAME_TAG) == Some(backup.name.as_str()));
     all.iter().filter(is_surplus).map(|snapshot| snapshot.id.clone()).collect()
 }

@@ -22,10 +22,14 @@ use floe_api::{
     rpc::RESTIC_ATTRIBUTE,
     types::{VolumeRestoreRequest, VolumeSelector},
 };
-use floe_control::volumes::facts::{Presence, presence, worked_on};
+use floe_control::{
+    apps::migrations,
+    volumes::facts::{Presence, presence, worked_on},
+};
 use floe_model::{
     Namespace, Nanos, Node, Timestamp,
     acl::Capability,
+    app::APPS_SINCE,
     backup_policy::Consistency,
     container::is_valid_name,
     ids::short,
@@ -83,7 +87,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
                  overwrite its data"
             )));
         }
-        Ok(DataOperation { bytes: backup.labels.bytes, ..operation })
+        Ok(DataOperation { bytes: backup.labels.bytes, migrations: migrations_of(&state, &namespace, backup), ..operation })
     };
     let named = choose_parts(&state, &source, requests, &backups, server.now())?;
     let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
@@ -106,6 +110,12 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         super::accept::recreate(ctx, &state, worked_on(operation)).await?;
     }
     submit(ctx, operations, &backups).await
+}
+
+/// The migrations that a backup has, if it says so. Those of another namespace have other digests.
+fn migrations_of(state: &State, namespace: &Namespace, VolumeBackup { labels, .. }: &VolumeBackup) -> Option<Vec<String>> {
+    (state.cluster_version() >= APPS_SINCE && !labels.release.is_empty() && *namespace == *labels.namespace)
+        .then(|| labels.migrations.clone())
 }
 
 /// The namespace whose backups the request reads, if the caller could restore them there too.
@@ -283,6 +293,7 @@ fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
         }
         found.extend(unfenced(state, volume));
     }
+    found.extend(operations.iter().flat_map(|operation| migrations::restore_warnings(state, operation)));
     found.into_iter().collect()
 }
 
