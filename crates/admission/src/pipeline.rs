@@ -153,7 +153,7 @@ fn check_stage(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
     if let Some(name) = cluster.state.stage_of(&job.namespace) {
         stage::check_in(&name, job)?;
         floe_control::apps::check_stage_ports(cluster.state, cluster.variables.app.unwrap_or_default(), job)?;
-        return Ok(crate::secrets::outside_stage(job, cluster));
+        return Ok(crate::secrets::outside_stage(&name, job, cluster));
     }
     Ok(Vec::new())
 }

@@ -55,7 +55,7 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
 }
 
 /// Warnings about the secrets that a stage's job reads from where production may read them too.
-pub(crate) fn outside_stage(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+pub(crate) fn outside_stage(stage: &str, job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     let mut shared = BTreeSet::new();
     for group in &job.task_groups {
         for task in &group.tasks {
@@ -65,7 +65,7 @@ pub(crate) fn outside_stage(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
             shared.extend(variables.filter(|key| key.namespace != job.namespace).map(|key| format!("variable {key}")));
             let blocks = task.secrets.iter().filter(|secret| secret.provider == "vault").filter_map(|secret| check.expand(&secret.path));
             let paths = blocks.chain(literal_paths(task, &["secret"]).into_iter().map(str::to_owned));
-            shared.extend(paths.filter(|path| !path.contains(job.namespace.as_str())).map(|path| format!("Vault secret {path}")));
+            shared.extend(paths.filter(|path| !path.contains(stage)).map(|path| format!("Vault secret {path}")));
         }
     }
     shared.into_iter().take(MAX_WARNINGS).map(|secret| format!("the {secret} is not the stage's own, so it may be production's")).collect()

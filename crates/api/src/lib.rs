@@ -32,6 +32,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+pub mod apps;
 pub mod client;
 pub mod console;
 pub mod events;

@@ -16,8 +16,8 @@ mod start;
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
 pub use outcome::{START_DEADLINE, failed_before_migrating};
 pub use rollback::rollback;
-pub use start::{Deploy, begin, begin_reviewed, cancel, deploy, removal, retry, unrelated_running};
-pub(crate) use start::{urls, without_limits};
+pub(crate) use start::without_limits;
+pub use start::{Deploy, begin, begin_reviewed, cancel, deploy, removal, retry, unrelated_running, urls};
 
 use floe_model::{
     Job, JobKey, JobStatus, Timestamp,

@@ -57,7 +57,7 @@ pub(super) fn stop(id: &JobId) -> ReleaseJob {
 }
 
 /// Where ingress serves the jobs.
-pub(crate) fn urls<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<String> {
+pub fn urls<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<String> {
     let services = jobs.flat_map(routes::services);
     let public = services.flat_map(|service| service.routes().filter(|(host, _)| service.hostnames.iter().any(|own| own == host)));
     public.filter(|(host, _)| !is_wildcard(host)).map(|(host, path)| format!("https://{host}{}", path.trim_end_matches('/'))).collect()
@@ -94,6 +94,10 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
                 "job {:?} needs the migration {:?}, whose last run has not succeeded: deploy them together",
                 job.id, other.id
             ));
+        }
+        let is_undone = |other: &&Job| other.is_migration() && !request.migrations.contains(&other.id) && is_due_again(state, other);
+        if let Some(other) = state.migrations_of(job).find(is_undone) {
+            return Err(format!("job {:?} needs the migration {:?}, which a restore has undone: deploy them together", job.id, other.id));
         }
         if !request.migrations.contains(&job.id) {
             jobs.push(entry(job, ReleaseAction::Run, StepStatus::Waiting));

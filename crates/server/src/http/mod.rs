@@ -12,6 +12,7 @@ mod admission;
 mod agent;
 mod alloc_stub;
 mod allocs;
+mod apps;
 mod audit;
 mod auth_methods;
 mod authority;

@@ -16,6 +16,8 @@ mod jobs;
 #[macro_use]
 mod job_versions;
 #[macro_use]
+mod apps;
+#[macro_use]
 mod releases;
 #[macro_use]
 mod consoles;
@@ -73,6 +75,7 @@ collect! {[
     jobs
     job_versions
     scaling
+    apps
     releases
     consoles
     allocs

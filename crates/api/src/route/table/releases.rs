@@ -9,13 +9,17 @@ routes! {
 
     /// Start a release. If one with the same jobs is running, that is returned. While another runs its migration, the status is 409.
     /// With `yield`, it is 412 while a release of the app's other jobs runs, which is otherwise superseded.
+    /// It is 422 if the release would take from an app that `take_over` does not name, or leave the data of a volume that `leave` does not
+    /// name. `repository` and `root` state the [source](../reference/apps.md#sources).
     StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
-        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool")],
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list")],
         releases::deploy::start().await;
 
-    /// Preview a release.
+    /// Preview a release. With `named`, it assumes that the named app has been created. `review` only looks for what gives a 422; its
+    /// `stage` need not exist.
     PlanRelease: Put "/v1/releases/plan", Namespace(Cap::PlanJob), Server,
-        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES)],
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse,
+        [max_body(crate::MAX_JOB_BODY_BYTES), query("named:bool review:bool stage repository root take_over:list leave:list")],
         releases::deploy::plan().await;
 
     /// Read the release with this `number`, or the app's latest.
@@ -24,11 +28,11 @@ routes! {
 
     /// Start a release that restores the jobs of a successful one. It runs no migration.
     RollBack(app): Put "/v1/release/{app}/rollback", Namespace(Cap::RevertJob), Server,
-        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [], releases::rollback(app).await;
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::rollback(app).await;
 
     /// Repeat the app's last deploy, if it did not succeed, with its migrations.
     RetryRelease(app): Put "/v1/release/{app}/retry", Namespace(Cap::RegisterJob), Server,
-        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [], releases::retry(app).await;
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::retry(app).await;
 
     /// End the running release: stop its migrations, and fail its deployments.
     CancelRelease(app): Put "/v1/release/{app}/cancel", Namespace(Cap::RegisterJob), Server,

@@ -10,19 +10,28 @@ use crate::http::{
 };
 use floe_admission::{Operation, migration};
 use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse};
-use floe_control::releases::{self, Deploy};
+use floe_control::{
+    apps::{Intent, Review, identify},
+    releases::{self, Deploy},
+};
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
+    app::membership,
+    canonical::canonicalize,
     declared::owner_of,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
-    service::ingress::claimed_hostnames,
     volume_operation::VolumeRef,
+    wire::Decoded,
 };
-use floe_state::{Command, State};
+use floe_state::{
+    Command, State,
+    apps::{AppChange, AppSource},
+};
 use std::collections::BTreeSet;
 
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
-    let admitted = admit(ctx, Operation::Register).await?;
+    let state = linearizable(ctx.server()?).await?;
+    let admitted = admit(ctx, &state, Operation::Register, read(ctx, &state, decode(ctx)?)?)?;
     let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
     commit(ctx, admitted.warnings.clone(), |state| {
         let new = admitted.release(state)?;
@@ -33,20 +42,34 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         match admitted.not_retried(state, &new) {
             Some(last) => Ok((shown(last), None)),
-            None => begin(ctx, state, new, &admitted.request.person),
+            None => begin(ctx, state, new, admitted.review(ctx, state, None)?.app, &admitted.request.person),
         }
     })
     .await
 }
 
 pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (admitted, state) = (admit(ctx, Operation::Plan).await?, ctx.server()?.view());
+    let decoded = decode(ctx)?;
+    let mut state = linearizable(ctx.server()?).await?;
+    if ctx.query.flag("named").map_err(Failure::bad)? {
+        let app = crate::http::apps::named(ctx, &state, &decoded.value.app)?;
+        rehearse(ctx, &mut state, AppChange::Create(app).into())?;
+    }
+    let submitted = read(ctx, &state, decoded)?;
+    if ctx.query.flag("review").map_err(Failure::bad)? {
+        let warnings = submitted.review(ctx, &state, ctx.query.get("stage"))?.warnings;
+        return Reply::plain(&ReleaseResponse { warnings, ..ReleaseResponse::default() });
+    }
+    let admitted = admit(ctx, &state, Operation::Plan, submitted)?;
     let release = admitted.release(&state)?;
     let is_existing = admitted.not_retried(&state, &release).is_some_and(|last| !last.is_running());
     Reply::plain(&ReleaseResponse { is_existing, ..preview(ctx, state, &release, admitted.warnings).await? })
 }
 
-struct Admitted {
+/// A deploy, before or after the admission of its jobs.
+struct Submitted {
+    /// The jobs that the file no longer has, and that keep running.
+    dropped: Vec<JobId>,
     /// Without its jobs.
     request: ReleaseRequest,
     deploy: Deploy,
@@ -54,7 +77,24 @@ struct Admitted {
     warnings: Vec<String>,
 }
 
-impl Admitted {
+impl Submitted {
+    /// `stage` is for a namespace that has yet to become one.
+    fn review(&self, ctx: &Ctx, state: &State, stage: Option<&str>) -> Result<Review, Failure> {
+        let mut jobs = self.deploy.jobs.clone();
+        jobs.iter_mut().for_each(canonicalize);
+        let intent = Intent {
+            jobs: jobs.iter().collect(),
+            stopped: self.deploy.removed.clone(),
+            dropped: self.dropped.clone(),
+            kept: &self.request.keep,
+        };
+        let stated = |name| label(ctx.query.get(name).unwrap_or_default());
+        let source = AppSource { repository: stated("repository"), root: stated("root"), ..AppSource::default() };
+        let mut app = state.app_or_new(&self.deploy.namespace, &self.deploy.app);
+        app.stage = stage.map_or(app.stage, str::to_owned);
+        super::review(ctx, state, &app, &intent, Some(source))
+    }
+
     /// The release that `NoRetry` returns instead of `new`.
     fn not_retried<'s>(&self, state: &'s State, new: &Release) -> Option<&'s Release> {
         let last = last_deploy(state, new)?;
@@ -68,35 +108,48 @@ impl Admitted {
     }
 }
 
-async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
-    let (namespace, decoded) = (namespace(ctx)?, ctx.decode::<ReleaseRequest>()?);
+fn decode(ctx: &Ctx) -> Result<Decoded<ReleaseRequest>, Failure> {
+    namespace(ctx)?;
+    let decoded = ctx.decode::<ReleaseRequest>()?;
     refuse_unknown(decoded.unknown.iter().filter(|path| !path.contains(['.', '['])))?;
-    let (mut request, mut warnings) = (decoded.value, Vec::from_iter(unknown_field_warnings(&decoded.unknown)));
+    Ok(decoded)
+}
+
+/// Finds the request's app, its migrations, and the jobs that it no longer has.
+fn read(ctx: &Ctx, state: &State, decoded: Decoded<ReleaseRequest>) -> Result<Submitted, Failure> {
+    let namespace = ctx.query.namespace();
+    let mut request = decoded.value;
     let jobs = authorized_jobs(ctx, &namespace, std::mem::take(&mut request.jobs))?;
-    let state = linearizable(ctx.server()?).await?;
-    let app = choose_app(&state, &request, &jobs)?;
+    let app = choose_app(state, &namespace, &request, &jobs)?;
     ctx.namespace.app.get_or_init(|| app.clone());
-    let ctx = &Ctx { app: Some(app.clone()), ..ctx.clone() };
-    // The steps of a batch pipeline are ordinary batch jobs, which are retried and replaced.
-    let is_pipeline = jobs.iter().all(Job::runs_once);
-    let is_migration = |job: &&Job| {
-        // With `-job`, the jobs that wait for it may be left out.
-        let was_one =
-            job.job_type == JobType::Batch && job.runs_once() && !job.stop && state.job(&job.key()).is_some_and(|old| old.is_migration());
-        (!is_pipeline && jobs.iter().any(|other| other.awaits_completion_of(job))) || (was_one && !request.keep.is_empty())
-    };
-    let migrations = jobs.iter().filter(is_migration).map(|job| job.id.clone()).collect();
+    let mut migrations = membership::migrations(&jobs.iter().collect::<Vec<_>>());
+    // With `-job`, the jobs that wait for a migration may be left out.
+    if !request.keep.is_empty() {
+        let batch = jobs.iter().filter(|job| job.job_type == JobType::Batch && job.runs_once() && !job.stop);
+        migrations.extend(batch.filter(|job| state.job(&job.key()).is_some_and(|old| old.is_migration())).map(|job| job.id.clone()));
+    }
     let mut deploy = Deploy { namespace, app, jobs, migrations, removed: Vec::new(), forces_migration: request.migrate };
-    let removed: Vec<JobKey> = deploy.left_out(&state).filter(|job| !request.keep.contains(&job.id)).map(Job::key).collect();
+    let mut dropped: Vec<_> = deploy.left_out(state).map(|job| job.id.clone()).filter(|id| !request.keep.contains(id)).collect();
+    if request.prune {
+        deploy.removed.append(&mut dropped);
+    }
+    Ok(Submitted { request, deploy, dropped, backups: Vec::new(), warnings: Vec::from_iter(unknown_field_warnings(&decoded.unknown)) })
+}
+
+fn admit(ctx: &Ctx, state: &State, operation: Operation, submitted: Submitted) -> Result<Submitted, Failure> {
+    // This comes first, because its advice is better than that for a host name that is taken.
+    let reviewed = submitted.review(ctx, state, None)?;
+    let Submitted { request, mut deploy, dropped, mut warnings, .. } = submitted;
+    let ctx = &Ctx { app: Some(deploy.app.clone()), ..ctx.clone() };
+    warnings.extend(reviewed.warnings);
+    for id in &dropped {
+        warnings.push(format!("job {id:?} is no longer in the file of app {:?}, and keeps running; -prune stops it", deploy.app));
+    }
     // Each job is admitted to the cluster as the earlier ones leave it, so that no refusal comes after the migration.
     let mut ahead = state.clone();
-    for key in removed {
-        if request.prune {
-            deploy.removed.push(key.id.clone());
-            rehearse(ctx, &mut ahead, Command::DeregisterJob { key, purge: false, no_shutdown_delay: false })?;
-        } else {
-            warnings.push(format!("job {:?} is no longer in the file of app {:?}, and keeps running; -prune stops it", key.id, deploy.app));
-        }
+    for id in &deploy.removed {
+        let key = JobKey::new(deploy.namespace.clone(), id.clone());
+        rehearse(ctx, &mut ahead, Command::DeregisterJob { key, purge: false, no_shutdown_delay: false })?;
     }
     for job in &mut deploy.jobs {
         let stored = state.job(&job.key()).map(|stored| &**stored);
@@ -104,7 +157,7 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
             migration::apply_defaults(job, stored);
         }
         if request.preserve_counts {
-            floe_admission::preserve_counts(job, &state);
+            floe_admission::preserve_counts(job, state);
         }
         let moved =
             stored.and_then(Job::app).filter(|old| *old != deploy.app).map(|old| format!("it leaves app {old:?} for {:?}", deploy.app));
@@ -113,8 +166,8 @@ async fn admit(ctx: &Ctx, operation: Operation) -> Result<Admitted, Failure> {
         let admitted = admit_job(ctx, operation, job, &mut ahead).map_err(|failure| in_job(job, &failure))?;
         warnings.extend(moved.into_iter().chain(undeclared).chain(admitted).map(|warning| format!("job {:?}: {warning}", job.id)));
     }
-    let backups = if request.backup { backups(&state, &deploy)? } else { Vec::new() };
-    Ok(Admitted { request, deploy, backups, warnings })
+    let backups = if request.backup { backups(state, &deploy)? } else { Vec::new() };
+    Ok(Submitted { request, deploy, dropped, backups, warnings })
 }
 
 /// The jobs in the order of their dependencies, if the caller may submit them.
@@ -136,21 +189,15 @@ fn authorized_jobs(ctx: &Ctx, namespace: &Namespace, jobs: Vec<Job>) -> Result<V
     Ok(run_blocking(|| release::dependencies_first(checked)))
 }
 
-fn choose_app(state: &State, request: &ReleaseRequest, jobs: &[Job]) -> Result<String, Failure> {
-    let main = release::main_job(jobs);
-    let app_of = |job: &Job| state.job(&job.key())?.app().map(str::to_owned);
-    // With a new main job, this is either a renamed app, or another project that also has a job such as `migrate`.
-    let is_same_app = |namespace: &Namespace, app: &str| {
-        let is_missing = |old: &Job| !old.stop && !request.keep.contains(&old.id) && jobs.iter().all(|job| job.id != old.id);
-        let is_served = |host: &str| jobs.iter().flat_map(claimed_hostnames).any(|(own, _)| own.eq_ignore_ascii_case(host));
-        jobs.iter().flat_map(Job::named_apps).any(|named| named == app)
-            || state.jobs_of_app(namespace, app).any(|old| claimed_hostnames(old).any(|(host, _)| is_served(host)))
-            || !state.jobs_of_app(namespace, app).any(|old| is_missing(old))
-    };
-    let inherited = || jobs.iter().find_map(|job| app_of(job).filter(|app| is_same_app(&job.namespace, app)));
-    let current = || main.and_then(app_of).or_else(inherited);
+fn choose_app(state: &State, namespace: &Namespace, request: &ReleaseRequest, jobs: &[Job]) -> Result<String, Failure> {
     let given = Some(request.app.clone()).filter(|name| !name.is_empty());
-    let name = given.or_else(current).or_else(|| main.map(|job| release::app_name(&job.id))).unwrap_or_default();
+    if let Some(owner) = state.named_app(namespace).filter(|owner| given.as_ref() != Some(&owner.name)) {
+        let name = &owner.name;
+        return Err(Failure::bad(format!(
+            "the namespace {namespace:?} belongs to app {name:?}: if these are its jobs, deploy them with -app {name}"
+        )));
+    }
+    let name = identify(state, given, jobs, &request.keep).unwrap_or_default();
     release::check_app(&name).map(|()| name).map_err(Failure::bad)
 }
 

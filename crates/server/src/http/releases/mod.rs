@@ -20,7 +20,10 @@ use floe_api::{
     Reason,
     releases::{ReleaseResponse, RepeatRequest},
 };
-use floe_control::releases;
+use floe_control::{
+    apps::{self, Consent, Intent, Review},
+    releases,
+};
 use floe_model::{
     Job, Namespace,
     acl::Capability,
@@ -30,6 +33,7 @@ use floe_model::{
 use floe_scheduler::volumes::{data_left_behind, second_writers};
 use floe_state::{
     Change, Command, Entry, Outcome, Stamp, State, Table,
+    apps::{App, AppSource},
     command::{Refusal, RegisterJob},
     releases::ReleaseChange,
 };
@@ -80,6 +84,7 @@ pub(super) async fn rollback(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
             _ => state.release(namespace, app, number).ok_or_else(|| format!("app {app:?} has no release {number}: see floe releases"))?,
         };
         match target.status {
+            _ if target.is_removal() => Err(format!("release {number} removed the app: run floe app remove")),
             ReleaseStatus::Successful if !target.is_expired => Ok(releases::rollback(state, target)),
             ReleaseStatus::Successful => Err(format!("the jobs of release {number} are no longer kept: deploy its commit")),
             status => Err(format!("the status of release {number} is {status}: only a successful one can be restored")),
@@ -107,6 +112,29 @@ pub(super) async fn cancel(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
         Ok((shown(latest), Some(releases::cancel(latest))))
     })
     .await
+}
+
+pub(super) async fn remove(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
+    let namespace = namespace(ctx)?;
+    commit(ctx, Vec::new(), |state| {
+        let app = apps::current(state, &state.app(&namespace, &name).ok_or_else(|| Failure::not_found("app"))?);
+        if !app.source.inventory.is_empty() {
+            return Err(Failure::bad(format!("app {name:?} is declared in the {}: remove it there first", app.source)));
+        }
+        let new = releases::removal(state, &app);
+        match state.latest_release(&namespace, &name) {
+            Some(latest) if latest.is_removal() && new.jobs.is_empty() => Ok((shown(latest), None)),
+            _ => begin(ctx, state, new, app, ctx.query.get("person").unwrap_or_default()),
+        }
+    })
+    .await
+}
+
+/// Refuses what the request's `take_over` and `leave` do not allow.
+fn review(ctx: &Ctx, state: &State, app: &App, intent: &Intent<'_>, source: Option<AppSource>) -> Result<Review, Failure> {
+    let names = |key| ctx.query.all(key).map(str::to_owned).collect();
+    let consent = Consent { source, take_over: names("take_over"), leave: names("leave") };
+    apps::review(state, app, intent, &consent).map_err(|reason| Failure::text(StatusCode::UNPROCESSABLE_ENTITY, reason))
 }
 
 /// Starts a release whose jobs were admitted before. `build` gets the app's latest release, and the requested number.
@@ -137,9 +165,11 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
             warnings.extend(admitted.into_iter().map(|warning| format!("job {:?}: {warning}", job.id)));
         }
         check_backups(ctx, state, &new)?;
-        Ok::<_, Failure>((new, warnings))
+        let mut reviewed = review(ctx, state, &state.app_or_new(&namespace, &app), &Intent::of(&new), None)?;
+        reviewed.warnings.extend(warnings);
+        Ok::<_, Failure>((new, reviewed))
     };
-    let (new, mut warnings) = decide(&state)?;
+    let (new, Review { mut warnings, .. }) = decide(&state)?;
     let mut ahead = state.clone();
     for job in new.jobs.iter().filter(|job| !job.status.is_done()) {
         match (&job.spec, new.job_key(&job.id)) {
@@ -153,7 +183,7 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
     if request.dry_run {
         return Reply::plain(&preview(ctx, state, &new, warnings).await?);
     }
-    commit(ctx, warnings, |state| begin(ctx, state, decide(state)?.0, &request.person)).await
+    commit(ctx, warnings, |state| decide(state).and_then(|(new, reviewed)| begin(ctx, state, new, reviewed.app, &request.person))).await
 }
 
 fn last_deploy<'s>(state: &'s State, of: &Release) -> Option<&'s Release> {
@@ -197,7 +227,7 @@ fn check_backups(ctx: &Ctx, state: &State, release: &Release) -> Result<(), Fail
 type Decision = (Release, Option<ReleaseChange>);
 
 /// Starts `new`, unless the running release does the same.
-fn begin(ctx: &Ctx, state: &State, mut new: Release, person: &str) -> Result<Decision, Failure> {
+fn begin(ctx: &Ctx, state: &State, mut new: Release, app: App, person: &str) -> Result<Decision, Failure> {
     let migrations = |release: &Release| release.jobs.iter().filter(|job| job.is_migration() && job.status != Skipped).count();
     let is_same = |running: &&Arc<Release>| {
         let does_as_much = running.backups.len() >= new.backups.len() && migrations(running) >= migrations(&new);
@@ -209,7 +239,7 @@ fn begin(ctx: &Ctx, state: &State, mut new: Release, person: &str) -> Result<Dec
     new.person = label(person);
     new.token =
         ctx.principal.token().map(|token| label(if token.name.is_empty() { &token.accessor } else { &token.name })).unwrap_or_default();
-    Ok((shown(&new), Some(releases::begin(state, new).map_err(|reason| Failure::text(StatusCode::CONFLICT, reason))?)))
+    Ok((shown(&new), Some(releases::begin_reviewed(state, new, app).map_err(|reason| Failure::text(StatusCode::CONFLICT, reason))?)))
 }
 
 async fn commit(ctx: &Ctx, warnings: Vec<String>, decide: impl Fn(&State) -> Result<Decision, Failure>) -> Result<Reply, Failure> {

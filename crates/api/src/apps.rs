@@ -1,0 +1,69 @@
+//! The responses of the routes for apps.
+
+use floe_model::{JobId, Namespace, Timestamp, release::ReleaseStatus, wire};
+
+/// The status of a release that would take from another app or source, or leave data behind.
+pub const NEEDS_CONSENT: u16 = 422;
+
+wire! {
+    /// An app, or one of its stages.
+    #[non_exhaustive]
+    pub struct AppStatus {
+        "Namespace" namespace: Namespace,
+        "Name" name: String,
+        /// Empty for the original.
+        "Stage" stage: String,
+        /// Whether its file names it, so that it has the namespace to itself.
+        "Named" is_named: bool,
+        /// The repository or inventory; empty if it is unknown.
+        "Source" source: String,
+        /// `healthy`, `degraded`, `down`, `deploying`, `stopped`, `removed` or `new`.
+        "Health" health: String,
+        "Removed" is_removed: bool,
+        "URLs" urls: Vec<String>,
+        /// The number of the latest release; 0 if there is none.
+        "Release" release: u64,
+        "ReleaseStatus" release_status: Option<ReleaseStatus>,
+        /// The release that a rollback would restore; 0 if there is none. Lists leave it out.
+        "RollbackTarget" rollback_target: u64,
+        /// Of the volumes in use that have a backup, the one that has gone longest without.
+        "LastBackupTime" last_backup_time: Timestamp,
+        "Jobs" jobs: Vec<AppJob>,
+        "Volumes" volumes: Vec<AppVolume>,
+    }
+
+    /// A registered job of an app.
+    #[non_exhaustive]
+    pub struct AppJob {
+        "ID" id: JobId,
+        /// `healthy`, `degraded`, `down` or `stopped`. For a batch job: `scheduled`, `running`, `complete`, `failed`, or `due` for a
+        /// migration that a restore has undone.
+        "Health" health: String,
+        /// The instances that run and pass their checks.
+        "Up" up: u64,
+        "Wanted" wanted: u64,
+    }
+
+    /// A volume that a job of the app has written.
+    #[non_exhaustive]
+    pub struct AppVolume {
+        "Name" name: String,
+        /// Whether it is a container's named volume.
+        "Named" is_named: bool,
+        "JobID" job_id: JobId,
+        "Path" path: String,
+        "Nodes" nodes: Vec<String>,
+        /// The first and the last release in which the job ran on it.
+        "FirstRelease" first_release: u64,
+        "LastRelease" last_release: u64,
+        "InUse" is_in_use: bool,
+        "LastBackupTime" last_backup_time: Timestamp,
+    }
+}
+
+impl AppJob {
+    /// Whether the job should have instances, and has none that works.
+    pub fn is_down(&self) -> bool {
+        self.up == 0 && self.wanted > 0
+    }
+}

@@ -1,0 +1,27 @@
+//! Routes: Apps.
+
+routes! {
+    apps "Apps";
+
+    /// List [apps](../reference/apps.md) and their stages.
+    Apps: Get "/v1/apps", Namespace(Cap::ReadJob), Server,
+        () => Vec<crate::apps::AppStatus>, [list], apps::list().await;
+
+    /// Read an app.
+    App(name): Get "/v1/app/{name}", Namespace(Cap::ReadJob), Server,
+        () => crate::apps::AppStatus, [blocking], apps::read(name).await;
+
+    /// Create a named app in the namespace `NAME`, or its stage in `NAME--STAGE`, unless it exists. A new namespace for the app needs a
+    /// management token, and one for a stage needs `register-job` in the app's too.
+    CreateApp(name): Put "/v1/app/{name}", Namespace(Cap::RegisterJob), Server,
+        () => Value, [query("take_over:list")], apps::create(name).await;
+
+    /// Start a release that stops all jobs of the app. Its volumes, variables and releases stay.
+    RemoveApp(name): Put "/v1/app/{name}/remove", Namespace(Cap::DeregisterJob), Server,
+        () => crate::releases::ReleaseResponse, [query("person")], releases::remove(name).await;
+
+    /// Delete an app that has no jobs, with its releases. A namespace that was created for it goes too; that of an original, only with a
+    /// management token. `dry_run` only checks the permissions.
+    DeleteApp(name): Delete "/v1/app/{name}", Namespace(Cap::HostVolumeDelete), Server,
+        () => Value, [query("dry_run:bool")], apps::delete(name).await;
+}
