@@ -23,6 +23,8 @@ use floe_images::{Image, ImageError, Images, Progress, PullRequest, Source};
 use floe_model::{
     AllocId, Allocation,
     container::{image_details::ImageDetails, image_setting},
+    data_volume::mounted_named_volumes,
+    phrase::Phrase,
 };
 use floe_node::{
     crash,
@@ -105,11 +107,15 @@ impl ContainerImages {
                 .await;
         }
         config.build_spec(draft, &image, &self.host, alloc)?;
-        let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env).join(", ");
+        let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env);
+        let has_volumes = !draft.task.volume_mounts.is_empty() || !mounted_named_volumes(&draft.task, &alloc.name).is_empty();
+        let is_bypassed = has_volumes && draft.spec.image.as_ref().is_some_and(|image| image.volumes.len() == unmounted.len());
+        let unmounted = unmounted.join(", ");
         // Only at the first start, so that restarts do not displace other events.
         if !unmounted.is_empty() && !scratch_dir(&self.host.paths, &alloc.id, &draft.task.name).exists() {
             let message =
                 format!("Data in the image's VOLUME {unmounted:.200} is lost when this allocation is replaced: mount a volume to keep it");
+            let message = if is_bypassed { format!("{message}. {}", Phrase::VolumeBypassed) } else { message };
             send(events, Event::DriverMessage(draft.task.name.clone(), message)).await;
         }
         Ok(())

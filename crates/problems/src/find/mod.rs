@@ -14,6 +14,7 @@ mod deployments;
 pub mod host;
 mod ingress;
 mod machines;
+mod mounts;
 mod pinned;
 mod placement;
 mod ports;
@@ -112,6 +113,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(scaling::check(state, &observed.scaling));
     found.extend(releases::check(state, now));
     found.extend(declarations::check(state, observed, now));
+    found.extend(mounts::check(state));
     found.extend(csi::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));
