@@ -1,11 +1,12 @@
 //! The `x-floe` keys of the project. Compose ignores them, so a misspelled one is an error here.
 
 use crate::{
-    Error,
+    Error, Source,
     directories::normalize,
     hcl::{Block, list, string},
     node::{Fields, Node, Value},
     routes::Rules,
+    yaml,
 };
 use std::collections::BTreeMap;
 
@@ -27,6 +28,8 @@ pub(crate) struct Extension {
 
 impl Extension {
     pub(crate) fn parse(mut fields: Fields) -> Result<Self, Error> {
+        // The caller has read it with `app_name`.
+        fields.string("app")?;
         let exclude = fields.strings("exclude")?.iter().map(|path| normalize(path)).collect();
         let mut extension = Self {
             node: fields.string("node")?,
@@ -40,8 +43,28 @@ impl Extension {
             extension.middlewares.insert(name.to_ascii_lowercase(), Rules::take(&mut fields)?);
             fields.finish("allow or basic_auth")?;
         }
-        fields.finish("node, host_network, backup, exclude or middlewares").map(|()| extension)
+        fields.finish("app, node, host_network, backup, exclude or middlewares").map(|()| extension)
     }
+}
+
+/// The app that the files name with `x-floe.app`. It is read before anything else, so it has no variables.
+///
+/// # Errors
+/// If a file is not YAML, or the name is invalid.
+pub fn app_name(documents: &[Source]) -> Result<Option<String>, Error> {
+    let get = |entries: yaml::Entries, key: &str| entries.into_iter().find(|(name, _)| name == key).map(|(_, value)| value.0);
+    let mut found = None;
+    for source in documents.iter().filter(|source| source.text.contains(KEY)) {
+        for document in yaml::parse(source)? {
+            if let Some(yaml::Value::Map(keys)) = get(document, KEY)
+                && let Some(yaml::Value::Scalar(name)) = get(keys, "app")
+            {
+                floe_model::app::check_name(&name).map_err(|reason| Error::new("x-floe.app", reason))?;
+                found = Some(name);
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The `backup` block for `true` or a mapping. Without a dump command, only stopping the service makes any database consistent.

@@ -25,6 +25,7 @@ mod yaml;
 
 pub use build::Build;
 pub use directories::FileCopy;
+pub use extension::app_name;
 use floe_model::{StringMap, container::image_details::ImageDetails};
 pub use project::{convert, variable};
 pub use secret::split_version;

@@ -12,6 +12,8 @@ use crate::{Diagnostic, Format, ParseErrors};
 pub struct JobFile {
     /// At least one job, as written: without defaults, not validated.
     pub jobs: Vec<Job>,
+    /// The app that the file names. All its jobs are then in the namespace of that name.
+    pub app: Option<String>,
     /// The file's syntax.
     pub format: Format,
     /// The values of all declared HCL variables.

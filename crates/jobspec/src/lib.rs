@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod api_form;
+mod app;
 mod budget;
 mod convert;
 mod data;
@@ -42,6 +43,7 @@ mod tree;
 mod value;
 mod yaml;
 
+pub use app::app_name;
 pub use diagnostic::{Diagnostic, ParseErrors, Position};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
 pub use floe_nixlang::{DirEntries, FileType};

@@ -162,6 +162,20 @@ pub(crate) fn top_level_names(input: &ParseInput<'_>) -> Result<Vec<String>, Eva
     floe_nixlang::top_level_names(&JobDir::new(input).request(&Map::new()))
 }
 
+/// A top-level string of the file's value, or null. Required arguments fail only if that uses them.
+pub(crate) fn attribute(input: &ParseInput<'_>, name: &str) -> Result<Json, EvalError> {
+    let source = format!(
+        "let file = ({}\n); declared = builtins.functionArgs file; \
+         required = builtins.removeAttrs declared (builtins.filter (name: declared.${{name}}) (builtins.attrNames declared)); \
+         value = (if builtins.isFunction file then file (builtins.mapAttrs (name: _: throw name) required) else file).{name} or null; \
+         in {{ found = if builtins.isString value then value else null; }}",
+        input.source.trim_start_matches('\u{feff}')
+    );
+    let dir = JobDir::new(input);
+    let evaluation = floe_nixlang::evaluate(&Request { source: &source, ..dir.request(&Map::new()) })?;
+    Ok(evaluation.value.get("found").cloned().unwrap_or_default())
+}
+
 pub(crate) fn file_error(input: &ParseInput<'_>, message: String) -> ParseErrors {
     ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), position: None, message }], truncated: false }
 }

@@ -26,7 +26,7 @@ use crate::{
     limits::MAX_WARNINGS,
     nix,
     nix_source_map::SourceMap,
-    schema::JOB_FILE,
+    schema::{APP_KEY, JOB_FILE},
     tree::Body,
     value::Value,
 };
@@ -39,7 +39,7 @@ const LITERAL: &str = "literal";
 /// # Errors
 /// All errors that can be found in one pass, each with its position.
 pub fn parse(input: &ParseInput<'_>) -> Result<Parsed, ParseErrors> {
-    let JobFile { jobs, format, variables, warnings } = parse_file(input, JobCount::One)?;
+    let JobFile { jobs, format, variables, warnings, .. } = parse_file(input, JobCount::One)?;
     let job = jobs.into_iter().next().ok_or_else(|| nix::file_error(input, "the file has no job".to_owned()))?;
     Ok(Parsed { job, format, variables, warnings })
 }
@@ -110,6 +110,7 @@ struct Parser<'i, 'a> {
 /// A file's jobs and the values of its variables.
 struct Outcome {
     jobs: Vec<Job>,
+    app: Option<String>,
     variables: BTreeMap<String, Json>,
 }
 
@@ -215,7 +216,7 @@ impl<'i, 'a> Parser<'i, 'a> {
         if !self.input.variables.flags.is_empty() {
             self.errors.add(&Location::File(0), "a job in API JSON format has no variables: remove -var");
         }
-        Outcome { jobs: api_form::decode(root, job, &mut self.errors).into_iter().collect(), variables: BTreeMap::new() }
+        Outcome { jobs: api_form::decode(root, job, &mut self.errors).into_iter().collect(), ..Outcome::none() }
     }
 
     fn job(&mut self, cx: &Context<'_>, body: &Body, syntax: Syntax) -> Outcome {
@@ -227,15 +228,18 @@ impl<'i, 'a> Parser<'i, 'a> {
             self.check_job_count(body);
         }
         let mut out = Converter { syntax, errors: &mut self.errors }.body(&JOB_FILE, body);
-        let jobs = match out.remove("Jobs") {
+        let mut jobs = match out.remove("Jobs") {
             Some(Json::Array(jobs)) => jobs,
             _ => Vec::new(),
         };
+        let named = crate::app::take(out.remove(APP_KEY), &mut jobs);
+        let at = body.attribute("app").map_or(&Location::File(0), |attribute| &attribute.value_at);
+        let app = self.errors.take(named.map_err(|message| Error::new(at, message))).flatten();
         if let Some(warning) = jobs.iter().find_map(|job| crate::text::crlf_warning(job, self.input.source, self.input.format)) {
             self.warnings.add(&Location::File(0), warning);
         }
         let jobs = if self.errors.is_empty() { self.decode_all(jobs, body) } else { Vec::new() };
-        Outcome { jobs, variables }
+        Outcome { jobs, app, variables }
     }
 
     fn check_job_count(&mut self, body: &Body) {
@@ -287,12 +291,12 @@ impl<'i, 'a> Parser<'i, 'a> {
         }
         let mut warnings: Vec<Diagnostic> = self.warnings.report(sources).errors;
         warnings.truncate(MAX_WARNINGS);
-        Ok(JobFile { jobs: outcome.jobs, format: self.input.format, variables: outcome.variables, warnings })
+        Ok(JobFile { jobs: outcome.jobs, app: outcome.app, format: self.input.format, variables: outcome.variables, warnings })
     }
 }
 
 impl Outcome {
     fn none() -> Self {
-        Self { jobs: Vec::new(), variables: BTreeMap::new() }
+        Self { jobs: Vec::new(), app: None, variables: BTreeMap::new() }
     }
 }

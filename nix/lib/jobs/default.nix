@@ -113,16 +113,35 @@ let
       value = if isFile file then import file else file;
       body = call name all value;
       isPlain = !needsConfig all value;
-      evaluated = lib.evalModules {
-        modules = [
-          module
-          (load false all name file)
-        ];
-      };
+      evaluate =
+        extra:
+        lib.evalModules {
+          modules = [
+            module
+            (load false all name file)
+            extra
+          ];
+        };
+      # A module's own attributes do not depend on its configuration.
+      top = call name (
+        {
+          config = { };
+          options = { };
+        }
+        // all
+      ) value;
+      # A project may have declared an option of that name for itself.
+      namesApp =
+        (if isPlain then body ? app && !isJobsByName false body else top ? app)
+        && !((evaluate { _module.check = false; }).options ? app);
+      evaluated = evaluate (
+        lib.optionalAttrs namesApp { options.app = lib.mkOption { type = lib.types.str; }; }
+      );
+      named = lib.optionalAttrs namesApp { inherit (evaluated.config) app; };
     in
     {
       # The file's jobs by name, as plain data in the job language.
-      jobs = evaluated.config.rendered;
+      jobs = builtins.mapAttrs (_: job: named // job) evaluated.config.rendered;
       # The file's unchecked value if it has the form `{ NAME = JOB; }`, and otherwise null.
       byName = if isPlain && isJobsByName false body then body else null;
       isApiFormat = isPlain && isApiFormat body;

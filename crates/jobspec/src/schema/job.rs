@@ -12,13 +12,18 @@ use super::{
 };
 use crate::convert::{FinishContext, Output};
 
+/// The app that a file or a job names.
+pub(crate) const APP_KEY: &str = "~app";
+
 /// A whole job file.
-pub(crate) static JOB_FILE: Schema = Schema { children: &[named("job", "Jobs", "ID", &JOB)], ..EMPTY };
+pub(crate) static JOB_FILE: Schema =
+    Schema { attrs: &[attr("app", APP_KEY, Kind::Text)], children: &[named("job", "Jobs", "ID", &JOB)], ..EMPTY };
 
 static JOB: Schema = Schema {
     attrs: &[
         attr("region", "Region", Kind::Text),
         attr("namespace", "Namespace", Kind::Text),
+        attr("app", APP_KEY, Kind::Text),
         attr("id", "ID", Kind::Text),
         attr("name", "Name", Kind::Text),
         attr("type", "Type", Kind::Enum(check_enum::<JobType>)),
