@@ -18,14 +18,7 @@ const ROOT: &str = "lib";
 
 /// Reports the modules that are part of a cycle, ignoring test code. `sources` yields each file's path relative to `src`, and its text.
 pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Vec<String>> {
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (path, text) in sources.into_iter().filter(|(path, _)| !path.ends_with("tests.rs")) {
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let tokens = TokenStream::from_str(code).map_err(|error| anyhow!("{package}: {path}: {error}"))?;
-        let module = path.split(['/', '.']).next().unwrap_or_default();
-        let is_top_level = [format!("{module}.rs"), format!("{module}/mod.rs")].iter().any(|own| own == path);
-        collect_imports(tokens, if is_top_level { &["crate", "super"] } else { &["crate"] }, imports.entry(module.to_owned()).or_default());
-    }
+    let mut imports = read_imports(package, "crate", sources)?;
     let modules: BTreeSet<String> = imports.keys().cloned().collect();
     for (module, used) in &mut imports {
         let owner = |name: &String| if modules.contains(name) { name.clone() } else { ROOT.to_owned() };
@@ -40,6 +33,38 @@ pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a st
         violations.extend(linked.map(|other| format!("{package}: {one} and {other} must not import each other")));
     }
     Ok(violations)
+}
+
+/// The CLI's command modules that make a deploy.
+const DEPLOY_PATH: [&str; 10] = ["app", "build", "compose", "deploy", "plan", "project", "release", "scope", "source", "stage"];
+
+/// Reports the modules of [`DEPLOY_PATH`] that are part of a cycle. `sources` is as for [`check`], with the CLI's files.
+pub(crate) fn check_deploy_path<'a>(sources: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Vec<String>> {
+    let commands = sources.into_iter().filter_map(|(path, text)| Some((path.strip_prefix("commands/")?, text)));
+    let mut imports = read_imports("floe", "commands", commands)?;
+    for (module, used) in &mut imports {
+        used.remove(module);
+    }
+    let cyclic = DEPLOY_PATH.into_iter().filter(|module| !imports.contains_key(*module) || reaches(&imports, module, module));
+    Ok(cyclic.map(|module| format!("floe: commands::{module} is missing, or in an import circle")).collect())
+}
+
+/// What each module directly below `parent` imports from there.
+fn read_imports<'a>(
+    package: &str,
+    parent: &str,
+    sources: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<BTreeMap<String, BTreeSet<String>>> {
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (path, text) in sources.into_iter().filter(|(path, _)| !path.ends_with("tests.rs")) {
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let tokens = TokenStream::from_str(code).map_err(|error| anyhow!("{package}: {path}: {error}"))?;
+        let module = path.split(['/', '.']).next().unwrap_or_default();
+        let is_top_level = [format!("{module}.rs"), format!("{module}/mod.rs")].iter().any(|own| own == path);
+        let roots: &[&str] = if is_top_level { &[parent, "super"] } else { &[parent] };
+        collect_imports(tokens, roots, imports.entry(module.to_owned()).or_default());
+    }
+    Ok(imports)
 }
 
 /// Adds to `names` the segment that follows the root in each path that starts with one of `roots`, such as `a` in `crate::a::B`.

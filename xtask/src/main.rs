@@ -87,10 +87,11 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
             violations.extend(phrases::check(&relative, &text));
             sources += 1;
         }
-        if cycles::PACKAGES.contains(&package.name.as_str()) {
+        let is_cli = package.name == "floe";
+        if is_cli || cycles::PACKAGES.contains(&package.name.as_str()) {
             let sources = read_sources(&package.directory.join("src"))?;
             let below_src = sources.iter().filter_map(|(path, text)| Some((path.strip_prefix("src").ok()?.to_str()?, text.as_str())));
-            violations.extend(cycles::check(&package.name, below_src)?);
+            violations.extend(if is_cli { cycles::check_deploy_path(below_src)? } else { cycles::check(&package.name, below_src)? });
         }
         if layers::kind_of(&package.name) == Some(Kind::Pure) {
             violations.extend(purity::check(package, &read_sources(&package.directory.join("src"))?));

@@ -1,6 +1,7 @@
 //! Command-line definitions: all commands and their flags.
 
 mod acl;
+pub(crate) mod app;
 pub(crate) mod auth;
 pub(crate) mod authoring;
 pub(crate) mod batch;
@@ -101,6 +102,9 @@ pub(crate) struct Global {
     /// Act on a stage, such as staging: a copy of the app with its own namespace, host names and volumes
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "namespace", value_parser = stage::parse_name)]
     pub(crate) stage: Option<String>,
+    /// The named app of the working directory, whose namespace is the default
+    #[arg(skip)]
+    pub(crate) named_app: Option<String>,
     /// Target region; defaults to the agent's own [env: FLOE_REGION, NOMAD_REGION]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) region: Option<String>,
@@ -134,6 +138,11 @@ pub(crate) enum Command {
     Up(UpArgs),
     /// Release an app or a Compose project: build and upload its jobs, run its migration, and follow the rollout
     Deploy(deploy::DeployArgs),
+    /// List the apps with their URL, release, health and last backup
+    Apps(auth::Json),
+    /// Show or remove an app, or create its CI token
+    #[command(subcommand)]
+    App(app::AppCommand),
     /// List an app's releases, or show, cancel or retry one
     Releases(release::ReleasesArgs),
     /// Take all jobs of an app back to its last good release

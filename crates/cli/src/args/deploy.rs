@@ -31,7 +31,9 @@ pub(crate) struct DeployArgs {
     /// Stop the app's jobs that are no longer in the file
     #[arg(long)]
     pub(crate) prune: bool,
-    /// With -stage, fill new volumes from the latest backups of this namespace, such as default
+    #[command(flatten)]
+    pub(crate) consent: super::app::ConsentArgs,
+    /// Fill the new volumes of a stage or a named app from the latest backups of this namespace, such as default
     #[arg(long, value_name = "NAMESPACE")]
     pub(crate) from: Option<String>,
     /// Nix system to build for, such as aarch64-linux [default: that of most nodes]

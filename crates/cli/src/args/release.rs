@@ -38,7 +38,12 @@ pub(crate) enum ReleasesCommand {
     /// End the running release: stop its migration, and fail its deployments
     Cancel(AppArg),
     /// Repeat the last deploy, which did not succeed, with its migration
-    Retry(AppArg),
+    Retry {
+        #[command(flatten)]
+        app: AppArg,
+        #[command(flatten)]
+        consent: super::app::ConsentArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -48,6 +53,8 @@ pub(crate) struct RollbackArgs {
     /// Release to restore [default: the last good one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) to: Option<u64>,
+    #[command(flatten)]
+    pub(crate) consent: super::app::ConsentArgs,
     /// Do not ask
     #[arg(long)]
     pub(crate) yes: bool,

@@ -36,6 +36,9 @@ job "floe-convert-probe" {
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
     let (mut project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
     project.is_full = args.full;
+    if let Some(app) = &project.app {
+        output::warning(&format!("x-floe.app is not carried over: add the line app = {app:?} to each job file"));
+    }
     let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
     match default_node(global, &draft.project).await {

@@ -24,8 +24,14 @@ pub(super) const INDEX_MISMATCH_PREFIX: &str = Phrase::IndexMismatch.as_str();
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
     let sources = source::read_all(global, &args.file, None)?;
     if !args.output {
+        let global = &super::connect::for_app(global, source::common_app(&sources)?.as_deref())?;
         let client = client(global)?;
-        return block_on(submit_all(&client, sources, args));
+        return block_on(async {
+            if let Some(first) = sources.first() {
+                super::scope::before_run(global, &job_client(&client, &first.job), &sources, &args.file.file).await?;
+            }
+            submit_all(&client, sources, args).await
+        });
     }
     let source = source::only(&sources, "-output")?;
     if !source.is_built {

@@ -2,6 +2,7 @@
 
 mod acl;
 mod alloc;
+mod app;
 mod auth;
 mod batch;
 mod batch_outcome;
@@ -29,9 +30,11 @@ mod network_status;
 mod node;
 mod node_meta;
 mod operator;
+mod origin;
 mod plan;
 mod pool_scaling;
 mod problems;
+mod project;
 mod proxy;
 mod reasons;
 mod reconcile;
@@ -42,6 +45,7 @@ mod resolve;
 mod rollout;
 mod scaling;
 mod scheduler_config;
+mod scope;
 mod server;
 mod service;
 mod source;
@@ -78,9 +82,9 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 
 /// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
-pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut cli: Cli) -> anyhow::Result<ExitCode> {
     crate::compat::selected()?;
-    stage::check_flag(&cli.global, &cli.command)?;
+    project::select(&mut cli.global, &cli.command)?;
     dispatch(cli)
 }
 
@@ -105,21 +109,14 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "agent")]
         Command::Up(args) => up::command(&args),
         Command::Deploy(args) => deploy::command(global, &args),
+        Command::Apps(output) => block_on(app::list(global, output.json)),
+        Command::App(command) => block_on(app::command(global, &command)),
         Command::Releases(args) => block_on(release::command(global, &args)),
         Command::Rollback(args) => block_on(release::rollback(global, &args)),
         Command::Console(args) => block_on(alloc::console(&client(global)?, &args)),
         Command::Stage(command) => block_on(stage::command(global, &command)),
         Command::Job { command } => run_job(global, command),
-        Command::Alloc { command } => match command {
-            AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),
-            AllocCommand::Logs(args) => block_on(alloc::logs(&client(global)?, &args)),
-            AllocCommand::Checks(args) => block_on(alloc::checks(&client(global)?, &args)),
-            AllocCommand::Exec(args) => block_on(alloc::exec(&client(global)?, &args)),
-            AllocCommand::Fs(args) => block_on(alloc::fs(&client(global)?, &args)),
-            AllocCommand::Stop(args) => block_on(alloc::stop(&client(global)?, &args)),
-            AllocCommand::Restart(args) => block_on(alloc::restart(&client(global)?, &args)),
-            AllocCommand::Signal(args) => block_on(alloc::signal(&client(global)?, &args)),
-        },
+        Command::Alloc { command } => run_alloc(global, command),
         Command::Node { command } => match command {
             NodeCommand::Status(args) => block_on(node::status(&client(global)?, &args)),
             NodeCommand::Pool(command) => block_on(tenancy::pool(&client(global)?, &command)),
@@ -184,6 +181,20 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             crate::output::note(&format!("Revision {}", crate::REVISION));
             Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+/// `floe alloc`.
+fn run_alloc(global: &Global, command: AllocCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),
+        AllocCommand::Logs(args) => block_on(alloc::logs(&client(global)?, &args)),
+        AllocCommand::Checks(args) => block_on(alloc::checks(&client(global)?, &args)),
+        AllocCommand::Exec(args) => block_on(alloc::exec(&client(global)?, &args)),
+        AllocCommand::Fs(args) => block_on(alloc::fs(&client(global)?, &args)),
+        AllocCommand::Stop(args) => block_on(alloc::stop(&client(global)?, &args)),
+        AllocCommand::Restart(args) => block_on(alloc::restart(&client(global)?, &args)),
+        AllocCommand::Signal(args) => block_on(alloc::signal(&client(global)?, &args)),
     }
 }
 

@@ -111,6 +111,8 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
         namespaces.entry(job.namespace.to_string()).or_default();
     }
     let avoids_releases = scope.holds_upgrade && apps::lacks_releases(client).await?;
+    let mut runs = Vec::new();
+    let mut is_held_back = false;
     for (namespace, declared) in namespaces {
         counts.declared.extend(declared.jobs.values().map(|(_, source)| source.job.clone()));
         let run = Reconciler {
@@ -122,8 +124,19 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
             scope,
             avoids_releases,
         };
+        is_held_back |= run.is_held_back().await.with_context(|| format!("list the jobs of namespace {namespace}"))?;
+        runs.push((namespace, run));
+    }
+    // A job that moves into a named app gives up its host name first.
+    runs.sort_by_key(|(_, run)| run.named_app().is_some());
+    for (namespace, run) in runs {
         match run.steps().await {
-            Ok(steps) => run.apply(steps, &mut counts).await,
+            Ok(mut steps) => {
+                if is_held_back && run.named_app().is_none() {
+                    steps.retain(|step| !matches!(step, Step::Prune { .. }));
+                }
+                run.apply(steps, &mut counts).await;
+            }
             Err(error) => counts.record_error(&format!("namespace {namespace}"), &error.to_string()),
         }
     }

@@ -24,6 +24,8 @@ const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) job: Job,
+    /// The app that the file names.
+    pub(super) app: Option<String>,
     pub(super) submission: Option<JobSubmission>,
     /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
     pub(super) is_built: bool,
@@ -53,10 +55,22 @@ pub(super) fn own_region(job: &Job) -> Option<&str> {
     Some(job.region.as_str()).filter(|name| job.multiregion.is_none() && !["", floe_model::ids::DEFAULT_REGION].contains(name))
 }
 
-/// The IDs of a file's jobs; `None` if it is invalid, or needs Nix or variables.
-pub(super) fn job_ids(path: &Path) -> anyhow::Result<Option<Vec<floe_model::JobId>>> {
+/// A file's jobs; `None` if it is invalid, or needs Nix or variables.
+pub(super) fn plain_jobs(path: &Path) -> anyhow::Result<Option<Vec<Job>>> {
     let parsed = SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::parse_jobs)?;
-    Ok(parsed.ok().map(|parsed| parsed.jobs.into_iter().map(|job| job.id).collect()))
+    Ok(parsed.ok().map(|parsed| parsed.jobs))
+}
+
+/// The app that a Nix file names.
+pub(super) fn app_name(path: &Path) -> anyhow::Result<Option<String>> {
+    SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::app_name)
+}
+
+/// The app that all the files name.
+pub(super) fn common_app(sources: &[Source]) -> anyhow::Result<Option<String>> {
+    let app = sources.first().and_then(|source| source.app.clone());
+    ensure!(sources.iter().all(|source| source.app == app), "the files do not all name the same app: deploy each app by itself");
+    Ok(app)
 }
 
 /// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built.
@@ -82,9 +96,10 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
             file.sources(floe_jobspec::parse_rendered(&json, &file.name, &file.text).map_err(|errors| anyhow!("{errors}"))?, true)
         }
     };
+    let app = super::connect::for_app(global, common_app(&sources)?.as_deref())?.named_app;
     if let Some(stage) = &global.stage {
         let mut jobs: Vec<_> = sources.iter_mut().map(|source| &mut source.job).collect();
-        floe_model::stage::apply(stage, &mut jobs).map_err(|reason| anyhow!(reason))?;
+        floe_model::stage::apply_to_app(app.as_deref(), stage, &mut jobs).map_err(|reason| anyhow!(reason))?;
         // Run again from the web UI, the file would have the original's host names and volumes.
         sources.iter_mut().for_each(|source| source.submission = None);
     }
@@ -178,7 +193,7 @@ impl<'a> SourceFile<'a> {
         });
         floe_model::release::dependencies_first(parsed.jobs)
             .into_iter()
-            .map(|job| Source { job, submission: submission.clone(), is_built, plan_warnings: Default::default() })
+            .map(|job| Source { job, app: parsed.app.clone(), submission: submission.clone(), is_built, plan_warnings: Default::default() })
             .collect()
     }
 }
@@ -218,7 +233,7 @@ mod tests {
 
     #[test]
     fn warnings_of_the_plan_are_not_repeated() {
-        let source = Source { job: Job::default(), submission: None, is_built: false, plan_warnings: Default::default() };
+        let source = Source { job: Job::default(), app: None, submission: None, is_built: false, plan_warnings: Default::default() };
         assert_eq!(source.new_warnings("a\nb"), ["a", "b"]);
         source.plan_warnings.get_or_init(|| "a".to_owned());
         assert_eq!(source.new_warnings("a\nb"), ["b"]);

@@ -29,6 +29,9 @@ pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<E
             job::status(&client, args).await?.print();
         }
         if args.job.is_none() && !args.json && !args.short {
+            super::app::section(global).await.only(crate::output::Layout::Floe).print();
+            let client =
+                if global.stage.is_some() { client.clone() } else { super::client(&Global { named_app: None, ..global.clone() })? };
             problems::section(&problems::or_warn(problems::all(&client).await)).print();
         }
         Ok(())

@@ -114,7 +114,7 @@ pub(crate) fn bold(text: &str) -> String {
 pub(crate) fn status(word: &str) -> String {
     let style = match word {
         "running" | "ready" | "complete" | "successful" | "succeeded" | "healthy" | "eligible" | "passing" => GREEN,
-        "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" | "warning" => YELLOW,
+        "pending" | "blocked" | "initializing" | "starting" | "unknown" | "disconnected" | "warning" | "degraded" => YELLOW,
         "failed" | "lost" | "down" | "dead" | "unhealthy" | "cancelled" | "canceled" | "ineligible" | "critical" => RED,
         _ => return word.to_owned(),
     };

@@ -130,15 +130,19 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
     losses
 }
 
-/// The data that an app without any had under another name, or before its file named it.
+/// The data that a new or removed app has had since under another name, or in another namespace.
 pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Objection> {
     let wanted: Vec<_> = intent.jobs.iter().flat_map(|job| mounts(job)).collect();
-    if wanted.is_empty() || !app.data.is_empty() || !app.stage.is_empty() {
+    let last_release = |app: &App| state.releases_of(&app.namespace, &app.name).find(|release| !release.is_removal());
+    let is_running = state.members(app).iter().any(|job| !job.stop && !job.runs_once());
+    let own_index = if app.data.is_empty() { 0 } else { last_release(app).map_or(0, |release| release.create_index) };
+    if wanted.is_empty() || (is_running && !app.data.is_empty()) {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for other in state.apps().iter().filter(|other| other.key() != app.key() && other.stage.is_empty()) {
-        let Some(last) = state.releases_of(&other.namespace, &other.name).find(|release| !release.is_removal()) else { continue };
+    let may_precede = |other: &App| other.namespace == app.namespace || (app.stage.is_empty() && other.stage.is_empty());
+    for other in state.apps().iter().filter(|other| other.key() != app.key() && may_precede(other)) {
+        let Some(last) = last_release(other).filter(|release| release.create_index > own_index) else { continue };
         let urls = crate::releases::urls(intent.jobs.iter().copied());
         let has_its_url = last.urls.iter().any(|url| urls.contains(url));
         if !has_its_url && !resembles(app, intent, other, last) {
@@ -148,6 +152,8 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>) -> 
         let is_neighbour = namespace == app.namespace;
         let advice = if is_neighbour {
             format!("to go on with it, deploy with -app {name}")
+        } else if !app.is_named {
+            format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
         } else {
             format!(
                 "to bring it along, run floe app remove -namespace {namespace} {name} and floe volume backup -namespace {namespace} VOLUME, \
@@ -157,23 +163,23 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>) -> 
         for old in data.into_iter().filter(|used| !used.is_left).map(|used| used.mount) {
             if is_written(state, &namespace, &old) && !(is_neighbour && wanted.iter().any(|new| new.has_volume_of(&old))) {
                 let text = format!("it would start without volume {:?} of app {name:?} in namespace {namespace:?}; {advice}", old.volume);
-                found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url });
+                found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url || other.is_named });
             }
         }
     }
-    if app.is_named {
+    if app.is_named && app.stage.is_empty() && app.data.is_empty() {
         found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, mount)));
     }
     found
 }
 
-/// Whether an unnamed app looks like an earlier form of `app`, although they have no URL in common.
+/// Whether `other` looks like another form of `app`, although they have no URL in common.
 fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> bool {
     fn groups<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<&'j str> {
         jobs.flat_map(|job| &job.task_groups).map(|group| group.name.as_str()).collect()
     }
     if other.is_named {
-        return false;
+        return other.name == app.name && app.source.is_same(&other.source) != Some(false);
     }
     let has_hosts = !last.urls.is_empty() || intent.jobs.iter().flat_map(|job| services(job)).any(|service| !service.hostnames.is_empty());
     let has_same_shape = !has_hosts && groups(last.specs()) == groups(intent.jobs.iter().copied());

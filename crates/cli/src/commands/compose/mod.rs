@@ -9,14 +9,20 @@ mod secrets;
 
 pub(super) use images::inspect_image;
 pub(super) use node::is_usable;
-pub(super) use project::Project;
+pub(super) use project::{Project, app_in};
 pub(super) use report::{print_notes, warn_of_outcome};
 pub(super) use running::named_volumes;
 
-use super::source::{self, Source};
-use crate::{args::deploy::DeployArgs, output};
+use super::{
+    scope,
+    source::{self, Source},
+};
+use crate::{
+    args::{Global, deploy::DeployArgs},
+    output,
+};
 use anyhow::{anyhow, ensure};
-use floe_api::ApiClient;
+use floe_api::{ApiClient, releases::ReleaseRequest};
 use floe_compose::{Conversion, Facts, Form};
 use floe_jobspec::{Format, JobFileError, NoFiles, ParseInput};
 use floe_model::{
@@ -42,9 +48,32 @@ pub(super) struct Prepared {
     pub(super) sources: Vec<Source>,
     /// The project's jobs that stay as they are.
     pub(super) left_out: Vec<JobId>,
+    pub(super) uploads: Uploads,
 }
 
-pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option<&str>, args: &DeployArgs) -> anyhow::Result<Prepared> {
+/// The images and secrets that the cluster needs before the release.
+pub(super) struct Uploads {
+    local: Vec<super::image::LocalImage>,
+    conversion: Conversion,
+    stored: Vec<floe_api::types::Variable>,
+    running: Running,
+}
+
+impl Uploads {
+    pub(super) async fn send(self, client: &ApiClient) -> anyhow::Result<()> {
+        images::push(client, self.local).await?;
+        secrets::store(client, &self.conversion, self.stored, &self.running).await
+    }
+}
+
+pub(super) async fn prepare(
+    global: &Global,
+    client: &ApiClient,
+    project: &Project,
+    query: &scope::Query,
+    args: &DeployArgs,
+) -> anyhow::Result<Prepared> {
+    let stage = global.stage.as_deref();
     let has_job_flags =
         args.system.is_some() || args.build_host.is_some() || !args.variables.vars.is_empty() || !args.variables.var_file.is_empty();
     ensure!(!has_job_flags, "-var, -var-file, -system and -build-host are for job files; a Compose project has .env and DOCKER_HOST");
@@ -54,24 +83,30 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     facts.volumes = running.volume_names(client, args.from.as_deref()).await?;
     let draft = project.convert(Form::Release, args.compose.node.as_deref(), &facts)?;
     report::refuse(&draft, Vec::new())?;
-    let jobs = parse(&draft, stage)?;
+    let jobs = parse(&draft, project, stage)?;
     running.check(client, &jobs, args.prune).await?;
     let target = node::Target::choose(client, draft.node.clone(), &jobs, &running).await?;
     report::refuse(&draft, target.obstacles(&jobs))?;
     facts.guards_on_loopback = target.guards_on_loopback();
     output::line(format!("Compose project {app:?} on node {}", target.name));
-    if let Some(stage) = stage {
-        super::stage::create_if_missing(client, stage, args).await?;
+    // Images are looked up in a namespace, so a new one is created on the strength of the draft. A plan borrows another.
+    let mut lookup = client.clone();
+    if (stage.is_some() || project.app.is_some()) && !scope::namespace_exists(client).await? {
+        let jobs = parse(&project.convert(Form::Release, Some(&target.name), &facts)?, project, stage)?;
+        scope::prepare(global, client, &ReleaseRequest { app: app.clone(), jobs, ..Default::default() }, query, args.dry_run).await?;
+        if args.dry_run {
+            lookup = client.in_namespace(if stage.is_some() { &app } else { floe_model::ids::DEFAULT_NAMESPACE });
+        }
     }
     let names = selection(&draft, &jobs, &running, args)?;
     let is_selected = |job: &Job| names.is_empty() || names.iter().any(|name| job.id == **name);
     let selected: Vec<&Job> = jobs.iter().filter(|job| is_selected(job)).collect();
-    let local = images::Images { client, project, target: &target, running: &running, pull: args.pull }
+    let local = images::Images { client: &lookup, project, target: &target, running: &running, pull: args.pull }
         .gather(&draft, &selected, &mut facts)
         .await?;
     let stored = secrets::read(client, &project.convert(Form::Release, None, &facts)?, &mut facts).await?;
     let conversion = project.convert(Form::Release, Some(&target.name), &facts)?;
-    let mut jobs = parse(&conversion, stage)?;
+    let mut jobs = parse(&conversion, project, stage)?;
     report::refuse(
         &conversion,
         [secrets::missing(client, &conversion, &facts), target.obstacles(&jobs), Vec::from_iter(target.missing_data(&jobs, &running))]
@@ -89,13 +124,15 @@ pub(super) async fn prepare(client: &ApiClient, project: &Project, stage: Option
     }
     let left_out =
         jobs.iter().filter(|job| !is_selected(job)).map(|job| job.id.clone()).chain(conversion.disabled.iter().map(JobId::new)).collect();
-    let sources = jobs.into_iter().map(|job| Source { job, submission: None, is_built: false, plan_warnings: Default::default() });
+    let sources = jobs.into_iter().map(|job| Source {
+        job,
+        app: project.app.clone(),
+        submission: None,
+        is_built: false,
+        plan_warnings: Default::default(),
+    });
     let sources = source::select(sources.collect(), &names)?;
-    if !args.dry_run {
-        images::push(client, local).await?;
-        secrets::store(client, &conversion, stored, &running).await?;
-    }
-    Ok(Prepared { app, sources, left_out })
+    Ok(Prepared { app, sources, left_out, uploads: Uploads { local, conversion, stored, running } })
 }
 
 /// The jobs that `-job` names, and those that share their files, which would otherwise put their own version back. Empty means all.
@@ -134,7 +171,7 @@ fn selection(draft: &Conversion, jobs: &[Job], running: &Running, args: &DeployA
     }
 }
 
-fn parse(conversion: &Conversion, stage: Option<&str>) -> anyhow::Result<Vec<Job>> {
+fn parse(conversion: &Conversion, project: &Project, stage: Option<&str>) -> anyhow::Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for file in &conversion.jobs {
         let (variables, limits) = Default::default();
@@ -147,7 +184,8 @@ fn parse(conversion: &Conversion, stage: Option<&str>) -> anyhow::Result<Vec<Job
     }
     jobs.iter_mut().for_each(floe_admission::clear_unstated);
     if let Some(stage) = stage {
-        floe_model::stage::apply(stage, &mut jobs.iter_mut().collect::<Vec<_>>()).map_err(|reason| anyhow!(reason))?;
+        floe_model::stage::apply_to_app(project.app.as_deref(), stage, &mut jobs.iter_mut().collect::<Vec<_>>())
+            .map_err(|reason| anyhow!(reason))?;
     }
     Ok(floe_model::release::dependencies_first(jobs))
 }

@@ -138,8 +138,12 @@ impl Target {
         let (name, data) = (&self.name, data(jobs, running));
         let elsewhere = data.iter().filter(|volume| !data.iter().any(|other| other.name == volume.name && other.node_name == *name));
         let volumes = Vec::from_iter(BTreeSet::from_iter(elsewhere.map(|volume| volume.name.as_str()))).join(" ");
-        (!volumes.is_empty())
-            .then(|| format!("the project has data on another node: stop its jobs, and run floe volume move {volumes} {name}"))
+        (!volumes.is_empty()).then(|| {
+            format!(
+                "the project has data on another node: stop its jobs, and run floe volume move {volumes} {name}; if that node is lost, run \
+                 floe volume restore -to-node {name} {volumes}; then deploy again"
+            )
+        })
     }
 
     /// Why the jobs must not go to this node.

@@ -27,6 +27,8 @@ pub(in crate::commands) struct Project {
     env_files: Vec<Source>,
     environment: BTreeMap<String, String>,
     name: Option<String>,
+    /// The value of `x-floe.app`.
+    pub(in crate::commands) app: Option<String>,
     profiles: Vec<String>,
     stage: Option<String>,
     /// Whether job files get all the keys that a release gets.
@@ -72,6 +74,8 @@ impl Project {
         }
         let (documents, path) = (read_all(&files)?, parent(&files));
         let canonical = path.join(".").canonicalize().context("find the project's directory")?;
+        let app = floe_compose::app_name(&documents)?;
+        anyhow::ensure!(app.as_deref().zip(name).is_none_or(|(own, given)| own == given), "x-floe.app gives the project another name");
         Ok(Self {
             files,
             path,
@@ -79,7 +83,8 @@ impl Project {
             documents,
             env_files,
             environment,
-            name: name.map(str::to_owned),
+            name: app.as_deref().or(name).map(str::to_owned),
+            app,
             profiles: args.profile.clone(),
             stage: stage.map(str::to_owned),
             is_full: true,
@@ -114,6 +119,16 @@ impl Project {
             None => self.path.join(if path.is_empty() { "." } else { path.trim_start_matches("./") }),
         }
     }
+}
+
+/// The app that the directory's project names. In a file that is broken, that is a line `app: NAME` right below `x-floe:`.
+pub(in crate::commands) fn app_in(dir: &Path) -> Option<String> {
+    let file = default_file(dir)?;
+    let documents = read_all(&[file.clone()].into_iter().chain(override_of(&file)).collect::<Vec<_>>()).ok()?;
+    floe_compose::app_name(&documents).unwrap_or_else(|_| {
+        let line = documents.first()?.text.lines().skip_while(|line| *line != "x-floe:").nth(1)?;
+        Some(line.trim().strip_prefix("app: ")?.trim_matches(['"', '\'']).to_owned())
+    })
 }
 
 fn override_of(file: &Path) -> Option<PathBuf> {

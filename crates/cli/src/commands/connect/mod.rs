@@ -131,7 +131,8 @@ pub(super) fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<
         servers.trust = Trust::File(file);
     }
     ensure!(global.stage.is_none() || global.namespace.is_none(), "-stage and -namespace exclude each other: give one");
-    let namespace = global.stage.clone().or_else(|| global.namespace.clone()).or_else(|| env("NAMESPACE")).or(context.namespace);
+    let of_app = floe_model::app::namespace_of(global.named_app.as_deref(), global.stage.as_deref());
+    let namespace = of_app.or_else(|| global.namespace.clone()).or_else(|| env("NAMESPACE")).or(context.namespace);
     let client = servers.client((namespace, context.token), shared_failover)?.stale(global.stale);
     crate::output::choose_region(global.region.as_deref());
     let region = global.region.clone().or_else(|| EnvVars::Floe.get("REGION").filter(|_| is_env_used));
@@ -140,6 +141,19 @@ pub(super) fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<
         (None, Some(region)) => client.in_region_if_federated(region, warn_of_ignored_region),
         (region, _) => client.in_region(region),
     })
+}
+
+/// The namespace that a flag or the environment selects, unless `-stage` overrides it.
+pub(super) fn stated_namespace(global: &Global) -> Option<String> {
+    if global.stage.is_some() { None } else { global.namespace.clone().or_else(|| EnvVars::FloeAndNomad.get("NAMESPACE")) }
+}
+
+/// The flags for a file that may name its app. A stated namespace must not lead to production unnoticed.
+pub(super) fn for_app(global: &Global, app: Option<&str>) -> anyhow::Result<Global> {
+    if let Some((app, stated)) = app.zip(stated_namespace(global)) {
+        ensure!(stated == app || stated == "*", "app {app:?} has its own namespace, not {stated:?}: use -stage for a copy of it");
+    }
+    Ok(Global { named_app: app.map(str::to_owned), ..global.clone() })
 }
 
 /// The title of the Namespace column, which only a table that spans all namespaces has.

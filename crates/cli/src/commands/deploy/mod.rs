@@ -1,19 +1,19 @@
 //! `floe deploy`: builds jobs with Nix or from a Compose project, uploads what they need, and releases them.
 
 mod release;
+mod volumes;
 
 use super::{
     block_on,
     build::{BuildHost, BuildOptions, Store, Transfer, attach_uploads, default_file},
-    client, compose, job, plan, source,
+    client, compose, connect, job, plan, scope, source,
 };
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
-use floe_api::{ApiError, route::endpoint};
+use floe_api::{ApiClient, ApiError, releases::ReleaseRequest, route::endpoint};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc};
 
 pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
-    anyhow::ensure!(args.from.is_none() || global.stage.is_some(), "-from needs -stage");
     let store = match &args.build_host {
         Some(destination) => Store::Remote(Arc::new(BuildHost::new(destination)?)),
         None => Store::Local,
@@ -25,38 +25,38 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         "-node, -env-file, -profile and -pull are for Compose projects"
     );
     let job_file = |file: &PathBuf| JobFileArgs { file: file.clone(), json: false, jobs: Vec::new(), variables: args.variables.clone() };
-    let client = client(global)?;
-    let target = super::release::target(global, &client)?;
-    let verb = if args.dry_run { "Planning for" } else { "Deploying to" };
-    crate::output::line(format!("{verb} {target}"));
-    // Without the cluster, the build could take long and be for the wrong system.
-    block_on(async {
-        match client.call(endpoint::UploadArchitectures, &[], &()).await {
-            Err(error @ ApiError::Unreachable { .. }) => Err(error.into()),
-            // Other errors are reported by the request that needs the response.
-            _ => Ok(ExitCode::SUCCESS),
-        }
-    })?;
-    let Some(file) = files.first().filter(|_| !is_compose).map(job_file) else { return block_on(deploy_project(global, &client, args)) };
+    let Some(file) = files.first().filter(|_| !is_compose).map(job_file) else { return deploy_project(global, args) };
+    // The name is read ahead of the build, which needs the app's namespace. A file that cannot be read is reported below.
+    let expected = if file.file.is_file() { source::app_name(&file.file).unwrap_or_default() } else { None };
+    let global = &Global { named_app: expected, ..global.clone() };
+    let target = announce(global, args)?;
     let mut all = Vec::new();
     for path in &files {
         all.extend(source::read_all(global, &job_file(path), Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?);
     }
+    let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
+    let client = client(global)?;
+    let query = scope::deploy_query(global, &file.file, &args.consent);
     if files.len() > 1 {
         // A release has one source text for all its jobs.
         all.iter_mut().for_each(|source| source.submission = None);
     }
     let left_out =
         all.iter().map(|source| source.job.id.clone()).filter(|id| !args.jobs.is_empty() && !args.jobs.contains(&id.to_string()));
-    let (left_out, mut sources) = (left_out.collect(), source::select(all, &args.jobs)?);
+    let left_out: Vec<_> = left_out.collect();
+    let mut sources = source::select(all, &args.jobs)?;
     let targets = sources.iter().map(|source| super::release::target(global, &job::job_client(&client, &source.job)));
     for named in targets.collect::<anyhow::Result<BTreeSet<_>>>()?.into_iter().filter(|named| *named != target) {
         crate::output::line(format!("The file names its own target: {named}"));
     }
     block_on(async {
-        if let Some((stage, first)) = global.stage.as_ref().zip(sources.first()) {
+        if let Some(first) = sources.first()
+            && (global.stage.is_some() || global.named_app.is_some())
+        {
             let client = job::job_client(&client, &first.job);
-            super::stage::prepare(&client, stage, &mut sources, args).await?;
+            let request = release::request(&sources, left_out.clone(), &file.file, args);
+            scope::prepare(global, &client, &request, &query, args.dry_run).await?;
+            provide_volumes(global, &client, &mut sources, args).await?;
         }
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
@@ -69,10 +69,11 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         }
         // The rollout needs no connection to the build host.
         drop(store);
-        let reason = match release::run(&client, &sources, release::request(&sources, left_out, &file.file, args), args).await? {
+        let reason = match release::run(&client, &sources, release::request(&sources, left_out, &file.file, args), &query, args).await? {
             release::Attempt::Ended(code) => return Ok(code),
             release::Attempt::Impossible(reason) => reason,
         };
+        anyhow::ensure!(global.named_app.is_none(), "a named app needs a release, but {reason}");
         anyhow::ensure!(!needs_release(args), "-app, -backup, -migrate and -prune need a release, but {reason}");
         crate::output::warning(&format!("no release is made, because {reason}; the jobs are submitted as by floe job run"));
         plan::show_all(&client, &sources, args.verbose).await?;
@@ -92,6 +93,39 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     })
 }
 
+/// Prints the target, and returns it.
+fn announce(global: &Global, args: &DeployArgs) -> anyhow::Result<String> {
+    let client = client(global)?;
+    let target = super::release::target(global, &client)?;
+    let verb = if args.dry_run { "Planning for" } else { "Deploying to" };
+    crate::output::line(format!("{verb} {target}"));
+    // Without the cluster, the build could take long and be for the wrong system.
+    block_on(async {
+        match client.call(endpoint::UploadArchitectures, &[], &()).await {
+            Err(error @ ApiError::Unreachable { .. }) => Err(error.into()),
+            // Other errors are reported by the request that needs the response.
+            _ => Ok(ExitCode::SUCCESS),
+        }
+    })?;
+    Ok(target)
+}
+
+fn select_app(global: &Global, app: Option<&str>, args: &DeployArgs) -> anyhow::Result<Global> {
+    anyhow::ensure!(args.from.is_none() || global.stage.is_some() || app.is_some(), "-from needs -stage, or a file that names its app");
+    anyhow::ensure!(app.zip(args.app.as_deref()).is_none_or(|(own, given)| own == given), "-app: the file gives its app another name");
+    connect::for_app(global, app)
+}
+
+async fn provide_volumes(global: &Global, client: &ApiClient, sources: &mut [source::Source], args: &DeployArgs) -> anyhow::Result<()> {
+    let namespace = client.namespace().unwrap_or_default();
+    match (&global.stage, args.from.as_deref()) {
+        _ if args.dry_run => Ok(()),
+        (Some(_), from) => volumes::provide(client, namespace, sources, from).await,
+        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from).await,
+        (None, None) => Ok(()),
+    }
+}
+
 fn needs_release(args: &DeployArgs) -> bool {
     args.app.is_some() || args.backup || args.migrate || args.prune || is_compose(args)
 }
@@ -100,17 +134,26 @@ fn is_compose(args: &DeployArgs) -> bool {
     args.files.first().map_or_else(|| default_file().is_err() && compose::is_project("".as_ref()), |file| compose::is_project(file))
 }
 
-async fn deploy_project(global: &Global, client: &floe_api::ApiClient, args: &DeployArgs) -> anyhow::Result<ExitCode> {
-    let stage = global.stage.as_deref();
-    let project = compose::Project::read(&args.files, args.app.as_deref(), &args.compose, stage)?;
-    let compose::Prepared { app, mut sources, left_out } = compose::prepare(client, &project, stage, args).await?;
-    if let Some(stage) = stage {
-        super::stage::prepare(client, stage, &mut sources, args).await?;
+fn deploy_project(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    let project = compose::Project::read(&args.files, args.app.as_deref(), &args.compose, global.stage.as_deref())?;
+    let global = &select_app(global, project.app.as_deref(), args)?;
+    announce(global, args)?;
+    block_on(release_project(global, &client(global)?, &project, args))
+}
+
+async fn release_project(global: &Global, client: &ApiClient, project: &compose::Project, args: &DeployArgs) -> anyhow::Result<ExitCode> {
+    let file = project.files.first().context("the project has no file")?;
+    let query = scope::deploy_query(global, file, &args.consent);
+    let compose::Prepared { app, mut sources, left_out, uploads } = compose::prepare(global, client, project, &query, args).await?;
+    // Without pruning, a renamed service would run twice on one volume.
+    let request =
+        |sources: &[_]| ReleaseRequest { app: app.clone(), prune: true, ..release::request(sources, left_out.clone(), file, args) };
+    scope::prepare(global, client, &request(&sources), &query, args.dry_run).await?;
+    if !args.dry_run {
+        uploads.send(client).await?;
     }
-    let mut request = release::request(&sources, left_out, project.files.first().context("the project has no file")?, args);
-    // A renamed service would otherwise run twice on one volume.
-    (request.app, request.prune) = (app.clone(), true);
-    match release::run(client, &sources, request, args).await? {
+    provide_volumes(global, client, &mut sources, args).await?;
+    match release::run(client, &sources, request(&sources), &query, args).await? {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
         release::Attempt::Ended(code) if code != ExitCode::SUCCESS || args.dry_run || args.detach => Ok(code),
         release::Attempt::Ended(code) => compose::warn_of_outcome(client, app, &sources)

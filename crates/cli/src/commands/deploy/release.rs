@@ -4,8 +4,9 @@ use crate::{
     args::deploy::DeployArgs,
     commands::{
         job::{image_hints, job_client, warn_of_own_region},
-        plan,
+        origin, plan,
         release::{self, Detail},
+        scope::Query,
         source::Source,
         unreachable,
         volume::patiently,
@@ -32,11 +33,11 @@ pub(super) enum Attempt {
 
 pub(super) fn request(sources: &[Source], left_out: Vec<JobId>, file: &Path, args: &DeployArgs) -> ReleaseRequest {
     ReleaseRequest {
-        app: args.app.clone().unwrap_or_default(),
+        app: sources.first().and_then(|source| source.app.clone()).or_else(|| args.app.clone()).unwrap_or_default(),
         jobs: sources.iter().map(|source| source.job.clone()).collect(),
         submission: sources.first().and_then(|source| source.submission.clone()),
-        commit: release::commit(file),
-        person: release::person(),
+        commit: origin::commit(file),
+        person: origin::person(),
         preserve_counts: args.preserve_counts,
         prune: args.prune,
         keep: left_out,
@@ -54,8 +55,14 @@ fn common_client(client: &ApiClient, sources: &[Source]) -> Option<ApiClient> {
     (clients.all(|other| place(&other) == place(&first)) && sources.iter().all(|source| source.job.multiregion.is_none())).then_some(first)
 }
 
-pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: ReleaseRequest, args: &DeployArgs) -> anyhow::Result<Attempt> {
-    if compat::keeps(compat::Release::V0_1) && !super::needs_release(args) {
+pub(super) async fn run(
+    selected: &ApiClient,
+    sources: &[Source],
+    request: ReleaseRequest,
+    query: &Query,
+    args: &DeployArgs,
+) -> anyhow::Result<Attempt> {
+    if compat::keeps(compat::Release::V0_1) && request.app.is_empty() && !super::needs_release(args) {
         return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
     }
     let Some(client) = &common_client(selected, sources) else {
@@ -64,7 +71,7 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
     if sources.len() > MAX_RELEASE_JOBS || serde_json::to_vec(&request)?.len() > floe_api::MAX_JOB_BODY_BYTES {
         return Ok(Attempt::Impossible("the file is too large for one"));
     }
-    let planned = match client.call(endpoint::PlanRelease, &[], &request).await {
+    let planned = match client.call(endpoint::PlanRelease, query, &request).await {
         Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
         planned => planned?.value,
     };
@@ -104,9 +111,10 @@ pub(super) async fn run(selected: &ApiClient, sources: &[Source], request: Relea
     if args.dry_run {
         return Ok(Attempt::Ended(ExitCode::SUCCESS));
     }
+    let query = [query.as_slice(), &[("yield", "true".to_owned())]].concat();
     let mut is_waiting = false;
     let response = loop {
-        let response = client.call(endpoint::StartRelease, &[("yield", "true".to_owned())], &request).await;
+        let response = client.call(endpoint::StartRelease, &query, &request).await;
         let Err(ApiError::Refused { status: 412, message, .. }) = &response else { break response };
         if !std::mem::replace(&mut is_waiting, true) {
             output::line(format!("Waiting, because {message}"));

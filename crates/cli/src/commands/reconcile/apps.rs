@@ -2,36 +2,44 @@
 
 use super::{Outcome, OutcomeCounts, Reconciler};
 use crate::{
-    commands::{job::ensure_same_region, plan, release},
+    commands::{job::ensure_same_region, plan, release, scope},
     output::{self, diff},
 };
 use anyhow::{bail, ensure};
 use floe_api::{ApiClient, ApiError, releases::ReleaseRequest, route::endpoint};
 use floe_model::{
     Job, JobId,
+    app::membership::{self, variable_owner},
     declared::Step,
     release::{RELEASES_SINCE, ReleaseAction},
 };
 
 impl Reconciler<'_> {
-    /// The sets of jobs that share a file, a migration or an app's variable, if they have one of the last two.
-    pub(super) fn apps(&self) -> Vec<Vec<&Job>> {
-        let mut sets: Vec<Vec<(&String, &Job)>> = Vec::new();
-        for (file, job) in self.declared.jobs.values().map(|(file, source)| (file, &source.job)) {
-            let shares_variable = |other: &Job| only_app(&[job]).is_some_and(|app| only_app(&[other]) == Some(app));
-            let is_related = |(name, other): &(&String, &Job)| {
-                *name == file || shares_variable(other) || job.awaits_completion_of(other) || other.awaits_completion_of(job)
-            };
-            let joined = sets.extract_if(.., |set| set.iter().any(is_related)).flatten().chain([(file, job)]).collect();
-            sets.push(joined);
+    /// The app that the namespace's files name. It has all the jobs there.
+    pub(super) fn named_app(&self) -> Option<&str> {
+        self.declared.jobs.values().find_map(|(_, source)| source.app.as_deref())
+    }
+
+    fn apps(&self) -> Vec<Vec<&Job>> {
+        let declared = self.declared.jobs.values().map(|(file, source)| (file.as_str(), &source.job));
+        if self.named_app().is_some() { vec![declared.map(|(_, job)| job).collect()] } else { membership::partition(declared) }
+    }
+
+    fn query(&self) -> scope::Query {
+        let mut query = scope::consent(&Default::default());
+        query.push(("named", self.named_app().is_some().to_string()));
+        query
+    }
+
+    /// Whether a named app cannot be released without the operator. Its jobs must then keep running where they were.
+    pub(super) async fn is_held_back(&self) -> Result<bool, ApiError> {
+        if self.named_app().is_none() {
+            return Ok(false);
         }
-        let is_app = |set: &Vec<&Job>| {
-            set.iter().any(|job| {
-                job.named_apps().next().is_some()
-                    || (!set.iter().all(|job| job.runs_once()) && set.iter().any(|other| job.awaits_completion_of(other)))
-            })
-        };
-        sets.into_iter().map(|set| set.into_iter().map(|(_, job)| job).collect()).filter(is_app).collect()
+        let request = self.request(&self.apps().concat(), &self.steps().await?);
+        let query = [self.query(), vec![("review", "true".to_owned())]].concat();
+        // The release itself reports the error.
+        Ok(self.client.call(endpoint::PlanRelease, &query, &request).await.is_err())
     }
 
     /// Applies the steps: first those of single jobs, which apps may depend on, then the apps, and then what is left to prune.
@@ -40,7 +48,7 @@ impl Reconciler<'_> {
         apps.retain(|jobs| jobs.iter().any(|job| self.is_in_scope(&job.id)));
         if self.avoids_releases {
             // Only a release lets jobs read their app's variable.
-            apps.retain(|jobs| only_app(jobs).is_some());
+            apps.retain(|jobs| variable_owner(jobs).or(self.named_app()).is_some());
         }
         let is_in_app = |step: &Step| apps.iter().flatten().any(|job| job.id == *step.id());
         let is_single = |step: &mut Step| !is_in_app(step) && matches!(step, Step::Submit { .. } | Step::Refuse { .. });
@@ -53,6 +61,10 @@ impl Reconciler<'_> {
                 Ok(()) => {}
                 Err(error) if error.downcast_ref().is_some_and(ApiError::is_unsupported) => continue,
                 Err(error) => {
+                    // The job with the data may be one that is no longer declared.
+                    if error.downcast_ref().is_some_and(scope::needs_consent) {
+                        steps.retain(|step| !matches!(step, Step::Prune { .. }));
+                    }
                     counts.differences.extend(ids.iter().map(|id| self.difference(Outcome::Failed, id, &format!("{error:#}"))));
                     counts.record(Outcome::Failed, &ids.iter().map(JobId::as_str).collect::<Vec<_>>().join(", "), &format!("{error:#}"))
                 }
@@ -73,7 +85,7 @@ impl Reconciler<'_> {
             ensure_same_region(&self.client, job).await?;
         }
         let request = self.request(jobs, steps);
-        let mut planned = self.client.call(endpoint::PlanRelease, &[], &request).await?.value;
+        let mut planned = self.client.call(endpoint::PlanRelease, &self.query(), &request).await?.value;
         if !self.scope.is_quiet {
             planned.warnings.iter().for_each(|warning| output::warning(warning));
         }
@@ -99,7 +111,10 @@ impl Reconciler<'_> {
                 plan.diff.iter().for_each(|found| counts.print(&diff::job(found, job.job_type, false)));
             }
         } else if has_changes {
-            let started = self.client.call(endpoint::StartRelease, &[], &request).await?.value;
+            if let Some(name) = self.named_app() {
+                scope::create_app(&self.client, name, &Vec::new()).await?;
+            }
+            let started = self.client.call(endpoint::StartRelease, &self.query(), &request).await?.value;
             let (made, retry) = (&started.release, release::hint(&self.client, "releases retry", &started.release));
             detail = format!("release {} of app {:?}", made.number, made.app);
             if started.is_existing && !made.is_running() {
@@ -120,7 +135,7 @@ impl Reconciler<'_> {
         let mut submissions = jobs.iter().map(|job| self.declared.jobs.get(&job.id).and_then(|(_, source)| source.submission.as_ref()));
         let first = submissions.next().flatten();
         ReleaseRequest {
-            app: only_app(jobs).unwrap_or_default(),
+            app: self.named_app().or(variable_owner(jobs)).unwrap_or_default().to_owned(),
             jobs: jobs.iter().map(|job| (*job).clone()).collect(),
             submission: first.filter(|_| submissions.all(|other| other == first)).cloned(),
             person: self.owner.name().to_owned(),
@@ -131,12 +146,6 @@ impl Reconciler<'_> {
             ..ReleaseRequest::default()
         }
     }
-}
-
-/// The app whose variable the jobs read, if there is exactly one.
-fn only_app(jobs: &[&Job]) -> Option<String> {
-    let mut names = jobs.iter().flat_map(|job| job.named_apps());
-    names.next().filter(|first| names.all(|name| name == *first)).map(str::to_owned)
 }
 
 /// Whether the cluster version has no releases. Older servers, and tokens without operator access, cannot tell.

@@ -51,12 +51,16 @@ pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, de
         } else if ended.status != ReleaseStatus::Successful {
             let latest = client.call(endpoint::Release(ended.app.clone()), &[], &()).await?.value;
             if latest.number == ended.number {
-                aftermath(client, &ended).print();
+                aftermath(client, &ended).await.print();
+                return Ok(exit_code(false));
             } else if ended.status == ReleaseStatus::Failed && latest.restores != 0 && latest.create_time == ended.end_time {
                 let restored = Follower::new(client, Detail::Brief).run(latest).await?.status == ReleaseStatus::Successful;
                 let result = if restored { "was rolled back. Data is not rolled back" } else { "its rollback did not succeed" };
                 output::line(format!("Release {} failed, and {result}.", ended.number));
             }
+        }
+        if ended.status != ReleaseStatus::Superseded {
+            outage(client, &ended).await.into_iter().for_each(output::line);
         }
         Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))
     };
@@ -76,7 +80,7 @@ pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, de
 }
 
 /// Where a release that did not succeed leaves the app, and what to do next.
-pub(super) fn aftermath(client: &ApiClient, release: &Release) -> View {
+pub(super) async fn aftermath(client: &ApiClient, release: &Release) -> View {
     let waiting: Vec<_> = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting).map(|job| job.id.as_str()).collect();
     let next = if release.jobs.iter().any(|job| job.status == StepStatus::Unknown) {
         format!("Check the data. Then run the migration again with: {}", hint(client, "releases retry", release))
@@ -87,7 +91,34 @@ pub(super) fn aftermath(client: &ApiClient, release: &Release) -> View {
     } else {
         format!("Deploy a corrected version, or go back with: {}", hint(client, "rollback", release))
     };
-    View::line(format!("Not changed: {}.", waiting.join(", "))).when(!waiting.is_empty()).then(View::line(next))
+    View::line(format!("Not changed: {}.", waiting.join(", ")))
+        .when(!waiting.is_empty())
+        .then(View::line(next))
+        .then(outage(client, release).await.into_iter().map(View::line).collect())
+}
+
+/// Names the jobs that the release leaves down, and the command that repairs them.
+async fn outage(client: &ApiClient, release: &Release) -> Option<String> {
+    let app = match client.call(endpoint::App(release.app.clone()), &[], &()).await {
+        Ok(app) => app.value,
+        Err(error) if error.is_not_found() => return None,
+        Err(error) => return Some(format!("Cannot tell whether the app is up: {error}")),
+    };
+    // The servers may not have the checks of a job that has only just become ready.
+    let is_ready = |id: &JobId| release.job(id.as_str()).is_some_and(|own| own.status == StepStatus::Complete);
+    let is_successful = release.status == ReleaseStatus::Successful;
+    let down: Vec<_> =
+        app.jobs.iter().filter(|job| job.is_down() && !(is_successful && is_ready(&job.id))).map(|job| job.id.as_str()).collect();
+    if down.is_empty() {
+        return None;
+    }
+    let can_go_back = !is_successful && app.rollback_target != 0 && app.release == release.number && release.restores == 0;
+    let repair = if can_go_back {
+        format!("Bring back release {} with: {}", app.rollback_target, hint(client, "rollback", release))
+    } else {
+        format!("Deploy a corrected version. For the cause, run: {}", hint(client, "app status", release))
+    };
+    Some(format!("Down now: {}. {repair}", down.join(", ")))
 }
 
 struct Follower<'a> {
@@ -161,7 +192,7 @@ impl<'a> Follower<'a> {
                     let remark = if job.description.is_empty() { String::new() } else { format!(" ({})", job.description) };
                     self.progress.done(&format!("{}: version {} is ready{remark}", job.id, job.version.unwrap_or(0)));
                 }
-                (StepStatus::Waiting | StepStatus::Running, _) if !job.description.is_empty() => {
+                (StepStatus::Waiting | StepStatus::Running | StepStatus::Skipped, _) if !job.description.is_empty() => {
                     self.progress.println(&format!("  {}: {}", job.id, job.description));
                 }
                 _ => {}

@@ -1,24 +1,29 @@
 //! `floe releases` and `floe rollback`, and what `floe deploy` shares with them.
 
 mod follow;
-mod origin;
 mod summary;
 
 pub(super) use follow::{Detail, follow};
-pub(super) use origin::{commit, person};
 pub(super) use summary::{summarize, target};
 
-use super::{build, client, rollout::confirm, source, volume::namespace_flag};
+use super::{
+    client,
+    origin::{self, person},
+    project::{self, Selected},
+    rollout::confirm,
+    scope,
+    volume::namespace_flag,
+};
 use crate::{
     args::{
         Global,
-        release::{AppArg, ReleasesArgs, ReleasesCommand, RollbackArgs},
+        release::{ReleasesArgs, ReleasesCommand, RollbackArgs},
     },
     output::{self, View, or_dash, pairs, row, table},
 };
-use anyhow::{Context, bail, ensure};
+use anyhow::ensure;
 use floe_api::{ApiClient, releases::RepeatRequest, route::endpoint};
-use floe_model::release::{Release, ReleaseAction, ReleaseJob, StepStatus};
+use floe_model::release::{Release, ReleaseJob, StepStatus};
 use std::{collections::BTreeSet, process::ExitCode};
 
 /// Whether no release in `all` follows this one in its app.
@@ -32,10 +37,11 @@ pub(super) fn hint(client: &ApiClient, command: &str, release: &Release) -> Stri
 }
 
 pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Result<View> {
-    let client = &client(global)?;
     let Some(command) = &args.command else {
-        let mut releases = all(client).await?;
-        match find_app(&releases, &args.app)? {
+        let selected = project::find(global, &args.app).await?;
+        let client = &selected.as_ref().map_or_else(|| client(global), |app| Ok(app.client.clone()))?;
+        let mut releases = project::releases(client).await?;
+        match selected.map(|app| app.name) {
             Some(app) => releases.retain(|release| release.app == app),
             None => {
                 let mut seen = BTreeSet::new();
@@ -45,25 +51,27 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
         return View::json_or(args.json, &releases, |releases| list(client, releases));
     };
     ensure!(args.app.app.is_none() && !args.json, "put the app and -json after the subcommand");
+    let (ReleasesCommand::Status { app, .. } | ReleasesCommand::Cancel(app) | ReleasesCommand::Retry { app, .. }) = command;
+    let Selected { ref client, name } = project::require(global, app).await?;
     match command {
-        ReleasesCommand::Status { app, number, monitor, json } => {
+        ReleasesCommand::Status { number, monitor, json, .. } => {
             let query = Vec::from_iter(number.map(|number| ("number", number.to_string())));
-            let release = client.call(endpoint::Release(require_app(client, app).await?), &query, &()).await?.value;
+            let release = client.call(endpoint::Release(name), &query, &()).await?.value;
             if *monitor {
                 Ok(View::default().exit(follow(client, release, Detail::Brief).await?))
             } else {
                 View::json_or(*json, &release, describe)
             }
         }
-        ReleasesCommand::Cancel(app) => {
-            let release = client.call(endpoint::CancelRelease(require_app(client, app).await?), &[], &()).await?.value.release;
+        ReleasesCommand::Cancel(_) => {
+            let release = client.call(endpoint::CancelRelease(name), &[], &()).await?.value.release;
             let cancelled = View::line(format!("Cancelled release {} of app {:?}.", release.number, release.app));
-            Ok(cancelled.then(follow::aftermath(client, &release)))
+            Ok(cancelled.then(follow::aftermath(client, &release).await))
         }
-        ReleasesCommand::Retry(app) => {
+        ReleasesCommand::Retry { consent, .. } => {
             output::line(format!("Deploying to {}", target(global, client)?));
             let request = RepeatRequest { person: person(), ..RepeatRequest::default() };
-            let started = client.call(endpoint::RetryRelease(require_app(client, app).await?), &[], &request).await?.value;
+            let started = client.call(endpoint::RetryRelease(name), &scope::consent(consent), &request).await?.value;
             started.warnings.iter().for_each(|warning| output::warning(warning));
             Ok(View::default().exit(follow(client, started.release, Detail::Brief).await?))
         }
@@ -71,16 +79,19 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
 }
 
 pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Result<ExitCode> {
-    let client = &client(global)?;
-    let app = require_app(client, &args.app).await?;
+    let Selected { ref client, name: app } = project::require(global, &args.app).await?;
+    if let Some(stage) = &global.stage {
+        scope::require_stage(client, stage).await?;
+    }
+    let consent = scope::consent(&args.consent);
     output::line(format!("Rolling back app {app:?} in {}", target(global, client)?));
     let request = RepeatRequest { number: args.to.unwrap_or(0), person: person(), dry_run: true };
-    let planned = client.call(endpoint::RollBack(app.clone()), &[], &request).await?.value;
+    let planned = client.call(endpoint::RollBack(app.clone()), &consent, &request).await?.value;
     let number = planned.release.restores;
     summarize(&planned).warnings(&planned.warnings).print();
     output::line("Data is not rolled back: no migration runs, and volumes and variables stay as they are.");
     ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
-    let release = client.call(endpoint::RollBack(app), &[], &RepeatRequest { number, dry_run: false, ..request }).await?.value.release;
+    let release = client.call(endpoint::RollBack(app), &consent, &RepeatRequest { number, dry_run: false, ..request }).await?.value.release;
     if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief).await }
 }
 
@@ -96,56 +107,10 @@ pub(super) fn detached(client: &ApiClient, release: &Release) -> View {
     View::line(summary::title(release)).then(submitted.chain(waiting).collect()).then(View::line(next))
 }
 
-/// The releases of the namespace, newest first.
-async fn all(client: &ApiClient) -> anyhow::Result<Vec<Release>> {
-    match client.call(endpoint::Releases, &[], &()).await {
-        Err(error) if error.is_unsupported() => bail!("the servers are too old for releases: upgrade them, or use floe job revert"),
-        listed => Ok(listed?.value),
-    }
-}
-
-/// The named app, or the only one whose jobs the project's job file defines. The text decides if the file is broken or needs Nix.
-fn find_app(releases: &[Release], arg: &AppArg) -> anyhow::Result<Option<String>> {
-    if let Some(name) = &arg.app {
-        let found =
-            releases.iter().find(|release| release.app == *name).or_else(|| releases.iter().find(|release| release.job(name).is_some()));
-        return Ok(Some(found.with_context(|| format!("{name:?} has no release in this namespace{}", choices(releases)))?.app.clone()));
-    }
-    let Ok(file) = build::default_file() else {
-        return Ok(super::compose::current_app().filter(|app| releases.iter().any(|release| release.app == *app)));
-    };
-    let (text, ids) = (source::read_file(&file)?, source::job_ids(&file)?);
-    fn declared(release: &Release) -> impl Iterator<Item = &str> {
-        release.jobs.iter().filter(|job| matches!(job.action, ReleaseAction::Run | ReleaseAction::Migrate)).map(|job| job.id.as_str())
-    }
-    let mut defined: BTreeSet<&str> = releases.iter().flat_map(declared).collect();
-    defined.retain(|id| ids.as_ref().map_or_else(|| floe_jobspec::names_job(&text, id), |ids| ids.iter().any(|own| own.as_str() == *id)));
-    // A release from `-job migrate` alone would match any project.
-    let has_main_job = |release: &&Release| release.job(&release.app).is_none() || defined.contains(release.app.as_str());
-    let matching =
-        releases.iter().filter(has_main_job).filter(|release| release.restores == 0 && declared(release).all(|id| defined.contains(id)));
-    let mut apps: BTreeSet<_> = matching.map(|release| release.app.clone()).collect();
-    if apps.is_empty() && ids.is_some() {
-        // The file lacks a job that it had, or has it only with a `-var`. It still defines the job that names the app.
-        apps.extend(releases.iter().filter(|release| defined.contains(release.app.as_str())).map(|release| release.app.clone()));
-    }
-    Ok(apps.pop_first().filter(|_| apps.is_empty()))
-}
-
-async fn require_app(client: &ApiClient, arg: &AppArg) -> anyhow::Result<String> {
-    let releases = all(client).await?;
-    find_app(&releases, arg)?.with_context(|| format!("name the app{}", choices(&releases)))
-}
-
-fn choices(releases: &[Release]) -> String {
-    let apps: BTreeSet<&str> = releases.iter().map(|release| release.app.as_str()).collect();
-    match apps.is_empty() {
-        true => "; floe releases -namespace '*' lists those of all namespaces".to_owned(),
-        false => format!("; the apps are: {}", Vec::from_iter(apps).join(", ")),
-    }
-}
-
 fn note(release: &Release) -> String {
+    if release.is_removal() {
+        return "removal".to_owned();
+    }
     let restores = (release.restores != 0).then(|| format!("rollback to {}", release.restores));
     restores.into_iter().chain(Some(release.description.clone()).filter(|text| !text.is_empty())).collect::<Vec<_>>().join("; ")
 }

@@ -293,6 +293,13 @@ fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
         }
         found.extend(unfenced(state, volume));
     }
+    for operation in operations.iter().filter(|operation| operation.takes_over) {
+        let job = state.job(&floe_model::JobKey::new(operation.volume.namespace.clone(), operation.job_id.clone()));
+        let node = &worked_on(operation).node_name;
+        if let Some(pinned) = job.and_then(|job| floe_model::app::pinned_node(job)).filter(|pinned| pinned != node) {
+            found.insert(format!("the job stays bound to node {pinned} until you change that; for Compose, run floe deploy -node {node}"));
+        }
+    }
     found.extend(operations.iter().flat_map(|operation| migrations::restore_warnings(state, operation)));
     found.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! The volumes of a stage: created empty or from another namespace's backups, and deleted with it.
+//! The volumes of a stage or a named app, created empty or from another namespace's backups.
 
 use crate::{
     args::VolumeWaitArgs,
@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient, ApiError,
     route::endpoint,
-    types::{HostVolumeRequest, VolumeLocation, VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
+    types::{HostVolumeRequest, VolumeOverview, VolumeRestoreRequest, VolumeSelector},
 };
 use floe_model::{
     HostVolume, NodeId, TaskGroup,
@@ -23,17 +23,9 @@ use floe_model::{
 use std::process::ExitCode;
 
 /// The namespace's own volumes. A static one belongs to its node.
-pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
+async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
     let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
     Ok(all.into_iter().filter(|found| found.volume.kind != VolumeKind::Static.as_str()).collect())
-}
-
-pub(super) async fn delete(client: &ApiClient, volume: &VolumeLocation) -> Result<(), ApiError> {
-    if !volume.volume_id.is_empty() {
-        return client.call(endpoint::DeleteHostVolume(volume.volume_id.to_string()), &[], &()).await.map(drop);
-    }
-    let volume = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
-    client.call(endpoint::PurgeVolume, &[], &VolumePurgeRequest { volume }).await.map(drop)
 }
 
 fn is_of_kind(wanted: &DataVolume, kind: &str) -> bool {
@@ -77,10 +69,35 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
     Ok(())
 }
 
+/// Restores the named volumes of an app that comes from another namespace. A host volume stays where it is.
+pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str) -> anyhow::Result<()> {
+    let mut wanted = written_volumes(sources.iter().map(|source| &source.job));
+    wanted.retain(|volume| volume.is_named);
+    ensure!(!wanted.is_empty(), "-from: the jobs write no named volume");
+    let old = client.in_namespace(from);
+    let existing = list(client).await?;
+    let originals = list(&old).await.context("-from")?;
+    for original in wanted.iter().filter(|volume| find(&existing, volume).is_none()).filter_map(|volume| find(&originals, volume)) {
+        let name = &original.volume.name;
+        let mut is_current = !original.last_backup_time.is_never();
+        for job in &original.jobs {
+            let allocs = old.job_allocations(job.as_str(), 0, floe_model::Nanos::ZERO).await?.value;
+            is_current &= allocs.iter().all(|alloc| alloc.client_status.is_terminal() && alloc.modify_time < original.last_backup_time.0);
+        }
+        ensure!(
+            is_current,
+            "-from: volume {name:?} may have writes that no backup has: stop its jobs, and run floe volume backup -namespace {from} {name}"
+        );
+    }
+    restore_missing(client, namespace, &wanted, from, sources).await
+}
+
 async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume], from: &str, sources: &[Source]) -> anyhow::Result<()> {
     let existing = list(client).await?;
     let (kept, missing): (Vec<_>, Vec<_>) = wanted.iter().partition(|volume| find(&existing, volume).is_some());
-    kept.iter().for_each(|volume| output::line(format!("The {volume} keeps its data; remove the stage to start from a backup again")));
+    kept.iter().for_each(|volume| {
+        output::line(format!("The {volume} keeps its data; delete it, or remove its stage, to start from a backup again"))
+    });
     if missing.is_empty() {
         return Ok(());
     }

@@ -1,0 +1,49 @@
+//! `floe app`.
+
+use super::release::AppArg;
+use clap::{Args, Subcommand};
+use floe_model::Nanos;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AppCommand {
+    /// Show an app with its jobs, data and problems
+    Status {
+        #[command(flatten)]
+        app: AppArg,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Stop all jobs of an app, and keep its data
+    Remove(RemoveArgs),
+    /// Print a new token that can deploy a named app and manage its stages
+    Token {
+        #[command(flatten)]
+        app: AppArg,
+        /// Lifetime, such as 720h [default: no limit]
+        #[arg(long, value_name = "DURATION", value_parser = Nanos::parse)]
+        ttl: Option<Nanos>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    pub(crate) app: AppArg,
+    /// Also delete its volumes, variables and releases
+    #[arg(long)]
+    pub(crate) delete_data: bool,
+    /// Do not ask
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ConsentArgs {
+    /// Go on without the data of this volume, which stays on its node; may be repeated
+    #[arg(long, value_name = "VOLUME")]
+    pub(crate) leave: Vec<String>,
+    /// Take or share what this app owns, or deploy it from a new source; may be repeated
+    #[arg(long, value_name = "APP")]
+    pub(crate) take_over: Vec<String>,
+}

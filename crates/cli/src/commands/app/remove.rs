@@ -1,0 +1,60 @@
+//! `floe app remove`.
+
+use super::contents::{Contents, listing, names};
+use crate::{
+    args::{Global, app::RemoveArgs},
+    commands::{monitor::wait_until_stopped, origin, project, release, rollout::confirm},
+    output::{self, Progress, View},
+};
+use anyhow::{Context, ensure};
+use floe_api::{ApiClient, route::endpoint};
+use floe_model::{
+    JobId,
+    release::{Release, ReleaseStatus},
+};
+
+pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Result<View> {
+    let selected = project::require(global, &args.app).await?;
+    let project::Selected { client, name } = &selected;
+    if let Some(job) = args.app.app.as_ref().filter(|given| *given != name) {
+        anyhow::bail!("{job:?} is a job of app {name:?}: name the app to remove all of it");
+    }
+    let app = super::read(&selected).await?;
+    let contents = Contents::of_app(client, &app).await?;
+    let mut stages = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
+    stages.retain(|other| app.stage.is_empty() && !other.stage.is_empty() && other.name == *name && other.is_named == app.is_named);
+    let stages = listing("Kept the stages", stages.iter().map(|other| other.stage.as_str()));
+    output::line(format!("Removing app {name:?} in {}", release::target(global, client)?));
+    if args.delete_data {
+        contents.view().print();
+        ensure!(args.yes || confirm(&format!("Delete app {name:?} with its data?"))?, "cancelled");
+        client.call(endpoint::DeleteApp(name.clone()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
+        stop(client, name).await?;
+        contents.delete_with_app(client, name).await?;
+        return Ok(stages.then(contents.remains(client)).then(View::line(format!("Deleted app {name:?}"))));
+    }
+    listing("  jobs", contents.jobs.iter().map(JobId::as_str)).print();
+    ensure!(args.yes || confirm(&format!("Stop app {name:?}? Its data stays."))?, "cancelled");
+    let removal = stop(client, name).await?;
+    Ok(View::line(format!("Removed app {name:?}"))
+        .then(listing("Kept the volumes", names(&contents.volumes).chain(names(&contents.shared))))
+        .then(listing("Kept the variables", contents.variables.iter().map(String::as_str)))
+        .then(stages)
+        .then(View::line("Kept its releases and backups. A deploy brings it back on its data."))
+        .then(View::line(format!("To delete the data: {}", release::hint(client, "app remove -delete-data", &removal)))))
+}
+
+/// Returns once no task of the app runs.
+async fn stop(client: &ApiClient, name: &str) -> anyhow::Result<Release> {
+    let mut removal = client.call(endpoint::RemoveApp(name.to_owned()), &[("person", origin::person())], &()).await?.value.release;
+    while removal.is_running() {
+        let query = [("number", removal.number.to_string()), ("index", removal.modify_index.to_string()), ("wait", "2s".to_owned())];
+        removal = client.call(endpoint::Release(name.to_owned()), &query, &()).await?.value;
+    }
+    ensure!(removal.status == ReleaseStatus::Successful, "the removal ended as {}: {}", removal.status, removal.description);
+    let mut progress = Progress::new();
+    for job in &removal.jobs {
+        wait_until_stopped(client, job.id.as_str(), &mut progress).await?;
+    }
+    Ok(removal)
+}

@@ -1,0 +1,123 @@
+//! Sets up the namespace of a named app or a stage, once the servers have no objection to its jobs.
+
+use super::{origin, source::Source};
+use crate::{
+    args::{Global, app::ConsentArgs},
+    compat, output,
+};
+use anyhow::{Context, bail, ensure};
+use floe_api::{ApiClient, ApiError, apps::NEEDS_CONSENT, releases::ReleaseRequest, route::endpoint};
+use floe_model::{stage::STAGE_KEY, tenancy::NamespaceSpec};
+use std::path::Path;
+
+pub(super) type Query = Vec<(&'static str, String)>;
+
+/// What the flags allow a release. Earlier releases of floe refused none of it.
+pub(super) fn consent(args: &ConsentArgs) -> Query {
+    let all = compat::keeps(compat::Release::V0_4).then(|| "*".to_owned());
+    let leave = args.leave.iter().chain(&all).map(|name| ("leave", name.clone()));
+    leave.chain(args.take_over.iter().chain(&all).map(|name| ("take_over", name.clone()))).collect()
+}
+
+/// The query of a deploy's requests.
+pub(super) fn deploy_query(global: &Global, file: &Path, args: &ConsentArgs) -> Query {
+    [consent(args), origin::source(file), vec![("named", global.named_app.is_some().to_string())]].concat()
+}
+
+pub(super) fn needs_consent(error: &ApiError) -> bool {
+    matches!(error, ApiError::Refused { status: NEEDS_CONSENT, .. })
+}
+
+/// Fails if the release would take something, or leave data behind. Its own plan reports any other error.
+async fn review(global: &Global, client: &ApiClient, request: &ReleaseRequest, query: &Query) -> anyhow::Result<()> {
+    let mut query = query.clone();
+    query.push(("review", "true".to_owned()));
+    query.extend(global.stage.clone().map(|stage| ("stage", stage)));
+    match client.call(endpoint::PlanRelease, &query, request).await {
+        Err(error) if needs_consent(&error) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the stage of `client` exists. Fails for an ordinary namespace, which may hold production.
+pub(super) async fn stage_exists(client: &ApiClient) -> anyhow::Result<bool> {
+    let name = client.namespace().unwrap_or_default();
+    let namespace = match client.call(endpoint::ReadNamespace(name.to_owned()), &[], &()).await {
+        Err(error) if error.is_not_found() => return Ok(false),
+        found => found?.value,
+    };
+    ensure!(namespace.meta.contains_key(STAGE_KEY), "the namespace {name:?} is not a stage: use -namespace, or choose another name");
+    Ok(true)
+}
+
+pub(super) async fn require_stage(client: &ApiClient, name: &str) -> anyhow::Result<()> {
+    ensure!(stage_exists(client).await?, "there is no stage {name:?}: run floe stage create {name}");
+    Ok(())
+}
+
+/// Creates the named app in the namespace of `client`, unless it exists.
+pub(super) async fn create_app(client: &ApiClient, name: &str, query: &Query) -> anyhow::Result<()> {
+    match client.call(endpoint::CreateApp(name.to_owned()), query, &()).await {
+        Err(error) if error.is_unsupported() => bail!("the servers are too old for the named app {name:?}: upgrade them"),
+        created => created.map(drop).with_context(|| format!("create app {name:?}")),
+    }
+}
+
+/// Creates the named app or the stage that `global` selects, unless it exists.
+pub(super) async fn create(global: &Global, client: &ApiClient, query: &Query) -> anyhow::Result<()> {
+    let new_stage = match &global.stage {
+        Some(name) if !stage_exists(client).await? => Some(name),
+        _ => None,
+    };
+    if let Some(app) = &global.named_app {
+        create_app(client, app, query).await?;
+    } else if let Some(name) = new_stage {
+        let meta = [(STAGE_KEY.to_owned(), "true".to_owned())].into();
+        let namespace = NamespaceSpec { name: name.as_str().into(), meta, ..NamespaceSpec::default() };
+        client
+            .call(endpoint::PutNamespace, &[], &namespace)
+            .await
+            .with_context(|| format!("create the stage (floe stage create {name})"))?;
+    }
+    new_stage.into_iter().for_each(|name| output::line(format!("Created stage {name:?}")));
+    Ok(())
+}
+
+/// Reviews a deploy, and then creates its app or stage.
+pub(super) async fn prepare(
+    global: &Global,
+    client: &ApiClient,
+    request: &ReleaseRequest,
+    query: &Query,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
+    review(global, client, request, query).await?;
+    if !is_dry_run {
+        return create(global, client, query).await;
+    }
+    if let Some(stage) = &global.stage {
+        let is_ready = stage_exists(client).await? || global.named_app.is_some();
+        ensure!(is_ready, "a plan needs the stage's namespace: floe stage create {stage}");
+    }
+    Ok(())
+}
+
+pub(super) async fn namespace_exists(client: &ApiClient) -> Result<bool, ApiError> {
+    match client.call(endpoint::ReadNamespace(client.namespace().unwrap_or_default().to_owned()), &[], &()).await {
+        Err(error) if error.is_not_found() => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+/// Prepares `floe job run`, which makes no release, but must not get around the review of a named app.
+pub(super) async fn before_run(global: &Global, client: &ApiClient, sources: &[Source], file: &Path) -> anyhow::Result<()> {
+    if let Some(stage) = &global.stage {
+        require_stage(client, stage).await?;
+    }
+    let Some(app) = &global.named_app else { return Ok(()) };
+    let query = deploy_query(global, file, &ConsentArgs::default());
+    let request =
+        ReleaseRequest { app: app.clone(), jobs: sources.iter().map(|source| source.job.clone()).collect(), ..Default::default() };
+    review(global, client, &request, &query).await.context("this needs floe deploy")?;
+    create_app(client, app, &query).await
+}

@@ -1,0 +1,46 @@
+//! `floe stage`. Each step can be repeated after an interruption.
+
+use super::{app::Contents, client, release, rollout::confirm, scope};
+use crate::{
+    args::{Global, stage::StageCommand},
+    output::{self, View},
+};
+use anyhow::{Context, ensure};
+use floe_api::{ApiClient, route::endpoint};
+use floe_model::{app::namespace_of, stage::STAGE_KEY};
+
+pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::Result<View> {
+    let (StageCommand::Create { name } | StageCommand::Remove { name, .. }) = command else { return list(global).await };
+    let global = &Global { stage: Some(name.clone()), namespace: None, ..global.clone() };
+    let client = &client(global)?;
+    match (command, scope::stage_exists(client).await?) {
+        (StageCommand::Remove { yes, .. }, true) => remove(global, client, name, *yes).await,
+        (StageCommand::Remove { .. }, false) => Ok(View::line(format!("There is no stage {name:?}"))),
+        (_, true) => Ok(View::line(format!("Stage {name:?} already exists"))),
+        (_, false) => scope::create(global, client, &Vec::new()).await.map(|()| View::default()),
+    }
+}
+
+async fn list(global: &Global) -> anyhow::Result<View> {
+    let prefix = namespace_of(global.named_app.as_deref(), Some("")).unwrap_or_default();
+    let all = client(global)?.call(endpoint::Namespaces, &[], &()).await?.value;
+    let stages = all.iter().filter(|namespace| namespace.meta.contains_key(STAGE_KEY));
+    Ok(stages.filter_map(|stage| stage.name.as_str().strip_prefix(&prefix)).map(View::line).collect())
+}
+
+async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: bool) -> anyhow::Result<View> {
+    let contents = Contents::of_namespace(client).await?;
+    output::line(format!("Removing stage {name:?} in {}", release::target(global, client)?));
+    contents.view().print();
+    ensure!(is_confirmed || confirm(&format!("Delete stage {name:?}?"))?, "cancelled");
+    if let Some(app) = &global.named_app {
+        contents.delete_with_app(client, app).await?;
+    } else {
+        // Writing the namespace needs the same permission as the last step, so a token without it removes nothing.
+        let namespace = client.call(endpoint::ReadNamespace(name.to_owned()), &[], &()).await?.value;
+        client.call(endpoint::PutNamespace, &[], &namespace).await.context("nothing was removed")?;
+        contents.delete(client).await?;
+        client.call(endpoint::DeleteNamespace(name.to_owned()), &[], &()).await.context("delete the emptied namespace")?;
+    }
+    Ok(contents.remains(client).then(View::line(format!("Removed stage {name:?}"))))
+}
