@@ -7,12 +7,14 @@
 //! | `node`, `disks` | nodes whose tasks write to volumes, and their volume requests |
 //! | `services` | the CSI provider, the machine provider, the repository and the receiver |
 //! | `operator` | requests each operation, and checks how it ends |
+//! | `release` | deploys and rolls back an app, and watches its migration |
 //! | `steps` | records the steps of an operation, and disturbs one |
 
 mod disks;
 mod environment;
 mod node;
 mod operator;
+mod release;
 mod services;
 mod steps;
 
@@ -82,6 +84,7 @@ impl Scenario {
 #[derive(Default)]
 pub(crate) struct Site {
     nodes: RefCell<BTreeMap<NodeId, Rc<node::Machine>>>,
+    migrations: RefCell<release::Migrations>,
     data: RefCell<disks::Data>,
     services: RefCell<services::Services>,
     pub(crate) steps: RefCell<steps::Steps>,
@@ -93,11 +96,11 @@ pub(crate) struct Site {
 impl World {
     /// Runs operations side by side while faults are injected.
     pub(crate) async fn run_operations(self: &Rc<Self>) {
-        use Operation::{Backup, CaRotation, Csi, Drain, DynamicVolume, KeyRotation, Machines, Move, NodeLoss, Restore};
+        use Operation::{Backup, CaRotation, Csi, Drain, DynamicVolume, KeyRotation, Machines, Move, NodeLoss, Release, Restore};
         self.prepare(&Operation::ALL).await;
         self.site.steps.borrow_mut().is_active = true;
-        let lanes: [&[Operation]; 4] =
-            [&[Backup, Restore, Move], &[Csi, Drain, NodeLoss], &[Machines], &[DynamicVolume, CaRotation, KeyRotation]];
+        let lanes: [&[Operation]; 5] =
+            [&[Backup, Restore, Move], &[Csi, Drain, NodeLoss], &[Machines], &[DynamicVolume, CaRotation, KeyRotation], &[Release]];
         let lanes = lanes.map(|choices| {
             let world = Rc::clone(self);
             Rc::clone(&self.executor).run_as(Owner::WORLD, async move {

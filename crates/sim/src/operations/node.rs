@@ -4,6 +4,7 @@ use super::{
     NODES,
     disks::{Disk, StartedStep},
     operator::{CSI, DATA, csi_key},
+    release::{MIGRATION, VERSION_KEY},
 };
 use crate::{executor::Owner, world::World};
 use floe_api::rpc::{CsiAnswer, RESTIC_ATTRIBUTE, Report, STEPS_ATTRIBUTE};
@@ -43,6 +44,8 @@ pub(super) struct Machine {
 #[derive(Clone, Default)]
 struct Task {
     job: String,
+    /// The version of a released job.
+    version: Option<String>,
     status: Status,
     pause: String,
     started: Timestamp,
@@ -80,6 +83,7 @@ impl Machine {
         let mut tasks = self.tasks.borrow_mut();
         let task =
             tasks.entry(alloc.id.clone()).or_insert(Task { job: alloc.job_id.to_string(), status: Status::Pending, ..Task::default() });
+        task.version = task.version.take().or_else(|| alloc.job.as_ref()?.meta.get(VERSION_KEY).cloned());
         if alloc.is_terminal() {
             task.status = Status::Complete;
         }
@@ -94,7 +98,13 @@ impl Task {
     fn update(&self, id: &AllocId) -> AllocUpdate {
         let is_up = self.status == Status::Running && self.pause.is_empty();
         let state = TaskState {
-            state: if is_up { TaskPhase::Running } else { TaskPhase::Pending },
+            state: if is_up {
+                TaskPhase::Running
+            } else if self.job == MIGRATION && self.status == Status::Complete {
+                TaskPhase::Dead
+            } else {
+                TaskPhase::Pending
+            },
             started_at: self.started,
             ..TaskState::default()
         };
@@ -146,6 +156,7 @@ impl World {
             if node.has_changed.get() || next_heartbeat <= Instant::now() {
                 next_heartbeat = Instant::now() + self.renew_lease(&node).await;
             }
+            self.finish_migrations(&node);
             self.start_tasks(&node).await;
             self.release_claims(&node, &view).await;
             self.report_tasks(&node).await;
@@ -166,6 +177,14 @@ impl World {
         Duration::from_millis(lease.map_or(0, |lease| lease.ttl_ms / 2))
     }
 
+    fn finish_migrations(&self, node: &Machine) {
+        for task in node.tasks.borrow_mut().values_mut().filter(|task| task.job == MIGRATION && task.status == Status::Running) {
+            task.status = Status::Complete;
+            task.is_reported = false;
+            self.site.migrations.borrow_mut().ended.extend(task.version.clone());
+        }
+    }
+
     async fn start_tasks(&self, node: &Machine) {
         let tasks = node.tasks.borrow().clone();
         for (id, task) in tasks.into_iter().filter(|(_, task)| task.status == Status::Pending) {
@@ -179,6 +198,7 @@ impl World {
                 _ => true,
             };
             if is_mounted {
+                task.version.iter().for_each(|version| self.on_start(&task.job, version, &id));
                 node.tasks.borrow_mut().insert(id, Task { status: Status::Running, started: self.now(), is_reported: false, ..task });
             }
         }

@@ -45,11 +45,13 @@ pub enum Operation {
     KeyRotation,
     /// Restores a snapshot of the state.
     SnapshotRestore,
+    /// Deploys two versions of an app with a migration, and rolls back.
+    Release,
 }
 
 impl Operation {
     /// Every operation.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Backup,
         Self::Restore,
         Self::Move,
@@ -61,6 +63,7 @@ impl Operation {
         Self::CaRotation,
         Self::KeyRotation,
         Self::SnapshotRestore,
+        Self::Release,
     ];
 
     /// The key under which a run counts its success.
@@ -77,6 +80,7 @@ impl Operation {
             Self::CaRotation => "CA rotated",
             Self::KeyRotation => "root key rotated",
             Self::SnapshotRestore => "snapshot restored",
+            Self::Release => "app released",
         }
     }
 }
@@ -156,7 +160,7 @@ impl World {
         }
     }
 
-    /// Only a backup, restore or move may end without success.
+    /// Only a backup, restore, move or release may end without success.
     pub(super) async fn perform(self: &Rc<Self>, operation: Operation) {
         self.trace.log(format_args!("{operation:?} begins"));
         let mut has_succeeded = true;
@@ -164,6 +168,7 @@ impl World {
             Operation::Backup => has_succeeded = self.back_up_volume(Consistency::Stop).await,
             Operation::Restore => has_succeeded = self.restore_volume().await,
             Operation::Move => has_succeeded = self.move_volume().await,
+            Operation::Release => has_succeeded = self.release_app().await,
             Operation::Csi => self.hand_over().await,
             Operation::Drain => self.drain().await,
             Operation::NodeLoss => self.lose_node().await,
@@ -181,7 +186,8 @@ impl World {
                 self.next_write().await;
             }
         }
-        let end = if has_succeeded { operation.success() } else { "volume operation failed" };
+        let failure = if operation == Operation::Release { "release failed" } else { "volume operation failed" };
+        let end = if has_succeeded { operation.success() } else { failure };
         self.trace.log(format_args!("{operation:?} ends: {end}"));
         self.trace.count(end);
     }

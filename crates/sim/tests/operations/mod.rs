@@ -99,5 +99,6 @@ mod exhaustive {
         ca_rotation: CaRotation,
         key_rotation: KeyRotation,
         snapshot_restore: SnapshotRestore,
+        release: Release,
     }
 }
