@@ -6,6 +6,7 @@ import { token } from "./api/client";
 import { Empty, Notice, Page } from "./components/basics";
 import { applyTheme, Shell } from "./components/shell";
 import { AllocPage } from "./pages/alloc/page";
+import { AppPage } from "./pages/app";
 import { EventsPage } from "./pages/events";
 import { RunPage } from "./pages/job/editor";
 import { JobPage } from "./pages/job/page";
@@ -28,6 +29,8 @@ function CurrentPage({ path: [section = "", id, tab] }: { path: string[] }): VNo
   switch (section) {
     case "":
       return <OverviewPage />;
+    case "apps":
+      return id ? <AppPage app={parseKey(id)} /> : <OverviewPage />;
     case "jobs":
       return id ? <JobPage job={parseKey(id)} tab={tab} /> : <JobsPage />;
     case "run":

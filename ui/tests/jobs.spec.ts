@@ -210,6 +210,10 @@ test("an app's releases are listed, and one is restored", async ({ page, agent }
   for (const version of ["one", "two"]) agent.cli("deploy", agent.file("web.hcl", job("web", { task: `env {\n V = "${version}"\n}` })));
   await page.goto(`${agent.url}/ui/jobs/web@default/releases`);
   await expect(page.getByRole("row", { name: "successful" })).toHaveCount(2);
+  await page.goto(`${agent.url}/ui/`);
+  await page.getByRole("region", { name: "Apps" }).getByRole("link", { name: "web" }).click();
+  await expect(heading(page)).toContainText("healthy");
+  await expect(page.getByRole("region", { name: "Jobs" })).toContainText("1 / 1");
   await expect(page.getByRole("button", { name: "Roll back" })).toHaveCount(1);
   await confirm(page, "Roll back to 1");
   await expect(page.getByRole("row", { name: "rollback to 1" })).toContainText("successful");

@@ -17,11 +17,12 @@ interface Site {
   hour: Figures;
 }
 
-async function loadSites(namespace: string): Promise<{ history: History; sites: Site[] }> {
+async function loadSites(namespace: string, jobs?: string[]): Promise<{ history: History; sites: Site[] }> {
   const read = (since?: string) => get("/v1/history", { kind: "site", namespace, since });
   const [current, history] = await Promise.all([read(), read("1h")]);
   const totals = new Map(current.Series.map(({ Key, Total }) => [siteId(Key), Total]));
-  const sites = history.Series.map(({ Key, Total }) => ({ key: Key, now: totals.get(siteId(Key)) ?? { Millis: 0 }, hour: Total }));
+  const shown = history.Series.filter(({ Key }) => !jobs || jobs.includes(Key.JobID ?? ""));
+  const sites = shown.map(({ Key, Total }) => ({ key: Key, now: totals.get(siteId(Key)) ?? { Millis: 0 }, hour: Total }));
   return { history, sites: sites.sort((a, b) => errorRate(b.now) - errorRate(a.now)) };
 }
 
@@ -63,8 +64,8 @@ const COLUMNS: Column<Site>[] = [
   figure("p95 latency", p95, "number wide"),
 ];
 
-export function Sites({ namespace }: { namespace: string }): VNode | null {
-  const resource = useResource(namespace, () => loadSites(namespace), { everyMs: SAMPLE_MS });
+export function Sites({ namespace, jobs }: { namespace: string; jobs?: string[] }): VNode | null {
+  const resource = useResource(`${namespace} ${jobs}`, () => loadSites(namespace, jobs), { everyMs: SAMPLE_MS });
   const { data, error } = resource;
   const isEmpty = !data?.sites.length && !data?.history.Warnings.length;
   // The page already reports a missing permission or a lost connection.

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren, VNode } from "preact";
 import { hasLeader } from "../api/client";
+import { Apps } from "../components/apps";
 import { Ago, Card, Notice, Page } from "../components/basics";
 import { Icon } from "../components/icon";
 import { ProblemList, ProblemsFailure } from "../components/problems";
@@ -134,6 +135,7 @@ export function OverviewPage(): VNode {
               </div>
             )}
           </Card>
+          <Apps namespace={space} />
           <Sites namespace={space} />
         </div>
         <Card title="Recent activity" aside={<a href="/ui/events">All events</a>}>

@@ -64,6 +64,7 @@ export function parseKey(text: string): JobKey {
 
 const escaped = encodeURIComponent;
 export const links = {
+  app: (name: string, space: string): string => `/ui/apps/${escaped(name)}@${escaped(space)}`,
   job: (id: string, space: string): string => `/ui/jobs/${escaped(id)}@${escaped(space)}`,
   alloc: (id: string): string => `/ui/allocations/${escaped(id)}`,
   logs: (alloc: string, task: string): string => `/ui/allocations/${escaped(alloc)}/logs?task=${escaped(task)}`,

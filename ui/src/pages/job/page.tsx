@@ -10,7 +10,7 @@ import { command, shortId } from "../../lib/format";
 import { STATES } from "../../lib/health";
 import { useResource } from "../../state/resource";
 import { links } from "../../state/router";
-import { JobActions } from "./actions";
+import { DeclaredNotice, JobActions } from "./actions";
 import { scope, useJobDetails } from "./details";
 import { Definition } from "./editor";
 import { JobLogs } from "./logs";
@@ -67,7 +67,8 @@ export function JobPage({ job: key, tab = "overview" }: { job: JobKey; tab?: str
       <Loaded resource={job}>
         {(loaded) => {
           if (tab === "logs") return <JobLogs job={loaded} />;
-          if (tab === "releases" && app) return <Releases job={loaded} app={app} />;
+          if (tab === "releases" && app)
+            return <Releases app={app} namespace={loaded.Namespace} notice={<DeclaredNotice job={loaded} />} />;
           if (tab === "versions") return <Versions job={loaded} />;
           if (tab === "definition") return <Definition job={loaded} />;
           if (tab !== "evaluations") return <JobSummary job={loaded} row={row} details={details} />;

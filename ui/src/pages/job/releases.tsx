@@ -1,18 +1,18 @@
-// The releases of a job's app, and rolling back.
+// The releases of an app, and rolling back.
 
-import type { VNode } from "preact";
+import type { ComponentChildren, VNode } from "preact";
 import { get, put } from "../../api/client";
-import type { Job, Schemas } from "../../api/types";
+import type { Schemas } from "../../api/types";
 import { Action } from "../../components/action";
 import { Ago, Badge, Card, Loaded } from "../../components/basics";
 import { Table } from "../../components/table";
 import { command } from "../../lib/format";
 import { useResource } from "../../state/resource";
-import { DeclaredNotice } from "./actions";
+import { links } from "../../state/router";
 
 type Release = Schemas["Release"];
 
-function RollBack({ job, release }: { job: Job; release: Release }): VNode {
+function RollBack({ notice, release }: { notice: ComponentChildren; release: Release }): VNode {
   const { App: app, Namespace: namespace, Number: number } = release;
   return (
     <Action
@@ -22,7 +22,7 @@ function RollBack({ job, release }: { job: Job; release: Release }): VNode {
       command={command(`rollback -to ${number}`, namespace, app)}
       run={() => put("/v1/release/{app}/rollback", { app, namespace }, { Number: number, Person: "web UI" })}
     >
-      <DeclaredNotice job={job} />
+      {notice}
       <p>All jobs of the app return to that release, and those added since are stopped.</p>
       <p>
         <strong>Data is not rolled back:</strong> no migration runs, and volumes and variables stay as they are.
@@ -31,9 +31,11 @@ function RollBack({ job, release }: { job: Job; release: Release }): VNode {
   );
 }
 
+const isRemoval = ({ Jobs }: Release): boolean => (Jobs ?? []).every((job) => job.Action === "stop");
+
 function note({ Restores, Status, StatusDescription, Jobs }: Release): string {
   const active = (Jobs ?? []).filter((job) => Status === "running" && ["running", "unplaced"].includes(job.Status));
-  const steps = active.map((job) => `${job.ID}: ${job.StatusDescription || job.Status}`);
+  const steps = active.map((job) => `${job.ID}: ${job.StatusDescription || "not ready yet"}`);
   return [Restores > 0 && `rollback to ${Restores}`, StatusDescription, ...steps].filter(Boolean).join("; ");
 }
 
@@ -44,10 +46,10 @@ const detailed = (main: VNode | string, detail: string): VNode => (
   </>
 );
 
-export function Releases({ job, app }: { job: Job; app: string }): VNode {
-  const releases = useResource(app, () => get("/v1/releases", { app, namespace: job.Namespace }), { everyMs: 2000 });
+export function Releases({ app, namespace, notice }: { app: string; namespace: string; notice: ComponentChildren }): VNode {
+  const releases = useResource(app, () => get("/v1/releases", { app, namespace }), { everyMs: 2000 });
   return (
-    <Card title={`Releases of ${app}`}>
+    <Card title={`Releases of ${app}`} aside={<a href={links.app(app, namespace)}>App</a>}>
       <Loaded resource={releases}>
         {(rows) => (
           <Table
@@ -56,12 +58,22 @@ export function Releases({ job, app }: { job: Job; app: string }): VNode {
             empty="The app has no releases."
             columns={[
               { title: "Release", cell: (release) => detailed(String(release.Number), release.Commit.replace(/^(\w{8})\w+/, "$1")) },
-              { title: "Status", cell: (release) => detailed(<Badge text={release.Status} />, note(release)) },
+              {
+                title: "Status",
+                cell: (release) =>
+                  detailed(
+                    <Badge text={release.Status} tone={release.Status === "running" ? "info" : undefined} />,
+                    isRemoval(release) ? "removal" : note(release),
+                  ),
+              },
               { title: "Started", cell: (release) => detailed(<Ago time={release.CreateTime} />, release.Person) },
               {
                 title: "Action",
                 cell: (release) =>
-                  release !== rows[0] && release.Status === "successful" && !release.Expired && <RollBack job={job} release={release} />,
+                  release !== rows[0] &&
+                  release.Status === "successful" &&
+                  !release.Expired &&
+                  !isRemoval(release) && <RollBack notice={notice} release={release} />,
               },
             ]}
           />
