@@ -32,6 +32,7 @@ mod world;
 
 mod access;
 mod addresses;
+mod app_sequences;
 mod apps;
 mod artifacts;
 mod backup;

@@ -1,5 +1,7 @@
 //! Releases, with the real state, scheduler and leader logic.
 
+mod apps;
+
 use crate::{
     failed_updates::at_cluster_version,
     rollouts::{tick, with_group_fields},

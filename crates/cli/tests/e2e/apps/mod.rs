@@ -1,6 +1,8 @@
 //! An app's daily commands: releases, secrets, consoles and stages.
 
 mod consoles;
+mod data;
+mod ownership;
 mod releases;
 mod secrets;
 mod stages;

@@ -1,0 +1,128 @@
+//! Random operator actions on two apps with colliding names and a Compose project, each with a stage. After each action:
+//!
+//! - no other app has changed, nor has its own after a refusal;
+//! - the app serves its newest data, with the migration of its version;
+//! - no migration has run twice unasked.
+//!
+//! A sequence is written as `shop wiki: shop.deploy blog-qa.rollback`. The apps before the colon are named in their files.
+
+mod operator;
+pub(crate) mod project;
+
+use crate::{histories::mix, world::world};
+use operator::{ACTIONS, Operator};
+use project::{Cluster, Project};
+
+const SUBJECTS: [&str; 6] = ["shop", "blog", "wiki", "shop-qa", "blog-qa", "wiki-qa"];
+
+fn generate(seed: u64, length: usize) -> String {
+    let mut draws = 0;
+    let mut below = |bound: usize| {
+        draws += 1;
+        usize::try_from(mix(seed, draws) % bound as u64).unwrap()
+    };
+    let named: Vec<_> = SUBJECTS[..3].iter().copied().filter(|_| below(2) == 0).collect();
+    let has_backups = below(3) == 0;
+    let usable = ACTIONS.iter().filter(|(name, _)| has_backups || !["backup", "restore"].contains(name));
+    let choices: Vec<_> = usable.flat_map(|(name, weight)| vec![*name; *weight]).collect();
+    let subjects = [&SUBJECTS[..3], &[SUBJECTS[3 + below(3)]]].concat();
+    let actions: Vec<_> = (0..length).map(|_| format!("{}.{}", subjects[below(4)], choices[below(choices.len())])).collect();
+    format!("{}: {}", named.join(" "), actions.join(" "))
+}
+
+/// Runs a sequence on a new cluster. Returns for each action whether it took effect.
+fn run(sequence: &str) -> Vec<bool> {
+    let (named, actions) = sequence.split_once(':').unwrap();
+    let project = |subject: &'static str| {
+        let name = &subject[..4];
+        let is_named = named.contains(name);
+        // The stages of unnamed apps share their names too.
+        let stage = (name != subject).then(|| if is_named { "qa" } else { subject }.to_owned());
+        Project { stage, ..Project::new(name, is_named, name == "wiki") }
+    };
+    let mut effects = Vec::new();
+    world(|world| {
+        let mut operator = Operator::new(Cluster::start(world, actions.contains("backup")), SUBJECTS.map(project).into());
+        let mut progress = Progress(format!("{named}:"));
+        for word in actions.split_whitespace() {
+            progress.0 += &format!(" {word}");
+            let (subject, action) = word.split_once('.').unwrap();
+            effects.push(operator.perform(SUBJECTS.iter().position(|name| *name == subject).unwrap(), action));
+        }
+    });
+    effects
+}
+
+/// The actions so far, which are printed after a failure.
+struct Progress(String);
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("FLOE_SEQUENCE='{}'", self.0);
+        }
+    }
+}
+
+/// Runs a sequence in which floe must refuse exactly the actions that end with `!`.
+fn check(sequence: &str) {
+    let expected: Vec<_> = sequence.split_once(':').unwrap().1.split_whitespace().map(|word| !word.ends_with('!')).collect();
+    assert_eq!(run(&sequence.replace('!', "")), expected, "{sequence}");
+}
+
+#[test]
+fn a_second_app_takes_no_job_service_or_volume() {
+    check(": shop.deploy blog.deploy! blog.upgrade! blog.rollback! blog.delete! shop.remove blog.deploy! shop.delete blog.deploy");
+}
+
+#[test]
+fn named_apps_and_their_stages_run_side_by_side() {
+    check("shop blog: shop.deploy blog.deploy shop-qa.deploy blog-qa.deploy shop-qa.delete blog.remove blog.repeat");
+}
+
+#[test]
+fn no_deploy_or_rollback_leaves_the_data_unasked() {
+    check(": shop.deploy shop.change-volume! shop.change-path! shop.rename-site shop.rename-database shop.upgrade shop.rollback!");
+}
+
+#[test]
+fn a_renamed_directory_starts_no_empty_database() {
+    check(": wiki.deploy wiki.rename-directory! wiki.remove wiki.rename-directory! wiki.repeat");
+}
+
+#[test]
+fn a_restore_makes_the_missing_migration_due() {
+    check(": shop.deploy shop.backup shop.deploy shop.restore shop.repeat shop.backup shop.restore shop.repeat");
+}
+
+mod slow {
+    use super::{generate, run};
+    use std::{env, panic::catch_unwind, sync::Mutex, thread};
+
+    const LENGTH: usize = 40;
+
+    #[test]
+    fn seeds() {
+        let seeds = env::var("FLOE_SEQUENCE_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
+        let (first, end) = seeds.split_once("..").unwrap();
+        let sequences: Vec<_> = match env::var("FLOE_SEQUENCE") {
+            Ok(text) => text.split(';').map(str::to_owned).collect(),
+            Err(_) => (first.parse().unwrap()..end.parse().unwrap()).map(|seed| generate(seed, LENGTH)).collect(),
+        };
+        let queue = Mutex::new(sequences.iter());
+        let passed = Mutex::new(Vec::new());
+        thread::scope(|scope| {
+            for _ in 0..env::var("FLOE_SEQUENCE_PARALLEL").map_or(4, |count| count.parse().unwrap()) {
+                scope.spawn(|| {
+                    for effects in std::iter::from_fn(|| queue.lock().unwrap().next()).flat_map(|sequence| catch_unwind(|| run(sequence))) {
+                        let mut passed = passed.lock().unwrap();
+                        passed.push(effects);
+                        let all = passed.concat();
+                        eprintln!("{} operations passed, of which {} took effect", all.len(), all.iter().filter(|took| **took).count());
+                    }
+                });
+            }
+        });
+        assert_eq!(passed.into_inner().unwrap().len(), sequences.len());
+    }
+}

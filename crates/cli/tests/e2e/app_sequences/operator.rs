@@ -1,0 +1,158 @@
+//! Carries out each action, and checks the rules after it.
+
+use super::project::{Cluster, Database, Project};
+use crate::command::Outcome;
+use std::collections::BTreeSet;
+
+/// Each action with its relative frequency.
+pub(super) const ACTIONS: &[(&str, usize)] = &[
+    ("deploy", 4),
+    ("repeat", 4),
+    ("fail", 1),
+    ("rollback", 5),
+    ("rename-database", 2),
+    ("rename-site", 1),
+    ("rename-directory", 2),
+    ("change-volume", 2),
+    ("change-path", 1),
+    ("upgrade", 2),
+    ("remove", 2),
+    ("delete", 1),
+    ("backup", 2),
+    ("restore", 2),
+];
+
+/// An app or a stage, and what it should have.
+struct Subject {
+    project: Project,
+    /// The newest data; `None` if there is none.
+    rows: Option<String>,
+    /// The volume and the rows of the last backup.
+    backup: Option<(String, String)>,
+    /// Whether the next deploy runs the migration although its version has run: the job has changed, or its release was undone.
+    may_repeat: bool,
+    repetitions: usize,
+}
+
+pub(super) struct Operator<'w> {
+    cluster: Cluster<'w>,
+    subjects: Vec<Subject>,
+    step: u32,
+}
+
+fn repetitions(database: &Database) -> usize {
+    database.schema.len() - BTreeSet::from_iter(&database.schema).len()
+}
+
+impl<'w> Operator<'w> {
+    pub(super) fn new(cluster: Cluster<'w>, projects: Vec<Project>) -> Self {
+        let subject = |project| Subject { project, rows: None, backup: None, may_repeat: false, repetitions: 0 };
+        Self { cluster, subjects: projects.into_iter().map(subject).collect(), step: 1 }
+    }
+
+    /// Returns whether floe accepted the action.
+    pub(super) fn perform(&mut self, index: usize, action: &str) -> bool {
+        self.step += 1;
+        let observe = |subjects: &[Subject]| subjects.iter().map(|subject| self.cluster.databases(&subject.project)).collect::<Vec<_>>();
+        let before = observe(&self.subjects);
+        let outcome = self.subjects[index].act(&self.cluster, action, self.step);
+        let after = observe(&self.subjects);
+        let is_accepted = outcome.as_ref().is_some_and(|outcome| outcome.code != Some(1));
+        for other in (0..before.len()).filter(|other| *other != index) {
+            assert_eq!(after[other], before[other], "a command changed another app: {:?}: {outcome:#?}", self.subjects[other].project);
+        }
+        if !is_accepted {
+            assert_eq!(after[index], before[index], "a refused command changed its app: {outcome:#?}");
+        } else if let [database] = &after[index][..] {
+            let subject = &mut self.subjects[index];
+            assert_eq!(database.rows, subject.rows.clone().unwrap_or_default(), "the app lacks its newest data: {outcome:#?}");
+            subject.rows = Some(database.insert(&format!("{}{}", subject.project.name, self.step)));
+        }
+        is_accepted
+    }
+}
+
+impl Subject {
+    fn act(&mut self, cluster: &Cluster<'_>, action: &str, step: u32) -> Option<Outcome> {
+        let mut new = self.project.clone();
+        match action {
+            "deploy" => new.version = step,
+            "repeat" => {}
+            "fail" => new.is_broken = true,
+            "rename-database" => new.job = format!("db{step}"),
+            "rename-site" => new.site = format!("{}{step}", new.name),
+            "rename-directory" => new.directory = format!("{}{step}", new.name),
+            "change-volume" => new.volume = format!("data{step}"),
+            "change-path" if self.rows.is_none() => return None,
+            "change-path" => new.path = "/elsewhere",
+            "upgrade" => {
+                new.job = format!("db{step}");
+                new.volume = format!("data{step}");
+            }
+            _ => return self.operate(cluster, action),
+        }
+        let mut outcome = cluster.sh(&new, "floe deploy -prune");
+        if action == "upgrade"
+            && let Some((_, flags)) =
+                outcome.stderr.split_once("If that is intended, add").filter(|(_, flags)| !flags.contains("-take-over"))
+        {
+            outcome = cluster.sh(&new, &format!("floe deploy -prune {flags}"));
+            self.rows.take_if(|_| outcome.code == Some(0));
+        }
+        if outcome.code == Some(1) {
+            // Only an unnamed job file has a neighbour with its names.
+            let may_collide = !new.is_named && !new.is_compose && new.stage.is_none() && outcome.stderr.contains("belongs to app");
+            let moves_data = action.starts_with("change") || (action == "rename-directory" && new.is_compose && !new.is_named);
+            assert!(may_collide || (moves_data && self.rows.is_some()), "a harmless deploy was refused: {outcome:#?}");
+            return Some(outcome);
+        }
+        assert_eq!(outcome.code, Some(if new.is_broken { 2 } else { 0 }), "a deploy has the wrong result: {outcome:#?}");
+        let database = cluster.database(&new);
+        assert!(new.is_broken || database.schema.contains(&new.version), "the data lacks its migration: {database:?} {outcome:#?}");
+        let allowed = self.repetitions + usize::from(self.may_repeat || new.job != self.project.job);
+        assert!(repetitions(&database) <= allowed, "a migration ran twice: {database:?} {outcome:#?}");
+        self.repetitions = repetitions(&database);
+        self.may_repeat = new.is_broken;
+        self.project = Project { is_broken: false, ..new };
+        Some(outcome)
+    }
+
+    fn operate(&mut self, cluster: &Cluster<'_>, action: &str) -> Option<Outcome> {
+        let project = self.project.clone();
+        let prefix = if project.is_named { project.name } else { &project.directory };
+        let volume = if project.is_compose { format!("{prefix}_{}", project.volume) } else { project.volume.clone() };
+        let is_running = !cluster.databases(&project).is_empty();
+        let line = match action {
+            "rollback" => "floe rollback -yes".to_owned(),
+            "remove" => "floe app remove -yes".to_owned(),
+            "delete" => "floe app remove -yes -delete-data".to_owned(),
+            "backup" if is_running => format!("floe volume backup {volume}"),
+            "restore" if is_running && self.backup.as_ref()?.0 == volume => format!("floe volume restore -yes {volume}"),
+            "backup" | "restore" => return None,
+            _ => panic!("unknown action {action:?}"),
+        };
+        let outcome = cluster.sh(&project, &line);
+        if outcome.code == Some(1) && (action == "rollback" || self.rows.is_none()) {
+            return Some(outcome);
+        }
+        assert_eq!(outcome.code, Some(0), "a command failed: {outcome:#?}");
+        match action {
+            "rollback" => {
+                assert_eq!(repetitions(&cluster.database(&project)), self.repetitions, "a rollback ran a migration");
+                self.may_repeat = true;
+            }
+            "backup" => self.backup = Some((volume, self.rows.clone()?)),
+            "restore" => {
+                self.rows = Some(self.backup.clone()?.1);
+                self.repetitions = repetitions(&cluster.database(&project));
+                self.may_repeat |= outcome.stderr.contains("the next deploy runs it again");
+            }
+            _ => assert_eq!(cluster.databases(&project), [], "a removed app still runs"),
+        }
+        if action == "delete" {
+            self.rows = None;
+            self.backup = None;
+        }
+        Some(outcome)
+    }
+}

@@ -1,0 +1,132 @@
+//! Releases and their data. `app_sequences` has the refusals.
+
+use crate::{
+    app_sequences::project::{Cluster, Project},
+    command::Running,
+    volume_backups::fixtures::assert_contains,
+    world::{eventually, world},
+};
+use std::fs;
+
+#[test]
+fn an_app_that_gets_its_name_brings_its_data_along() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let old = Project::new("shop", false, false);
+        cluster.sh(&old, "floe deploy; floe volume backup data").ok();
+        let rows = cluster.database(&old).insert("after the backup");
+        let named = Project { is_named: true, ..old.clone() };
+        for line in ["floe deploy", "floe job run jobs.nix"] {
+            cluster.sh(&named, line).fails(1, &["floe app remove -namespace default shop", "-from default", "-leave data"]);
+        }
+        let deploy = "floe deploy -from default -leave data";
+        cluster.sh(&named, &format!("floe app remove -yes -namespace default shop; {deploy}")).fails(1, &["writes that no backup has"]);
+        cluster.sh(&named, &format!("floe volume backup -namespace default data; {deploy}; floe deploy")).ok();
+        cluster.sh(&old, "floe deploy").fails(1, &["would start without volume", "in namespace \"shop\""]);
+        cluster.sh(&named, "floe app remove -yes -delete-data -namespace default shop").ok();
+        assert_eq!(cluster.database(&named).rows, rows);
+    });
+}
+
+#[test]
+fn a_backup_waits_for_the_migration_and_a_snapshot_follows() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let keeping = |version, keep| Project {
+            version,
+            extra: format!(r#"job.db.group.db.backup = {{ consistency = "stop"; schedule = "manual"; keep = "{keep}"; }};"#),
+            ..Project::new("shop", true, false)
+        };
+        cluster.sh(&keeping(1, "1d"), "floe deploy").ok();
+        let shop = keeping(2, "9d");
+        let hold = cluster.database(&shop).directory.join("hold");
+        fs::write(&hold, "on").unwrap();
+        cluster.sh(&shop, "floe deploy -detach").ok();
+        let api = cluster.agent.api();
+        api.wait("the migration runs", "/v1/job/migrate/allocations?namespace=shop", |all| {
+            all.as_array()?.iter().any(|alloc| alloc["ClientStatus"] == "running").then_some(())
+        });
+        let backup = Running::start(world.command(&["volume", "backup", "-namespace", "shop", "data"]));
+        backup.wait_for("waiting for a migration");
+        fs::write(&hold, "").unwrap();
+        assert!(backup.wait().success());
+        cluster.sh(&shop, "floe releases status -monitor; floe rollback -yes").ok();
+        assert_eq!(cluster.database(&shop).schema, [1, 2]);
+        assert_eq!(api.get("/v1/job/db?namespace=shop")["TaskGroups"][0]["Backup"]["Keep"], "9d");
+        let snapshots = || cluster.repository.as_ref().unwrap().restic(world, &["snapshots", "--json"]).ok();
+        assert_contains(&snapshots(), &["release=shop%2F2"]);
+        cluster.sh(&keeping(3, "9d"), "floe deploy").ok();
+        eventually("a snapshot follows", || snapshots().contains("file=floe-migration-").then_some(()));
+    });
+}
+
+#[test]
+fn a_job_waits_for_the_node_of_its_restored_copy() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let shop = Project::new("shop", true, false);
+        cluster.sh(&shop, "floe deploy").ok();
+        let rows = cluster.database(&shop).insert("saved");
+        cluster.sh(&shop, "floe volume backup data; floe volume restore -to copy data; floe node eligibility -disable -self").ok();
+        world.agent("n2").client_of(&cluster.agent).start();
+        let copy = Project { job: "other".to_owned(), volume: "copy".to_owned(), ..shop };
+        let waiting = cluster.sh(&copy, "floe deploy -prune -leave data");
+        assert_contains(&waiting.stdout, &["it was restored on node n1"]);
+        cluster.sh(&copy, "floe node eligibility -enable -self; floe releases status -monitor").ok();
+        let database = cluster.database(&copy);
+        assert_eq!((database.rows, database.schema), (rows, vec![1, 1]));
+    });
+}
+
+#[test]
+fn a_rollback_leaves_a_project_on_the_node_of_its_data() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let wiki = Project::new("wiki", true, true);
+        cluster.sh(&wiki, "floe deploy -dry-run; floe deploy").ok();
+        let rows = cluster.database(&wiki).insert("moved");
+        world.agent("n2").client_of(&cluster.agent).start();
+        let moved = Project { version: 2, ..wiki };
+        cluster
+            .sh(&moved, "floe app remove -yes; floe job stop wiki-migrate; floe volume move wiki_data n2; floe deploy; floe rollback -yes")
+            .ok();
+        assert_eq!(cluster.database(&moved).rows, rows);
+    });
+}
+
+#[test]
+fn a_failed_release_ends_with_what_is_down() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let shop = Project { extra: "job.db.group.db.backup.schedule = \"manual\";".to_owned(), ..Project::new("shop", true, false) };
+        cluster.sh(&shop, "floe deploy").ok();
+        let broken = Project { version: 2, extra: r#"job.db.group.db.restart.delay = "1s";"#.to_owned(), ..shop.clone() };
+        let output = cluster.sh(&broken, "sed -i 's/exec sleep 86400/false/' jobs.nix; floe deploy").stdout;
+        assert!(output.ends_with("Down now: db. Bring back release 1 with: floe rollback -namespace shop shop\n"), "{output}");
+        cluster.sh(&shop, "floe rollback -namespace shop shop -yes").ok();
+
+        cluster.sh(&Project { path: "/elsewhere", ..shop }, "floe deploy -leave data").ok();
+        cluster
+            .agent
+            .api()
+            .wait("the problem opens", "/v1/problems?namespace=shop", |all| all.to_string().contains("volume-bypassed").then_some(()));
+    });
+}
+
+#[test]
+fn a_task_with_a_secret_keeps_running_while_its_new_image_is_missing() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let extra = r#"job.db.secret.app = { provider = "nomad"; path = "nomad/apps/shop"; };"#.to_owned();
+        let shop = Project { extra, ..Project::new("shop", false, false) };
+        crate::keyring::wait_keys_settled(&cluster.agent);
+        cluster.sh(&shop, "floe var set nomad/apps/shop KEY=a; floe deploy").ok();
+        let before = cluster.databases(&shop);
+        cluster.sh(&shop, "sed -i 's,/app\",/absent\",' jobs.nix; floe deploy -detach").ok();
+        cluster
+            .agent
+            .api()
+            .wait("the pull fails", "/v1/job/db/allocations", |all| all.to_string().contains("it keeps running").then_some(()));
+        assert_eq!(cluster.databases(&shop), before);
+    });
+}
