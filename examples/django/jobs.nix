@@ -1,7 +1,8 @@
 let
+  app = "shop";
   secret.app = {
     provider = "nomad";
-    path = "nomad/apps/shop";
+    path = "nomad/apps/${app}";
   };
   django = command: {
     inherit secret;
@@ -27,6 +28,8 @@ let
   };
 in
 {
+  inherit app;
+
   job.db.group.db = {
     network.mode = "bridge";
     network.port.sql.to = 5432;

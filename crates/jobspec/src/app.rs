@@ -32,11 +32,12 @@ pub fn app_name(input: &ParseInput<'_>) -> Option<String> {
     check_name(&name).is_ok().then_some(name)
 }
 
-/// The name in a line `app = "NAME";` that follows an unindented brace.
+/// The name in a line `app = "NAME";` that follows an unindented brace, or is inherited there.
 fn written_name(source: &str) -> Option<&str> {
     let (_, body) = source.rsplit_once("\n{").or_else(|| Some(("", source.strip_prefix('{')?)))?;
     let first = body.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))?;
-    Some(first.strip_prefix("app = \"")?.split_once("\";")?.0)
+    let line = if first == "inherit app;" { source.lines().map(str::trim).find(|line| line.starts_with("app = "))? } else { first };
+    Some(line.strip_prefix("app = \"")?.split_once("\";")?.0)
 }
 
 #[cfg(test)]
@@ -51,6 +52,7 @@ mod tests {
             ("let a = ; in\n{\n  app = \"shop\";\n  job", Some("shop")),
             ("\u{feff}{ app = \"shop\"; job = { }; }", Some("shop")),
             (r#"let app = "shop"; in { job.${app} = { }; }"#, None),
+            ("let\n  app = \"shop\";\nin\n{\n  inherit app;\n  job", Some("shop")),
             (r#"{ app.group.g = { }; }"#, None),
             ("let\n  app = \"shop\";\nin\n{\n  job", None),
         ] {

@@ -1,6 +1,6 @@
 //! Follows docs/guide/app.md and data.md with real Django, PostgreSQL, restic, sshd and Caddy. A script stands in for Docker.
 
-use super::{NAME, REPOSITORY, Workstation, assert_contains, page, running, start_ingress, wait_page};
+use super::{NAME, REPOSITORY, Workstation, assert_contains, page, start_ingress, wait_page};
 use crate::{
     api::id,
     stack::slow::prepare_example,
@@ -50,11 +50,17 @@ fn guide_takes_django_through_a_week() {
         let mut next = |command: &str| blocks.next().inspect(|block| assert_contains(block, command)).unwrap();
         let mut migrations = guide.split("```").filter_map(|block| block.strip_prefix("python\n"));
         let mut add = |name: &str| fs::write(laptop.file(&format!("shop/migrations/{name}.py")), migrations.next().unwrap()).unwrap();
-        let instances = |job: &str| running(&server, job).iter().map(id).collect::<Vec<_>>();
-        let image = |job: &str| server.api().get(&format!("/v1/job/{job}"))["TaskGroups"][0]["Tasks"][0]["Config"]["image"].clone();
+        let instances = |job: &str| {
+            let all = server.api().get(&format!("/v1/job/{job}/allocations?namespace=shop"));
+            all.as_array().unwrap().iter().filter(|alloc| alloc["ClientStatus"] == "running").map(id).collect::<Vec<_>>()
+        };
+        let image =
+            |job: &str| server.api().get(&format!("/v1/job/{job}?namespace=shop"))["TaskGroups"][0]["Tasks"][0]["Config"]["image"].clone();
 
-        laptop.sh(next("var set")).ok();
-        let first = laptop.sh(next("floe deploy")).ok();
+        let secrets = next("var set");
+        laptop.sh(secrets).ok();
+        let deploy = next("floe deploy");
+        let first = laptop.sh(deploy).ok();
         assert!(first.contains("Deploying to context prod") && first.ends_with(&format!("https://{NAME}\n")), "{first}");
         laptop.sh(next("volume backup")).ok();
         assert_contains(&laptop.sh(next("-monitor")).ok(), &commit.ok()[..7]);
@@ -89,17 +95,26 @@ fn guide_takes_django_through_a_week() {
         assert_eq!(instances("db"), database);
 
         // The backup has the first migration, and production has all three.
-        let staged = laptop.sh(next("-from default")).ok();
+        let staged = laptop.sh(next("-from shop")).ok();
         assert!(staged.contains("Applying shop.0002_tea") && !staged.contains("Applying shop.0001"), "{staged}");
         eventually("staging serves", || page(world, &format!("staging.{NAME}")).contains("Available: 1").then_some(()));
         laptop.sh(next("stage remove")).ok();
         assert_contains(&page(world, NAME), "In stock: 1");
 
-        let token = laptop.sh(next("token create")).ok();
-        let secret = token.lines().find(|line| line.starts_with("Secret ID")).unwrap().split(' ').next_back().unwrap();
+        let token = laptop.sh(next("app token")).ok();
+        let secret = token.trim();
         laptop.sh(&format!("export FLOE_TOKEN={secret} GITHUB_ACTOR=runner\n{}", next("floe deploy"))).ok();
-        let release = server.api().get("/v1/release/shop");
-        assert_eq!((&release["Person"], &release["Token"]), (&json!("runner"), &json!("ci")));
+        let release = server.api().get("/v1/release/shop?namespace=shop");
+        assert_eq!((&release["Person"], &release["Token"]), (&json!("runner"), &json!("shop CI")));
+
+        let copy = format!(
+            "mkdir ../blog; cp -r ./* ../blog; cd ../blog; sed -i 's/app = .shop./app = \"blog\"/; s/{NAME}/blog.{NAME}/' jobs.nix"
+        );
+        let secrets = secrets.lines().last().unwrap().replace("apps/shop", "apps/blog");
+        laptop.sh(&format!("{copy}\n{secrets}\n{deploy}\nfloe exec -job db psql -U postgres -c 'DELETE FROM product'")).ok();
+        eventually("the second app serves", || page(world, &format!("blog.{NAME}")).contains("Available: 0").then_some(()));
+        assert_contains(&laptop.sh(next("app remove")).ok(), "Kept the volumes: db");
+        wait_page(world, "Available: 1");
 
         laptop.sh(next("volume backups")).ok();
         laptop.sh("floe exec -job db psql -U postgres -c 'DELETE FROM product'").ok();
