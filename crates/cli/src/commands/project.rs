@@ -162,6 +162,6 @@ fn choices(releases: &[Release]) -> String {
     if apps.is_empty() {
         "; floe apps lists those of all namespaces".to_owned()
     } else {
-        format!("; the apps are: {}", Vec::from_iter(apps).join(", "))
+        format!("; the apps are: {} (floe apps lists those of all namespaces)", Vec::from_iter(apps).join(", "))
     }
 }

@@ -1,11 +1,11 @@
 //! Finds the written data that a release would leave behind, while an empty or older volume takes its place.
 
-use super::{Intent, Objection, Permit, current, is_strict};
+use super::{Consent, Intent, Objection, Permit, current, is_strict};
 use floe_model::{
     AllocClientStatus, Job, JobId, JobKey, Namespace,
     app::{Mount, mounts},
     declared::owner_of,
-    release::Release,
+    release::{Release, ReleaseStatus},
     service::routes::services,
 };
 use floe_state::{State, apps::App};
@@ -130,45 +130,68 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
     losses
 }
 
+/// The volumes that a renamed job would write beside its old self.
+pub(super) fn written_twice(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Objection> {
+    let services = || state.members(app).into_iter().filter(|job| !job.stop && !job.job_type.is_batch());
+    let new_jobs = intent.jobs.iter().filter(|job| !job.job_type.is_batch() && services().all(|own| own.id != job.id));
+    let added: Vec<_> = new_jobs.flat_map(|job| mounts(job)).collect();
+    let objection = |old: Mount| {
+        let new = added.iter().find(|new| new.has_volume_of(&old))?;
+        let text = format!("jobs {:?} and {:?} would both write volume {:?}; to rename a job, use -prune", old.job, new.job, old.volume);
+        Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), is_silent: false })
+    };
+    services().filter(|job| intent.dropped.contains(&job.id)).flat_map(mounts).filter_map(objection).collect()
+}
+
 /// The data that a new or removed app has had since under another name, or in another namespace.
-pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Objection> {
+pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) -> Vec<Objection> {
     let wanted: Vec<_> = intent.jobs.iter().flat_map(|job| mounts(job)).collect();
     let last_release = |app: &App| state.releases_of(&app.namespace, &app.name).find(|release| !release.is_removal());
     let is_running = state.members(app).iter().any(|job| !job.stop && !job.runs_once());
     let own_index = if app.data.is_empty() { 0 } else { last_release(app).map_or(0, |release| release.create_index) };
-    if wanted.is_empty() || (is_running && !app.data.is_empty()) {
+    let has_worked =
+        state.releases_of(&app.namespace, &app.name).any(|release| release.status == ReleaseStatus::Successful && !release.is_removal());
+    if wanted.is_empty() || (is_running && !app.data.is_empty() && (has_worked || !app.is_named)) {
         return Vec::new();
     }
     let mut found = Vec::new();
+    let mut newest = own_index;
     let may_precede = |other: &App| other.namespace == app.namespace || (app.stage.is_empty() && other.stage.is_empty());
     for other in state.apps().iter().filter(|other| other.key() != app.key() && may_precede(other)) {
-        let Some(last) = last_release(other).filter(|release| release.create_index > own_index) else { continue };
+        let Some(last) = last_release(other).filter(|release| release.create_index > newest) else { continue };
         let urls = crate::releases::urls(intent.jobs.iter().copied());
         let has_its_url = last.urls.iter().any(|url| urls.contains(url));
         if !has_its_url && !resembles(app, intent, other, last) {
             continue;
         }
         let App { name, namespace, data, .. } = current(state, other);
+        let kept = data.into_iter().filter(|used| !used.is_left).map(|used| used.mount);
+        let written: Vec<_> = kept.filter(|old| is_written(state, &namespace, old)).collect();
+        if !written.is_empty() {
+            newest = last.create_index;
+            found.clear();
+        }
         let is_neighbour = namespace == app.namespace;
-        let advice = if is_neighbour {
-            format!("to go on with it, deploy with -app {name}")
-        } else if !app.is_named {
-            format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
-        } else {
-            format!(
-                "to bring it along, run floe app remove -namespace {namespace} {name} and floe volume backup -namespace {namespace} VOLUME, \
-                 and deploy with -from {namespace}"
-            )
-        };
-        for old in data.into_iter().filter(|used| !used.is_left).map(|used| used.mount) {
-            if is_written(state, &namespace, &old) && !(is_neighbour && wanted.iter().any(|new| new.has_volume_of(&old))) {
-                let text = format!("it would start without volume {:?} of app {name:?} in namespace {namespace:?}; {advice}", old.volume);
-                found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url || other.is_named });
+        for old in written {
+            let is_wanted = wanted.iter().any(|new| new.has_volume_of(&old));
+            if is_wanted && (is_neighbour || (old.is_named && consent.brings_from(&namespace))) {
+                continue;
             }
+            let advice = if is_neighbour {
+                format!("to go on with it, deploy with -app {name}")
+            } else if !app.is_named {
+                format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
+            } else if !is_wanted {
+                "to bring it along, first give the volume that name in the file".to_owned()
+            } else {
+                format!("to bring it along, run floe app remove -namespace {namespace} {name}, and deploy with -from {namespace}")
+            };
+            let text = format!("it would start without volume {:?} of app {name:?} in namespace {namespace:?}; {advice}", old.volume);
+            found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url || other.is_named });
         }
     }
     if app.is_named && app.stage.is_empty() && app.data.is_empty() {
-        found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, mount)));
+        found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, consent, mount)));
     }
     found
 }
@@ -178,12 +201,13 @@ fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> boo
     fn groups<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<&'j str> {
         jobs.flat_map(|job| &job.task_groups).map(|group| group.name.as_str()).collect()
     }
-    if other.is_named {
-        return other.name == app.name && app.source.is_same(&other.source) != Some(false);
-    }
     let has_hosts = !last.urls.is_empty() || intent.jobs.iter().flat_map(|job| services(job)).any(|service| !service.hostnames.is_empty());
     let has_same_shape = !has_hosts && groups(last.specs()) == groups(intent.jobs.iter().copied());
     let has_same_source = app.source.is_same(&other.source);
+    if other.is_named {
+        let is_renamed = has_same_shape && has_same_source == Some(true) && intent.inventory().is_none();
+        return is_renamed || (other.name == app.name && has_same_source != Some(false));
+    }
     if app.is_named {
         return other.name == app.name || (has_same_shape && has_same_source != Some(false));
     }
@@ -191,17 +215,20 @@ fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> boo
 }
 
 /// The data of a job that was never part of a release, and now moves into the namespace of a named app.
-fn of_plain_job(state: &State, app: &App, intent: &Intent<'_>, mount: &Mount) -> Option<Objection> {
+fn of_plain_job(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent, mount: &Mount) -> Option<Objection> {
     let claims =
         state.volume_claims().filter(|claim| claim.job_id == mount.job && claim.namespace != app.namespace && mount.matches(claim));
     let mut jobs = claims.filter_map(|claim| state.job(&claim.job_key()));
     let old =
         jobs.find(|job| job.app().is_none() && owner_of(&job.meta) == intent.inventory() && state.named_app(&job.namespace).is_none())?;
     let namespace = &old.namespace;
+    if mount.is_named && consent.brings_from(namespace) {
+        return None;
+    }
     Some(Objection {
         text: format!(
-            "it would start without volume {:?} of job {:?} in namespace {namespace:?}; to bring it along, stop that job, back the volume \
-             up, and deploy with -from {namespace}",
+            "it would start without volume {:?} of job {:?} in namespace {namespace:?}; to bring it along, stop that job, and \
+             deploy with -from {namespace}",
             mount.volume, old.id
         ),
         permit: Permit::Leave(mount.volume.clone()),

@@ -11,7 +11,7 @@ pub use data::is_written;
 pub use ownership::{check_new_app, check_stage_ports};
 
 use floe_model::{
-    Job, JobId,
+    Job, JobId, Namespace,
     app::{
         APPS_SINCE, LEAVE_KEY, TAKE_OVER_KEY,
         membership::{self, Evidence, Known},
@@ -33,8 +33,14 @@ pub struct Consent {
     pub source: Option<AppSource>,
     /// The apps that it may take from. `*` stands for all.
     pub take_over: Vec<String>,
-    /// The volumes that it may leave behind. `*` stands for all.
+    /// The volumes that it may leave behind. `*` stands for all, and `NAMESPACE/*` for those that the caller copies from there.
     pub leave: Vec<String>,
+}
+
+impl Consent {
+    fn brings_from(&self, namespace: &Namespace) -> bool {
+        self.leave.contains(&format!("{namespace}/*"))
+    }
 }
 
 /// What a release would do.
@@ -131,7 +137,10 @@ fn is_strict(state: &State, app: &App) -> bool {
 pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) -> Result<Review, String> {
     let mut app = current(state, app);
     if !app.stage.is_empty() {
-        intent.jobs.iter().try_for_each(|job| check_stage_ports(state, &app.name, job))?;
+        for job in &intent.jobs {
+            floe_model::stage::check_in(&app.stage, job)?;
+            check_stage_ports(state, &app.name, job)?;
+        }
     }
     let declared = intent.inventory().map(|owner| AppSource { inventory: owner.to_owned(), ..AppSource::default() });
     let mut objections = Vec::new();
@@ -139,7 +148,8 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
         objections.extend(ownership::change_source(state, &mut app, declared.as_ref().unwrap_or(given)));
     }
     objections.extend(ownership::conflicts(state, &app, intent));
-    objections.extend(data::of_predecessors(state, &app, intent));
+    objections.extend(data::of_predecessors(state, &app, intent, consent));
+    objections.extend(data::written_twice(state, &app, intent));
     objections.extend(data::left_behind(state, &mut app, intent).into_iter().map(|loss| loss.objection));
 
     let mut warnings = BTreeSet::new();

@@ -61,8 +61,9 @@ pub(super) fn change_source(state: &State, app: &mut App, new: &AppSource) -> Op
     let is_project = members.iter().flat_map(|job| &job.task_groups).any(is_compose);
     let is_fork = !old.root.is_empty() && old.root == new.root;
     let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
+    let first = if old.inventory.is_empty() { "" } else { "change it there, or " };
     Some(Objection {
-        text: format!("it is deployed from another source, the {old}; if this is a second app, give it another name with {advice}"),
+        text: format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}"),
         permit: Permit::TakeOver(app.name.clone()),
         is_silent: old.inventory.is_empty() && is_project && !is_fork,
     })

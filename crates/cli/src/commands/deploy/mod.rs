@@ -36,7 +36,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     }
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
     let client = client(global)?;
-    let query = scope::deploy_query(global, &file.file, &args.consent);
+    let query = query(global, &file.file, args);
     if files.len() > 1 {
         // A release has one source text for all its jobs.
         all.iter_mut().for_each(|source| source.submission = None);
@@ -116,11 +116,17 @@ fn select_app(global: &Global, app: Option<&str>, args: &DeployArgs) -> anyhow::
     connect::for_app(global, app)
 }
 
+fn query(global: &Global, file: &std::path::Path, args: &DeployArgs) -> scope::Query {
+    let mut query = scope::deploy_query(global, file, &args.consent);
+    query.extend(args.from.as_ref().map(|from| ("leave", format!("{from}/*"))));
+    query
+}
+
 async fn provide_volumes(global: &Global, client: &ApiClient, sources: &mut [source::Source], args: &DeployArgs) -> anyhow::Result<()> {
     let namespace = client.namespace().unwrap_or_default();
     match (&global.stage, args.from.as_deref()) {
         _ if args.dry_run => Ok(()),
-        (Some(_), from) => volumes::provide(client, namespace, sources, from).await,
+        (Some(_), from) => volumes::provide(client, namespace, sources, from, global.named_app.is_some()).await,
         (None, Some(from)) => volumes::bring_along(client, namespace, sources, from).await,
         (None, None) => Ok(()),
     }
@@ -143,7 +149,7 @@ fn deploy_project(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode
 
 async fn release_project(global: &Global, client: &ApiClient, project: &compose::Project, args: &DeployArgs) -> anyhow::Result<ExitCode> {
     let file = project.files.first().context("the project has no file")?;
-    let query = scope::deploy_query(global, file, &args.consent);
+    let query = query(global, file, args);
     let compose::Prepared { app, mut sources, left_out, uploads } = compose::prepare(global, client, project, &query, args).await?;
     // Without pruning, a renamed service would run twice on one volume.
     let request =

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient, ApiError,
     route::endpoint,
-    types::{HostVolumeRequest, VolumeOverview, VolumeRestoreRequest, VolumeSelector},
+    types::{HostVolumeRequest, VolumeBackupRequest, VolumeOverview, VolumeRestoreRequest, VolumeSelector},
 };
 use floe_model::{
     HostVolume, NodeId, TaskGroup,
@@ -41,7 +41,13 @@ fn uses(group: &TaskGroup, volume: &DataVolume) -> bool {
 }
 
 /// Gives the stage each volume that its jobs write. One that exists keeps its data.
-pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Source], from: Option<&str>) -> anyhow::Result<()> {
+pub(super) async fn provide(
+    client: &ApiClient,
+    stage: &str,
+    sources: &mut [Source],
+    from: Option<&str>,
+    is_named_app: bool,
+) -> anyhow::Result<()> {
     let wanted = written_volumes(sources.iter().map(|source| &source.job));
     if wanted.is_empty() {
         ensure!(from.is_none(), "-from: the jobs write no volume");
@@ -60,6 +66,10 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
         let node = nodes.iter().find(|(other, _)| is_beside(other)).map(|(_, node)| node.clone()).unwrap_or_default();
         nodes.push((volume, create(client, &volume.name, node, sources).await.with_context(|| format!("create {volume}"))?));
     }
+    // Servers that know named apps place these jobs themselves.
+    if is_named_app {
+        return Ok(());
+    }
     // Until a job has claimed a restored named volume, any other node would give it an empty one.
     for group in sources.iter_mut().filter(|source| pinned_node(&source.job).is_none()).flat_map(|source| &mut source.job.task_groups) {
         let named = DataVolume::of_group(group, "").into_iter().filter(|volume| volume.is_named);
@@ -69,7 +79,7 @@ pub(super) async fn provide(client: &ApiClient, stage: &str, sources: &mut [Sour
     Ok(())
 }
 
-/// Restores the named volumes of an app that comes from another namespace. A host volume stays where it is.
+/// Copies the named volumes of an app that comes from another namespace, through a new backup. A host volume stays where it is.
 pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str) -> anyhow::Result<()> {
     let mut wanted = written_volumes(sources.iter().map(|source| &source.job));
     wanted.retain(|volume| volume.is_named);
@@ -77,17 +87,26 @@ pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[
     let old = client.in_namespace(from);
     let existing = list(client).await?;
     let originals = list(&old).await.context("-from")?;
-    for original in wanted.iter().filter(|volume| find(&existing, volume).is_none()).filter_map(|volume| find(&originals, volume)) {
-        let name = &original.volume.name;
-        let mut is_current = !original.last_backup_time.is_never();
+    for wanted in &wanted {
+        let Some(original) = find(&originals, wanted) else { continue };
+        let name = &wanted.name;
+        ensure!(
+            find(&existing, wanted).is_none(),
+            "-from: the app already has a copy of volume {name:?}, which lacks later writes in {from:?}. To keep it, replace -from with \
+             -leave {name}. To start over, also with its variables and images, run floe app remove -delete-data"
+        );
         for job in &original.jobs {
             let allocs = old.job_allocations(job.as_str(), 0, floe_model::Nanos::ZERO).await?.value;
-            is_current &= allocs.iter().all(|alloc| alloc.client_status.is_terminal() && alloc.modify_time < original.last_backup_time.0);
+            ensure!(
+                allocs.iter().all(|alloc| alloc.client_status.is_terminal()),
+                "-from: job {job:?} still writes volume {name:?}: stop it with floe app remove -namespace {from}"
+            );
         }
-        ensure!(
-            is_current,
-            "-from: volume {name:?} may have writes that no backup has: stop its jobs, and run floe volume backup -namespace {from} {name}"
-        );
+        let volume = VolumeSelector { name: name.clone(), kind: original.volume.kind.clone(), node: original.volume.node_id.to_string() };
+        let request = VolumeBackupRequest { volume, consistency: String::new() };
+        let operation = old.call(endpoint::BackUpVolume, &[], &request).await.with_context(|| format!("-from: back up {wanted}"))?.value;
+        let code = volume::started(&old, &[operation], VolumeWaitArgs { detach: false, json: false }).await?;
+        ensure!(code == ExitCode::SUCCESS, "the {wanted} is not backed up, so nothing was deployed");
     }
     restore_missing(client, namespace, &wanted, from, sources).await
 }

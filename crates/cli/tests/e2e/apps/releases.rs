@@ -233,7 +233,7 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
         world.file("app/jobs.nix", include_str!("jobs.nix").replace("v ? \"1\"", "v ? \"2\"").replace("sql ? \"true\"", "sql ? \"false\""));
         reconcile().ok();
         app.fails("releases status -monitor", &["release 2 failed"]);
-        for line in ["deploy -dry-run", "rollback -yes"] {
+        for line in ["deploy -dry-run -take-over web", "rollback -yes"] {
             app.floe(line).fails(0, &["is declared by \"me\""]);
         }
         app.floe("job reconcile -owner me -dry-run .").fails(255, &[]);

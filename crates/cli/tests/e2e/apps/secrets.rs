@@ -45,7 +45,7 @@ fn another_app_cannot_read_the_variable() {
 
         // Nor does a project join an app because both have a job with the same name.
         world.file("app/blog.nix", include_str!("jobs.nix").replace("web", "blog"));
-        assert_contains(&app.floe("deploy -dry-run blog.nix").stderr, &["it leaves app \"web\" for \"blog\""]);
+        assert_contains(&app.floe("deploy -dry-run -take-over web blog.nix").stderr, &["it leaves app \"web\" for \"blog\""]);
 
         // A job cannot claim an app for itself.
         let job = crate::job::batch("claim", "true").set(|job| job["Release"] = serde_json::json!({ "App": "web" }));
