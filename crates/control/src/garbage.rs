@@ -154,7 +154,11 @@ fn evals_and_allocs(view: &State, now: Timestamp, retention: Thresholds) -> Vec<
             j.is_migration() && eval.create_index < j.job_modify_index && view.current_allocs(j).all(|alloc| alloc.eval_id != eval.id)
         };
         let needed = batch && job.is_some_and(|j| j.status != JobStatus::Dead || (required.contains(&j.key()) && !is_earlier_run(j)));
-        if needed || Timestamp(eval.modify_time).plus(threshold) > now {
+        // A removed app may come back, and must then know which migrations have run on which volumes.
+        let is_removed = |j: &floe_model::Job| {
+            j.app().and_then(|app| view.latest_release(&j.namespace, app)).is_some_and(|release| release.is_removal())
+        };
+        if needed || job.is_some_and(|j| is_removed(j)) || Timestamp(eval.modify_time).plus(threshold) > now {
             continue;
         }
         let by_eval = by_job.entry(eval.job_key()).or_insert_with_key(|key| allocs_by_eval(view, key));

@@ -2,7 +2,7 @@
 
 use floe_model::{
     Job, JobId, JobKey, Namespace, Timestamp,
-    app::is_pin,
+    app::{Mount, is_pin, mounts},
     change::clear_server_fields,
     release::{Release, ReleaseJob, StepStatus},
     volume_operation::{DataOperation, VolumeKey, VolumeRef},
@@ -52,6 +52,20 @@ fn lacks(state: &State, volume: &VolumeKey, migration: &Job, index: u64) -> bool
 pub fn is_due_again(state: &State, migration: &Job) -> bool {
     let all = volumes(state, migration.app().unwrap_or_default(), migration);
     all.iter().any(|volume| lacks(state, volume, migration, migration.job_modify_index))
+}
+
+/// Whether one of `jobs` that the migration depends on has exchanged a volume since the migration last ran.
+pub(crate) fn has_new_volume(state: &State, app: &str, migration: &Job, jobs: &[Job]) -> bool {
+    let is_done = |release: &Release| release.job(migration.id.as_str()).is_some_and(|own| own.is_migration() && own.status.is_done());
+    let Some(release) = state.releases_of(&migration.namespace, app).find(|release| is_done(release)) else { return false };
+    let has_more = |a: &[Mount], b: &[Mount]| a.iter().any(|own| !own.has_files && !b.iter().any(|other| other.has_volume_of(own)));
+    let has_exchanged = |job: &Job| {
+        let old = release.specs().find(|spec| spec.id == job.id).map(mounts).unwrap_or_default();
+        let new = mounts(job);
+        has_more(&old, &new) && has_more(&new, &old)
+    };
+    let mut needed = jobs.iter().filter(|job| migration.job_dependencies().any(|dependency| dependency.job == job.id.as_str()));
+    super::is_strict(state, &state.app_or_new(&migration.namespace, app)) && needed.any(has_exchanged)
 }
 
 /// The latest successful version of a migration.

@@ -114,7 +114,8 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
         if !request.forces_migration {
             check_result_is_known(state, request, job)?;
         }
-        let status = if has_run && !request.forces_migration { StepStatus::Skipped } else { StepStatus::Waiting };
+        let is_asked = request.forces_migration || apps::migrations::has_new_volume(state, &request.app, job, &request.jobs);
+        let status = if has_run && !is_asked { StepStatus::Skipped } else { StepStatus::Waiting };
         jobs.push(entry(job, ReleaseAction::Migrate, status));
     }
     Ok(next_release(state, &request.namespace, &request.app, jobs))
@@ -159,7 +160,7 @@ pub fn removal(state: &State, app: &App) -> Release {
     let is_own = |job: &&Job| {
         members.iter().any(|member| member.id == job.id || member.id == *job.parent_id) || job.app() == Some(&app.name) || app.is_named
     };
-    let live = state.jobs_in(&app.namespace).filter(is_own).filter(|job| !job.stop && !(job.runs_once() && job.status == JobStatus::Dead));
+    let live = state.jobs_in(&app.namespace).filter(is_own).filter(|job| !(job.stop || (job.runs_once() && job.status == JobStatus::Dead)));
     next_release(state, &app.namespace, &app.name, live.map(|job| stop(&job.id)).collect())
 }
 

@@ -19,9 +19,20 @@ fn an_app_that_gets_its_name_brings_its_data_along() {
         for line in ["floe deploy", "floe job run jobs.nix"] {
             cluster.sh(&named, line).fails(1, &["floe app remove -namespace default shop", "-from default", "-leave data"]);
         }
-        let deploy = "floe deploy -from default -leave data";
-        cluster.sh(&named, &format!("floe app remove -yes -namespace default shop; {deploy}")).fails(1, &["writes that no backup has"]);
-        cluster.sh(&named, &format!("floe volume backup -namespace default data; {deploy}; floe deploy")).ok();
+        let deploy = "floe deploy -from default";
+        cluster.sh(&named, deploy).fails(1, &["still writes volume"]);
+        let switch = format!("floe app remove -yes -namespace default shop; floe system gc; {deploy}");
+        cluster.sh(&Project { is_broken: true, ..named.clone() }, &switch).fails(2, &[]);
+        assert_eq!(cluster.database(&named).rows, rows);
+
+        // The old app serves again, so the first attempt's copy is out of date.
+        cluster.sh(&named, "floe app remove -yes").ok();
+        cluster.sh(&old, "floe deploy -leave data").ok();
+        assert_eq!(cluster.database(&old).schema, [1]);
+        let rows = cluster.database(&old).insert("after the first attempt");
+        cluster.sh(&named, &switch).fails(1, &["already has a copy", "-delete-data"]);
+        cluster.sh(&named, "floe deploy").fails(1, &["would start without volume"]);
+        cluster.sh(&named, &format!("floe app remove -yes -delete-data; {deploy}; floe deploy")).ok();
         cluster.sh(&old, "floe deploy").fails(1, &["would start without volume", "in namespace \"shop\""]);
         cluster.sh(&named, "floe app remove -yes -delete-data -namespace default shop").ok();
         assert_eq!(cluster.database(&named).rows, rows);
@@ -128,5 +139,21 @@ fn a_task_with_a_secret_keeps_running_while_its_new_image_is_missing() {
             .api()
             .wait("the pull fails", "/v1/job/db/allocations", |all| all.to_string().contains("it keeps running").then_some(()));
         assert_eq!(cluster.databases(&shop), before);
+    });
+}
+
+#[test]
+fn a_new_volume_gets_the_migration_and_a_renamed_job_needs_prune() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let shop = Project::new("shop", true, false);
+        // As with a real database, only its job has the volume.
+        let deploy = r#"sed -i '/job.migrate/s,task ".*],task "true" [ ],' jobs.nix; floe deploy"#;
+        let runs = || cluster.agent.api().get("/v1/job/migrate/allocations?namespace=shop").as_array().unwrap().len();
+        cluster.sh(&shop, deploy).ok();
+        cluster.sh(&Project { job: "pg".to_owned(), ..shop.clone() }, deploy).fails(1, &["would both write", "-prune"]);
+        assert_eq!(runs(), 1);
+        cluster.sh(&Project { volume: "new".to_owned(), ..shop }, &format!("{deploy} -leave data; floe deploy")).ok();
+        assert_eq!(runs(), 2);
     });
 }
