@@ -29,6 +29,8 @@ async function populate(start) {
   agent.run(job("backup", { top: 'type = "batch"\nperiodic {\n crons = ["0 3 * * *"]\n}', script: "true" }));
   await agent.api("PUT", "/v1/var/nomad/jobs/shop", { Items: { database_url: "postgres://shop", api_key: "example" } });
   await agent.api("PUT", "/v1/volume/host/create", { Volume: { Name: "postgres-data", PluginID: "mkdir" } });
+  const site = service("wiki").replace(/service \{/, '$&\nhostnames = ["wiki.example.com"]');
+  agent.cli("deploy", agent.file("wiki.nomad.hcl", job("wiki", { top: 'app = "wiki"', script: HTTPD, group: site })));
   await agent.stable("shop");
   agent.run(job("analytics", { count: 2, memory: 16_384 }));
   agent.run(job("mailer", { script: "echo 'error: dial tcp 10.0.0.25:587: connection refused' >&2; exit 1", group: NO_RETRY }));
@@ -61,6 +63,7 @@ test("every page renders, and fits at 360 px", async ({ page, start }) => {
   const node = (await agent.api("GET", "/v1/nodes")).find(({ Name }) => Name === "gpu-1");
   const pages = [
     ["overview", "", /connection refused.*"memory" exhausted.*waits for promotion.*are healthy/],
+    ["app", "apps/wiki@wiki", "wiki.example.com"],
     ["jobs", "jobs", "postgres"],
     ["job", "jobs/shop", "shop.main[0]"],
     ["job-logs", "jobs/shop/logs", "GET /cart"],

@@ -55,6 +55,22 @@ let
     unset-options-are-absent = expect { a = { }; } (eval {
       job.a.type = null;
     });
+    named-app = expect { a.app = "shop"; } (eval {
+      app = "shop";
+      job.a = { };
+    });
+    job-called-app = expect { app = job; } (eval {
+      app = job;
+    });
+    own-option-called-app = expect { shop = { }; } (
+      eval (
+        { config, ... }: {
+          imports = [ { options.app = lib.mkOption { type = lib.types.str; }; } ];
+          app = "shop";
+          job.${config.app} = { };
+        }
+      )
+    );
     no-jobs = expect { } (eval { });
     jobs-by-name = expect { a = job; } (eval {
       a = job;
