@@ -62,7 +62,7 @@ test("every page renders, and fits at 360 px", async ({ page, start }) => {
   const alloc = `allocations/${await agent.running("shop")}`;
   const node = (await agent.api("GET", "/v1/nodes")).find(({ Name }) => Name === "gpu-1");
   const pages = [
-    ["overview", "", /connection refused.*"memory" exhausted.*waits for promotion.*are healthy/],
+    ["overview", "", /connection refused.*"memory" exhausted.*waits for promotion.*are healthy.*wiki.example.com/],
     ["app", "apps/wiki@wiki", "wiki.example.com"],
     ["jobs", "jobs", "postgres"],
     ["job", "jobs/shop", "shop.main[0]"],

@@ -48,8 +48,9 @@ const detailed = (main: VNode | string, detail: string): VNode => (
 
 export function Releases({ app, namespace, notice }: { app: string; namespace: string; notice: ComponentChildren }): VNode {
   const releases = useResource(app, () => get("/v1/releases", { app, namespace }), { everyMs: 2000 });
+  const page = links.app(app, namespace);
   return (
-    <Card title={`Releases of ${app}`} aside={<a href={links.app(app, namespace)}>App</a>}>
+    <Card title={`Releases of ${app}`} aside={location.pathname !== page && <a href={page}>App</a>}>
       <Loaded resource={releases}>
         {(rows) => (
           <Table
@@ -66,7 +67,7 @@ export function Releases({ app, namespace, notice }: { app: string; namespace: s
                     isRemoval(release) ? "removal" : note(release),
                   ),
               },
-              { title: "Started", cell: (release) => detailed(<Ago time={release.CreateTime} />, release.Person) },
+              { title: "Started", class: "wide", cell: (release) => detailed(<Ago time={release.CreateTime} />, release.Person) },
               {
                 title: "Action",
                 cell: (release) =>
