@@ -137,7 +137,10 @@ pub(super) fn written_twice(state: &State, app: &App, intent: &Intent<'_>) -> Ve
     let added: Vec<_> = new_jobs.flat_map(|job| mounts(job)).collect();
     let objection = |old: Mount| {
         let new = added.iter().find(|new| new.has_volume_of(&old))?;
-        let text = format!("jobs {:?} and {:?} would both write volume {:?}; to rename a job, use -prune", old.job, new.job, old.volume);
+        let text = format!(
+            "jobs {:?} and {:?} would both write volume {:?}, which corrupts a database; to rename a job, use -prune",
+            old.job, new.job, old.volume
+        );
         Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), is_silent: false })
     };
     services().filter(|job| intent.dropped.contains(&job.id)).flat_map(mounts).filter_map(objection).collect()
@@ -174,15 +177,18 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, con
         let is_neighbour = namespace == app.namespace;
         for old in written {
             let is_wanted = wanted.iter().any(|new| new.has_volume_of(&old));
-            if is_wanted && (is_neighbour || (old.is_named && consent.brings_from(&namespace))) {
+            let has_copy = app.data.iter().any(|used| used.mount.has_volume_of(&old) && is_written(state, &app.namespace, &used.mount));
+            if is_wanted && (is_neighbour || (old.is_named && !has_copy && consent.brings_from(&namespace))) {
                 continue;
             }
             let advice = if is_neighbour {
                 format!("to go on with it, deploy with -app {name}")
+            } else if is_wanted && has_copy {
+                "it would run on its own copy, which was in use before that one".to_owned()
             } else if !app.is_named {
                 format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
             } else if !is_wanted {
-                "to bring it along, first give the volume that name in the file".to_owned()
+                format!("to bring it along, first give the volume that name in the file (in Compose, with name: {})", old.volume)
             } else {
                 format!("to bring it along, run floe app remove -namespace {namespace} {name}, and deploy with -from {namespace}")
             };

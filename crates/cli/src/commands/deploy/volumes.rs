@@ -90,11 +90,15 @@ pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[
     for wanted in &wanted {
         let Some(original) = find(&originals, wanted) else { continue };
         let name = &wanted.name;
-        ensure!(
-            find(&existing, wanted).is_none(),
-            "-from: the app already has a copy of volume {name:?}, which lacks later writes in {from:?}. To keep it, replace -from with \
-             -leave {name}. To start over, also with its variables and images, run floe app remove -delete-data"
-        );
+        if let Some(copy) = find(&existing, wanted) {
+            // The servers have reviewed a copy that the app has run on.
+            ensure!(
+                !copy.jobs.is_empty(),
+                "-from: no job uses the app's copy of volume {name:?}, which may be out of date: if an earlier attempt left it, run floe \
+                 volume delete -namespace {namespace} {name}"
+            );
+            continue;
+        }
         for job in &original.jobs {
             let allocs = old.job_allocations(job.as_str(), 0, floe_model::Nanos::ZERO).await?.value;
             ensure!(

@@ -30,9 +30,9 @@ fn an_app_that_gets_its_name_brings_its_data_along() {
         cluster.sh(&old, "floe deploy -leave data").ok();
         assert_eq!(cluster.database(&old).schema, [1]);
         let rows = cluster.database(&old).insert("after the first attempt");
-        cluster.sh(&named, &switch).fails(1, &["already has a copy", "-delete-data"]);
+        cluster.sh(&named, &switch).fails(1, &["its own copy"]);
         cluster.sh(&named, "floe deploy").fails(1, &["would start without volume"]);
-        cluster.sh(&named, &format!("floe app remove -yes -delete-data; {deploy}; floe deploy")).ok();
+        cluster.sh(&named, &format!("floe app remove -yes -delete-data; {deploy}; {deploy}; floe deploy")).ok();
         cluster.sh(&old, "floe deploy").fails(1, &["would start without volume", "in namespace \"shop\""]);
         cluster.sh(&named, "floe app remove -yes -delete-data -namespace default shop").ok();
         assert_eq!(cluster.database(&named).rows, rows);
