@@ -72,7 +72,7 @@ pub struct ServerAddress {
 }
 
 /// The version assumed for builds that predate version reporting.
-const DEFAULT_VERSION: u32 = 1;
+pub(crate) const DEFAULT_VERSION: u32 = 1;
 
 impl ServerAddress {
     /// Creates an address with this build's version.

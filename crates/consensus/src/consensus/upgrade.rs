@@ -4,6 +4,7 @@ use super::Consensus;
 use crate::{
     ChangeError, ProposeError,
     network::wire::{Change, ChangeResponse},
+    server_id::DEFAULT_VERSION,
 };
 use floe_state::Command;
 use tokio::time::Instant;
@@ -54,7 +55,8 @@ impl Consensus {
         // Hold the membership lock, so that no older server can be added while the version is raised.
         let _guard = self.membership_lock().lock().await;
         let current = self.view().cluster_version();
-        let version = if current == 0 || finalization_time.is_some_and(|time| time <= Instant::now()) {
+        // A cluster that starts with several voters has the default version until all have reported theirs.
+        let version = if current <= DEFAULT_VERSION || finalization_time.is_some_and(|time| time <= Instant::now()) {
             self.common_version()
         } else if current < OLDEST_HELD_VERSION {
             self.common_version().min(ON_DEMAND_VERSION)
