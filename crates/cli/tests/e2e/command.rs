@@ -172,9 +172,12 @@ impl Running {
         text
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.lock().unwrap().id()
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
-        let id = self.child.lock().unwrap().id();
-        kill(Pid::from_raw(i32::try_from(id).unwrap()), signal).expect("signal a command");
+        kill(Pid::from_raw(i32::try_from(self.id()).unwrap()), signal).expect("signal a command");
     }
 
     /// Waits for the command to exit and for its standard output to end.

@@ -3,7 +3,7 @@
 use crate::{
     command::Running,
     traffic::{page, wait_page},
-    world::{HOST, World, world_with_defaults},
+    world::{HOST, World, eventually, world_with_defaults},
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -24,7 +24,10 @@ fn up(world: &World, arguments: &[&str]) -> Running {
     // until it installs its handler.
     let mut all = vec!["--default-signal=INT", crate::command::FLOE, "up", example.as_str()];
     all.extend(arguments);
-    Running::start(world.program("env", &all))
+    let running = Running::start(world.program("env", &all));
+    let name = format!("/proc/{}/comm", running.id());
+    eventually("env has reset SIGINT", || (std::fs::read_to_string(&name).ok()? == "floe\n").then_some(()));
+    running
 }
 
 fn run_example_once(file: &str) {
