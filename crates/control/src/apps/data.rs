@@ -208,8 +208,11 @@ fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> boo
         jobs.flat_map(|job| &job.task_groups).map(|group| group.name.as_str()).collect()
     }
     let has_hosts = !last.urls.is_empty() || intent.jobs.iter().flat_map(|job| services(job)).any(|service| !service.hostnames.is_empty());
-    let has_same_shape = !has_hosts && groups(last.specs()) == groups(intent.jobs.iter().copied());
     let has_same_source = app.source.is_same(&other.source);
+    let old = groups(last.specs());
+    let new = groups(intent.jobs.iter().copied());
+    let shares_most = 2 * old.intersection(&new).count() > old.len().max(new.len());
+    let has_same_shape = !has_hosts && (old == new || (shares_most && has_same_source == Some(true) && intent.inventory().is_none()));
     if other.is_named {
         let is_renamed = has_same_shape && has_same_source == Some(true) && intent.inventory().is_none();
         return is_renamed || (other.name == app.name && has_same_source != Some(false));

@@ -17,7 +17,7 @@ use floe_model::{
         membership::{self, Evidence, Known},
     },
     declared::owner_of,
-    release::{Release, ReleaseAction},
+    release::{Release, ReleaseAction, ReleaseStatus},
     service::ingress::claimed_hostnames,
 };
 use floe_state::{
@@ -102,8 +102,12 @@ pub fn identify(state: &State, name: Option<String>, jobs: &[Job], kept: &[JobId
     evidence.kept = kept.to_vec();
     membership::app_of(&evidence, |id| {
         let app = state.sibling_job(first, id.as_str())?.app()?;
-        let members = || state.jobs_of_app(&first.namespace, app);
-        let hosts = members().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_owned());
+        // A first release that fails does not get to register all its jobs.
+        let deploys = || state.releases_of(&first.namespace, app).filter(|release| !release.is_removal());
+        let attempt = deploys().next().filter(|_| deploys().all(|release| release.status != ReleaseStatus::Successful));
+        let stored = || state.jobs_of_app(&first.namespace, app).map(|job| &**job);
+        let members = || attempt.iter().flat_map(|release| release.specs()).chain(stored());
+        let hosts = members().flat_map(claimed_hostnames).map(|(host, _)| host.to_owned());
         let mut ids: Vec<_> = members().filter(|job| !job.stop).map(|job| job.id.clone()).collect();
         // A removed app has little more than its migration registered, whose name other projects have too.
         let removals = state.releases_of(&first.namespace, app).take_while(|release| release.is_removal());

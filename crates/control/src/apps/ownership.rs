@@ -150,7 +150,11 @@ pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Ob
             !other.is_named && intent.inventory().is_some() && jobs.iter().any(|job| owner_of(&job.meta) == intent.inventory());
         // A job that was stopped by hand is still the app's.
         let latest = state.latest_release(&other.namespace, &other.name);
-        jobs.retain(|job| latest.and_then(|release| release.job(job.id.as_str())).is_some_and(|own| own.action != ReleaseAction::Stop));
+        let is_listed =
+            |job: &Job| latest.and_then(|release| release.job(job.id.as_str())).is_some_and(|own| own.action != ReleaseAction::Stop);
+        // So is the migration of a removed app, which tells what its data has.
+        let is_removed = latest.is_some_and(|release| release.is_removal());
+        jobs.retain(|job| is_listed(job) || (is_removed && job.is_migration()));
         for (job, resource) in &wanted {
             let taken = match resource {
                 Resource::Service(name) => {

@@ -76,6 +76,16 @@ fn a_second_app_takes_no_job_service_or_volume() {
 }
 
 #[test]
+fn a_failed_or_removed_app_keeps_its_jobs() {
+    check(": blog.fail shop.rename-site! blog.rename-site blog.remove shop.upgrade! blog.repeat");
+}
+
+#[test]
+fn a_renamed_service_does_not_hide_a_renamed_directory() {
+    check(": wiki.deploy wiki.rename-database wiki.rollback wiki.rename-directory!");
+}
+
+#[test]
 fn named_apps_and_their_stages_run_side_by_side() {
     check("shop blog: shop.deploy blog.deploy shop-qa.deploy blog-qa.deploy shop-qa.delete blog.remove blog.repeat");
 }
