@@ -35,6 +35,8 @@ async fn every_route_requires_exactly_its_declared_permission() {
                 // CSI snapshots belong to a plugin, so their routes also require plugin read access, as documented.
                 let needs_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
                 let rules = if needs_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
+                // An app is deleted together with its jobs.
+                let rules = if spec.name == "DeleteApp" { rules.replace('[', "[\"purge-job\", ") } else { rules };
                 callers.push((namespace, world.token_with(namespace, &rules).await, namespace == "default"));
             }
         }
