@@ -57,6 +57,11 @@ pub struct Archive {
 }
 
 impl Archive {
+    /// Whether its cluster version is later than this build's.
+    pub fn is_newer(&self) -> bool {
+        self.metadata.cluster_version > crate::command::CLUSTER_VERSION
+    }
+
     /// Whether this build computes the content digest that the writer recorded.
     pub fn has_same_digest(&self) -> bool {
         self.metadata.digest == self.state.content_digest()
@@ -104,11 +109,21 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
 /// # Errors
 /// As [`decode`] and [`Archive::check_digest`].
 pub fn verify_for_transfer(bytes: &[u8]) -> Result<Metadata, ArchiveError> {
-    let (metadata, _) = split_payload(verify_integrity(envelope::content(bytes)?)?.0)?;
-    if metadata.cluster_version <= crate::command::CLUSTER_VERSION {
-        decode(bytes)?.check_digest()?;
+    decode_if_known(bytes).map(|archive| archive.metadata)
+}
+
+/// Decodes and verifies an archive. The state of a [newer](Archive::is_newer) one is left empty.
+///
+/// # Errors
+/// As [`decode`] and [`Archive::check_digest`].
+pub fn decode_if_known(bytes: &[u8]) -> Result<Archive, ArchiveError> {
+    let (payload, digest) = verify_integrity(envelope::content(bytes)?)?;
+    let unread = Archive { metadata: split_payload(payload)?.0, state: State::default(), file_digest: hex::encode(digest) };
+    if unread.is_newer() {
+        return Ok(unread);
     }
-    Ok(metadata)
+    let archive = decode(bytes)?;
+    archive.check_digest().map(|()| archive)
 }
 
 /// Verifies the header and the trailing digest. Returns the bytes before the digest, and the digest.

@@ -41,14 +41,18 @@ impl<S: Read + Write + Seek> Spooled<S> {
         check(archive.size(), max_archive).map(|_| archive)
     }
 
-    /// Puts the archive into an [`envelope`], if it needs one and still fits the size limit.
+    /// Puts the archive into the [`envelope`]s that it needs, while it still fits the size limit.
     ///
     /// # Errors
     /// If the spool fails.
     pub fn wrap(mut self) -> Result<Self, ArchiveError> {
-        let (Some(outer), size) = (envelope::head(&self.metadata)?, self.size()) else { return Ok(self) };
-        if size + (outer.len() + size_of_val(&size) + DIGEST_BYTES) as u64 <= MAX_ARCHIVE_BYTES as u64 {
-            self.head.splice(..0, outer);
+        let outer = envelope::head(&self.metadata)?;
+        for _ in 0..envelope::depth(&self.metadata) {
+            let size = self.size();
+            if size + (outer.len() + size_of_val(&size) + DIGEST_BYTES) as u64 > MAX_ARCHIVE_BYTES as u64 {
+                break;
+            }
+            self.head.splice(..0, outer.iter().copied());
             self.tail.extend(size.to_be_bytes());
             self.append_digest()?;
         }

@@ -41,12 +41,13 @@ fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
     let bytes = encode(&state().with(|state| state.cluster_version = crate::command::CLUSTER_VERSION + 1), origin()).unwrap();
     assert!(decode(&bytes).is_err());
     assert_eq!(verify_for_transfer(&bytes).unwrap().index, 7);
+    assert!(decode_if_known(&bytes).unwrap().is_newer());
     assert!(verify_for_transfer(&bytes[..bytes.len() - 1]).is_err());
 }
 
 #[test]
 fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
-    let [(old, unwrapped), (new, wrapped)] = [14, 15].map(|version| {
+    let [(old, unwrapped), (new, wrapped), (newest, nested)] = [14, 15, 16].map(|version| {
         let state = state().with(|state| state.cluster_version = version);
         let (mut archive, mut bytes) = (Spooled::new(&state, origin(), Cursor::new(Vec::new())).unwrap().wrap().unwrap(), Vec::new());
         let announced = (archive.size(), archive.sha256().unwrap());
@@ -55,6 +56,8 @@ fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
         (encode(&state, origin()).unwrap(), bytes)
     });
     assert_eq!(unwrapped, old);
+    assert_eq!(envelope::content(&nested).unwrap(), newest);
+    assert_eq!(nested.windows(MAGIC.len()).filter(|window| window == MAGIC).count(), 4);
     assert_eq!(envelope::content(&wrapped).unwrap(), new);
     assert_eq!(decode(&wrapped).unwrap().state.jobs().count(), 1);
     assert_eq!(verify_for_transfer(&wrapped).unwrap(), decode(&new).unwrap().metadata);

@@ -61,9 +61,13 @@ pub(super) fn decode_verified(bytes: &[u8]) -> Result<Archive, ArchiveError> {
 }
 
 /// Reads and verifies a snapshot file. Also returns its size in bytes.
-fn read(path: &Path) -> anyhow::Result<(Archive, usize)> {
+fn read(path: &Path, decode: fn(&[u8]) -> Result<Archive, ArchiveError>) -> anyhow::Result<(Archive, usize)> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
-    Ok((decode_verified(&bytes).with_context(|| path.display().to_string())?, bytes.len()))
+    let archive = decode(&bytes).with_context(|| path.display().to_string())?;
+    if archive.is_newer() {
+        output::warning(&format!("only its checksum and metadata were read: its content needs floe {}", archive.metadata.floe_version));
+    }
+    Ok((archive, bytes.len()))
 }
 
 /// Replaces the cluster's state with a snapshot. The file is verified before it is sent.
@@ -87,8 +91,8 @@ pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force:
 
 /// A snapshot's metadata, tables and root keys.
 pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<View> {
-    let (archive, bytes) = read(path)?;
-    let sizes = archive.state.sizes();
+    let (archive, bytes) = read(path, archive::decode_if_known)?;
+    let sizes = if archive.is_newer() { Vec::new() } else { archive.state.sizes() };
     if json {
         return View::json(&as_json(&archive, bytes, &sizes));
     }
@@ -151,9 +155,9 @@ fn as_json(archive: &Archive, bytes: usize, sizes: &[TableSize]) -> serde_json::
 
 /// Verifies a snapshot's integrity.
 pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<View> {
-    let (archive, bytes) = read(path)?;
+    let (archive, bytes) = read(path, archive::decode_if_known)?;
     let m = &archive.metadata;
-    if !archive.has_same_digest() {
+    if !archive.is_newer() && !archive.has_same_digest() {
         output::warning(&format!(
             "its content digest differs in this build ({}): it was written by floe {}, and this is {}; the file is intact",
             archive.state.content_digest(),
@@ -171,7 +175,7 @@ pub(in crate::commands) fn verify(path: &Path) -> anyhow::Result<View> {
 /// Writes a copy of a snapshot without possible secrets.
 pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> anyhow::Result<View> {
     check_overwrite(copy, overwrite)?;
-    let (archive, _) = read(path)?;
+    let (archive, _) = read(path, decode_verified)?;
     let origin = Origin { redacted: true, ..archive.metadata.origin() };
     let bytes = archive::encode(&archive.state.redacted()?, origin)?;
     write_atomic(copy, &bytes, overwrite)?;
