@@ -21,7 +21,7 @@ routes! {
         () => crate::releases::ReleaseResponse, [query("person")], releases::remove(name).await;
 
     /// Delete an app that has no jobs, with its releases. A namespace that was created for it goes too; that of an original, only with a
-    /// management token. `dry_run` only checks the permissions.
+    /// management token. It also needs `purge-job`. `dry_run` only checks the permissions.
     DeleteApp(name): Delete "/v1/app/{name}", Namespace(Cap::HostVolumeDelete), Server,
         () => Value, [query("dry_run:bool")], apps::delete(name).await;
 }

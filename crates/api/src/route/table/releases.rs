@@ -10,7 +10,7 @@ routes! {
     /// Start a release. If one with the same jobs is running, that is returned. While another runs its migration, the status is 409.
     /// With `yield`, it is 412 while a release of the app's other jobs runs, which is otherwise superseded.
     /// It is 422 if the release would take from an app that `take_over` does not name, or leave the data of a volume that `leave` does not
-    /// name. `repository` and `root` state the [source](../reference/apps.md#sources).
+    /// name (`NAMESPACE/*` names all). `repository` and `root` state the [source](../reference/apps.md#sources).
     StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
         crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list")],
         releases::deploy::start().await;
