@@ -152,9 +152,7 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, con
     let last_release = |app: &App| state.releases_of(&app.namespace, &app.name).find(|release| !release.is_removal());
     let is_running = state.members(app).iter().any(|job| !job.stop && !job.runs_once());
     let own_index = if app.data.is_empty() { 0 } else { last_release(app).map_or(0, |release| release.create_index) };
-    let has_worked =
-        state.releases_of(&app.namespace, &app.name).any(|release| release.status == ReleaseStatus::Successful && !release.is_removal());
-    if wanted.is_empty() || (is_running && !app.data.is_empty() && (has_worked || !app.is_named)) {
+    if wanted.is_empty() || (is_running && !app.data.is_empty() && (has_worked(state, app) || !app.is_named)) {
         return Vec::new();
     }
     let mut found = Vec::new();
@@ -184,7 +182,7 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, con
             let advice = if is_neighbour {
                 format!("to go on with it, deploy with -app {name}")
             } else if is_wanted && has_copy {
-                "it would run on its own copy, which was in use before that one".to_owned()
+                two_copies(state, app, other)
             } else if !app.is_named {
                 format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
             } else if !is_wanted {
@@ -200,6 +198,23 @@ pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, con
         found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, consent, mount)));
     }
     found
+}
+
+fn has_worked(state: &State, app: &App) -> bool {
+    state.releases_of(&app.namespace, &app.name).any(|release| release.status == ReleaseStatus::Successful && !release.is_removal())
+}
+
+/// The advice for an app whose own copy of a volume is older than that of `newer`.
+fn two_copies(state: &State, app: &App, newer: &App) -> String {
+    let removal = |app: &App| format!("floe app remove -delete-data -namespace {} {}", app.namespace, app.name);
+    let advice = if !has_worked(state, newer) {
+        format!("that app has no successful release: to drop it with its copy, run {}", removal(newer))
+    } else if app.is_named {
+        format!("to copy the volume again, first run {}", removal(app))
+    } else {
+        "to go on with the newer data, name the app in its file".to_owned()
+    };
+    format!("it would run on its own copy, which was in use before that one; {advice}")
 }
 
 /// Whether `other` looks like another form of `app`, although they have no URL in common.

@@ -1,7 +1,7 @@
 //! Which migrations a volume's data has. A backup lists their digests, so a restore tells which are due again.
 
 use floe_model::{
-    Job, JobId, JobKey, Namespace, Timestamp,
+    Job, JobId, JobKey, JobType, Namespace, Timestamp,
     app::{Mount, is_pin, mounts},
     change::clear_server_fields,
     release::{Release, ReleaseJob, StepStatus},
@@ -54,7 +54,7 @@ pub fn is_due_again(state: &State, migration: &Job) -> bool {
     all.iter().any(|volume| lacks(state, volume, migration, migration.job_modify_index))
 }
 
-/// Whether one of `jobs` that the migration depends on has exchanged a volume since the migration last ran.
+/// Whether one of `jobs` that the migration depends on has exchanged or lost a volume since the migration last ran.
 pub(crate) fn has_new_volume(state: &State, app: &str, migration: &Job, jobs: &[Job]) -> bool {
     let is_done = |release: &Release| release.job(migration.id.as_str()).is_some_and(|own| own.is_migration() && own.status.is_done());
     let Some(release) = state.releases_of(&migration.namespace, app).find(|release| is_done(release)) else { return false };
@@ -62,10 +62,18 @@ pub(crate) fn has_new_volume(state: &State, app: &str, migration: &Job, jobs: &[
     let has_exchanged = |job: &Job| {
         let old = release.specs().find(|spec| spec.id == job.id).map(mounts).unwrap_or_default();
         let new = mounts(job);
-        has_more(&old, &new) && has_more(&new, &old)
+        let has_claims = job.job_type == JobType::Service && job.task_groups.iter().all(|group| group.count() > 0);
+        let mut kept = new.iter().filter(|mount| old.iter().any(|own| own.has_volume_of(mount)));
+        (has_more(&old, &new) && has_more(&new, &old)) || (has_claims && kept.any(|mount| is_deleted_since(state, mount, release)))
     };
     let mut needed = jobs.iter().filter(|job| migration.job_dependencies().any(|dependency| dependency.job == job.id.as_str()));
     super::is_strict(state, &state.app_or_new(&migration.namespace, app)) && needed.any(has_exchanged)
+}
+
+/// Deleting a named volume removes its claims. A restore gives it one without a job.
+fn is_deleted_since(state: &State, mount: &Mount, release: &Release) -> bool {
+    let mut claims = state.volume_claims().filter(|claim| claim.namespace == release.namespace && mount.matches(claim));
+    mount.is_named && !mount.has_files && claims.all(|claim| claim.create_index > release.modify_index && !claim.job_id.is_empty())
 }
 
 /// The latest successful version of a migration.

@@ -27,10 +27,11 @@ fn an_app_that_gets_its_name_brings_its_data_along() {
 
         // The old app serves again, so the first attempt's copy is out of date.
         cluster.sh(&named, "floe app remove -yes").ok();
+        cluster.sh(&old, "floe deploy").fails(1, &["no successful release", "-delete-data -namespace shop shop"]);
         cluster.sh(&old, "floe deploy -leave data").ok();
         assert_eq!(cluster.database(&old).schema, [1]);
         let rows = cluster.database(&old).insert("after the first attempt");
-        cluster.sh(&named, &switch).fails(1, &["its own copy"]);
+        cluster.sh(&named, &switch).fails(1, &["its own copy", "first run floe app remove -delete-data -namespace shop shop"]);
         cluster.sh(&named, "floe deploy").fails(1, &["would start without volume"]);
         cluster.sh(&named, &format!("floe app remove -yes -delete-data; {deploy}; {deploy}; floe deploy")).ok();
         cluster.sh(&old, "floe deploy").fails(1, &["would start without volume", "in namespace \"shop\""]);
@@ -153,7 +154,12 @@ fn a_new_volume_gets_the_migration_and_a_renamed_job_needs_prune() {
         cluster.sh(&shop, deploy).ok();
         cluster.sh(&Project { job: "pg".to_owned(), ..shop.clone() }, deploy).fails(1, &["would both write", "-prune"]);
         assert_eq!(runs(), 1);
-        cluster.sh(&Project { volume: "new".to_owned(), ..shop }, &format!("{deploy} -leave data; floe deploy")).ok();
+        let shop = Project { volume: "new".to_owned(), ..shop };
+        cluster.sh(&shop, &format!("{deploy} -leave data; floe deploy")).ok();
         assert_eq!(runs(), 2);
+        cluster
+            .sh(&shop, &format!("floe app remove -yes; floe job stop -purge -yes db; floe volume delete new; {deploy}; floe deploy"))
+            .ok();
+        assert_eq!(runs(), 3);
     });
 }
