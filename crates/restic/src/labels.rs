@@ -1,11 +1,15 @@
 //! The tags of a volume's snapshots. They are a stored format: the list of backups is read from them, also after the cluster is lost.
 
 use crate::repository::Snapshot;
-use floe_model::{Timestamp, volume_operation::VolumeSet};
+use floe_model::{Timestamp, ids::short, volume_operation::VolumeSet};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 const VOLUME_TAG: &str = "floe-volume";
+/// Earlier builds do not know this tag, and so never take a dump for a directory.
+const DUMP_TAG: &str = "floe-dump";
+/// The key of a tag that confirms a dump. restic also saves an input that was cut short.
+pub(crate) const CONFIRMS_KEY: &str = "confirms";
 pub(crate) const PRELIMINARY_TAG: &str = "preliminary";
 /// The key of a tag that marks another snapshot as incomplete. A client of an append-only store cannot change or delete that one.
 pub(crate) const INCOMPLETE_KEY: &str = "incomplete";
@@ -47,6 +51,12 @@ pub struct VolumeLabels {
     pub release: String,
     /// With a release, the digests of the migrations that the data has.
     pub migrations: Vec<String>,
+    /// The preset that made a dump, or `custom`; empty for a backup of files.
+    pub dump: String,
+    /// For a dump, the user, group and mode of the volume's directory, as `UID.GID.MODE` in decimal.
+    pub owner: String,
+    /// Whether the backup expires once its stage is removed.
+    pub is_temporary: bool,
 }
 
 /// Whether a backup can be restored.
@@ -56,7 +66,7 @@ pub enum BackupState {
     Complete,
     /// It is the first pass of a backup that stops the task.
     Preliminary,
-    /// It lacks files that could not be read, or it is the marker that says so.
+    /// It lacks files that could not be read, or it is the marker that says so, or it is an unconfirmed dump.
     Incomplete,
 }
 
@@ -111,9 +121,12 @@ impl VolumeLabels {
             ("set-size", set_size.as_str()),
             ("release", self.release.as_str()),
             ("migrations", migrations.as_str()),
+            ("dump", self.dump.as_str()),
+            ("owner", self.owner.as_str()),
+            ("temporary", if self.is_temporary { "true" } else { "" }),
         ];
         let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={}", encode(value)));
-        std::iter::once(VOLUME_TAG.to_owned()).chain(pairs).collect()
+        std::iter::once(if self.dump.is_empty() { VOLUME_TAG } else { DUMP_TAG }.to_owned()).chain(pairs).collect()
     }
 
     /// A relative path that identifies the volume on its node. restic reads a path as a pattern, so it has no brackets.
@@ -127,7 +140,7 @@ impl VolumeLabels {
 
     /// The labels of a snapshot; `None` if it is not a volume's.
     pub fn of(snapshot: &Snapshot) -> Option<Self> {
-        let kind = value(snapshot, "kind").filter(|_| snapshot.tags.iter().any(|tag| tag == VOLUME_TAG))?;
+        let kind = value(snapshot, "kind").filter(|_| snapshot.tags.iter().any(|tag| tag == VOLUME_TAG || tag == DUMP_TAG))?;
         let optional = |key: &str| value(snapshot, key).unwrap_or_default();
         Some(Self {
             namespace: value(snapshot, "namespace")?,
@@ -142,6 +155,9 @@ impl VolumeLabels {
             bytes: optional("bytes").parse().unwrap_or(0),
             cluster: optional("cluster"),
             data_id: optional("data"),
+            dump: optional("dump"),
+            owner: optional("owner"),
+            is_temporary: optional("temporary") == "true",
             release: optional("release"),
             migrations: optional("migrations").split_terminator('.').map(str::to_owned).collect(),
             // A set of unknown size is never complete.
@@ -153,8 +169,13 @@ impl VolumeLabels {
 /// The snapshots of volumes among all snapshots of a repository, in the same order.
 pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
     let marked: Vec<String> = snapshots.iter().filter_map(|s| value(s, INCOMPLETE_KEY)).filter(|id| id.len() >= MIN_ID_LENGTH).collect();
+    let confirmed: BTreeSet<_> = snapshots.iter().filter_map(|snapshot| value(snapshot, CONFIRMS_KEY)).collect();
     let backup = |snapshot: &Snapshot| {
-        let state = if value(snapshot, INCOMPLETE_KEY).is_some() || marked.iter().any(|id| snapshot.id.starts_with(id.as_str())) {
+        let is_unconfirmed = value(snapshot, "dump").is_some() && !confirmed.contains(short(&snapshot.id));
+        let state = if is_unconfirmed
+            || value(snapshot, INCOMPLETE_KEY).is_some()
+            || marked.iter().any(|id| snapshot.id.starts_with(id.as_str()))
+        {
             BackupState::Incomplete
         } else if snapshot.tags.iter().any(|tag| tag == PRELIMINARY_TAG) {
             BackupState::Preliminary
@@ -164,6 +185,17 @@ pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
         Some(VolumeBackup { id: snapshot.id.clone(), time: snapshot.time, state, labels: VolumeLabels::of(snapshot)? })
     };
     snapshots.iter().filter_map(backup).collect()
+}
+
+/// The IDs of the snapshots that confirm the dumps among `ids`.
+pub fn confirmations<'s>(snapshots: &'s [Snapshot], ids: &[&str]) -> Vec<&'s str> {
+    let ids: BTreeSet<_> = ids.iter().copied().collect();
+    let mut dumps: BTreeSet<_> = ids.iter().map(|id| short(id)).collect();
+    for other in snapshots.iter().filter(|snapshot| !ids.contains(snapshot.id.as_str())) {
+        dumps.remove(short(&other.id));
+    }
+    let confirms = |snapshot: &&Snapshot| value(snapshot, CONFIRMS_KEY).is_some_and(|id| dumps.contains(id.as_str()));
+    snapshots.iter().filter(confirms).map(|snapshot| snapshot.id.as_str()).collect()
 }
 
 #[cfg(test)]

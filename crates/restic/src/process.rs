@@ -51,7 +51,7 @@ pub(crate) struct Process(Option<(Child, mpsc::Sender<()>)>);
 /// The standard streams of a [`Process`].
 pub(crate) struct Pipes {
     pub(crate) stdin: Option<ChildStdin>,
-    pub(crate) stdout: ChildStdout,
+    pub(crate) stdout: Option<ChildStdout>,
     pub(crate) stderr: ChildStderr,
 }
 
@@ -63,13 +63,15 @@ impl Process {
         std::thread::Builder::new().name("restic".to_owned()).spawn(move || {
             let (_runtime, (keep_alive, released)) = (runtime.enter(), mpsc::channel());
             drop(started.send(command.spawn().map(|child| Self(Some((child, keep_alive))))));
+            // It holds the ends of pipes that were passed to the child.
+            drop(command);
             let _ = released.recv();
         })?;
         let mut process = result.await.map_err(io::Error::other)??;
         let pipes = process
             .0
             .as_mut()
-            .and_then(|(child, _)| Some(Pipes { stdin: child.stdin.take(), stdout: child.stdout.take()?, stderr: child.stderr.take()? }));
+            .and_then(|(child, _)| Some(Pipes { stdin: child.stdin.take(), stdout: child.stdout.take(), stderr: child.stderr.take()? }));
         Ok((process, pipes.ok_or(io::ErrorKind::BrokenPipe)?))
     }
 

@@ -1,6 +1,7 @@
 //! A repository and the commands that run on it.
 
 mod call;
+mod dumps;
 
 use crate::{
     Progress, STAGING_PREFIX, VOLUME_ENTRY,

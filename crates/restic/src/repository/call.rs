@@ -14,6 +14,7 @@ use bytes::Bytes;
 use std::{
     ffi::OsString,
     io,
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -36,6 +37,8 @@ pub(super) struct Call<'a> {
     pub(super) directory: Option<&'a Path>,
     pub(super) view: Option<View>,
     pub(super) input: Option<Bytes>,
+    pub(super) stdin: Option<OwnedFd>,
+    pub(super) stdout: Option<OwnedFd>,
     /// If set, stdout is returned instead of being read for progress.
     pub(super) max_stdout_bytes: Option<usize>,
     pub(super) progress: Progress<'a>,
@@ -44,7 +47,7 @@ pub(super) struct Call<'a> {
 impl Call<'_> {
     pub(super) fn new<'b>(args: impl IntoIterator<Item = &'b str>) -> Self {
         let args = args.into_iter().map(OsString::from).collect();
-        Self { args, directory: None, view: None, input: None, max_stdout_bytes: None, progress: &|_, _| {} }
+        Self { args, directory: None, view: None, input: None, stdin: None, stdout: None, max_stdout_bytes: None, progress: &|_, _| {} }
     }
 }
 
@@ -141,6 +144,12 @@ impl Repository {
         if call.input.is_some() {
             command.stdin(Stdio::piped());
         }
+        if let Some(pipe) = &call.stdin {
+            command.stdin(pipe.try_clone()?);
+        }
+        if let Some(pipe) = &call.stdout {
+            command.stdout(pipe.try_clone()?);
+        }
         Ok(command)
     }
 }
@@ -157,6 +166,7 @@ async fn supervise(command: Command, call: &Call<'_>, output: &mut Output) -> io
         Ok::<(), io::Error>(())
     };
     let read_stdout = async {
+        let Some(stdout) = stdout else { return Ok(()) };
         let Some(limit) = call.max_stdout_bytes else {
             let on_line = |line: &str| {
                 *summary = output::read_status(line, call.progress).or(summary.take());

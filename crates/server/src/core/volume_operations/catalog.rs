@@ -170,6 +170,7 @@ impl<'a> Catalog<'a> {
         let prefixes: BTreeSet<&str> = self.records().map(|(_, record)| short(&record.snapshot_id)).collect();
         let recorded: Vec<&str> = self.backups.iter().map(|backup| backup.id.as_str()).filter(|id| prefixes.contains(short(id))).collect();
         ids.extend(retention::to_forget(&histories, &recorded, now));
+        ids.extend(floe_restic::confirmations(&self.listing.snapshots, &ids));
         ids.into_iter().map(str::to_owned).collect()
     }
 }
