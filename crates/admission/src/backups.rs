@@ -4,15 +4,18 @@ use crate::request::{Cluster, MAX_WARNINGS};
 use floe_control::cron::Schedule;
 use floe_model::{
     Job, Timestamp,
-    backup_policy::{BackupPolicy, VOLUME_BACKUPS_SINCE},
+    backup_policy::{BackupPolicy, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
     data_volume::DataVolume,
     volume_operation::{VolumeKind, VolumeRef},
 };
 use std::collections::BTreeSet;
 
-/// The parsed schedule of each group that has one, by group name.
+/// The parsed schedules of backups and drills, by group name.
 fn schedules(job: &Job) -> impl Iterator<Item = (&str, Result<Schedule, String>)> {
-    job.task_groups.iter().filter_map(|group| Some((group.name.as_str(), Schedule::parse(&group.backup.as_ref()?.periodic()?))))
+    job.task_groups.iter().flat_map(|group| {
+        let configs = group.backup.iter().flat_map(|block| [block.periodic(), block.drills()]).flatten();
+        configs.map(|config| (group.name.as_str(), Schedule::parse(&config)))
+    })
 }
 
 /// The parse errors of the job's backup schedules. Needs no cluster state.
@@ -24,6 +27,9 @@ pub(crate) fn schedule_problems(job: &Job) -> impl Iterator<Item = String> {
 pub(crate) fn check(job: &Job, cluster_version: u32, now: Timestamp) -> Result<(), String> {
     if cluster_version < VOLUME_BACKUPS_SINCE && job.task_groups.iter().any(|group| group.backup.is_some()) {
         return Err(format!("backup blocks need cluster version {VOLUME_BACKUPS_SINCE}: upgrade all servers first"));
+    }
+    if cluster_version < DATABASES_SINCE && job.uses_database_features() {
+        return Err(format!("dumps, drills and shared named volumes need cluster version {DATABASES_SINCE}: upgrade all servers first"));
     }
     match schedules(job).find(|(_, schedule)| schedule.as_ref().is_ok_and(|schedule| schedule.next_after(now).is_none())) {
         Some((group, _)) => Err(format!("group {group:?} -> backup: the schedule never fires again: check its year")),

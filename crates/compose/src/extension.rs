@@ -8,6 +8,7 @@ use crate::{
     routes::Rules,
     yaml,
 };
+use floe_model::backup_policy::Database;
 use std::collections::BTreeMap;
 
 pub(crate) const KEY: &str = "x-floe";
@@ -67,19 +68,25 @@ pub fn app_name(documents: &[Source]) -> Result<Option<String>, Error> {
     Ok(found)
 }
 
-/// The `backup` block for `true` or a mapping. Without a dump command, only stopping the service makes any database consistent.
+/// The `backup` block for `true`, a preset or a mapping. Without a dump command, only stopping the service makes any database consistent.
 pub(crate) fn backup(node: Node) -> Result<Option<Block>, Error> {
+    if let Some(preset) = node.str().ok().filter(|word| word.parse::<Database>().is_ok()) {
+        return Ok(Some(Block::new("backup").with("database", string(preset))));
+    }
     let mut fields = match node.is_map() {
         true => node.fields()?,
         false if node.bool()? => Fields::default(),
         false => return Ok(None),
     };
-    let default = if fields.has("before") { "live" } else { "stop" };
+    let default = if ["before", "database", "dump"].iter().any(|key| fields.has(key)) { "live" } else { "stop" };
     let mut block = Block::new("backup").with("consistency", string(fields.string("consistency")?.as_deref().unwrap_or(default)));
-    for key in ["schedule", "time_zone", "keep", "timeout", "task"] {
+    for key in ["schedule", "time_zone", "keep", "timeout", "task", "database", "dump_volume", "drill"] {
         fields.string(key)?.into_iter().for_each(|value| block.set(key, string(&value)));
     }
-    for key in ["before", "after"] {
+    for key in ["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"] {
+        fields.parse(key, Node::number::<u32>)?.into_iter().for_each(|count| block.set(key, count));
+    }
+    for key in ["before", "after", "dump", "load", "check"] {
         let Some(node) = fields.take(key) else { continue };
         let mut words = if matches!(node.value, Value::Text(_)) { vec![string("/bin/sh"), string("-c")] } else { Vec::new() };
         for word in node.items() {
@@ -90,5 +97,5 @@ pub(crate) fn backup(node: Node) -> Result<Option<Block>, Error> {
         }
         block.set(key, list(words));
     }
-    fields.finish("schedule, time_zone, keep, consistency, before, after, timeout or task").map(|()| Some(block))
+    fields.finish("schedule, time_zone, keep, keep_*, consistency, database, dump, load, dump_volume, check, drill, before, after, timeout or task").map(|()| Some(block))
 }

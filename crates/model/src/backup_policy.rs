@@ -1,9 +1,18 @@
 //! A group's `backup` block: which volumes are backed up, when, how consistently, and for how long the backups are kept.
 
-use crate::{Nanos, TaskGroup, data_volume::DataVolume, ids::alloc_index, job::PeriodicConfig, report::quoted, volume::HOST_VOLUME};
+use crate::{
+    Nanos, TaskGroup, app::mount_targets, data_volume::DataVolume, ids::alloc_index, job::PeriodicConfig, report::quoted,
+    volume::HOST_VOLUME,
+};
 
 /// The cluster version that introduces `backup` blocks, volume operations and holds.
 pub const VOLUME_BACKUPS_SINCE: u32 = 14;
+/// The cluster version that introduces dumps, drills, undoing a restore, and named volumes with several writers.
+pub const DATABASES_SINCE: u32 = 16;
+/// The attribute of nodes that run the steps of dumps and drills, and keep what a restore replaces.
+pub const DATABASES_ATTRIBUTE: &str = "volumes.dumps";
+/// The kind of a dump that no preset has made.
+pub const CUSTOM_DUMP: &str = "custom";
 /// The schedule of a block that sets none.
 pub const DEFAULT_SCHEDULE: &str = "@daily";
 /// The schedule that starts no backups.
@@ -20,6 +29,9 @@ const MAX_KEEP_HOURS: i64 = 100 * 365 * 24;
 string_enum! {
     /// How a backup is made consistent: not at all, by stopping the volume's users for the final pass, or with a file system snapshot.
     pub enum Consistency { Live = "live", Stop = "stop", Snapshot = "snapshot" }
+    /// A preset of the commands that dump, load and check a database.
+    #[non_exhaustive]
+    pub enum Database { Postgres = "postgres", Mariadb = "mariadb", Mysql = "mysql", Sqlite = "sqlite" }
 }
 
 wire! {
@@ -47,14 +59,65 @@ wire! {
         "After" after: Vec<String>,
         /// The time limit of each command.
         "Timeout" timeout: Option<Nanos>,
+        /// Supplies `Dump`, `Load` and `Check`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Database" database: Option<Database>,
+        /// A command whose output is saved in place of a volume's files.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Dump" dump: Vec<String>,
+        /// A command that reads a dump into an empty volume.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Load" load: Vec<String>,
+        /// The volume that the dump stands for, as in `Volumes`.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "DumpVolume" dump_volume: String,
+        /// The command that decides a drill.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Check" check: Vec<String>,
+        /// When drills run: a cron expression, or `manual`.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Drill" drill: String,
     }
 }
 
 impl BackupPolicy {
     /// The schedule in the form that `floe_control::cron::Schedule` parses; `None` if backups are manual.
     pub fn periodic(&self) -> Option<PeriodicConfig> {
-        let config = || PeriodicConfig { spec: self.schedule.clone(), time_zone: self.time_zone.clone(), ..PeriodicConfig::default() };
-        (!["", MANUAL_SCHEDULE].contains(&self.schedule.as_str())).then(config)
+        self.cron(&self.schedule)
+    }
+
+    /// The same for drills.
+    pub fn drills(&self) -> Option<PeriodicConfig> {
+        self.cron(&self.drill)
+    }
+
+    fn cron(&self, spec: &str) -> Option<PeriodicConfig> {
+        let config = || PeriodicConfig { spec: spec.to_owned(), time_zone: self.time_zone.clone(), ..PeriodicConfig::default() };
+        (!["", MANUAL_SCHEDULE].contains(&spec)).then(config)
+    }
+
+    /// The preset's name or [`CUSTOM_DUMP`], if the block makes dumps.
+    pub fn dump_kind(&self) -> Option<&'static str> {
+        self.database.map(|preset| preset.as_str()).or((!self.dump.is_empty()).then_some(CUSTOM_DUMP))
+    }
+
+    /// Whether its restores or drills start a copy of its task.
+    pub fn uses_scratch(&self) -> bool {
+        self.dump_kind().is_some() || !self.check.is_empty()
+    }
+
+    /// The volume of the named allocation that a dump stands for; `None` if that is ambiguous.
+    pub fn dumped(&self, group: &TaskGroup, alloc_name: &str) -> Option<DataVolume> {
+        let task = self.dump_kind().and(group.task(&self.task))?;
+        let covered = self.covered(group, "");
+        let is_candidate = |volume: &&DataVolume| {
+            !mount_targets(group, task, volume).is_empty() && (self.dump_volume.is_empty() || selects(&self.dump_volume, group, "", volume))
+        };
+        let mut candidates: Vec<_> = covered.iter().filter(is_candidate).collect();
+        if candidates.len() > 1 {
+            candidates.retain(|volume| mount_targets(group, task, volume).iter().all(|target| !target.has_files));
+        }
+        self.covered(group, alloc_name).into_iter().nth(covered.iter().position(|volume| candidates == [volume])?)
     }
 
     /// The age up to which all backups are kept; `None` if `keep` is unset or invalid.
@@ -62,9 +125,9 @@ impl BackupPolicy {
         parse_keep(&self.keep).ok()
     }
 
-    /// Whether the block has a `before` or `after` command.
+    /// Whether the block has a command that runs during a backup.
     pub fn has_commands(&self) -> bool {
-        !self.before.is_empty() || !self.after.is_empty()
+        !self.before.is_empty() || !self.after.is_empty() || self.dump_kind().is_some()
     }
 
     /// The time limit of each command.
@@ -88,12 +151,22 @@ impl BackupPolicy {
         if self.keep.is_empty() && counts == [0; 6] {
             DEFAULT_KEEP.clone_into(&mut self.keep);
         }
-        if self.has_commands() {
+        if self.database.is_some() && self.drill.is_empty() {
+            "@weekly".clone_into(&mut self.drill);
+        }
+        if self.has_commands() || self.uses_scratch() {
             self.timeout.get_or_insert(DEFAULT_COMMAND_TIMEOUT);
             if let ([only], "") = (main_tasks, self.task.as_str()) {
                 (*only).clone_into(&mut self.task);
             }
         }
+    }
+}
+
+impl crate::Job {
+    /// Whether the job needs [`DATABASES_SINCE`].
+    pub fn uses_database_features(&self) -> bool {
+        self.task_groups.iter().any(|group| group.backup.as_ref().is_some_and(BackupPolicy::uses_scratch))
     }
 }
 

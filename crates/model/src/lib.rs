@@ -84,6 +84,7 @@ pub mod resources;
 pub mod rollout;
 pub mod scaling;
 pub mod scheduler_config;
+pub mod scratch;
 pub mod secret;
 pub mod service;
 pub mod service_name;

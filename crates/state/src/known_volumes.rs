@@ -106,6 +106,7 @@ impl VolumePolicy {
     pub fn satisfies(&self, namespace: &Namespace, block: &BackupPolicy) -> bool {
         let own = &self.policy;
         self.job.namespace == *namespace
+            && (own.database, &own.dump) == (block.database, &block.dump)
             && (own.periodic(), own.consistency, &own.before, &own.after)
                 == (block.periodic(), block.consistency, &block.before, &block.after)
     }

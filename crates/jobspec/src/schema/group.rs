@@ -12,7 +12,7 @@ use super::{
     volume::VOLUME,
 };
 use crate::convert::Output;
-use floe_model::backup_policy::Consistency;
+use floe_model::backup_policy::{Consistency, Database};
 
 pub(super) static GROUP: Schema = Schema {
     attrs: &[
@@ -78,6 +78,12 @@ static BACKUP: Schema = Schema {
         attr("task", "Task", Kind::Text),
         attr("before", "Before", Kind::TextList),
         attr("after", "After", Kind::TextList),
+        attr("database", "Database", Kind::Enum(check_enum::<Database>)),
+        attr("dump", "Dump", Kind::TextList),
+        attr("load", "Load", Kind::TextList),
+        attr("dump_volume", "DumpVolume", Kind::Text),
+        attr("check", "Check", Kind::TextList),
+        attr("drill", "Drill", Kind::Text),
         attr("timeout", "Timeout", Kind::Duration),
     ],
     ..EMPTY

@@ -3,7 +3,7 @@
 pub mod membership;
 mod mounts;
 
-pub use mounts::{Mount, mounts};
+pub use mounts::{Mount, MountTarget, mount_targets, mounts};
 
 use crate::{Job, group::Constraint, ids::DEFAULT_NAMESPACE};
 

@@ -1,10 +1,10 @@
 //! Where a job mounts the volumes that it writes. Apply records these, so changing the results requires a new cluster version.
 
 use crate::{
-    Job, JobId, TaskGroup,
+    Job, JobId, Task, TaskGroup,
     bind_mount::BindMount,
     container::{
-        compose::{volume_mounts, volume_option},
+        compose::{FILES_ROOT, volume_mounts, volume_option},
         config_strings,
     },
     data_volume::DataVolume,
@@ -72,30 +72,39 @@ pub fn mounts(job: &Job) -> Vec<Mount> {
     found
 }
 
+/// Where a task mounts a volume.
 #[derive(Default)]
-struct Target {
-    path: String,
-    has_files: bool,
+#[non_exhaustive]
+pub struct MountTarget {
+    /// The path in the task.
+    pub path: String,
+    /// As in [`Mount`].
+    pub has_files: bool,
+    /// Whether the volume may have data that is not below the path.
+    pub is_part: bool,
 }
 
-fn targets(group: &TaskGroup, volume: &DataVolume) -> Vec<Target> {
-    let plain = |path| Target { path, has_files: false };
+fn targets(group: &TaskGroup, volume: &DataVolume) -> Vec<MountTarget> {
+    let found: Vec<_> = group.tasks.iter().flat_map(|task| mount_targets(group, task, volume)).collect();
+    if found.is_empty() { vec![MountTarget::default()] } else { found }
+}
+
+/// Where a task of the group's first instance mounts the volume.
+pub fn mount_targets(group: &TaskGroup, task: &Task, volume: &DataVolume) -> Vec<MountTarget> {
+    let plain = |path| MountTarget { path, ..MountTarget::default() };
     let is_source = |source: &str| source == volume.name || source.replace("${NOMAD_ALLOC_INDEX}", "0") == volume.name;
-    let mut found = Vec::new();
-    for task in &group.tasks {
-        if !volume.is_named {
-            let is_request = |label: &String| group.volumes.get(label).is_some_and(|request| request.source_of(Some(0)) == volume.name);
-            found.extend(task.volume_mounts.iter().filter(|mount| is_request(&mount.volume)).map(|mount| plain(mount.destination.clone())));
-            continue;
-        }
-        let short_form = config_strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok());
-        found.extend(short_form.filter(|mount| is_source(&mount.source)).map(|mount| plain(mount.destination)));
-        for mount in volume_mounts(task) {
-            let text = |key: &str| mount.get(key).and_then(|value| value.as_str()).unwrap_or_default();
-            if is_source(text("source")) {
-                found.push(Target { path: text("target").to_owned(), has_files: volume_option(mount, "files").is_some() });
-            }
+    if !volume.is_named {
+        let is_request = |label: &String| group.volumes.get(label).is_some_and(|request| request.source_of(Some(0)) == volume.name);
+        return task.volume_mounts.iter().filter(|mount| is_request(&mount.volume)).map(|mount| plain(mount.destination.clone())).collect();
+    }
+    let short_form = config_strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok());
+    let mut found: Vec<_> = short_form.filter(|mount| is_source(&mount.source)).map(|mount| plain(mount.destination)).collect();
+    for mount in volume_mounts(task) {
+        let text = |key: &str| mount.get(key).and_then(|value| value.as_str()).unwrap_or_default();
+        if is_source(text("source")) {
+            let is_part = volume_option(mount, "subpath").is_some_and(|path| path != FILES_ROOT);
+            found.push(MountTarget { path: text("target").to_owned(), has_files: volume_option(mount, "files").is_some(), is_part });
         }
     }
-    if found.is_empty() { vec![Target::default()] } else { found }
+    found
 }
