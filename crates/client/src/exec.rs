@@ -8,6 +8,7 @@ use bytes::Bytes;
 use floe_api::node::{ExecData, ExecInput, ExecOutput, ExecRequest, NodeError};
 use floe_model::AllocId;
 use floe_runtime::{EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, Streams, TaskProcess, exit_status, resize};
+use floe_storage::operations::CommandPipe;
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
@@ -113,9 +114,21 @@ pub(crate) async fn run_with_timeout(
     exe: PathBuf,
     timeout: Duration,
 ) -> Result<(Option<i32>, String), String> {
+    run_piped(process, command, exe, timeout, None).await
+}
+
+/// Like [`run_with_timeout`], but hands over one of the command's pipes.
+pub(crate) async fn run_piped(
+    process: Arc<TaskProcess>,
+    command: Vec<String>,
+    exe: PathBuf,
+    timeout: Duration,
+    pipe: Option<CommandPipe>,
+) -> Result<(Option<i32>, String), String> {
     let enter_request = EnterRequest { command, terminal: false };
     let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
-    let session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+    let mut session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+    pipe.into_iter().for_each(|pipe| session.hand_over(pipe));
     let no_input = ExecInput { stdin: Some(ExecData { data: Bytes::new(), close: true }), tty_size: None };
     // Ending the input stream kills the command.
     let input = stream::once(async { no_input }).chain(stream::once(async move {
@@ -123,7 +136,10 @@ pub(crate) async fn run_with_timeout(
         ExecInput::default()
     }));
     let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
-    Ok(tokio::join!(session.run(input.boxed(), out), output_tail(output)))
+    // If this future is dropped, the session still kills the command and reaps its helper.
+    let running = floe_node::spawn(session.run(input.boxed(), out));
+    let tail = output_tail(output).await;
+    Ok((running.await.map_err(|error| error.to_string())?, tail))
 }
 
 /// The tail of the output with a leading `": "`, for appending to a message. Empty if there is no output.
@@ -213,6 +229,22 @@ impl Session {
             }
         };
         Ok(Session { control, helper, stdin: Some(stdin), outputs })
+    }
+
+    /// A pipe that is no longer wanted is closed.
+    fn hand_over(&mut self, wanted: CommandPipe) {
+        match wanted {
+            CommandPipe::Input(taker) => {
+                if let Some(Stdin::Pipe(pipe)) = self.stdin.take() {
+                    drop(taker.send(pipe));
+                }
+            }
+            CommandPipe::Output(taker) => {
+                if let Some((_, Source::Pipe(pipe))) = self.outputs.extract_if(.., |(kind, _)| matches!(kind, OutputKind::Stdout)).next() {
+                    drop(taker.send(pipe));
+                }
+            }
+        }
     }
 
     /// Runs until the command exits, and returns its exit code. Returns `None` if the caller disconnects first.

@@ -88,6 +88,11 @@ impl NodePaths {
         self.allocs.with_file_name("named_volumes").join(file_name(namespace))
     }
 
+    /// The agent's data directory.
+    pub fn data_dir(&self) -> &Path {
+        self.allocs.parent().unwrap_or(&self.allocs)
+    }
+
     /// The layout below the agent's data directory.
     pub fn new(data: &Path) -> Self {
         let client_dir = |name: &str| data.join("client").join(name);

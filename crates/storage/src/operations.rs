@@ -6,23 +6,29 @@
 //! | [`place`] | finds a volume's path, and refuses volumes that cannot be changed safely |
 //! | [`backup`], [`fs_snapshot`] | save a volume, or a btrfs or ZFS snapshot of it |
 //! | [`restore`], [`swap`] | download a backup, and exchange it for the volume's content |
+//! | [`dump`] | saves and loads the dumps of databases |
+//! | [`kept`] | keeps what a restore has replaced |
 //! | [`journal`] | records what has to be undone or deleted after a crash |
 
 mod backup;
+mod dump;
 mod files;
 mod fs_snapshot;
 mod journal;
+mod kept;
 mod place;
 mod restore;
 mod runner;
 mod swap;
+
+pub use dump::{CommandPipe, scratch_directory};
 
 use crate::{
     transfer::VolumeCopy,
     volumes::{FormerMark, Ledger, VolumeDirs, VolumeSet},
 };
 use floe_api::rpc::{
-    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepCommand, StepRequest, StepResult, StepStatus, StepVolume,
+    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepBackup, StepCommand, StepRequest, StepResult, StepStatus, StepVolume,
     StepVolumeKind, VolumeStep,
 };
 use floe_model::{
@@ -36,15 +42,17 @@ use journal::Journal;
 use place::Place;
 use runner::{Control, Runner};
 use std::{path::PathBuf, sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// How often a node that cannot back up looks for restic again.
 const SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// How often kept content is checked against the free space.
+const KEPT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_OPERATION_ID_BYTES: usize = 64;
 const NO_REPOSITORY: &str = "no backup repository is configured: add a backup block to this agent's configuration";
 
 /// Runs a command in a task. The error has the end of its output.
-pub type RunCommand = Box<dyn Fn(StepCommand) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type RunCommand = Box<dyn Fn(StepCommand, Option<CommandPipe>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// What the steps need from the node.
 pub struct NodeContext {
@@ -60,7 +68,7 @@ pub struct NodeContext {
     pub node: watch::Sender<Arc<Node>>,
     /// The connection to the servers.
     pub link: Link,
-    /// Runs `before` and `after` commands.
+    /// Runs the commands of `backup` blocks.
     pub run_command: RunCommand,
 }
 
@@ -69,12 +77,13 @@ pub struct VolumeOperations {
     context: NodeContext,
     repository: watch::Sender<Option<Repository>>,
     runner: Runner,
+    has_kept: Notify,
 }
 
 impl VolumeOperations {
     /// Creates the runner, and writes what it can do into the node's attributes.
     pub async fn new(context: NodeContext, repository: Option<Repository>) -> Arc<Self> {
-        let this = Self { context, repository: watch::Sender::new(repository), runner: Runner::default() };
+        let this = Self { context, repository: watch::Sender::new(repository), runner: Runner::default(), has_kept: Notify::new() };
         this.fingerprint().await;
         Arc::new(this)
     }
@@ -84,8 +93,26 @@ impl VolumeOperations {
         self.repository.send_replace(repository);
     }
 
-    /// Keeps the node's attributes current. Never returns.
+    /// Keeps the node's attributes current, and deletes what restores have replaced. Never returns.
     pub async fn monitor(self: Arc<Self>) {
+        tokio::join!(self.watch_restic(), self.expire_kept());
+    }
+
+    async fn expire_kept(&self) {
+        loop {
+            let journals = Journal::new(self.context.dirs.data_dir(), "");
+            match blocking(move || kept::discard(&journals, kept::Kept::is_due)).await {
+                Ok(true) => tokio::time::sleep(KEPT_INTERVAL).await,
+                Ok(false) => self.has_kept.notified().await,
+                Err(error) => {
+                    tracing::warn!(error, "failed to delete what a restore has replaced");
+                    tokio::time::sleep(SCAN_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn watch_restic(&self) {
         let mut changes = self.repository.subscribe();
         loop {
             let is_missing_restic = changes.borrow().is_some() && !self.context.node.borrow().attributes.contains_key(RESTIC_ATTRIBUTE);
@@ -107,6 +134,7 @@ impl VolumeOperations {
                 let attributes = &mut Arc::make_mut(node).attributes;
                 attributes.retain(|name, _| name != RESTIC_ATTRIBUTE && name != BACKUP_PROBLEM_ATTRIBUTE);
                 attributes.extend([(name.to_owned(), value), (STEPS_ATTRIBUTE.to_owned(), "true".to_owned())]);
+                attributes.insert(floe_model::backup_policy::DATABASES_ATTRIBUTE.to_owned(), "true".to_owned());
                 attributes.insert(floe_model::volume_operation::PAUSE_ATTRIBUTE.to_owned(), "true".to_owned());
             }
             is_changed
@@ -115,10 +143,8 @@ impl VolumeOperations {
 
     /// Starts a step unless it was started before, waits briefly for its end, and returns its state.
     pub async fn step(self: Arc<Self>, request: StepRequest) -> StepStatus {
-        let id = &request.operation;
-        let is_file_name = (1..=MAX_OPERATION_ID_BYTES).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-        if !is_file_name && request.step != VolumeStep::Measure {
-            return StepStatus::Failed(format!("{id:?} is not an operation ID"));
+        if let Some(error) = check_id(&request.operation).err().filter(|_| request.step != VolumeStep::Measure) {
+            return StepStatus::Failed(error);
         }
         let this = self.clone();
         self.runner.poll(request, move |request, control| Box::pin(async move { this.run(&request, &control).await })).await
@@ -142,19 +168,27 @@ impl VolumeOperations {
                 let usage = blocking(move || place.usage()).await?;
                 Ok(StepResult { bytes: usage.bytes, files: usage.files, ..StepResult::default() })
             }
-            VolumeStep::Command(command) => control.cancellable((self.context.run_command)(command.clone())).await.map(nothing),
+            VolumeStep::Command(command) => control.cancellable((self.context.run_command)(command.clone(), None)).await.map(nothing),
             VolumeStep::Snapshot => {
                 self.in_ledger(volume, Ledger::identify).await?;
                 fs_snapshot::create(self.place(volume).await?, journal).await.map(nothing)
             }
-            VolumeStep::Backup(step) => {
-                let (repository, node) = (self.repository()?, self.context.node.borrow().clone());
-                let data_id = self.in_ledger(volume, Ledger::identify).await?;
-                let labels = VolumeLabels { data_id, ..backup::labels(operation, volume, step, &node) };
-                control.cancellable(backup::run(&repository, self.place(volume).await?, journal, (labels, step), control)).await
-            }
+            VolumeStep::Backup(step) => self.back_up(operation, volume, step, control).await,
             VolumeStep::Restore { snapshot } => {
-                restore::prepare(&self.repository()?, self.changeable_place(volume).await?, &journal, snapshot, control).await
+                restore::prepare(&self.repository()?, self.changeable_place(volume).await?, &journal, snapshot, false, control).await
+            }
+            VolumeStep::StageDrill { snapshot } => {
+                restore::prepare(&self.repository()?, self.place(volume).await?, &journal, snapshot, true, control).await
+            }
+            VolumeStep::Load { load, check } => {
+                dump::load(&self.repository()?, journal, [load.as_deref(), check.as_deref()], &self.context.run_command, control)
+                    .await
+                    .map(nothing)
+            }
+            VolumeStep::Reclaim { operation } => {
+                let earlier = check_id(operation).map(|()| operation.clone())?;
+                let place = self.changeable_place(volume).await?;
+                Ok(StepResult { bytes: blocking(move || kept::reclaim(&journal, &earlier, &place.path)).await?, ..StepResult::default() })
             }
             VolumeStep::Swap => {
                 let result = restore::swap_in(self.repository(), self.changeable_place(volume).await?, journal.clone(), control).await?;
@@ -169,16 +203,30 @@ impl VolumeOperations {
                 }
                 Ok(StepResult { bytes: copied.bytes, files: copied.files, bytes_added: copied.received_bytes, ..StepResult::default() })
             }
-            VolumeStep::Undo | VolumeStep::Finish => self.end(operation, volume, journal, step).await.map(nothing),
+            VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Keep => self.end(operation, volume, journal, step).await.map(nothing),
             VolumeStep::Delete => {
                 let place = self.changeable_place(volume).await?;
-                self.in_ledger(volume, move |ledger, volume| ledger.remove(volume, || place.delete_data())).await.map(nothing)
+                let delete = move || kept::discard(&journal, |kept| kept.volume == place.path).and_then(|_| place.delete_data());
+                self.in_ledger(volume, move |ledger, volume| ledger.remove(volume, delete)).await.map(nothing)
             }
             VolumeStep::Mark(order) => {
                 let order = order.clone();
                 self.in_ledger(volume, move |ledger, volume| ledger.obey(volume, &order)).await.map(nothing)
             }
         }
+    }
+
+    async fn back_up(&self, operation: &str, volume: &StepVolume, step: &StepBackup, control: &Control) -> Result<StepResult, String> {
+        let repository = self.repository()?;
+        let data_id = self.in_ledger(volume, Ledger::identify).await?;
+        let mut labels = VolumeLabels { data_id, ..backup::labels(operation, volume, step, &self.context.node.borrow()) };
+        let place = self.place(volume).await?;
+        if let Some((kind, command)) = &step.dump {
+            labels.dump.clone_from(kind);
+            return control.cancellable(dump::save(&repository, place, labels, command, &self.context.run_command, control)).await;
+        }
+        let journal = Journal::new(self.context.dirs.data_dir(), operation);
+        control.cancellable(backup::run(&repository, place, journal, (labels, step), control)).await
     }
 
     async fn mark_new_content(&self, volume: &StepVolume, journal: Journal) -> Result<(), String> {
@@ -206,20 +254,27 @@ impl VolumeOperations {
         blocking(move || work(&ledger, &volume)).await
     }
 
-    /// Runs `Undo` or `Finish`. The journals have the paths, so this succeeds if the operation failed because the volume is missing.
+    /// Runs `Undo`, `Finish` or `Keep`. The journals have the paths, so this succeeds if the operation failed because the volume is missing.
     async fn end(&self, operation: &str, volume: &StepVolume, journal: Journal, step: &VolumeStep) -> Result<(), String> {
         let is_undo = *step == VolumeStep::Undo;
+        let keeps = *step == VolumeStep::Keep;
         fs_snapshot::delete(&journal).await?;
         let end = move |ledger: &Ledger, volume: &VolumeRef| {
             if is_undo {
                 swap::undo(&journal)?;
                 journal.load()?.map_or(Ok(()), |former| ledger.revert(volume, former))?;
+            } else if keeps {
+                kept::keep(
+                    &journal,
+                    journal.load::<FormerMark>()?.and_then(|former| former.found).map(|mark| mark.id).unwrap_or_default(),
+                )?;
             } else {
                 swap::finish(&journal)?;
             }
             journal.remove::<FormerMark>()
         };
         self.in_ledger(volume, end).await?;
+        self.has_kept.notify_one();
         let volumes = self.context.volumes.borrow().clone();
         let Ok(place) = Place::find(volume, &volumes, &NodePaths::new(self.context.dirs.data_dir())) else { return Ok(()) };
         let copy = self.copy(operation, place.path);
@@ -252,6 +307,12 @@ impl VolumeOperations {
         let repository = self.repository().ok().map(|repository| PathBuf::from(repository.location()));
         blocking(move || place.check_changeable(&volumes, repository.as_deref()).map(|()| place)).await
     }
+}
+
+/// An operation's ID becomes part of file names.
+fn check_id(id: &str) -> Result<(), String> {
+    let is_file_name = (1..=MAX_OPERATION_ID_BYTES).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    if is_file_name { Ok(()) } else { Err(format!("{id:?} is not an operation ID")) }
 }
 
 impl journal::Record for FormerMark {

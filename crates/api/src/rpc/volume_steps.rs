@@ -89,12 +89,31 @@ pub enum VolumeStep {
     Delete,
     /// Changes the mark of the volume's data. It belongs to no operation.
     Mark(Box<floe_model::volume_mark::MarkOrder>),
+    /// Like `Restore`, for a drill. The staging directory is never in the volume, and leaves the disk some spare space.
+    StageDrill {
+        /// The ID of the restic snapshot.
+        snapshot: String,
+    },
+    /// Runs commands in a scratch task. It fails if an earlier attempt was interrupted.
+    Load {
+        /// Reads the dump.
+        load: Option<Box<StepCommand>>,
+        /// Decides a drill.
+        check: Option<Box<StepCommand>>,
+    },
+    /// Like `Finish`, but keeps the old content for a day.
+    Keep,
+    /// Like `Restore`, with the content that `Keep` has kept.
+    Reclaim {
+        /// The restore that replaced it.
+        operation: String,
+    },
 }
 
 /// A command to run in a task.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepCommand {
-    /// `before` or `after`. It names the command in errors, and makes equal commands different steps.
+    /// Its key in the `backup` block. It names the command in errors, and makes equal commands different steps.
     pub name: String,
     /// The task's allocation.
     pub alloc: AllocId,
@@ -127,6 +146,12 @@ pub struct StepBackup {
     /// The digests of the migrations that the data has.
     #[serde(default)]
     pub migrations: Vec<String>,
+    /// The kind of dump to save in place of the files, and its command.
+    #[serde(default)]
+    pub dump: Option<(String, Box<StepCommand>)>,
+    /// Whether the backup expires once its stage is removed.
+    #[serde(default)]
+    pub is_temporary: bool,
 }
 
 /// The state of a step.
@@ -164,4 +189,6 @@ pub struct StepResult {
     pub bytes_added: u64,
     /// Something that the user should know although the step succeeded.
     pub warning: String,
+    /// Whether `Restore` needs its staging directory in the volume.
+    pub is_staged_inside: bool,
 }

@@ -328,7 +328,7 @@ async fn volume_operations(components: &Components, registry: &Registry, dirs: V
         ledger: components.ledger.clone(),
         node: host.node.clone(),
         link: link.clone(),
-        run_command: Box::new(move |command| Box::pin(volume_commands::run(registry.clone(), exe.clone(), command))),
+        run_command: Box::new(move |command, pipe| Box::pin(volume_commands::run(registry.clone(), exe.clone(), command, pipe))),
     };
     VolumeOperations::new(context, host.config.backup.clone()).await
 }

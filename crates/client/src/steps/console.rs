@@ -15,6 +15,7 @@ impl Step for Console {
             let spec = &mut launch.draft.spec;
             match spec.driver {
                 _ if !is_console(&launch.alloc) => {}
+                _ if super::scratch::setup(&launch.alloc).is_some_and(|setup| !setup.is_idle || setup.task != launch.draft.task.name) => {}
                 floe_runtime::Driver::RawExec => (spec.command, spec.args) = ("sleep".to_owned(), vec![i32::MAX.to_string()]),
                 _ => {
                     spec.options.idle = true;

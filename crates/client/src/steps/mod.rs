@@ -21,6 +21,7 @@ mod network_volumes;
 mod packages;
 mod payload;
 mod sandbox;
+mod scratch;
 mod secrets;
 mod secrets_marker;
 mod service_names;
@@ -76,6 +77,7 @@ impl Steps {
                 link: link.clone(),
                 images: images.clone(),
             }),
+            Box::new(scratch::Scratch { host: host.clone(), temporary: Default::default() }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(sandbox::Sandbox { host: host.clone() }),
             Box::new(console::Console),

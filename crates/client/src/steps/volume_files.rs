@@ -80,9 +80,14 @@ impl Step for VolumeFiles {
                     move |error: io::Error| LaunchError::retryable(format!("copy files into volume {name:?}: {error}"))
                 };
                 let (path, on_error) = (self.host.paths.named_volumes(alloc.namespace.as_str()).join(name), failed.clone());
-                let mut volume = blocking(move || Volume::lock(&path, subpath).map_err(on_error)).await?;
+                let host = self.host.clone();
+                let own = alloc.clone();
+                let mut volume =
+                    blocking(move || Volume::lock(&super::scratch::redirect(&host, &own, &path)?, subpath).map_err(on_error)).await?;
                 // A console must not change the files of the running version.
-                let is_due = |image: &&str| !volume.has(image) && !alloc.job.as_ref().is_some_and(|job| job.is_console());
+                let is_due = |image: &&str| {
+                    !volume.has(image) && !alloc.job.as_ref().is_some_and(|job| job.is_console() && job.scratch_operation().is_none())
+                };
                 let files = match volume_option(mount, "files").filter(is_due) {
                     Some(image) => Some((self.pull(alloc, &draft.task.name, image).await?, image.to_owned())),
                     None => None,

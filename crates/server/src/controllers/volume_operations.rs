@@ -219,6 +219,7 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
             set: op.set.clone(),
             release: migrations::release_of(&server.view(), &op.volume.namespace, &op.job_id).unwrap_or_default(),
             migrations: migrations::of_backup(&server.view(), &op.volume),
+            ..StepBackup::default()
         }),
         Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
         Step::Swap => VolumeStep::Swap,

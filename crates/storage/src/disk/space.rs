@@ -67,6 +67,11 @@ impl Space {
         self.bytes.is_below(LOW_BYTES)
     }
 
+    /// Whether space would be close to low after `bytes` more. Data that no job needs must then give way.
+    pub(crate) fn is_scarce_after(self, bytes: u64) -> bool {
+        self.bytes.total > 0 && self.spare_bytes() < bytes.saturating_add(self.bytes.resolve_threshold(LOW_BYTES))
+    }
+
     /// The free mebibytes that tasks can use.
     pub fn available_mb(self) -> i64 {
         i64::try_from(self.bytes.available / MIB).unwrap_or(i64::MAX)

@@ -21,6 +21,7 @@ pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, no
         set: step.set.clone(),
         release: step.release.clone(),
         migrations: step.migrations.clone(),
+        is_temporary: step.is_temporary,
         ..VolumeLabels::default()
     }
 }
@@ -51,7 +52,14 @@ pub(super) async fn run(
     let labels = VolumeLabels { bytes: usage.bytes, ..labels };
     let state = if step.is_preliminary { BackupState::Preliminary } else { BackupState::Complete };
     let summary = repository.backup_volume(&path, (&labels, state), &control.progress()).await.map_err(|error| error.to_string())?;
-    Ok(StepResult { bytes: usage.bytes, files: usage.files, snapshot: summary.snapshot, bytes_added: summary.bytes_added, warning })
+    Ok(StepResult {
+        bytes: usage.bytes,
+        files: usage.files,
+        snapshot: summary.snapshot,
+        bytes_added: summary.bytes_added,
+        warning,
+        ..StepResult::default()
+    })
 }
 
 /// `snapshot` is the journal of the file system snapshot to read instead of the volume.

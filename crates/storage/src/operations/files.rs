@@ -110,6 +110,10 @@ pub(super) fn drain(directory: &Path, mut take: impl FnMut(&fs::DirEntry) -> Res
     }
 }
 
+pub(super) fn sync_disk(path: &Path) -> Result<(), String> {
+    nix::unistd::syncfs(File::open(path).map_err(failed("open", path))?).map_err(failed("flush", path))
+}
+
 pub(super) fn sync(path: &Path) -> Result<(), String> {
     floe_os::sync(path).map_err(failed("flush", path))
 }

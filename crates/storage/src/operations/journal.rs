@@ -27,6 +27,32 @@ impl Journal {
         Self { directory: data_dir.join("volume_operations"), operation: operation.to_owned() }
     }
 
+    /// The journal of another operation.
+    pub(super) fn of(&self, operation: &str) -> Self {
+        Self { directory: self.directory.clone(), operation: operation.to_owned() }
+    }
+
+    /// All operations' records of one kind.
+    pub(super) fn all<R: Record>(&self) -> Result<Vec<(Self, R)>, String> {
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&self.directory).if_exists().map_err(failed("list", &self.directory))?.into_iter().flatten() {
+            let name = entry.map_err(failed("list", &self.directory))?.file_name();
+            if let Some(operation) = name.to_str().and_then(|name| name.strip_suffix(R::KIND)?.strip_suffix('.')) {
+                found.extend(self.of(operation).load()?.map(|record| (self.of(operation), record)));
+            }
+        }
+        Ok(found)
+    }
+
+    /// A private directory on the disk of `data_dir`.
+    pub(super) fn directory(&self) -> Result<&Path, String> {
+        if !self.directory.exists() {
+            floe_os::create_private_dir(&self.directory).map_err(failed("create", &self.directory))?;
+            self.directory.parent().map_or(Ok(()), files::sync)?;
+        }
+        Ok(&self.directory)
+    }
+
     /// The name of what the operation creates beside or in a volume.
     pub(super) fn staging_name(&self) -> String {
         format!("{STAGING_PREFIX}{}", self.operation)
@@ -44,10 +70,7 @@ impl Journal {
 
     pub(super) fn save<R: Record>(&self, record: &R) -> Result<(), String> {
         let path = self.path::<R>("");
-        if !self.directory.exists() {
-            floe_os::create_private_dir(&self.directory).map_err(failed("create", &self.directory))?;
-            self.directory.parent().map_or(Ok(()), files::sync)?;
-        }
+        self.directory()?;
         let bytes = serde_json::to_vec(record).map_err(failed("write", &path))?;
         floe_os::write_atomic_via(&self.path::<R>(".new"), &path, &bytes, 0o666, Durability::SyncFileAndDir).map_err(failed("write", &path))
     }

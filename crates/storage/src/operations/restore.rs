@@ -2,15 +2,17 @@
 
 use super::{
     blocking,
+    dump::ScratchUse,
     files::{self, failed},
     journal::Journal,
     place::Place,
     runner::Control,
     swap::{self, Phase, Restore},
 };
+use crate::disk::Space;
 use floe_api::rpc::StepResult;
 use floe_restic::{Repository, VolumeLabels};
-use std::{fs::File, os::unix::fs::MetadataExt, path::Path};
+use std::{os::unix::fs::MetadataExt, path::Path};
 
 const MIB: u64 = 1 << 20;
 
@@ -20,6 +22,7 @@ pub(super) async fn prepare(
     place: Place,
     journal: &Journal,
     snapshot: &str,
+    is_drill: bool,
     control: &Control,
 ) -> Result<StepResult, String> {
     let loaded = journal.clone();
@@ -29,14 +32,14 @@ pub(super) async fn prepare(
             let found = control.cancellable(async { repository.snapshot(snapshot).await.map_err(|error| error.to_string()) }).await?;
             let labels = VolumeLabels::of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;
             let (place, journal) = (place.clone(), journal.clone());
-            blocking(move || begin(&place, &journal, found.id, labels)).await?
+            blocking(move || begin(&place, &journal, found.id, labels, is_drill)).await?
         }
     };
-    let bytes = restore.bytes;
-    if !restore.is_staged_inside() {
+    let result = StepResult { bytes: restore.bytes, is_staged_inside: restore.is_staged_inside(), ..StepResult::default() };
+    if !restore.is_staged_inside() && !restore.is_dump() {
         download(repository, restore, journal, control).await?;
     }
-    Ok(StepResult { bytes, ..StepResult::default() })
+    Ok(result)
 }
 
 /// Downloads the backup if that was put off, and exchanges it for the volume's content.
@@ -50,24 +53,50 @@ pub(super) async fn swap_in(
     let restore = blocking(move || loaded.load::<Restore>()).await?.filter(|restore| restore.volume == place.path);
     let mut restore = restore.ok_or_else(|| format!("no restore is prepared for {} at {}", place.volume, place.path.display()))?;
     if restore.phase == Phase::Prepared {
+        if restore.is_dump() {
+            return Err("the dump has not been loaded".to_owned());
+        }
         restore = download(&repository?, restore, &journal, control).await?;
     }
     let bytes = restore.bytes;
-    blocking(move || swap::swap(restore, &journal)).await?;
+    blocking(move || {
+        if restore.is_dump() {
+            // The scratch task has written more while it stopped.
+            files::sync_disk(&restore.staging)?;
+        }
+        swap::swap(restore, &journal)
+    })
+    .await?;
     Ok(StepResult { bytes, ..StepResult::default() })
 }
 
-fn begin(place: &Place, journal: &Journal, snapshot: String, VolumeLabels { bytes, data_id, .. }: VolumeLabels) -> Result<Restore, String> {
+fn begin(place: &Place, journal: &Journal, snapshot: String, labels: VolumeLabels, is_drill: bool) -> Result<Restore, String> {
     if place.is_named() {
         floe_os::create_private_dir(place.parent()).map_err(failed("create", place.parent()))?;
     }
     // Files cannot be renamed into another mount, or into another btrfs subvolume.
     let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).map_err(failed("inspect", path));
     let is_inside = place.path.is_dir() && (place.is_mount_point()? || device(&place.path)? != device(place.parent())?);
-    let directory = if is_inside { place.path.as_path() } else { place.parent() };
-    check_space(directory, bytes)?;
+    let bytes = labels.bytes;
+    let directory = match (is_inside, is_drill) {
+        (true, true) => journal.directory()?,
+        (true, false) => &place.path,
+        (false, _) => place.parent(),
+    };
+    if is_drill && Space::of(directory).is_scarce_after(bytes) {
+        return Err(format!(
+            "the drill needs {} MiB in {}, which would leave too little for the jobs",
+            bytes.div_ceil(MIB),
+            directory.display()
+        ));
+    }
+    if check_space(directory, bytes).is_err() {
+        super::kept::discard(journal, |kept| kept.content.metadata().map(|found| found.dev()).ok() == device(directory).ok())?;
+        check_space(directory, bytes)?;
+    }
     let mut restore = Restore::new(snapshot, bytes, place.path.clone(), directory.join(journal.staging_name()));
-    restore.data_id = data_id;
+    restore.scratch = ScratchUse::of(place, &labels, is_drill);
+    restore.data_id = labels.data_id;
     journal.save(&restore)?;
     Ok(restore)
 }
@@ -103,7 +132,7 @@ async fn download(repository: &Repository, mut restore: Restore, journal: &Journ
         repository.restore_volume(&restore.snapshot, &restore.download_dir(), &control.progress()).await?;
         floe_restic::version().await
     };
-    let fetched = control.cancellable(async { fetch.await.map_err(|error| error.to_string()) }).await;
+    let fetched = control.cancellable(restore.while_space_lasts(async { fetch.await.map_err(|error| error.to_string()) })).await;
     let journal = journal.clone();
     blocking(move || {
         if let Err(error) = fetched.and_then(|version| complete(&restore, version)) {
@@ -130,6 +159,5 @@ fn complete(restore: &Restore, version: floe_restic::Version) -> Result<(), Stri
     if !version.restores_sparse_files() && files::measure(&content)?.bytes > restore.bytes {
         files::punch_holes(&directory)?;
     }
-    let opened = File::open(&directory).map_err(failed("open", &directory))?;
-    nix::unistd::syncfs(&opened).map_err(failed("flush", &directory))
+    files::sync_disk(&directory)
 }

@@ -57,7 +57,7 @@ fn is_running(status: &StepStatus) -> bool {
 }
 
 fn ends_operation(step: &VolumeStep) -> bool {
-    matches!(step, VolumeStep::Undo | VolumeStep::Finish)
+    matches!(step, VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Keep)
 }
 
 /// A backup keeps the release that it began with, although the leader's later polls may name a newer one.
@@ -85,7 +85,7 @@ impl Runner {
             if has_panicked { StepStatus::Failed("the step panicked: see the agent's log".to_owned()) } else { status.borrow().clone() };
         let is_forgotten = match (&request.step, &current) {
             (VolumeStep::Measure, status) => !is_running(status),
-            (VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Delete, StepStatus::Failed(_)) => true,
+            (VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Keep | VolumeStep::Delete, StepStatus::Failed(_)) => true,
             _ => false,
         };
         if is_forgotten && let Some(operation) = self.0.lock().get_mut(&key(&request)) {

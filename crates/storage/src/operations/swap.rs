@@ -40,11 +40,17 @@ pub(super) struct Restore {
     /// The ID of the backup's data; empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) data_id: String,
+    /// Set if a scratch task uses the staging directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) scratch: Option<super::dump::ScratchUse>,
+    /// The new content, if it is what an earlier restore has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) reclaimed: Option<PathBuf>,
     pub(super) volume: PathBuf,
     pub(super) staging: PathBuf,
     is_file: bool,
     /// The attributes of the top directory before the restore; `None` for a file, and for a named volume that did not exist.
-    old: Option<Attributes>,
+    pub(super) old: Option<Attributes>,
     /// Those in the backup.
     new: Option<Attributes>,
 }
@@ -60,6 +66,8 @@ impl Restore {
             snapshot,
             bytes,
             data_id: String::new(),
+            scratch: None,
+            reclaimed: None,
             is_file: volume.is_file(),
             volume,
             staging,
@@ -77,10 +85,10 @@ impl Restore {
     }
 
     pub(super) fn new_content(&self) -> PathBuf {
-        self.download_dir().join(VOLUME_ENTRY)
+        self.reclaimed.clone().unwrap_or_else(|| self.download_dir().join(VOLUME_ENTRY))
     }
 
-    fn old_content(&self) -> PathBuf {
+    pub(super) fn old_content(&self) -> PathBuf {
         self.staging.join("old")
     }
 

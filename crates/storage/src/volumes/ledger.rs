@@ -41,7 +41,7 @@ struct LedgerFile {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FormerMark {
     record: Option<DataRecord>,
-    found: Option<DataMark>,
+    pub(crate) found: Option<DataMark>,
 }
 
 /// How an allocation uses a volume.
