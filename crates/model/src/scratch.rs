@@ -45,6 +45,13 @@ wire! {
     }
 }
 
+impl ScratchSetup {
+    /// The value of [`SETUP_KEY`].
+    pub fn to_json(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+}
+
 impl Job {
     /// For a scratch job, the short ID of its operation.
     pub fn scratch_operation(&self) -> Option<&str> {

@@ -4,6 +4,7 @@ use crate::{
     AllocId, Allocation, JobId, Namespace, NodeId, Timestamp, VolumeId,
     backup_policy::{BackupPolicy, Consistency},
     ids::short,
+    scratch::Scratch,
 };
 use std::fmt;
 
@@ -20,7 +21,7 @@ string_enum! {
     /// A host volume from a client's configuration, one from the API, or a container's named volume.
     pub enum VolumeKind { Static = "static", Dynamic = "dynamic", Named = "named" }
     /// What an operation does.
-    pub enum OperationKind { Backup = "backup", Restore = "restore", Move = "move" }
+    pub enum OperationKind { Backup = "backup", Restore = "restore", Move = "move", Drill = "drill" }
     /// Whether an operation is in progress, or how it ended.
     pub enum OperationStatus { Running = "running", Complete = "complete", Failed = "failed", Canceled = "canceled" }
     /// The step that an operation is at. The leader chooses which ones it passes through, and in what order.
@@ -39,6 +40,9 @@ string_enum! {
         Undo = "undo",
         Done = "done",
         Resume = "resume",
+        Dump = "dump",
+        Load = "load",
+        Shutdown = "shutdown",
     }
     /// Why allocations may not mount a volume.
     ///
@@ -133,6 +137,18 @@ wire! {
         /// For a restore, the digests of the migrations that the backup has; `None` if it does not say.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Migrations" migrations: Option<Vec<String>>,
+        /// The kind of dump that a backup makes in place of saving the files.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Dump" dump: String,
+        /// The task that has yet to load or check the backup.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Scratch" scratch: Option<Scratch>,
+        /// What a restore in place replaces, if the node keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Replaced" replaced: Option<ReplacedData>,
+        /// The restore whose replaced data this one brings back.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Undoes" undoes: String,
         "EndTime" end_time: Timestamp,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
@@ -174,6 +190,12 @@ wire! {
         /// The latest restore, if its backup lists its migrations.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Restored" restored: Option<RestoredData>,
+        /// What the latest restore has replaced.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Replaced" replaced: Option<ReplacedData>,
+        /// The results of drills.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Drill" drill: Option<DrillStatus>,
         "ModifyIndex" modify_index: u64,
     }
 
@@ -185,6 +207,28 @@ wire! {
         "Migrations" migrations: Vec<String>,
     }
 
+    /// What a restore has taken out of a volume.
+    #[non_exhaustive]
+    pub struct ReplacedData {
+        "OperationID" operation_id: String,
+        /// It is the same for the volumes of a set.
+        "Time" time: Timestamp,
+        /// The digests of the migrations that the data has.
+        "Migrations" migrations: Vec<String>,
+    }
+
+    /// The results of a volume's drills.
+    #[non_exhaustive]
+    pub struct DrillStatus {
+        /// When the latest drill ended.
+        "LastAttempt" last_attempt: Timestamp,
+        /// The latest failure since the last success.
+        "Error" error: String,
+        "LastSuccess" last_success: Timestamp,
+        /// How long that drill took.
+        "Duration" duration: crate::Nanos,
+    }
+
     /// A successful backup.
     pub struct BackupRecord {
         "SnapshotID" snapshot_id: String,
@@ -194,6 +238,9 @@ wire! {
         "Consistency" consistency: Consistency,
         /// Whether the policy has a `before` or `after` command.
         "HasCommands" has_commands: bool,
+        /// The kind of dump; empty for files.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Dump" dump: String,
         "Warning" warning: String,
     }
 
@@ -231,6 +278,11 @@ impl VolumeRef {
     pub fn is_named(&self) -> bool {
         self.kind == VolumeKind::Named
     }
+
+    /// Whether a job means this volume by `data`.
+    pub fn is_named_by(&self, data: &crate::data_volume::DataVolume) -> bool {
+        self.name == data.name && self.is_named() == data.is_named
+    }
 }
 
 impl fmt::Display for VolumeRef {
@@ -266,7 +318,7 @@ impl DataOperation {
         self.target.as_ref().is_some_and(|target| target.key() == self.volume.key())
     }
 
-    /// The volumes that the operation reads or changes. A restore to a separate copy leaves the original alone.
+    /// The volumes that the operation reads or changes. A drill, or a restore to a separate copy, leaves the original alone.
     pub fn volumes(&self) -> impl Iterator<Item = &VolumeRef> {
         let uses_source = self.kind == OperationKind::Backup || self.takes_over;
         uses_source.then_some(&self.volume).into_iter().chain(&self.target)

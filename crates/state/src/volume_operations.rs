@@ -123,6 +123,9 @@ pub struct Advance {
     /// Why they do not run again. The operation then ends as failed, but its result stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
+    /// Whether the node cannot keep what the restore replaces.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_nothing: bool,
 }
 
 /// The effect of an [`Advance`] on holds and claims.

@@ -1,5 +1,6 @@
 //! What an operation's next step depends on, extracted from the state.
 
+use super::scratch::{self, ScratchState};
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Nanos, NodeId, TaskGroup, Timestamp,
     alloc::TaskPhase,
@@ -78,6 +79,12 @@ pub enum Companion {
 /// The circumstances of one operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Facts {
+    /// Its scratch task.
+    pub scratch: ScratchState,
+    /// Whether it is a drill whose capacity a job may need.
+    pub is_in_the_way: bool,
+    /// Whether it is a dump of data that a migration is changing.
+    pub meets_migration: bool,
     /// Whether the operation must wait for others before it starts.
     pub is_queued: bool,
     /// Whether it must wait for a migration before it starts.
@@ -135,6 +142,9 @@ impl Facts {
             restored.iter().flatten().flat_map(|known| &known.users).filter_map(|u| start_of(state, operation, u)).collect();
         Self {
             starts_users,
+            scratch: ScratchState::of(state, operation),
+            is_in_the_way: scratch::is_in_the_way(state, operation),
+            meets_migration: !operation.dump.is_empty() && crate::apps::migrations::is_migrating(state, &operation.volume),
             obstacle: starts.iter().filter_map(|start| start.as_ref().err()).max().cloned(),
             replicas: users.iter().filter_map(|user| replicas(state, operation, user)).max(),
             is_queued: operation.phase == OperationPhase::Prepare && is_queued(operation, running().map(|other| &**other), connections),
@@ -155,10 +165,12 @@ impl Facts {
 
 /// Keeps a set in step: no operation works on a phase before all have reached it. The first begins before the others and ends after them.
 pub(super) fn awaits_set(operation: &DataOperation, rest: &[&DataOperation]) -> bool {
-    use OperationPhase::{After, Before, Cleanup, Commit, Copy, Done, FinalCopy, Prepare, Resume, Snapshot, Stop, Swap};
+    use OperationPhase::{
+        After, Before, Cleanup, Commit, Copy, Done, Dump, FinalCopy, Load, Prepare, Resume, Shutdown, Snapshot, Stop, Swap,
+    };
     let order: &[OperationPhase] = match operation.consistency {
         Consistency::Snapshot => &[Prepare, Before, Snapshot, After, Copy, Cleanup, Done],
-        _ => &[Prepare, Before, Copy, Stop, FinalCopy, Swap, Commit, Resume, After, Cleanup, Done],
+        _ => &[Prepare, Before, Dump, Copy, Load, Shutdown, Stop, FinalCopy, Swap, Commit, Resume, After, Cleanup, Done],
     };
     let position = |op: &DataOperation| order.iter().position(|phase| *phase == op.phase);
     let mut level = rest.iter().filter(|other| other.phase == operation.phase);

@@ -2,10 +2,12 @@
 //!
 //! | operation | phases | after a failure or cancel |
 //! |---|---|---|
-//! | `live` backup | prepare, before, copy, after, cleanup | undo, after, cleanup |
+//! | `live` backup | prepare, before, copy or dump, after, cleanup | undo, after, cleanup |
 //! | `stop` backup | prepare, before, copy, stop, final-copy, resume, after, cleanup | the same |
 //! | `snapshot` backup | prepare, before, snapshot, after, copy, cleanup | the same; `after` runs once |
 //! | restore | prepare, copy, stop, swap, (commit) resume, cleanup | undo, cleanup |
+//! | restore of a dump | load and shutdown follow copy; for a volume that is a mount point, they follow stop | the same |
+//! | drill | prepare, copy, load, shutdown, cleanup | undo |
 //! | move | prepare, copy, stop, final-copy, (commit) resume, cleanup | undo, cleanup |
 //!
 //! A move whose [`Companion`] is not verified yet waits for it in the phase `commit`, and fails if it fails. The operations of a set
@@ -13,7 +15,10 @@
 //!
 //! Each phase is one action that is safe to repeat, so a new leader needs only the row. [`Run`] holds nothing but timers.
 
-use super::facts::{Companion, Facts, Presence, Resumption, worked_on};
+use super::{
+    facts::{Companion, Facts, Presence, Resumption, worked_on},
+    scratch::ScratchState,
+};
 use floe_model::{
     AllocId, Nanos, Timestamp, VolumeId,
     backup_policy::Consistency,
@@ -35,6 +40,10 @@ pub const COMPANION_TIMEOUT: Nanos = Nanos::from_secs(30);
 pub const SETTLE_TIME: Nanos = Nanos::from_secs(2);
 /// How long a scheduled backup waits for a replica that is down.
 pub const REPLICA_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How long a scratch task may wait for capacity.
+const PLACEMENT_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How long it may take to start, which includes its pull, or to stop.
+const SCRATCH_TIMEOUT: Nanos = Nanos::from_mins(15);
 /// How often a failing undo or cleanup is tried.
 pub const CLEANUP_ATTEMPTS: u32 = 3;
 const RESUMING: &str = "waiting for the tasks to run again";
@@ -50,6 +59,12 @@ pub enum Action {
     CreateTarget,
     /// Deletes it, if it exists.
     DeleteTarget,
+    /// Registers the scratch job.
+    StartScratch,
+    /// Stops it.
+    StopScratch,
+    /// Cancels the operation.
+    Cancel,
     /// Starts or polls a step on the node of [`worked_on`].
     Call(Step),
     /// Proposes this change.
@@ -66,6 +81,8 @@ pub enum Step {
     After(AllocId),
     Snapshot,
     Backup { is_preliminary: bool },
+    Dump(AllocId),
+    Load(AllocId),
     Restore,
     Swap,
     CopyLive,
@@ -100,6 +117,8 @@ pub struct Results {
     pub volume: VolumeId,
     /// Something that the user should know.
     pub warning: String,
+    /// Whether a restore needs its staging directory in the volume.
+    pub is_staged_inside: bool,
 }
 
 /// One leader's timers for one operation.
@@ -268,8 +287,11 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::Prepare, _) => Action::OpenRepository,
         (Phase::Before | Phase::After, _) => command(op, facts, elapsed),
         (Phase::Snapshot, _) => Action::Call(Step::Snapshot),
+        (Phase::Dump, _) => dump(op, facts, elapsed),
         (Phase::Copy, Kind::Backup) => Action::Call(Step::Backup { is_preliminary: op.consistency == Consistency::Stop }),
-        (Phase::Copy, Kind::Restore) => Action::Call(Step::Restore),
+        (Phase::Copy, Kind::Restore | Kind::Drill) => Action::Call(Step::Restore),
+        (Phase::Load, _) => load(op, facts, elapsed),
+        (Phase::Shutdown, _) => end_scratch(op, facts, elapsed).unwrap_or_else(|| finish(op, facts, Results::default())),
         (Phase::Copy, Kind::Move) => Action::Call(Step::CopyLive),
         (Phase::Stop, _) => stop(op, facts, elapsed),
         (Phase::FinalCopy, Kind::Backup) => Action::Call(Step::Backup { is_preliminary: false }),
@@ -277,10 +299,51 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::Swap, _) => Action::Call(Step::Swap),
         (Phase::Commit, _) if facts.companion != Companion::Verified => Action::Wait(OTHER_VOLUMES.to_owned()),
         (Phase::Commit, _) => propose(Advance { action: HoldAction::Commit, ..change(op, next_phase(op)) }),
-        (Phase::Undo, _) => Action::Call(Step::Undo),
+        (Phase::Undo, _) => end_scratch(op, facts, elapsed).unwrap_or(Action::Call(Step::Undo)),
         (Phase::Cleanup, _) if op.creates_target && !op.is_committed => Action::DeleteTarget,
         (Phase::Cleanup, _) => Action::Call(Step::Finish),
         (phase, _) => abort(op, Some(format!("this server does not know the phase {phase}"))),
+    }
+}
+
+fn dump(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    match &facts.command_alloc {
+        _ if facts.meets_migration => fail(op, "a migration is changing the database: wait for its end".to_owned()),
+        Some(alloc) => Action::Call(Step::Dump(alloc.clone())),
+        None if !facts.users.is_empty() && elapsed < TASK_TIMEOUT => Action::Wait("waiting for the database's task to run".to_owned()),
+        None => fail(op, "a dump needs a running task; to save the files, add -consistency stop".to_owned()),
+    }
+}
+
+/// Starts the scratch task, and runs its commands.
+fn load(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    let wait = |timeout, error| if elapsed < timeout { Action::Wait("starting a scratch task".to_owned()) } else { fail(op, error) };
+    match &facts.scratch {
+        _ if facts.is_in_the_way && op.warning.is_empty() => {
+            propose(Advance { warning: Some("the drill gives way to a job that lacks capacity".to_owned()), ..change(op, op.phase) })
+        }
+        _ if facts.is_in_the_way => Action::Cancel,
+        ScratchState::Absent => Action::StartScratch,
+        ScratchState::Unplaced => {
+            let advice = "it must be eligible, and have room for a copy of the task; a stopped job makes room";
+            wait(PLACEMENT_TIMEOUT, format!("node {} cannot take the scratch task: {advice}", worked_on(op).node_name))
+        }
+        ScratchState::Starting => wait(SCRATCH_TIMEOUT, format!("the scratch task did not start within {SCRATCH_TIMEOUT}")),
+        ScratchState::Running(alloc) => Action::Call(Step::Load(alloc.clone())),
+        ScratchState::Ended(reason) => fail(op, format!("the scratch task has ended: {reason}")),
+        ScratchState::Stopping | ScratchState::Stopped | ScratchState::Lost => fail(op, "the scratch task was stopped".to_owned()),
+    }
+}
+
+/// What is left to do until no scratch task uses the staging directory.
+fn end_scratch(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Option<Action> {
+    match facts.scratch {
+        ScratchState::Absent | ScratchState::Stopped => None,
+        ScratchState::Stopping if elapsed < SCRATCH_TIMEOUT => Some(Action::Wait("stopping the scratch task".to_owned())),
+        ScratchState::Stopping | ScratchState::Lost => {
+            (op.phase != Phase::Undo).then(|| fail(op, "the scratch task was not seen to stop".to_owned()))
+        }
+        _ => Some(Action::StopScratch),
     }
 }
 
@@ -318,6 +381,9 @@ fn stop(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
             _ => propose(Advance { action: HoldAction::Hold, ..change(op, Phase::Stop) }),
         };
     }
+    if facts.users.is_empty() && op.scratch.is_some() {
+        return propose(change(op, Phase::Load));
+    }
     if facts.users.is_empty() {
         return propose(change(op, if op.kind == Kind::Restore { Phase::Swap } else { Phase::FinalCopy }));
     }
@@ -336,7 +402,7 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
         (Phase::Prepare, _) if !results.volume.is_empty() => (advance.to, advance.target_id) = (Phase::Prepare, Some(results.volume)),
         (Phase::Prepare, Kind::Backup) => advance.alloc_id.clone_from(&facts.command_alloc),
         (Phase::Copy, Kind::Backup) if op.consistency == Consistency::Stop => advance.transferred_bytes = Some(results.bytes_added),
-        (Phase::Copy | Phase::FinalCopy, Kind::Backup) => {
+        (Phase::Copy | Phase::Dump | Phase::FinalCopy, Kind::Backup) => {
             advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
             (advance.snapshot_id, advance.bytes) = (Some(results.snapshot), Some(results.bytes));
         }
@@ -345,6 +411,11 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
             advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
         }
         _ => {}
+    }
+    // Running tasks could reach the staging directory.
+    if results.is_staged_inside && op.is_in_place() {
+        advance.to = Phase::Stop;
+        advance.keeps_nothing = op.replaced.is_some();
     }
     let awaits_companion = (op.phase, op.kind) == (Phase::FinalCopy, Kind::Move) && facts.companion != Companion::Verified;
     if awaits_companion || (op.phase == Phase::Swap && op.set.is_some()) {
@@ -366,14 +437,18 @@ fn next_phase(op: &DataOperation) -> Phase {
     match (op.kind, op.phase) {
         (_, Phase::FinalCopy | Phase::Swap | Phase::Commit) if !op.stopped.is_empty() || op.set.is_some() => Phase::Resume,
         (Kind::Backup, Phase::Prepare) => Phase::Before,
+        (Kind::Backup, Phase::Before) if !op.dump.is_empty() => Phase::Dump,
         (Kind::Backup, Phase::Before) if uses_snapshot => Phase::Snapshot,
         (Kind::Backup, Phase::After) if uses_snapshot && !is_aborted(op) => Phase::Copy,
         (Kind::Backup, Phase::Copy) if uses_snapshot => Phase::Cleanup,
         (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Stop => Phase::Stop,
-        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::FinalCopy | Phase::Resume | Phase::Undo) => Phase::After,
+        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::Dump | Phase::FinalCopy | Phase::Resume | Phase::Undo) => Phase::After,
         (_, Phase::Prepare | Phase::Before) => Phase::Copy,
-        (_, Phase::Copy) if op.takes_over || op.is_in_place() => Phase::Stop,
-        (_, Phase::Copy) => Phase::Swap,
+        (_, Phase::Copy) if op.scratch.is_some() => Phase::Load,
+        (_, Phase::Load) => Phase::Shutdown,
+        (Kind::Drill, Phase::Copy | Phase::Shutdown) => Phase::Cleanup,
+        (_, Phase::Copy | Phase::Shutdown) if op.takes_over || op.is_in_place() => Phase::Stop,
+        (_, Phase::Copy | Phase::Shutdown) => Phase::Swap,
         (_, Phase::Undo) if !op.creates_target => Phase::Done,
         (_, Phase::Cleanup) => Phase::Done,
         _ => Phase::Cleanup,
@@ -394,11 +469,15 @@ fn fail(op: &DataOperation, error: String) -> Action {
         }
         (Phase::Undo, _) if op.creates_target => propose(change(op, Phase::Cleanup)),
         (Phase::Undo | Phase::Cleanup, _) => {
-            let is_intact = op.kind == Kind::Backup || op.is_committed || (op.is_in_place() && !may_have_swapped(op));
+            let is_intact = matches!(op.kind, Kind::Backup | Kind::Drill) || op.is_committed || (op.is_in_place() && !may_have_swapped(op));
             match is_intact {
                 true => warn(Phase::Done, HoldAction::None, format!("temporary data may remain beside {}: {error}", worked_on(op))),
                 false => warn(Phase::Done, HoldAction::AbandonTarget, format!("{} is incomplete and stays held: {error}", worked_on(op))),
             }
+        }
+        (Phase::Load, _) => {
+            let hint = super::scratch::key(op).map(|job| format!("; see floe job status -namespace {} {}", job.namespace, job.id));
+            abort(op, Some(error + &hint.unwrap_or_default()))
         }
         _ => abort(op, Some(error)),
     }

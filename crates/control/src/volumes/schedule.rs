@@ -11,6 +11,8 @@ use floe_model::{
 pub const FIRST_RETRY: Nanos = Nanos::from_mins(1);
 /// The longest delay between retries of a backup, and the delay after failed maintenance.
 pub const LAST_RETRY: Nanos = Nanos::from_hours(1);
+/// The delay after a drill that failed or gave way.
+const DRILL_RETRY: Nanos = Nanos::from_hours(6);
 /// The time between removals of expired backups.
 pub const PRUNE_INTERVAL: Nanos = Nanos::from_hours(24);
 /// The time between checks of the repository.
@@ -30,6 +32,15 @@ pub fn due_backup(schedule: &Schedule, submitted: Timestamp, status: Option<&Vol
     }
     let delay = Nanos::from_std(Backoff::new(FIRST_RETRY.to_std(), LAST_RETRY.to_std()).after(status.failures.checked_sub(1)?));
     (now >= status.last_attempt.plus(delay)).then_some(status.last_scheduled)
+}
+
+/// The scheduled time for which a drill should start now. The first follows the first scheduled backup.
+pub fn due_drill(schedule: &Schedule, submitted: Timestamp, status: &VolumeBackupStatus, now: Timestamp) -> Option<Timestamp> {
+    let latest = status.last_backup.as_ref().and(schedule.latest_until(now))?;
+    let is_due = status.drill.as_ref().map_or(latest >= submitted || !status.last_scheduled.is_never(), |drill| {
+        latest > drill.last_attempt || (drill.last_success < drill.last_attempt && now >= drill.last_attempt.plus(DRILL_RETRY))
+    });
+    is_due.then_some(latest)
 }
 
 /// Work on the repository that excludes backups and restores.

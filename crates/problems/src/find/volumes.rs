@@ -42,6 +42,7 @@ pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
     let manual = state.volume_statuses().filter(|status| is_recent_failure(status) && !scheduled.contains_key(&status.volume.key()));
     found.extend(manual.map(|status| failed(&status.volume, &JobId::default(), status)));
     found.extend(state.running_data_operations().filter_map(|operation| stuck(operation, now)));
+    found.extend(failed_drills(state));
     found.extend(repository(state));
     found
 }
@@ -72,10 +73,10 @@ pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool 
     volumes.any(|volume| state.data_operations().any(|operation| is_recent(operation) && operation.involves(&volume)))
 }
 
-/// An error as a cause. That of a `before` or `after` command may quote the task's output, which a cause must not.
+/// An error as a cause. That of a command may quote the task's output, which a cause must not.
 fn error_cause(error: &str, phase: Option<OperationPhase>) -> String {
     match phase {
-        Some(phase @ (OperationPhase::Before | OperationPhase::After)) => {
+        Some(phase @ (OperationPhase::Before | OperationPhase::After | OperationPhase::Dump | OperationPhase::Load)) => {
             format!("The {phase} command failed; floe volume status shows why.")
         }
         _ => error.to_owned(),
@@ -100,9 +101,13 @@ fn namespace_flag(volume: &VolumeRef) -> String {
 }
 
 pub(super) fn backup_command(volume: &VolumeRef) -> String {
+    command("backup", volume)
+}
+
+fn command(verb: &str, volume: &VolumeRef) -> String {
     let namespace = namespace_flag(volume);
     let separator = if volume.name.starts_with('-') { " --" } else { "" };
-    format!("floe volume backup{namespace} -node {}{separator} {}", shell_word(short(volume.node_id.as_str())), shell_word(&volume.name))
+    format!("floe volume {verb}{namespace} -node {}{separator} {}", shell_word(short(volume.node_id.as_str())), shell_word(&volume.name))
 }
 
 pub(super) fn last_backup(status: Option<&VolumeBackupStatus>) -> String {
@@ -119,6 +124,20 @@ fn failed(volume: &VolumeRef, job: &JobId, status: &VolumeBackupStatus) -> Findi
         .cause(last_backup(Some(status)))
         .next("Remove the cause, and run the backup again.", backup_command(volume))
         .grace(FAILURE_GRACE)
+}
+
+/// The error is left out, because it may quote the task's output.
+fn failed_drills(state: &State) -> Vec<Finding> {
+    let describe = |status: &VolumeBackupStatus| {
+        let drill = status.drill.as_ref().filter(|drill| !drill.error.is_empty())?;
+        let volume = &status.volume;
+        let block = state.known_volume(&volume.key())?.policy.filter(|block| block.policy.uses_scratch() && !block.job.stop)?;
+        let found = finding(volume, &block.job.id, Kind::DrillFailed, Severity::Warning, &format!("The restore drill of {volume} failed"))
+            .cause("Its backups may not be restorable; floe volume status shows why.")
+            .causes((!drill.last_success.is_never()).then(|| format!("A drill last worked at {}.", time(drill.last_success))));
+        Some(found.next("Remove the cause, and run the drill again.", command("drill", volume)))
+    };
+    state.volume_statuses().filter_map(|status| describe(status)).collect()
 }
 
 /// Since when the volume should have had backups: the later of its first allocation, and the first of the job's latest versions that all have
@@ -163,9 +182,9 @@ fn overdue(state: &State, volume: &VolumeRef, policy: &VolumePolicy, now: Timest
 }
 
 fn stuck(operation: &DataOperation, now: Timestamp) -> Option<Finding> {
-    use OperationPhase::{After, Before, Copy, FinalCopy, Verify};
+    use OperationPhase::{After, Before, Copy, Dump, FinalCopy, Load, Verify};
     let limit = match operation.phase {
-        Copy | FinalCopy | Verify => COPY_TIME,
+        Copy | Dump | FinalCopy | Load | Verify => COPY_TIME,
         Before | After => STEP_TIME.saturating_add(operation.policy.as_ref().map(|policy| policy.command_timeout()).unwrap_or_default()),
         _ => STEP_TIME,
     };
@@ -174,7 +193,7 @@ fn stuck(operation: &DataOperation, now: Timestamp) -> Option<Finding> {
     if !is_outage && now.since(operation.phase_time) < limit {
         return None;
     }
-    let (volume, id) = (operation.volumes().next()?, short(&operation.id));
+    let (volume, id) = (operation.volumes().next().unwrap_or(&operation.volume), short(&operation.id));
     let summary = format!("The {} of {volume} is stuck", operation.kind);
     let severity = if is_outage { Severity::Critical } else { Severity::Warning };
     let finding = finding(volume, &operation.job_id, Kind::VolumeOperationStuck, severity, &summary)

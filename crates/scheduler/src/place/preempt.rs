@@ -15,7 +15,7 @@ const COMPARED_NODES: usize = 16;
 impl<'a> Placer<'a> {
     /// Places `request` on the candidate among `positions` with the cheapest eviction. Returns whether there was one.
     pub(super) fn preempt(&mut self, positions: Range<usize>, request: &PlacementRequest) -> bool {
-        if !self.config.preemption.allows(self.job.job_type) {
+        if !self.config.preemption.allows(self.job.job_type) || self.job.scratch_operation().is_some() {
             return false;
         }
         let options: Vec<_> =

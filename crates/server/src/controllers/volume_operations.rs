@@ -16,16 +16,18 @@ use floe_control::{
     volumes::{
         facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
         operation::{Action, Response, Results, Run, Step},
+        presets, scratch, scratch_job,
     },
 };
 use floe_errors::Backoff;
 use floe_model::{
     HostVolume, Nanos,
     backup_policy::VOLUME_BACKUPS_SINCE,
+    disconnect::group_of,
     volume_operation::{DataOperation, OperationKind, OperationPhase},
 };
 use floe_state::{
-    State, Table,
+    Command, State, Table,
     command::Refusal,
     volume_operations::{Advance, DataChange, DataRefusal, HoldAction},
 };
@@ -107,6 +109,11 @@ impl Driver {
                 self.advance(op, *advance).await
             }
             Action::Call(step) => Some(self.call(state, op, step).await),
+            Action::StartScratch => self.write(Command::OpenConsole(Box::new(scratch_job::child(state, op)?))).await,
+            Action::StopScratch => {
+                self.write(Command::DeregisterJob { key: scratch::key(op)?, purge: false, no_shutdown_delay: true }).await
+            }
+            Action::Cancel => self.write(Command::VolumeData(Box::new(DataChange::Cancel { id: op.id.clone() }))).await,
             Action::OpenRepository => {
                 let server = &self.server.clone();
                 tokio::select! {
@@ -122,6 +129,10 @@ impl Driver {
                 Some(removed.map_or_else(|failure| Response::Unreachable(failure.into_message()), |_| Response::Done(Results::default())))
             }
         }
+    }
+
+    async fn write(&self, command: Command) -> Option<Response> {
+        self.server.propose(command).await.err().map(|error| Response::Failed(error.to_string()))
     }
 
     fn report(&self, op: &DataOperation, activity: Activity) {
@@ -176,6 +187,7 @@ impl Driver {
                 bytes_added: r.bytes_added,
                 snapshot: r.snapshot,
                 warning: r.warning,
+                is_staged_inside: r.is_staged_inside,
                 ..Results::default()
             }),
             Ok(StepStatus::Failed(error)) => Response::Failed(format!("node {}: {error}", node.name)),
@@ -203,30 +215,50 @@ async fn canceled(server: &Server, id: &str) {
 
 fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
     let policy = op.policy.clone().unwrap_or_default();
-    let command = |name: &str, alloc, command: &[String]| {
-        let (task, timeout) = (policy.task.clone(), policy.command_timeout());
-        VolumeStep::Command(StepCommand { name: name.to_owned(), alloc, task, command: command.to_vec(), timeout })
+    let state = server.view();
+    let command = |name: &str, alloc, command: &[String]| StepCommand {
+        name: name.to_owned(),
+        alloc,
+        task: op.scratch.as_ref().map_or(&policy.task, |scratch| &scratch.setup.task).clone(),
+        command: command.to_vec(),
+        timeout: op.scratch.as_ref().map_or(policy.command_timeout(), |scratch| scratch.timeout),
+    };
+    let backup = || StepBackup {
+        job: op.job_id.to_string(),
+        consistency: op.consistency.to_string(),
+        cluster: server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(),
+        set: op.set.clone(),
+        release: migrations::release_of(&state, &op.volume.namespace, &op.job_id).unwrap_or_default(),
+        migrations: migrations::of_backup(&state, &op.volume),
+        ..StepBackup::default()
     };
     match step {
-        Step::Before(alloc) => command("before", alloc, &policy.before),
-        Step::After(alloc) => command("after", alloc, &policy.after),
+        Step::Before(alloc) => VolumeStep::Command(command("before", alloc, &policy.before)),
+        Step::After(alloc) => VolumeStep::Command(command("after", alloc, &policy.after)),
         Step::Snapshot => VolumeStep::Snapshot,
-        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup {
-            job: op.job_id.to_string(),
-            consistency: op.consistency.to_string(),
-            is_preliminary,
-            cluster: server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default(),
-            set: op.set.clone(),
-            release: migrations::release_of(&server.view(), &op.volume.namespace, &op.job_id).unwrap_or_default(),
-            migrations: migrations::of_backup(&server.view(), &op.volume),
-            ..StepBackup::default()
-        }),
+        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup { is_preliminary, ..backup() }),
+        Step::Dump(alloc) => {
+            let group = state.alloc(&alloc).and_then(|alloc| group_of(alloc));
+            let command = command("dump", alloc, &group.map(|group| presets::dump(&policy, group)).unwrap_or_default());
+            VolumeStep::Backup(StepBackup { consistency: "dump".to_owned(), dump: Some((op.dump.clone(), command.into())), ..backup() })
+        }
+        Step::Load(alloc) => {
+            let if_any = |name, words: &[String]| (!words.is_empty()).then(|| command(name, alloc.clone(), words).into());
+            let scratch = op.scratch.as_ref();
+            VolumeStep::Load {
+                load: scratch.and_then(|own| if_any("load", &own.load)),
+                check: scratch.and_then(|own| if_any("check", &own.check)),
+            }
+        }
+        Step::Restore if op.kind == OperationKind::Drill => VolumeStep::StageDrill { snapshot: op.snapshot_id.clone() },
+        Step::Restore if !op.undoes.is_empty() => VolumeStep::Reclaim { operation: op.undoes.clone() },
         Step::Restore => VolumeStep::Restore { snapshot: op.snapshot_id.clone() },
         Step::Swap => VolumeStep::Swap,
         Step::CopyLive => VolumeStep::CopyLive,
         Step::CopyFinal if fault_injection::is_on(Bug::FinalCopySkipped) => VolumeStep::CopyLive,
         Step::CopyFinal => VolumeStep::CopyFinal,
         Step::Undo => VolumeStep::Undo,
+        Step::Finish if op.replaced.is_some() && op.is_committed => VolumeStep::Keep,
         Step::Finish => VolumeStep::Finish,
     }
 }

@@ -97,6 +97,7 @@ impl Writer<'_> {
             status: OperationStatus::Running,
             is_committed: false,
             warning: truncated(&request.warning),
+            error: if request.kind == OperationKind::Drill { truncated(&request.error) } else { request.error.clone() },
             start_time: self.now,
             phase_time: self.now,
             migrations: if self.state.cluster_version() >= APPS_SINCE { request.migrations.clone() } else { None },
@@ -106,6 +107,7 @@ impl Writer<'_> {
 
     fn add_operation(&mut self, operation: DataOperation) {
         match &operation.target {
+            None if operation.kind == OperationKind::Drill => {}
             None => self.record_attempt(&operation.volume, operation.scheduled_for),
             Some(target) if !operation.is_in_place() || operation.creates_target => self.hold_for(&operation, target),
             Some(_) => {}
@@ -234,13 +236,18 @@ impl Writer<'_> {
         }
         self.edit_status(&target, |status| {
             status.took_over |= operation.takes_over;
+            status.replaced = None;
             if bytes > 0 {
                 (status.size_bytes, status.size_time) = (bytes, now);
             }
         });
         if operation.kind == OperationKind::Restore && self.state.cluster_version() >= APPS_SINCE {
             let restored = operation.restored_data(self.index);
-            self.edit_status(&target, |status| status.restored = restored);
+            if let Some(replaced) = &mut operation.replaced {
+                replaced.operation_id.clone_from(&operation.id);
+                replaced.time = now;
+            }
+            self.edit_status(&target, |status| (status.restored, status.replaced) = (restored, operation.replaced.clone()));
             self.locate_copy(&target);
         }
         self.remove_hold(&target.key());
@@ -255,7 +262,10 @@ impl Writer<'_> {
         let is_backup = operation.kind == OperationKind::Backup;
         operation.end_time = self.now;
         let is_saved = !operation.snapshot_id.is_empty() && self.state.rest_of_set(&operation).all(|other| !other.snapshot_id.is_empty());
-        operation.status = if operation.is_committed || (is_backup && operation.error.is_empty() && is_saved) {
+        let is_drill = operation.kind == OperationKind::Drill;
+        let has_passed = is_drill && operation.error.is_empty() && !operation.is_cancel_requested;
+        operation.scratch = None;
+        operation.status = if operation.is_committed || has_passed || (is_backup && operation.error.is_empty() && is_saved) {
             OperationStatus::Complete
         } else if operation.is_cancel_requested {
             OperationStatus::Canceled
@@ -266,6 +276,7 @@ impl Writer<'_> {
             operation.error = format!("the {} ended without a result", operation.kind);
         }
         match operation.status {
+            _ if is_drill => self.record_drill(&operation),
             OperationStatus::Complete if is_backup => self.record_backup(&operation),
             OperationStatus::Failed if is_backup => self.record_failure(&operation.volume, &operation.error, operation.failed_phase),
             _ => {}
@@ -309,6 +320,24 @@ impl Writer<'_> {
         });
     }
 
+    fn record_drill(&mut self, operation: &DataOperation) {
+        // The volume may have been deleted meanwhile.
+        if self.state.known_volume(&operation.volume.key()).is_none() {
+            return;
+        }
+        self.edit_status(&operation.volume, |status| {
+            let drill = status.drill.get_or_insert_default();
+            drill.last_attempt = operation.end_time;
+            if operation.status != OperationStatus::Canceled {
+                drill.error.clone_from(&operation.error);
+            }
+            if operation.status == OperationStatus::Complete {
+                drill.last_success = operation.end_time;
+                drill.duration = operation.end_time.since(operation.start_time);
+            }
+        });
+    }
+
     fn record_backup(&mut self, operation: &DataOperation) {
         let record = BackupRecord {
             snapshot_id: operation.snapshot_id.clone(),
@@ -317,6 +346,7 @@ impl Writer<'_> {
             bytes: operation.bytes,
             consistency: operation.consistency,
             has_commands: operation.policy.as_ref().is_some_and(BackupPolicy::has_commands),
+            dump: operation.dump.clone(),
             warning: operation.warning.clone(),
         };
         self.edit_status(&operation.volume, |status| {
@@ -364,6 +394,7 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
     let Advance {
         up_for,
         outage,
+        keeps_nothing,
         id: _,
         from,
         to: _,
@@ -377,6 +408,8 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
         error,
         warning,
     } = advance.clone();
+    operation.replaced.take_if(|_| keeps_nothing);
+    operation.scratch.take_if(|_| from == OperationPhase::Shutdown);
     operation.resume_time =
         up_for.map(|time| Timestamp(now.0.saturating_sub(time.0)).max(operation.release_time)).or(operation.resume_time);
     if let Some(outage) = outage {

@@ -4,7 +4,7 @@ use super::{DataRefusal, MAX_HOLDS, MAX_RUNNING_OPERATIONS};
 use crate::{State, known_volumes::KnownVolume};
 use floe_model::{
     Timestamp,
-    backup_policy::Consistency,
+    backup_policy::{Consistency, DATABASES_ATTRIBUTE, DATABASES_SINCE},
     ids::short,
     validate::MAX_NAME_BYTES,
     volume_operation::{DataOperation, HoldReason, OperationKind, VolumeKind, VolumeRef},
@@ -22,6 +22,7 @@ impl State {
             return Err(DataRefusal::NotFound(format!("namespace {:?}", volume.namespace)));
         }
         check_form(operation)?;
+        self.check_database_steps(operation)?;
         operation.volumes().try_for_each(|volume| self.check_idle(volume))?;
         require(self.running_data_operations().count() < MAX_RUNNING_OPERATIONS, || {
             format!("{MAX_RUNNING_OPERATIONS} volume operations are running already: wait for some to end")
@@ -29,7 +30,9 @@ impl State {
         require(kind == OperationKind::Backup || self.volume_holds.len() < MAX_HOLDS, || {
             format!("{MAX_HOLDS} volumes are held already: delete the stale copies of moved volumes")
         })?;
-        self.check_schedule(volume, operation.scheduled_for)?;
+        if kind != OperationKind::Drill {
+            self.check_schedule(volume, operation.scheduled_for)?;
+        }
         self.check_restartable(operation)?;
         if kind == OperationKind::Backup || operation.takes_over || operation.is_in_place() {
             match self.known_volume(&volume.key()) {
@@ -47,7 +50,7 @@ impl State {
     /// Checks a set against the rules of [`super::DataChange::StartSet`]. Only the first backup has to be due.
     pub(crate) fn check_start_of_set(&self, operations: &[DataOperation], is_privileged: bool) -> Result<(), DataRefusal> {
         let is_all = |kind| !operations.is_empty() && operations.iter().all(|operation| operation.kind == kind);
-        require(is_all(OperationKind::Backup) || is_all(OperationKind::Restore), || {
+        require(is_all(OperationKind::Backup) || is_all(OperationKind::Restore) || is_all(OperationKind::Drill), || {
             "a set consists of backups, or of restores".to_owned()
         })?;
         require(self.running_data_operations().count() + operations.len() <= MAX_RUNNING_OPERATIONS, || {
@@ -62,6 +65,24 @@ impl State {
             self.check_start(&DataOperation { scheduled_for, ..operation.clone() }, is_privileged)?;
         }
         Ok(())
+    }
+
+    /// Refuses a second drill of a volume, and a node that does not know dumps.
+    fn check_database_steps(&self, operation: &DataOperation) -> Result<(), DataRefusal> {
+        let volume = operation.target.as_ref().unwrap_or(&operation.volume);
+        let is_drill = |other: &DataOperation| other.kind == OperationKind::Drill && other.volume.key() == volume.key();
+        if let Some(other) = self.running_data_operations().find(|other| is_drill(operation) && is_drill(other)) {
+            return Err(DataRefusal::Busy { volume: volume.to_string(), operation: format!("drill {}", short(&other.id)) });
+        }
+        require((operation.dump.is_empty() && operation.scratch.is_none()) || self.knows_dumps(volume), || {
+            format!("node {} runs a version of floe without dumps and drills: upgrade it", volume.node_name)
+        })
+    }
+
+    /// Whether the cluster and the volume's node have the features of [`DATABASES_SINCE`].
+    pub fn knows_dumps(&self, volume: &VolumeRef) -> bool {
+        self.cluster_version() >= DATABASES_SINCE
+            && self.node(&volume.node_id).is_some_and(|node| node.attributes.contains_key(DATABASES_ATTRIBUTE))
     }
 
     /// Refuses a volume that has a running operation.
@@ -135,7 +156,7 @@ fn check_form(operation: &DataOperation) -> Result<(), DataRefusal> {
     require(!operation.volumes().any(|volume| volume.is_named() && volume.name.contains("${")), || {
         format!("{volume} has a runtime variable in its name: give it a fixed name in the job")
     })?;
-    require(operation.target.is_none() == (kind == OperationKind::Backup), || {
+    require(operation.target.is_none() == matches!(kind, OperationKind::Backup | OperationKind::Drill), || {
         "only a restore or move has a target, and needs one".to_owned()
     })?;
     let Some(target) = &operation.target else { return Ok(()) };

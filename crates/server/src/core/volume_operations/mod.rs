@@ -121,7 +121,19 @@ pub(crate) fn with_rest_of_set(state: &State, mut first: DataOperation) -> Vec<D
         "each volume has its own snapshot, so they are not of one instant: use consistency \"stop\" if they must match"
             .clone_into(&mut first.warning);
     }
-    std::iter::once(first).chain(rest).collect()
+    std::iter::once(first)
+        .chain(rest)
+        .map(|backup| DataOperation { dump: dump_kind(state, &backup).unwrap_or_default(), ..backup })
+        .collect()
+}
+
+/// The files of a job that has stopped are consistent, and are saved as they are.
+pub(crate) fn dump_kind(state: &State, backup: &DataOperation) -> Option<String> {
+    let kind = backup.policy.as_ref()?.dump_kind().filter(|_| backup.consistency == Consistency::Live)?;
+    let key = backup.volume.key();
+    let VolumePolicy { job, group, alloc_name, policy } = state.known_volume(&key)?.policy?;
+    let is_at_rest = job.stop && state.running_users(&key).next().is_none();
+    (backup.volume.is_named_by(&policy.dumped(job.group(&group)?, &alloc_name)?) && !is_at_rest).then(|| kind.to_owned())
 }
 
 /// A backup of `volume` that follows `policy`.

@@ -6,7 +6,7 @@ use crate::{
         ServerError,
         host_volumes::{remove, specification},
         volume_operations::{
-            backup_of, propose, repository,
+            backup_of, dump_kind, propose, repository,
             steps::{capable_node, run_once},
             with_rest_of_set,
         },
@@ -107,7 +107,7 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
         Err(_) if state.predates(VOLUME_SETS_SINCE) => {
             authorize(ctx, &namespace, &operation)?;
             "the token may not mount the group's other volumes, so only this one is saved".clone_into(&mut operation.warning);
-            vec![operation.clone()]
+            vec![DataOperation { dump: dump_kind(&state, &operation).unwrap_or_default(), ..operation.clone() }]
         }
         set => set?,
     };

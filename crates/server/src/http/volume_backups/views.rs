@@ -34,7 +34,7 @@ pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestam
         next_backup_time: schedule.and_then(|schedule| schedule.next_after(now)).unwrap_or_default(),
         last_backup_time: last.map(|backup| backup.end_time).unwrap_or_default(),
         last_backup_id: last.map(|backup| backup.snapshot_id.clone()).unwrap_or_default(),
-        last_consistency: last.map(|backup| consistency(backup.consistency, backup.has_commands)).unwrap_or_default(),
+        last_consistency: last.map(|backup| consistency(backup.consistency, backup.has_commands, &backup.dump)).unwrap_or_default(),
         last_error: status.error,
         hold: known.hold.as_ref().map(ToString::to_string).unwrap_or_default(),
         moved: known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved),
@@ -42,7 +42,10 @@ pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestam
     }
 }
 
-fn consistency(consistency: Consistency, has_commands: bool) -> String {
+fn consistency(consistency: Consistency, has_commands: bool, dump: &str) -> String {
+    if !dump.is_empty() {
+        return "dump".to_owned();
+    }
     format!("{consistency}{}", if has_commands { ", with commands" } else { "" })
 }
 
@@ -53,7 +56,7 @@ pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeO
         id: op.id.clone(),
         namespace: op.volume.namespace.clone(),
         operation_type: op.kind.to_string(),
-        source: (is_backup || op.takes_over || op.is_in_place()).then(|| location(&op.volume)),
+        source: (op.target.is_none() || op.takes_over || op.is_in_place()).then(|| location(&op.volume)),
         target: op.target.as_ref().map(location),
         job_id: op.job_id.clone(),
         status: op.status.to_string(),
@@ -64,7 +67,7 @@ pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeO
         warning: op.warning.clone(),
         snapshot_id: op.snapshot_id.clone(),
         snapshot_time: Timestamp::NEVER,
-        consistency: if is_backup { op.consistency.to_string() } else { String::new() },
+        consistency: if is_backup { consistency(op.consistency, false, &op.dump) } else { String::new() },
         size_bytes: op.bytes,
         transferred_bytes: op.transferred_bytes,
         takes_over: op.takes_over,
@@ -104,7 +107,12 @@ fn describe(op: &DataOperation) -> &'static str {
         (OperationPhase::Prepare | OperationPhase::Before, _) => "preparing",
         (OperationPhase::Snapshot, _) => "taking a file system snapshot",
         (OperationPhase::Copy, OperationKind::Backup) => "saving the volume",
-        (OperationPhase::Copy, OperationKind::Restore) => "downloading the backup",
+        (OperationPhase::Dump, _) => "saving a dump",
+        (OperationPhase::Load, OperationKind::Drill) => "checking the backup in a scratch task",
+        (OperationPhase::Load, _) => "loading the dump in a scratch task",
+        (OperationPhase::Shutdown, _) => "stopping the scratch task",
+        (OperationPhase::Copy, _) if !op.undoes.is_empty() => "preparing",
+        (OperationPhase::Copy, OperationKind::Restore | OperationKind::Drill) => "downloading the backup",
         (OperationPhase::Copy, OperationKind::Move) => "copying the volume while it is in use",
         (OperationPhase::Stop, _) => "stopping the volume's allocations",
         (OperationPhase::FinalCopy, OperationKind::Backup) => "saving the last changes",
